@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from sampan.cli.commands.help.label_texts import OWN_MARKS, REPLACEMENTS, TOPICS
+from sampan.cli.commands.help.label_texts import INTERNAL_LABELS, REPLACEMENTS, TOPICS
 from sampan.lib.labels import KNOWN, PREFIX
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "labels.md"
@@ -54,7 +54,7 @@ def list_extension_lines() -> Iterator[str]:
 
 def list_mark_lines() -> Iterator[str]:
     yield from ("", "## Labels that Sampan sets", "", "| label | purpose |", "|---|---|")
-    for name, text in OWN_MARKS.items():
+    for name, text in INTERNAL_LABELS.items():
         yield format_row(f"`{PREFIX}{name}`", text.meaning)
 
 

@@ -80,26 +80,26 @@ def check(words):
     _, words = parse(cli.GLOBAL_FLAGS, words, interspersed=False)
     if not words or words[0] == "help":
         return
-    verb, taken = cli.find_verb(words)
+    verb, taken = cli.find_subcommand(words)
     if not verb:
         raise Wrong(f"no such command: {' '.join(words[:2])}")
     rest = words[taken:]
     if verb in OTHERS:
         OTHERS[verb](rest)
         return
-    command = cli.load(verb)
+    command = cli.load_command(verb)
     flags, arguments = parse(command.flags, rest, interspersed=command.interspersed)
-    if not flags.on("help") and (complaint := command.count_complaint(len(arguments))):
+    if not flags.on("help") and (complaint := command.find_arg_count_error(len(arguments))):
         raise Wrong(f"{verb} {complaint}")
 
 
 def check_compose(words):
     _, rest = parse(compose.GLOBAL_FLAGS, words, interspersed=False)
-    if not rest or rest[0] not in compose.VERBS:
+    if not rest or rest[0] not in compose.SUBCOMMANDS:
         raise Wrong(f"no such verb of compose: {rest[:1]}")
-    verb = compose.load(rest[0])
+    verb = compose.load_subcommand(rest[0])
     _, arguments = parse(verb.flags, rest[1:], interspersed=verb.interspersed)
-    if complaint := verb.count_complaint(len(arguments)):
+    if complaint := verb.find_arg_count_error(len(arguments)):
         raise Wrong(complaint)
 
 

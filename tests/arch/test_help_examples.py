@@ -10,9 +10,9 @@ from arch.sources import ROOT
 # pytest finds the fixture `_parse_only` by its imported name.
 from arch.test_document_commands import _parse_only, list_complaints, list_ours  # noqa: F401
 from sampan.cli.commands.help.examples import read_examples
-from sampan.cli.commands.help.label_texts import TEXTS
-from sampan.cli.commands.help.lessons import LABELS, format_lessons
-from sampan.cli.verbs import MORE
+from sampan.cli.commands.help.label_texts import LABEL_TEXTS
+from sampan.cli.commands.help.lessons import LABELS_BY_COMMAND, format_help_sections
+from sampan.cli.verbs import EXTRA_NAMES
 from sampan.lib.labels import KNOWN, PREFIX, check_labels, read_labels
 
 DOCKER_GROUPS = "builder buildx container context image manifest plugin stack swarm system"
@@ -57,7 +57,7 @@ def test_each_command_that_docker_lacks_shows_two_examples(pages, helps):
         lines = pages["read_sections"](helps[words]).get("Examples", [])
         commands = [line for line in lines if line.startswith("  sampan ")]
         assert len(commands) >= 2, f"{name}: add examples to cli/commands/help/examples.py"
-        assert any(f" {MORE.get(name, name)} " in f"{line} " for line in commands), name
+        assert any(f" {EXTRA_NAMES.get(name, name)} " in f"{line} " for line in commands), name
 
 
 def test_the_grammar_takes_each_example():
@@ -77,15 +77,15 @@ def test_the_labels_in_examples_are_valid():
 
 
 def test_all_examples_and_labels_are_shown(helps):
-    for name in {*read_examples(), *LABELS}:
-        assert format_lessons(name) in helps[tuple(name.split())], name
+    for name in {*read_examples(), *LABELS_BY_COMMAND}:
+        assert format_help_sections(name) in helps[tuple(name.split())], name
     everything = "".join(helps.values())
-    assert [name for name in TEXTS if f"\n  {PREFIX}{name}=" not in everything] == []
+    assert [name for name in LABEL_TEXTS if f"\n  {PREFIX}{name}=" not in everything] == []
 
 
 def test_no_line_of_a_lesson_looks_like_a_flag(pages):
-    for name in {*read_examples(), *LABELS}:
-        assert pages["FLAG"].findall(format_lessons(name)) == [], name
+    for name in {*read_examples(), *LABELS_BY_COMMAND}:
+        assert pages["FLAG"].findall(format_help_sections(name)) == [], name
 
 
 def test_a_manual_page_has_labels_and_examples_that_can_be_copied(pages, helps):

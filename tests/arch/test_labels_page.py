@@ -6,7 +6,7 @@ import pytest
 
 from arch import labels_page
 from arch.sources import ROOT
-from sampan.cli.commands.help.label_texts import OWN_MARKS, REPLACEMENTS, TEXTS
+from sampan.cli.commands.help.label_texts import INTERNAL_LABELS, LABEL_TEXTS, REPLACEMENTS
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.model.label_checks import KEYS
 from sampan.compose.model.updates import read_update_settings
@@ -51,12 +51,12 @@ def test_a_label_in_the_code_is_found(code, label):
 
 
 def test_each_label_has_a_text():
-    explained = {PREFIX + name for name in TEXTS | OWN_MARKS}
+    explained = {PREFIX + name for name in LABEL_TEXTS | INTERNAL_LABELS}
     assert explained == KNOWN.keys(), "explain it in cli/commands/help/label_texts.py"
 
 
 def test_examples_and_defaults_are_valid():
-    for name, text in TEXTS.items():
+    for name, text in LABEL_TEXTS.items():
         label = PREFIX + name
         if label != DOMAIN_LOGIN:  # its example is a form, so that nobody copies a known password
             for value in filter(None, (text.example, text.default)):

@@ -13,7 +13,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import BinaryIO
 
-CHUNK = 1 << 20
+CHUNK_BYTES = 1 << 20
 
 
 def open_input(path: str) -> BinaryIO:
@@ -23,17 +23,17 @@ def open_input(path: str) -> BinaryIO:
     try:
         return open(path, "rb")
     except OSError as error:
-        raise Exit(1, f"open {path}: {reason(error)}") from error
+        raise Exit(1, f"open {path}: {format_os_error(error)}") from error
 
 
-def reason(error: OSError) -> str:
+def format_os_error(error: OSError) -> str:
     """Return the error's text in lower case, as Go prints it."""
     return (error.strerror or str(error)).lower()
 
 
-def pieces(source: BinaryIO) -> Iterator[bytes]:
+def read_chunks(source: BinaryIO) -> Iterator[bytes]:
     """Yield the file's content in chunks of 1 MiB."""
-    while data := source.read(CHUNK):
+    while data := source.read(CHUNK_BYTES):
         yield data
 
 
@@ -44,8 +44,8 @@ def save_body(response: Response, target: str) -> None:
     as a device, is written in place. Raises Exit if the parent directory does not exist.
     """
     if not target:
-        for piece in response.chunks():
-            sys.stdout.buffer.write(piece)
+        for chunk in response.chunks():
+            sys.stdout.buffer.write(chunk)
         sys.stdout.buffer.flush()
         return
     import tempfile
@@ -53,19 +53,19 @@ def save_body(response: Response, target: str) -> None:
 
     from sampan.lib.atomicfile import is_special_file
 
-    folder = os.path.dirname(target) or "."
-    if not os.path.isdir(folder):
+    directory = os.path.dirname(target) or "."
+    if not os.path.isdir(directory):
         response.close()
-        raise Exit(1, f'invalid output path: directory "{folder}" does not exist')
+        raise Exit(1, f'invalid output path: directory "{directory}" does not exist')
     if is_special_file(Path(target)):
         with open(target, "wb") as device:
-            for piece in response.chunks():
-                device.write(piece)
+            for chunk in response.chunks():
+                device.write(chunk)
         return
-    with tempfile.NamedTemporaryFile(dir=folder, prefix=".sampan-", delete=False) as file:
+    with tempfile.NamedTemporaryFile(dir=directory, prefix=".sampan-", delete=False) as file:
         try:
-            for piece in response.chunks():
-                file.write(piece)
+            for chunk in response.chunks():
+                file.write(chunk)
             file.flush()  # a full disk must fail before the old file is replaced
             os.chmod(file.name, 0o600)
             os.rename(file.name, target)

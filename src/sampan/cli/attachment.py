@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from sampan.cli.terminal import DetachKeys
     from sampan.client.api import Client, Hijacked
 
-STDIN = 0
-CHUNK = 65536
+STDIN_FD = 0
+CHUNK_BYTES = 65536
 
 
 class Detached(Exception):
@@ -48,11 +48,11 @@ class AttachSession:
     ) -> None:
         self._frames = frames or (None if tty else FrameWriter())
         self._stream = hijacked.stream
-        self._early = hijacked.early
+        self._buffered = hijacked.early
         self._tty = tty
         self._stdin = stdin
         self._detached = False
-        self._keys = detach_keys
+        self._detach_keys = detach_keys
 
     def run(self) -> None:
         """Copy input and output until the stream ends, then close the connection.
@@ -64,10 +64,10 @@ class AttachSession:
             if self._stdin and self._tty and sys.stdin.isatty():
                 from sampan.cli.terminal import RawMode
 
-                with RawMode(STDIN):
-                    self._copy()
+                with RawMode(STDIN_FD):
+                    self._copy_streams()
             else:
-                self._copy()
+                self._copy_streams()
         finally:
             self._stream.close()
         if self._detached:
@@ -76,7 +76,7 @@ class AttachSession:
     def close(self) -> None:
         self._stream.close()
 
-    def _copy(self) -> None:
+    def _copy_streams(self) -> None:
         """Copy the container's output to stdout and stderr until EOF, sending stdin in a thread."""
         if self._stdin:
             # Python before 3.11.6 can crash if it exits before a new thread has begun to run.
@@ -84,7 +84,7 @@ class AttachSession:
             started.acquire()
             _thread.start_new_thread(self._send_input, (started.release,))
             started.acquire()
-        data = self._early
+        data = self._buffered
         while True:
             if data:
                 if self._frames is None:
@@ -92,7 +92,7 @@ class AttachSession:
                 else:
                     self._frames.feed(data)
             try:
-                data = self._stream.recv(CHUNK)
+                data = self._stream.recv(CHUNK_BYTES)
             except OSError:
                 return
             if not data:
@@ -103,7 +103,7 @@ class AttachSession:
         report_start()
         keys = self._make_detach_keys()
         try:
-            while data := os.read(STDIN, CHUNK):
+            while data := os.read(STDIN_FD, CHUNK_BYTES):
                 if keys is not None:
                     data, self._detached = keys.filter(data)
                 if data:
@@ -119,12 +119,12 @@ class AttachSession:
         """Return the detach key filter, or None unless both the container and stdin are terminals."""
         if not (self._tty and sys.stdin.isatty()):
             return None
-        from sampan.cli.terminal import DEFAULT_KEYS, DetachKeys, parse_keys
+        from sampan.cli.terminal import DEFAULT_DETACH_KEYS, DetachKeys, parse_detach_keys
 
-        return DetachKeys(parse_keys(self._keys or DEFAULT_KEYS))
+        return DetachKeys(parse_detach_keys(self._detach_keys or DEFAULT_DETACH_KEYS))
 
 
-def stay_attached(
+def attach_and_wait(
     client: Client,
     container: str,
     streams: Collection[str],
@@ -132,22 +132,23 @@ def stay_attached(
     *,
     tty: bool,
     signals: bool,
-    removed: bool = False,
-    waiting: ExitWait | None = None,
+    auto_remove: bool = False,
+    exit_wait: ExitWait | None = None,
     detach_keys: str = "",
     redraw: bool = False,
 ) -> int:
     """Attach to the container's `streams`, call `begin`, and return the container's exit status.
 
     `begin` starts the container or checks that it is running. It is called after all setup, so no
-    output, signal or early exit is missed. `signals` enables signal forwarding, `removed` means
-    that the container is removed automatically, `waiting` is an existing wait request, and `redraw`
-    makes a terminal program redraw its screen. Raises Detached, and any error from `begin`.
+    output, signal or early exit is missed. `signals` enables signal forwarding, `auto_remove` means
+    that the container is removed automatically, `exit_wait` is an existing wait request, and
+    `redraw` makes a terminal program redraw its screen. Raises Detached, and any error from
+    `begin`.
     """
     if signals:
-        from sampan.cli.signals import forward_to
+        from sampan.cli.signals import forward_signals
 
-        forward_to(client, container)
+        forward_signals(client, container)
     session = None
     if streams:
         query = [("detachKeys", detach_keys)] if detach_keys else []
@@ -156,18 +157,18 @@ def stay_attached(
         session = AttachSession(
             hijacked, tty=tty, stdin="stdin" in streams, detach_keys=detach_keys
         )
-    waiting = waiting or ExitWait(client, container, removed=removed)
+    exit_wait = exit_wait or ExitWait(client, container, auto_remove=auto_remove)
     try:
-        begin(waiting)
+        begin(exit_wait)
         if session is not None:
             if tty and sys.stdout.isatty():
-                from sampan.cli.signals import follow_window
+                from sampan.cli.signals import monitor_tty_size
 
-                follow_window(client, f"/containers/{container}/resize", redraw=redraw)
+                monitor_tty_size(client, f"/containers/{container}/resize", redraw=redraw)
             session.run()
-        return waiting.result()
+        return exit_wait.wait()
     finally:
-        waiting.close()
+        exit_wait.close()
         if session is not None:
             session.close()
 
@@ -175,24 +176,29 @@ def stay_attached(
 class ExitWait:
     """A `/wait` request whose response header has arrived, so that no later exit is missed.
 
-    `condition` is "next-exit", or "" for a container that may already have exited; `removed` waits
-    for the removal instead.
+    `condition` is "next-exit", or "" for a container that may already have exited; `auto_remove`
+    waits for the removal instead.
     """
 
     def __init__(
-        self, client: Client, container: str, *, removed: bool = False, condition: str = "next-exit"
+        self,
+        client: Client,
+        container: str,
+        *,
+        auto_remove: bool = False,
+        condition: str = "next-exit",
     ) -> None:
-        condition = "removed" if removed else condition
+        condition = "removed" if auto_remove else condition
         query = [("condition", condition)] if condition else []
         self._response = client.call("POST", f"/containers/{container}/wait", query=query)
 
     def close(self) -> None:
         self._response.close()
 
-    def result(self) -> int:
+    def wait(self) -> int:
         """Wait for the container and return its exit status. Raises SampanError on failure."""
-        answer = decode(self._response.read())
-        failure = (answer.get("Error") or {}).get("Message")
+        body = decode(self._response.read())
+        failure = (body.get("Error") or {}).get("Message")
         if failure:
             raise SampanError(f"Error waiting for container: {failure}")
-        return int(answer["StatusCode"])
+        return int(body["StatusCode"])

@@ -19,17 +19,17 @@ if TYPE_CHECKING:
     from sampan.lib.text.flags import Flag, Flags
 
 __all__ = ["PROGRAM", "Command", "Exit", "check_terminal"]
-_BY_USAGE = -1
+_FROM_USAGE = -1
 
 
 class Command:
     """The definition of a subcommand.
 
-    `usage` is the text after the subcommand's name. It determines the argument count, unless `most`
-    (None for unlimited) is given, together with `least`. `interspersed` is false for subcommands
-    that pass everything after their first argument to a program. `failure_status` is the exit
-    status of a failed request; `run` uses 125 to distinguish it from the program's status. A `raw`
-    subcommand receives its arguments unparsed.
+    `usage` is the text after the subcommand's name. It determines the argument count, unless
+    `max_args` (None for unlimited) is given, together with `min_args`. `interspersed` is false for
+    subcommands that pass everything after their first argument to a program. `failure_status` is
+    the exit status of a failed request; `run` uses 125 to distinguish it from the program's status.
+    A `raw` subcommand receives its arguments unparsed.
     """
 
     def __init__(
@@ -38,8 +38,8 @@ class Command:
         usage: str,
         *,
         flags: Sequence[Flag] = (),
-        least: int = 0,
-        most: int | None = _BY_USAGE,
+        min_args: int = 0,
+        max_args: int | None = _FROM_USAGE,
         interspersed: bool = True,
         failure_status: int = 1,
         description: str = "",
@@ -48,7 +48,9 @@ class Command:
         self._run = run
         self.usage = usage
         self.flags = flags
-        self.least, self.most = count_arguments(usage) if most == _BY_USAGE else (least, most)
+        self.min_args, self.max_args = (
+            count_arguments(usage) if max_args == _FROM_USAGE else (min_args, max_args)
+        )
         self.interspersed = interspersed
         self.failure_status = failure_status
         self.description = description
@@ -58,28 +60,28 @@ class Command:
         """Run the subcommand and return its exit status."""
         return self._run(context, flags, arguments) or 0
 
-    def count_complaint(self, count: int) -> str:
+    def find_arg_count_error(self, count: int) -> str:
         """Return the message for a wrong number of arguments, or "" if `count` is right."""
-        least = self.least
-        most = self.most
-        if count >= least and (most is None or count <= most):
+        min_args = self.min_args
+        max_args = self.max_args
+        if count >= min_args and (max_args is None or count <= max_args):
             return ""
-        if most == 0:
+        if max_args == 0:
             return "accepts no arguments"
-        if most is None:
-            return f"requires at least {_format_argument_count(least)}"
-        if least == most:
-            return f"requires {_format_argument_count(least)}"
-        if least == 0:
-            return f"requires at most {_format_argument_count(most)}"
-        return f"requires at least {least} and at most {_format_argument_count(most)}"
+        if max_args is None:
+            return f"requires at least {_format_argument_count(min_args)}"
+        if min_args == max_args:
+            return f"requires {_format_argument_count(min_args)}"
+        if min_args == 0:
+            return f"requires at most {_format_argument_count(max_args)}"
+        return f"requires at least {min_args} and at most {_format_argument_count(max_args)}"
 
 
 def count_arguments(usage: str) -> tuple[int, int | None]:
     """Return the minimum and maximum argument counts for a usage such as "NAME [NAME...]"."""
-    words = [word for word in usage.split() if word != "[OPTIONS]"]
-    required = sum(not word.startswith("[") for word in words)
-    return required, None if "..." in usage else len(words)
+    tokens = [token for token in usage.split() if token != "[OPTIONS]"]
+    required = sum(not token.startswith("[") for token in tokens)
+    return required, None if "..." in usage else len(tokens)
 
 
 def _format_argument_count(count: int) -> str:

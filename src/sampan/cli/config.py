@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from typing import Any
 
 DEFAULT_CONTEXT = "default"  # the engine at DOCKER_HOST, or the local engine
-_PROXIES = {
+_PROXY_VARIABLES = {
     "httpProxy": "HTTP_PROXY",
     "httpsProxy": "HTTPS_PROXY",
     "noProxy": "NO_PROXY",
@@ -59,32 +59,32 @@ class ConfigFile:
         if isinstance(values, dict):
             self.values = values
 
-    def require(self, key: str) -> None:
+    def check_readable(self, key: str) -> None:
         """Raise InvalidArgument if the file is malformed and mentions `key`."""
         if key.encode() in self._unparsed:
             raise InvalidArgument(f"cannot read {key} from {self.error}", hint="fix the file")
 
-    def text(self, key: str) -> str:
+    def get_string(self, key: str) -> str:
         """Return a string field, or "" if it is missing or has another type."""
         value = self.values.get(key)
         return value if isinstance(value, str) else ""
 
-    def section(self, key: str) -> dict[str, Any]:
+    def get_section(self, key: str) -> dict[str, Any]:
         """Return an object field, or {} if it is missing or has another type."""
         value = self.values.get(key)
         return value if isinstance(value, dict) else {}
 
     @property
     def http_headers(self) -> dict[str, str]:
-        return {name: str(value) for name, value in self.section("HttpHeaders").items()}
+        return {name: str(value) for name, value in self.get_section("HttpHeaders").items()}
 
-    def proxy_variables(self, address: str) -> dict[str, str]:
+    def get_proxy_variables(self, address: str) -> dict[str, str]:
         """Return the upper- and lowercase proxy environment variables for an engine address."""
-        proxies = self.section("proxies")
-        chosen = proxies.get(address) or proxies.get("default") or {}
+        proxies = self.get_section("proxies")
+        settings = proxies.get(address) or proxies.get("default") or {}
         variables: dict[str, str] = {}
-        for key, name in _PROXIES.items() if isinstance(chosen, dict) else ():
-            if value := chosen.get(key):
+        for key, name in _PROXY_VARIABLES.items() if isinstance(settings, dict) else ():
+            if value := settings.get(key):
                 variables[name] = variables[name.lower()] = str(value)
         return variables
 

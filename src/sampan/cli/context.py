@@ -26,17 +26,17 @@ class Context:
         environment: dict[str, str],
         *,
         host: str = "",
-        chosen: str = "",
+        context_flag: str = "",
         tls: TlsFiles | None = None,
         config_dir: str = "",
         debug: bool = False,
     ) -> None:
-        """Store the global options; `chosen` is the value of --context."""
+        """Store the global options; `context_flag` is the value of --context."""
         self.environment = environment
         self.host = host
-        self.chosen = chosen
+        self.context_flag = context_flag
         self.debug = debug
-        self.words = ""
+        self.command_name = ""
         self._tls = tls
         self._config_dir = config_dir
         self._config: ConfigFile | None = None
@@ -49,24 +49,24 @@ class Context:
 
             version = self.environment.get("DOCKER_API_VERSION", "").removeprefix("v")
             headers = self.config.http_headers
-            self._client = Client(self.find_endpoint(), version=version, headers=headers)
+            self._client = Client(self.get_endpoint(), version=version, headers=headers)
         return self._client
 
     @property
-    def engine_name(self) -> str:
+    def context_name(self) -> str:
         """Return the name of the Docker context in use."""
-        if self.host or self.chosen:
-            return self.chosen or DEFAULT_CONTEXT
+        if self.host or self.context_flag:
+            return self.context_flag or DEFAULT_CONTEXT
         if self.environment.get("DOCKER_HOST"):
             return DEFAULT_CONTEXT
         if configured := self.environment.get("DOCKER_CONTEXT"):
             return configured
-        self.config.require("currentContext")
-        return self.config.text("currentContext") or DEFAULT_CONTEXT
+        self.config.check_readable("currentContext")
+        return self.config.get_string("currentContext") or DEFAULT_CONTEXT
 
-    def find_endpoint(self) -> EngineAddress:
+    def get_endpoint(self) -> EngineAddress:
         """Return the engine's address. Raises NotFound for a context that doesn't exist."""
-        name = self.engine_name
+        name = self.context_name
         if name != DEFAULT_CONTEXT:
             from sampan.cli.contexts import read_context
 
@@ -108,16 +108,16 @@ class Context:
                 self.err(f"WARNING: Error parsing config file ({self._config.error})\n")
         return self._config
 
-    def choose_platform(self, given: str) -> str:
+    def choose_platform(self, platform: str) -> str:
         """Return the value of `--platform`, or else of DOCKER_DEFAULT_PLATFORM."""
-        return given or self.environment.get("DOCKER_DEFAULT_PLATFORM", "")
+        return platform or self.environment.get("DOCKER_DEFAULT_PLATFORM", "")
 
-    def warn_of_labels(self, labels: dict[str, str], place: str) -> None:
+    def warn_of_labels(self, labels: dict[str, str], object_type: str) -> None:
         """Print warnings about Sampan labels, for API responses that have no warnings field."""
         if labels:
             from sampan.lib.labels import check_labels
 
-            for warning in check_labels(labels, place):
+            for warning in check_labels(labels, object_type):
                 self.err(f"WARNING: {warning}\n")
 
     def confirm(self, warning: str) -> bool:
@@ -132,7 +132,7 @@ class Context:
         sys.stdout.write(text)
 
     @staticmethod
-    def say(text: str) -> None:
+    def println(text: str) -> None:
         """Print a line to standard output and flush it."""
         sys.stdout.write(text + "\n")
         sys.stdout.flush()

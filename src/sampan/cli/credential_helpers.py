@@ -16,7 +16,7 @@ Auth = dict[str, str]
 
 TOKEN_USER = "<token>"  # noqa: S105 - the marker of the protocol
 TIMEOUT_S = 60
-_UNKNOWN = "credentials not found in native keychain"
+_NOT_FOUND_MESSAGE = "credentials not found in native keychain"
 
 
 class HelperFailed(Internal):
@@ -30,13 +30,13 @@ class HelperFailed(Internal):
 def get(name: str, key: str) -> Auth:
     """Return a registry's credentials from the helper `name`, or {}. Raises HelperFailed."""
     try:
-        answer = _decode_answer(_call(name, "get", "getting", key))
+        response = _decode_output(_run_helper(name, "get", "getting", key))
     except HelperFailed as error:
-        if error.out == _UNKNOWN:
+        if error.out == _NOT_FOUND_MESSAGE:
             return {}
         raise
-    user = str(answer.get("Username", ""))
-    secret = str(answer.get("Secret", ""))
+    user = str(response.get("Username", ""))
+    secret = str(response.get("Secret", ""))
     if not secret:
         return {}
     if user == TOKEN_USER:
@@ -47,24 +47,24 @@ def get(name: str, key: str) -> Auth:
 def store(name: str, key: str, user: str, secret: str) -> None:
     """Give a registry's credentials to the helper `name`. Raises HelperFailed."""
     entry = {"ServerURL": key, "Username": user, "Secret": secret}
-    _call(name, "store", "storing", encode(entry))
+    _run_helper(name, "store", "storing", encode(entry))
 
 
 def erase(name: str, key: str) -> None:
     """Remove a registry's credentials from the helper `name`, if any. Raises HelperFailed."""
     try:
-        _call(name, "erase", "erasing", key)
+        _run_helper(name, "erase", "erasing", key)
     except HelperFailed as error:
-        if error.out != _UNKNOWN:
+        if error.out != _NOT_FOUND_MESSAGE:
             raise
 
 
 def list_registries(name: str) -> list[str]:
     """Return the registries that the helper `name` has credentials for. Raises HelperFailed."""
-    return sorted(_decode_answer(_call(name, "list", "listing", "")))
+    return sorted(_decode_output(_run_helper(name, "list", "listing", "")))
 
 
-def _call(name: str, verb: str, action: str, given: str) -> bytes:
+def _run_helper(name: str, subcommand: str, action: str, stdin: str) -> bytes:
     """Run `docker-credential-NAME SUBCOMMAND` with `stdin` as input, and return its stdout.
 
     Raises HelperFailed if the helper cannot start, times out or exits with a nonzero status.
@@ -73,9 +73,9 @@ def _call(name: str, verb: str, action: str, given: str) -> bytes:
 
     program = f"docker-credential-{name}"
     try:
-        done = subprocess.run(
-            [program, verb],
-            input=given.encode(),
+        result = subprocess.run(
+            [program, subcommand],
+            input=stdin.encode(),
             stdout=subprocess.PIPE,
             timeout=TIMEOUT_S,
             check=False,
@@ -85,15 +85,15 @@ def _call(name: str, verb: str, action: str, given: str) -> bytes:
         raise HelperFailed(action=action, error=reason, out="") from None
     except (OSError, subprocess.TimeoutExpired) as error:
         raise HelperFailed(action=action, error=str(error), out="") from error
-    if done.returncode != 0:
-        out = done.stdout.decode(errors="replace").strip()
-        raise HelperFailed(action=action, error=f"exit status {done.returncode}", out=out)
-    return done.stdout
+    if result.returncode != 0:
+        out = result.stdout.decode(errors="replace").strip()
+        raise HelperFailed(action=action, error=f"exit status {result.returncode}", out=out)
+    return result.stdout
 
 
-def _decode_answer(text: bytes) -> dict[str, object]:
+def _decode_output(text: bytes) -> dict[str, object]:
     try:
-        answer = decode(text) if text.strip() else {}
+        response = decode(text) if text.strip() else {}
     except NotJson as error:
         raise HelperFailed(action="reading", error=str(error), out="") from error
-    return answer if isinstance(answer, dict) else {}
+    return response if isinstance(response, dict) else {}

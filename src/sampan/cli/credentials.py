@@ -12,7 +12,7 @@ from sampan.cli import credential_helpers as helpers
 from sampan.cli.config import ConfigFile
 from sampan.cli.context import Context
 from sampan.cli.credential_helpers import TOKEN_USER
-from sampan.cli.references import INDEX_KEY, get_auth_key
+from sampan.cli.references import DOCKER_HUB_AUTH_KEY, get_auth_key
 from sampan.lib.jsontext import NotJson, decode, encode
 
 TYPE_CHECKING = False
@@ -22,8 +22,10 @@ if TYPE_CHECKING:
 
     Auth = dict[str, str]
 
-ANONYMOUS = "e30="
-_FORM = 'it must be {"auths": {HOST: {"auth": base64 of USER:PASSWORD}}}, with no other keys'
+ANONYMOUS_AUTH = "e30="
+_AUTH_CONFIG_FORMAT_HINT = (
+    'it must be {"auths": {HOST: {"auth": base64 of USER:PASSWORD}}}, with no other keys'
+)
 
 
 def encode_auth(auth: Auth) -> str:
@@ -31,7 +33,7 @@ def encode_auth(auth: Auth) -> str:
     import binascii
 
     if not auth:
-        return ANONYMOUS
+        return ANONYMOUS_AUTH
     text = binascii.b2a_base64(encode(auth).encode(), newline=False).decode()
     return text.replace("+", "-").replace("/", "_")
 
@@ -54,10 +56,12 @@ def _strip_to_host(key: str) -> str:
 
 def find_helper(config: ConfigFile, key: str) -> str:
     """Return the name of the registry's credential helper, or "" if no helper is configured."""
-    return str(config.section("credHelpers").get(key) or config.text("credsStore"))
+    return str(config.get_section("credHelpers").get(key) or config.get_string("credsStore"))
 
 
-def store(config: ConfigFile, key: str, user: str, password: str, identity: str) -> bool:
+def store_credentials(
+    config: ConfigFile, key: str, user: str, password: str, identity_token: str
+) -> bool:
     """Store a login, save config.json, and return whether a credential helper was used.
 
     An `identity_token` is stored instead of the password. Raises HelperFailed, or InvalidArgument
@@ -68,46 +72,50 @@ def store(config: ConfigFile, key: str, user: str, password: str, identity: str)
     entry: Auth = {}
     helper = find_helper(config, key)
     if helper:
-        helpers.store(helper, key, TOKEN_USER if identity else user, identity or password)
+        helpers.store(
+            helper, key, TOKEN_USER if identity_token else user, identity_token or password
+        )
     else:
-        pair = f"{user}:{'' if identity else password}".encode()
+        pair = f"{user}:{'' if identity_token else password}".encode()
         entry["auth"] = binascii.b2a_base64(pair, newline=False).decode()
-        if identity:
-            entry["identitytoken"] = identity
-    config.values["auths"] = {**config.section("auths"), key: entry}
+        if identity_token:
+            entry["identitytoken"] = identity_token
+    config.values["auths"] = {**config.get_section("auths"), key: entry}
     config.save()
     return bool(helper)
 
 
-def erase(config: ConfigFile, key: str, others: list[str]) -> None:
+def erase_credentials(config: ConfigFile, key: str, legacy_keys: list[str]) -> None:
     """Remove a registry's login from its credential helper and from config.json.
 
-    `others` are legacy forms of the key, which are also removed from the file. Raises HelperFailed.
+    `legacy_keys` are legacy forms of the key, which are also removed from the file. Raises
+    HelperFailed.
     """
     if helper := find_helper(config, key):
         helpers.erase(helper, key)
-    auths = config.section("auths")
-    kept = {name: entry for name, entry in auths.items() if name not in {key, *others}}
-    if len(kept) < len(auths):
-        config.values["auths"] = kept
+    auths = config.get_section("auths")
+    remaining = {name: entry for name, entry in auths.items() if name not in {key, *legacy_keys}}
+    if len(remaining) < len(auths):
+        config.values["auths"] = remaining
         config.save()
 
 
-def auth_of(config: ConfigFile, key: str) -> Auth:
+def get_auth(config: ConfigFile, key: str) -> Auth:
     """Return the credentials for a registry's key, or {}. Raises HelperFailed.
 
     DOCKER_AUTH_CONFIG takes precedence. `auths` is used only if no credential helper is configured.
     """
-    if given := _read_variable_auths(config).get(key):
-        return given
+    if env_auth := _read_env_auths(config).get(key):
+        return env_auth
     if helper := find_helper(config, key):
         return helpers.get(helper, key)
-    auths = config.section("auths")
+    auths = config.get_section("auths")
     entry = auths.get(key)
     if entry is None:
-        bare = _strip_to_host(key)
+        host = _strip_to_host(key)
         entry = next(
-            (entry for known, entry in auths.items() if _strip_to_host(known) == bare), None
+            (entry for stored_key, entry in auths.items() if _strip_to_host(stored_key) == host),
+            None,
         )
     if not isinstance(entry, dict):
         return {}
@@ -116,9 +124,9 @@ def auth_of(config: ConfigFile, key: str) -> Auth:
     if entry.get("auth"):
         user, password = _decode_pair(str(entry["auth"]))
     auth = {"username": user, "password": password, "serveraddress": key}
-    for member in ("identitytoken", "registrytoken"):
-        if entry.get(member):
-            auth[member] = str(entry[member])
+    for field in ("identitytoken", "registrytoken"):
+        if entry.get(field):
+            auth[field] = str(entry[field])
     return {name: value for name, value in auth.items() if value}
 
 
@@ -126,28 +134,30 @@ def find_credentials(config: ConfigFile, reference: Reference) -> Credentials:
     """Return the credentials for talking to the image's registry directly. Raises HelperFailed."""
     from sampan.registry.keychain import Credentials
 
-    known = auth_of(config, get_auth_key(reference.name))
+    auth = get_auth(config, get_auth_key(reference.name))
     return Credentials(
-        username=known.get("username", ""),
-        password=known.get("password", ""),
-        identity_token=known.get("identitytoken", ""),
-        registry_token=known.get("registrytoken", ""),
+        username=auth.get("username", ""),
+        password=auth.get("password", ""),
+        identity_token=auth.get("identitytoken", ""),
+        registry_token=auth.get("registrytoken", ""),
     )
 
 
-def _read_variable_auths(config: ConfigFile) -> dict[str, Auth]:
+def _read_env_auths(config: ConfigFile) -> dict[str, Auth]:
     """Return the credentials in DOCKER_AUTH_CONFIG; if it is malformed, warn once and return {}."""
     if not config.auth_variable:
         return {}
     try:
-        return _parse_given(decode(config.auth_variable))
+        return _parse_auth_config(decode(config.auth_variable))
     except (NotJson, LookupError, TypeError, AttributeError):  # messages may contain passwords
         config.auth_variable = ""  # warn only once
-        sys.stderr.write(f"Failed to create credential store from DOCKER_AUTH_CONFIG: {_FORM}\n")
+        sys.stderr.write(
+            f"Failed to create credential store from DOCKER_AUTH_CONFIG: {_AUTH_CONFIG_FORMAT_HINT}\n"
+        )
         return {}
 
 
-def _parse_given(document: dict[str, dict[str, dict[str, str]]]) -> dict[str, Auth]:
+def _parse_auth_config(document: dict[str, dict[str, dict[str, str]]]) -> dict[str, Auth]:
     """Read DOCKER_AUTH_CONFIG's JSON. Raises LookupError, TypeError or AttributeError."""
     auths: dict[str, Auth] = {}
     if document.keys() != {"auths"}:
@@ -162,13 +172,17 @@ def _parse_given(document: dict[str, dict[str, dict[str, str]]]) -> dict[str, Au
 
 def make_auth_header(context: Context, name: str) -> str:
     """Return the `X-Registry-Auth` value for the registry of a canonical image name."""
-    return encode_auth(auth_of(context.config, get_auth_key(name)))
+    return encode_auth(get_auth(context.config, get_auth_key(name)))
 
 
 def list_auths(config: ConfigFile) -> dict[str, Auth]:
     """Return every registry's credentials by key, including those that helpers keep."""
-    keys = {*config.section("auths"), *config.section("credHelpers"), *_read_variable_auths(config)}
-    if store_name := config.text("credsStore"):
-        keys.update(helpers.list_registries(store_name), [INDEX_KEY])
-    auths = {key: auth_of(config, key) for key in sorted(keys)}
+    keys = {
+        *config.get_section("auths"),
+        *config.get_section("credHelpers"),
+        *_read_env_auths(config),
+    }
+    if store_name := config.get_string("credsStore"):
+        keys.update(helpers.list_registries(store_name), [DOCKER_HUB_AUTH_KEY])
+    auths = {key: get_auth(config, key) for key in sorted(keys)}
     return {key: auth for key, auth in auths.items() if auth}

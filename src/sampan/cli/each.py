@@ -10,42 +10,44 @@ from _collections_abc import Callable, Sequence
 from sampan.cli.context import Context
 from sampan.errors import SampanError
 
-Act = Callable[[str], object]
+NameOperation = Callable[[str], object]
 
 
-def for_each(context: Context, names: Sequence[str], act: Act, *, together: bool = False) -> int:
-    """Call `act` for each name and print its text result, the name, or the error.
+def for_each(
+    context: Context, names: Sequence[str], operation: NameOperation, *, parallel: bool = False
+) -> int:
+    """Call `operation` for each name and print its text result, the name, or the error.
 
-    Returns 1 if any call failed, else 0. With `together` the calls run in threads.
+    Returns 1 if any call failed, else 0. With `parallel` the calls run in threads.
     """
 
     def attempt(name: str) -> object:
         try:
-            return act(name)
+            return operation(name)
         except SampanError as error:
             return error
 
     status = 0
-    outcomes = _map_in_threads(attempt, names) if together and names[1:] else map(attempt, names)
+    outcomes = _map_in_threads(attempt, names) if parallel and names[1:] else map(attempt, names)
     for name, outcome in zip(names, outcomes, strict=True):
         if isinstance(outcome, SampanError):
             context.err(outcome.message + "\n")
             status = 1
         else:
-            context.say(outcome if isinstance(outcome, str) else name)
+            context.println(outcome if isinstance(outcome, str) else name)
     return status
 
 
-def _map_in_threads(act: Act, names: Sequence[str]) -> list[object]:
-    """Call `act` for all names at once, and return the results in their order."""
+def _map_in_threads(operation: NameOperation, names: Sequence[str]) -> list[object]:
+    """Call `operation` for all names at once, and return the results in their order."""
     from threading import Thread
 
     outcomes: list[object] = [None] * len(names)
 
-    def work(index: int) -> None:
-        outcomes[index] = act(names[index])
+    def run_one(index: int) -> None:
+        outcomes[index] = operation(names[index])
 
-    threads = [Thread(target=work, args=(index,), daemon=True) for index in range(len(names))]
+    threads = [Thread(target=run_one, args=(index,), daemon=True) for index in range(len(names))]
     for thread in threads:
         thread.start()
     for thread in threads:

@@ -5,12 +5,12 @@ from _collections_abc import Callable, Mapping
 
 from sampan.lib.units import human_duration, human_size
 
-SHORT_ID = 12
+SHORT_ID_LENGTH = 12
 ELLIPSIS = "…"
 
 
 def shorten_id(identifier: str) -> str:
-    return identifier.removeprefix("sha256:")[:SHORT_ID]
+    return identifier.removeprefix("sha256:")[:SHORT_ID_LENGTH]
 
 
 def shorten(text: str, length: int) -> str:
@@ -21,24 +21,24 @@ def format_age(created_s: float) -> str:
     return human_duration(time.time() - created_s) + " ago"
 
 
-def format_local_time(moment_s: float) -> str:
+def format_local_time(timestamp_s: float) -> str:
     """Format Unix seconds as Go prints a time: "2026-11-22 01:55:26 +0000 UTC"."""
-    return time.strftime("%Y-%m-%d %H:%M:%S %z %Z", time.localtime(moment_s))
+    return time.strftime("%Y-%m-%d %H:%M:%S %z %Z", time.localtime(timestamp_s))
 
 
-def format_date(moment_s: float) -> str:
+def format_date(timestamp_s: float) -> str:
     """Format a timestamp in local time, in a form that `--since` and `--backup` accept."""
-    return time.strftime("%Y-%m-%d %H:%M", time.localtime(moment_s))
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(timestamp_s))
 
 
-def format_due(moment_s: float) -> str:
+def format_next_run(timestamp_s: float) -> str:
     """Format a schedule's next run with the local time zone, which may not be the schedule's."""
-    return time.strftime("%Y-%m-%d %H:%M %Z", time.localtime(moment_s))
+    return time.strftime("%Y-%m-%d %H:%M %Z", time.localtime(timestamp_s))
 
 
-def format_utc(moment: str) -> str:
+def format_utc(timestamp: str) -> str:
     """Format an engine's RFC 3339 time as `inspect --pretty` shows it."""
-    return moment.replace("T", " ").replace("Z", " +0000 utc")
+    return timestamp.replace("T", " ").replace("Z", " +0000 utc")
 
 
 def format_size(size_bytes: float) -> str:
@@ -46,13 +46,13 @@ def format_size(size_bytes: float) -> str:
     return human_size(size_bytes, digits=3)
 
 
-def parse_seconds(moment: str) -> float:
+def parse_seconds(timestamp: str) -> float:
     """Return the Unix seconds of an RFC 3339 timestamp, or 0 if the timestamp is invalid."""
     from sampan.lib.go.gotime import parse_ns
     from sampan.lib.units import NANOS
 
     try:
-        return parse_ns(moment) / NANOS
+        return parse_ns(timestamp) / NANOS
     except ValueError:
         return 0.0
 

@@ -18,7 +18,7 @@ import sys
 from sampan.cli.command import PROGRAM, Exit
 from sampan.cli.config import get_config_directory
 from sampan.cli.context import Context
-from sampan.cli.verbs import ALIASES, GROUPS, MOST_WORDS, find_row, read_row
+from sampan.cli.verbs import ALIASES, GROUPS, MAX_COMMAND_WORDS, find_row, read_row
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, FlagError, Flags, parse
 
@@ -29,12 +29,13 @@ if TYPE_CHECKING:
     from sampan.cli.command import Command
     from sampan.client.transport import TlsFiles
 
-FLAG_STATUS = 125
-INTERRUPTED = 130
+FLAG_ERROR_STATUS = 125
+INTERRUPTED_STATUS = 130
 LOG_LEVELS = ("trace", "debug", "info", "warn", "warning", "error", "fatal", "panic")
-NO_TRUST = "disable-content-trust"
-COMPOSE = "sampan.cli.commands.compose.main"
-AT_EXIT = frozenset({"atexit", "threading"})  # modules that may need cleanup at interpreter exit
+DISABLE_TRUST_FLAG = "disable-content-trust"
+COMPOSE_MODULE = "sampan.cli.commands.compose.main"
+# Modules that may need cleanup at interpreter exit.
+MODULES_WITH_CLEANUP = frozenset({"atexit", "threading"})
 
 GLOBAL_FLAGS = (
     Flag("--config string", "Directory of the client's configuration files"),
@@ -70,32 +71,32 @@ def _format_version() -> str:
     return f"Docker version {get_version()}, build {provenance.read_commit()}\n"
 
 
-def find_verb(words: Sequence[str]) -> tuple[str, int]:
-    """Return the longest subcommand that `words` start with and its word count, or ("", 0)."""
-    most = MOST_WORDS if words and words[0] in GROUPS else 1
-    for count in range(min(len(words), most), 0, -1):
-        spelling = " ".join(words[:count])
+def find_subcommand(args: Sequence[str]) -> tuple[str, int]:
+    """Return the longest subcommand that `args` start with and its word count, or ("", 0)."""
+    max_words = MAX_COMMAND_WORDS if args and args[0] in GROUPS else 1
+    for count in range(min(len(args), max_words), 0, -1):
+        spelling = " ".join(args[:count])
         spelling = ALIASES.get(spelling, spelling)
         if find_row(spelling):
             return spelling, count
     return "", 0
 
 
-def _reorder(words: list[str]) -> list[str]:
+def _move_buildx_flags(args: list[str]) -> list[str]:
     """Turn `buildx --builder x build .` into `buildx build --builder x .`."""
     from sampan.cli.commands.buildx.common import split_leading_flags
 
-    if words[1] in {"-h", "--help"}:
-        return words
-    rest, flags = split_leading_flags(words[1:])
-    _, taken = find_verb(["buildx", *rest])
-    at = max(taken - 1, 0)
-    return ["buildx", *rest[:at], *flags, *rest[at:]]
+    if args[1] in {"-h", "--help"}:
+        return args
+    rest, flags = split_leading_flags(args[1:])
+    _, word_count = find_subcommand(["buildx", *rest])
+    index = max(word_count - 1, 0)
+    return ["buildx", *rest[:index], *flags, *rest[index:]]
 
 
-def load(words: str) -> Command:
+def load_command(command_name: str) -> Command:
     """Import a subcommand's module, and return its Command."""
-    module, _, name = read_row(find_row(words))[0].partition(":")
+    module, _, name = read_row(find_row(command_name))[0].partition(":")
     path = f"sampan.cli.commands.{module}"
     __import__(path)
     command: Command = getattr(sys.modules[path], name)
@@ -110,64 +111,65 @@ def find_tls_files(flags: Flags, environment: dict[str, str]) -> TlsFiles | None
 
     from sampan.client.transport import TlsFiles
 
-    folder = environment.get("DOCKER_CERT_PATH") or get_config_directory(environment)
-    own = (f"{folder}/cert.pem", f"{folder}/key.pem")  # the client certificate is optional
-    cert, key = (path if os.access(path, os.F_OK) else "" for path in own)
-    ca = flags.text("tlscacert") or f"{folder}/ca.pem"
+    directory = environment.get("DOCKER_CERT_PATH") or get_config_directory(environment)
+    # The client certificate is optional.
+    default_paths = (f"{directory}/cert.pem", f"{directory}/key.pem")
+    cert, key = (path if os.access(path, os.F_OK) else "" for path in default_paths)
+    ca = flags.text("tlscacert") or f"{directory}/ca.pem"
     return TlsFiles(ca, flags.text("tlscert") or cert, flags.text("tlskey") or key, verify=verify)
 
 
-def _print_help_or_complain(words: list[str]) -> int:
+def _print_help_or_error(args: list[str]) -> int:
     """Print help or report an unknown subcommand, and return the exit status.
 
     Raises FlagError for an unknown flag after a command group.
     """
-    from sampan.cli.usage import complain, format_group_help, format_root_help
+    from sampan.cli.usage import format_group_help, format_root_help, report_unknown_command
 
-    if not words:
+    if not args:
         sys.stdout.write(format_root_help(GLOBAL_FLAGS))
         return 0
-    count = next((count for count in (2, 1) if " ".join(words[:count]) in GROUPS), 0)
-    group = " ".join(words[:count])
-    rest = words[count:]
+    count = next((count for count in (2, 1) if " ".join(args[:count]) in GROUPS), 0)
+    group = " ".join(args[:count])
+    rest = args[count:]
     if group:
         if not rest or rest[0] in {"--help", "-h"}:
             sys.stdout.write(format_group_help(group))
             return 0
         if rest[0].startswith("-"):
             raise FlagError(f"unknown flag: {rest[0]}")
-    return complain(group, rest[0])
+    return report_unknown_command(group, rest[0])
 
 
-def _report_flag_error(words: str, usage: str, error: FlagError) -> int:
+def _report_flag_error(command_name: str, usage: str, error: FlagError) -> int:
     """Print the error and the usage to stderr, and return status 125."""
-    path = f"{PROGRAM} {words}".rstrip()
+    path = f"{PROGRAM} {command_name}".rstrip()
     sys.stderr.write(
         f"{error.message}\n\nUsage:  {path} {usage}\n\nRun '{path} --help' for more information\n"
     )
-    return FLAG_STATUS
+    return FLAG_ERROR_STATUS
 
 
-def _report_argument_count(words: str, command: Command, complaint: str) -> int:
+def _report_argument_count(command_name: str, command: Command, message: str) -> int:
     """Print the usage error for a wrong number of arguments, and return status 1."""
-    path = f"{PROGRAM} {words}"
-    look = "See" if command.most is None else "Run"
+    path = f"{PROGRAM} {command_name}"
+    verb = "See" if command.max_args is None else "Run"
     sys.stderr.write(
-        f"{PROGRAM}: '{path}' {complaint}\n\nUsage:  {path} {command.usage}\n\n"
-        f"{look} '{path} --help' for more information\n"
+        f"{PROGRAM}: '{path}' {message}\n\nUsage:  {path} {command.usage}\n\n"
+        f"{verb} '{path} --help' for more information\n"
     )
     return 1
 
 
-def _report_failure(words: str, command: Command, error: SampanError) -> int:
+def _report_failure(command_name: str, command: Command, error: SampanError) -> int:
     """Print the error and its hint to stderr, and return the exit status."""
     if isinstance(error, Exit):
         if error.message:
             sys.stderr.write(error.message + "\n")
         return error.status
-    if command.failure_status == FLAG_STATUS:
+    if command.failure_status == FLAG_ERROR_STATUS:
         sys.stderr.write(
-            f"{PROGRAM}: {error.message}\n\nRun '{PROGRAM} {words} --help' for more information\n"
+            f"{PROGRAM}: {error.message}\n\nRun '{PROGRAM} {command_name} --help' for more information\n"
         )
     else:
         sys.stderr.write(error.message + "\n")
@@ -176,34 +178,39 @@ def _report_failure(words: str, command: Command, error: SampanError) -> int:
     return command.failure_status
 
 
-def _run_verb(context: Context, words: str, arguments: list[str]) -> int:
+def _run_subcommand(context: Context, command_name: str, arguments: list[str]) -> int:
     """Parse a subcommand's arguments, run it, and return its status; errors are printed."""
-    command = load(words)
+    command = load_command(command_name)
     try:
-        read = ["--", *arguments] if command.raw else arguments
-        flags, rest = parse(command.flags, read, interspersed=command.interspersed)
+        argv = ["--", *arguments] if command.raw else arguments
+        flags, rest = parse(command.flags, argv, interspersed=command.interspersed)
     except FlagError as error:
-        return _report_flag_error(words, command.usage, error)
+        return _report_flag_error(command_name, command.usage, error)
     except SampanError as error:  # a well-formed value that is not supported
-        return _report_failure(words, command, error)
+        return _report_failure(command_name, command, error)
     if flags.on("help"):
-        from sampan.cli.usage import format_verb_help
+        from sampan.cli.usage import format_command_help
 
-        sys.stdout.write(format_verb_help(words, command))
+        sys.stdout.write(format_command_help(command_name, command))
         return 0
-    if rest and words in GROUPS and not command.raw and not find_row(f"{words} {rest[0]}"):
-        from sampan.cli.usage import complain
+    if (
+        rest
+        and command_name in GROUPS
+        and not command.raw
+        and not find_row(f"{command_name} {rest[0]}")
+    ):
+        from sampan.cli.usage import report_unknown_command
 
-        return complain(words, rest[0])
-    if not command.raw and (complaint := command.count_complaint(len(rest))):
-        return _report_argument_count(words, command, complaint)
-    context.words = words
+        return report_unknown_command(command_name, rest[0])
+    if not command.raw and (message := command.find_arg_count_error(len(rest))):
+        return _report_argument_count(command_name, command, message)
+    context.command_name = command_name
     try:
-        _check_trust(context, command, flags)
+        _check_content_trust(context, command, flags)
         return command.run(context, flags, rest)
     except SampanError as error:
         sys.stdout.flush()
-        return _report_failure(words, command, error)
+        return _report_failure(command_name, command, error)
 
 
 def read_host(flags: Flags) -> str:
@@ -222,18 +229,18 @@ def _check_log_level(flags: Flags) -> None:
         raise Exit(1, f"unable to parse logging level: {level}")
 
 
-def _check_trust(context: Context, command: Command, flags: Flags) -> None:
+def _check_content_trust(context: Context, command: Command, flags: Flags) -> None:
     """Raise SampanError if content trust is requested, because Sampan cannot verify signatures."""
-    if not any(flag.name == NO_TRUST for flag in command.flags):
+    if not any(flag.name == DISABLE_TRUST_FLAG for flag in command.flags):
         return
-    wanted = context.environment.get("DOCKER_CONTENT_TRUST", "").lower() in {"1", "t", "true"}
-    if flags.given(NO_TRUST):
-        wanted = not flags.on(NO_TRUST)
-    if wanted:
+    is_requested = context.environment.get("DOCKER_CONTENT_TRUST", "").lower() in {"1", "t", "true"}
+    if flags.given(DISABLE_TRUST_FLAG):
+        is_requested = not flags.on(DISABLE_TRUST_FLAG)
+    if is_requested:
         raise SampanError(
             "content trust is not supported: signatures can't be checked",
             hint=(
-                f"to skip verification, pass --{NO_TRUST}, "
+                f"to skip verification, pass --{DISABLE_TRUST_FLAG}, "
                 "or set DOCKER_CONTENT_TRUST=0 for all commands"
             ),
         )
@@ -242,24 +249,24 @@ def _check_trust(context: Context, command: Command, flags: Flags) -> None:
 def main(arguments: list[str], environment: dict[str, str]) -> int:
     """Run one command line and return its exit status."""
     try:
-        flags, words = parse(GLOBAL_FLAGS, arguments, interspersed=False)
+        flags, args = parse(GLOBAL_FLAGS, arguments, interspersed=False)
         if flags.on("version"):
             sys.stdout.write(_format_version())
             return 0
         if flags.on("help"):
-            words = []
-        elif words[:1] == ["help"]:
-            words = [*words[1:], "--help"] if words[1:] else []
-        if words[0:1] == ["buildx"] and words[1:2] and words[1][0:1] == "-":
-            words = _reorder(words)
-        verb, taken = find_verb(words)
-        if not verb:
-            return _print_help_or_complain(words)
+            args = []
+        elif args[:1] == ["help"]:
+            args = [*args[1:], "--help"] if args[1:] else []
+        if args[0:1] == ["buildx"] and args[1:2] and args[1][0:1] == "-":
+            args = _move_buildx_flags(args)
+        command_name, word_count = find_subcommand(args)
+        if not command_name:
+            return _print_help_or_error(args)
         _check_log_level(flags)
         context = Context(
             environment,
             host=read_host(flags),
-            chosen=flags.text("context"),
+            context_flag=flags.text("context"),
             tls=find_tls_files(flags, environment),
             config_dir=flags.text("config"),
             debug=flags.on("debug"),
@@ -269,10 +276,10 @@ def main(arguments: list[str], environment: dict[str, str]) -> int:
     except Exit as error:
         sys.stderr.write(error.message + "\n")
         return error.status
-    return _run_verb(context, verb, words[taken:])
+    return _run_subcommand(context, command_name, args[word_count:])
 
 
-def _tolerate_any_output() -> None:
+def _configure_stdout_encoding() -> None:
     """Prevent encoding errors on stdout in an ASCII locale or from undecodable arguments."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         is_unicode = sys.stdout.encoding in {"utf-8", "ascii"}
@@ -291,16 +298,16 @@ def entry() -> int:
     import gc
 
     gc.freeze()  # scanning the objects from interpreter startup would take a millisecond
-    _tolerate_any_output()
+    _configure_stdout_encoding()
     try:
         status = main(sys.argv[1:], dict(os.environ))
         sys.stdout.flush()
     except KeyboardInterrupt:
-        status = INTERRUPTED
+        status = INTERRUPTED_STATUS
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         status = 141  # 128 + SIGPIPE, as if the signal had killed the process
-    if COMPOSE in sys.modules or not AT_EXIT & sys.modules.keys():
+    if COMPOSE_MODULE in sys.modules or not MODULES_WITH_CLEANUP & sys.modules.keys():
         sys.stderr.flush()
         os._exit(status)  # module teardown would take as long as a request
     gc.freeze()  # otherwise interpreter shutdown scans all loaded objects several times

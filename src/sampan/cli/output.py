@@ -30,7 +30,9 @@ PADDING = 3
 LIST_FORMAT = Flag("--format string", "Format output: table, json, or a Go template")
 
 
-def align(lines: Sequence[Sequence[str]], *, least: int = MIN_WIDTH, gap: int = PADDING) -> str:
+def align_columns(
+    lines: Sequence[Sequence[str]], *, min_width: int = MIN_WIDTH, gap: int = PADDING
+) -> str:
     """Format cells in columns; a column spans the adjacent lines that have it, as in tabwriter."""
     padded = [list(cells) for cells in lines]
     for column in range(max(map(len, padded), default=0) - 1):
@@ -39,7 +41,7 @@ def align(lines: Sequence[Sequence[str]], *, least: int = MIN_WIDTH, gap: int = 
             if column < len(cells) - 1:
                 run.append(cells)
             elif run:
-                width = max(least, max(len(row[column]) for row in run) + gap)
+                width = max(min_width, max(len(row[column]) for row in run) + gap)
                 for row in run:
                     row[column] = row[column].ljust(width)
                 run = []
@@ -56,7 +58,9 @@ class Listing:
         self.columns = columns
         self.fields = fields
 
-    def show(self, context: Context, flags: Flags, items: Iterable[object], setting: str) -> None:
+    def print_items(
+        self, context: Context, flags: Flags, items: Iterable[object], config_key: str
+    ) -> None:
         """Print the items using --format, --quiet or `config_key` in config.json, in that order.
 
         --quiet prints IDs, or names if the listing has no ID column.
@@ -66,9 +70,11 @@ class Listing:
             _, identify = self.columns.get("ID") or self.columns["Name"]
             context.out("".join(f"{identify(item)}\n" for item in items))
         else:
-            context.out(self.text(items, format_text or context.config.text(setting)))
+            context.out(self.render(items, format_text or context.config.get_string(config_key)))
 
-    def text(self, items: Iterable[object], format_text: str = "", *, strict: bool = False) -> str:
+    def render(
+        self, items: Iterable[object], format_text: str = "", *, strict: bool = False
+    ) -> str:
         """Format the items. Raises Exit for a bad template; with `strict` also without items."""
         format_text = format_text.strip()
         if format_text in {"", "table"}:
@@ -78,10 +84,10 @@ class Listing:
         return self._render_template(items, format_text, strict=strict)
 
     def _format_default_table(self, items: Iterable[object]) -> str:
-        chosen = [self.columns[name] for name in self.fields]
-        lines = [[str(heading) for heading, _ in chosen]]
-        lines += [[str(value(item)) for _, value in chosen] for item in items]
-        return align(lines)
+        selected = [self.columns[name] for name in self.fields]
+        lines = [[str(heading) for heading, _ in selected]]
+        lines += [[str(value(item)) for _, value in selected] for item in items]
+        return align_columns(lines)
 
     def _make_records(self, items: Iterable[object]) -> list[TemplateRow]:
         """Wrap each item so that a Go template can read its columns."""
@@ -94,13 +100,13 @@ class Listing:
         is_table = format_text.startswith("table ")
         body = format_text[5:].strip() if is_table else format_text
         template = parse_template(unescape(body), offset=6 if is_table else 0)
-        rows = [render(template, record) for record in self._make_records(items)]
+        rows = [render_template(template, record) for record in self._make_records(items)]
         if not is_table and (rows or not strict):
             return "".join(row + "\n" for row in rows)
-        heading = render(template, self._make_heading_record())
+        heading = render_template(template, self._make_heading_record())
         if not is_table:
             return ""
-        return align([row.split("\t") for row in [heading, *rows]])
+        return align_columns([row.split("\t") for row in [heading, *rows]])
 
     def _make_heading_record(self) -> TemplateRow:
         """Build the template row in which each column yields its heading."""
@@ -142,11 +148,11 @@ def parse_template(text: str, *, name: str = "", offset: int = 0, status: int = 
     try:
         return Template(text, name=name, offset=offset)
     except TemplateError as error:
-        words = "failed to parse template" if status == 1 else "template parsing error"
-        raise Exit(status, f"{words}: {error}") from error
+        prefix = "failed to parse template" if status == 1 else "template parsing error"
+        raise Exit(status, f"{prefix}: {error}") from error
 
 
-def render(template: Template, data: object) -> str:
+def render_template(template: Template, data: object) -> str:
     """Render the template with `data`. Raises Exit if template execution fails."""
     from sampan.lib.gotemplate.nodes import TemplateError
 

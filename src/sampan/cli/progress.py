@@ -11,7 +11,7 @@ from sampan.cli.hints import Any, Iterable, TextIO
 from sampan.lib.units import human_size
 
 BAR_WIDTH = 50
-NARROW = 110
+MIN_COLUMNS_FOR_BAR = 110
 
 
 def format_progress(detail: dict[str, Any], columns: int, now_s: float) -> str:
@@ -26,21 +26,21 @@ def format_progress(detail: dict[str, Any], columns: int, now_s: float) -> str:
     if total <= 0:
         return f"{size:>8}"
     bar = ""
-    if columns > NARROW:
-        done = min(int(current * BAR_WIDTH / total), BAR_WIDTH)
-        head = "=" * done + ">"
-        bar = f"[{head}{' ' * max(BAR_WIDTH - done, 0)}] "
+    if columns > MIN_COLUMNS_FOR_BAR:
+        filled = min(int(current * BAR_WIDTH / total), BAR_WIDTH)
+        head = "=" * filled + ">"
+        bar = f"[{head}{' ' * max(BAR_WIDTH - filled, 0)}] "
     counts = "" if detail.get("hidecounts") else f"{size:>8}/{human_size(total)}"
     if current > total:
         counts = f"{size:>8}"
-    left = ""
+    eta = ""
     if columns > 50 and current > 0 and detail.get("start") and current < total:
-        passed = now_s - detail["start"]
-        left = f" {int(passed / current * (total - current))}s"
-    return f"{bar}{counts}{left}"
+        elapsed_s = now_s - detail["start"]
+        eta = f" {int(elapsed_s / current * (total - current))}s"
+    return f"{bar}{counts}{eta}"
 
 
-class Screen:
+class ProgressScreen:
     """Lines by id, redrawn in place: the cursor rests below the last line."""
 
     def __init__(self, out: TextIO, columns: int) -> None:
@@ -50,22 +50,22 @@ class Screen:
 
     def show(self, message: dict[str, Any]) -> None:
         """Redraw the line of a progress message's id; print a new line if it has no id."""
-        identity = message.get("id") or ""
+        item_id = message.get("id") or ""
         detail = message.get("progressDetail") or {}
-        if not identity:
+        if not item_id:
             self._rows.clear()
             self._out.write(self._format_line(message, detail) + "\n")
             return
-        if identity not in self._rows:
-            self._rows[identity] = len(self._rows)
+        if item_id not in self._rows:
+            self._rows[item_id] = len(self._rows)
             self._out.write("\n")
-        above = len(self._rows) - self._rows[identity]
+        above = len(self._rows) - self._rows[item_id]
         text = self._format_line(message, detail)
         self._out.write(f"\033[{above}A\r\033[2K{text}\r\033[{above}B")
 
     def _format_line(self, message: dict[str, Any], detail: dict[str, Any]) -> str:
-        identity = message.get("id") or ""
-        prefix = f"{identity}: " if identity else ""
+        item_id = message.get("id") or ""
+        prefix = f"{item_id}: " if item_id else ""
         text = f"{prefix}{message.get('status', '')}"
         bar = format_progress(detail, self._columns, time.time())
         return f"{text} {bar}".rstrip() if bar else text
@@ -76,8 +76,8 @@ def _format_plain(message: dict[str, Any]) -> str:
     detail = message.get("progressDetail") or {}
     if (detail.get("current") or detail.get("total")) and not detail.get("units"):
         return ""
-    identity = message.get("id") or ""
-    return f"{identity}: {message['status']}\n" if identity else f"{message['status']}\n"
+    item_id = message.get("id") or ""
+    return f"{item_id}: {message['status']}\n" if item_id else f"{message['status']}\n"
 
 
 def show_progress(messages: Iterable[dict[str, Any]], out: TextIO | None) -> None:
@@ -86,7 +86,7 @@ def show_progress(messages: Iterable[dict[str, Any]], out: TextIO | None) -> Non
     if out is not None and out.isatty():
         from sampan.cli.terminal import get_size
 
-        screen = Screen(out, get_size(out.fileno())[1] or 80)
+        screen = ProgressScreen(out, get_size(out.fileno())[1] or 80)
     for message in messages:
         if "error" in message or "errorDetail" in message:
             detail = message.get("errorDetail") or {}

@@ -9,15 +9,15 @@ from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import encode
 
 DEFAULT_DOMAIN = "docker.io"
-INDEX_KEY = "https://index.docker.io/v1/"
+DOCKER_HUB_AUTH_KEY = "https://index.docker.io/v1/"
 
-_LOWER = frozenset("abcdefghijklmnopqrstuvwxyz0123456789")
-_PATH = _LOWER | frozenset("._-/")
-_TAG = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZ_.-") | _LOWER
-_HEX = frozenset("0123456789abcdef")
-MAX_TAG = 128
-MAX_NAME = 255
-NAMES = ("os", "architecture", "variant")
+_LOWER_ALNUM = frozenset("abcdefghijklmnopqrstuvwxyz0123456789")
+_PATH_CHARS = _LOWER_ALNUM | frozenset("._-/")
+_TAG_CHARS = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZ_.-") | _LOWER_ALNUM
+_HEX_DIGITS = frozenset("0123456789abcdef")
+MAX_TAG_LENGTH = 128
+MAX_NAME_LENGTH = 255
+PLATFORM_FIELDS = ("os", "architecture", "variant")
 
 
 class BadReference(InvalidArgument):
@@ -26,26 +26,26 @@ class BadReference(InvalidArgument):
 
 def split_reference(text: str) -> tuple[str, str]:
     """Return an image's canonical name, and its tag or digest or "". Raises BadReference."""
-    if len(text) == 64 and _HEX.issuperset(text):
+    if len(text) == 64 and _HEX_DIGITS.issuperset(text):
         raise BadReference(
             f"invalid repository name ({text}), cannot specify 64-byte hexadecimal strings"
         )
     rest, at, digest = text.partition("@")
-    name, label = _split_tag(rest)
+    name, tag = _split_tag(rest)
     domain, path = split_domain(name)
     _check_path(path)
-    if label and (not _TAG.issuperset(label) or label[0] in ".-" or len(label) > MAX_TAG):
+    if tag and (not _TAG_CHARS.issuperset(tag) or tag[0] in ".-" or len(tag) > MAX_TAG_LENGTH):
         raise BadReference("invalid reference format")
     if at and not _is_digest(digest):
         raise BadReference("invalid reference format")
-    if rest.endswith(":") or len(path) > MAX_NAME:
+    if rest.endswith(":") or len(path) > MAX_NAME_LENGTH:
         raise BadReference("invalid reference format")
-    return f"{domain}/{path}", digest or label
+    return f"{domain}/{path}", digest or tag
 
 
 def _split_tag(text: str) -> tuple[str, str]:
-    name, colon, label = text.rpartition(":")
-    return (name, label) if colon and "/" not in label else (text, "")
+    name, colon, tag = text.rpartition(":")
+    return (name, tag) if colon and "/" not in tag else (text, "")
 
 
 def split_domain(name: str) -> tuple[str, str]:
@@ -69,15 +69,15 @@ def _check_path(path: str) -> None:
     if path.lower() != path:
         raise BadReference(f"invalid reference format: repository name ({path}) must be lowercase")
     parts = path.split("/")
-    if not _PATH.issuperset(path) or not all(
-        part and part[0] in _LOWER and part[-1] in _LOWER for part in parts
+    if not _PATH_CHARS.issuperset(path) or not all(
+        part and part[0] in _LOWER_ALNUM and part[-1] in _LOWER_ALNUM for part in parts
     ):
         raise BadReference("invalid reference format")
 
 
 def _is_digest(text: str) -> bool:
     algorithm, colon, digits = text.partition(":")
-    return bool(algorithm and colon) and len(digits) >= 32 and _HEX.issuperset(digits)
+    return bool(algorithm and colon) and len(digits) >= 32 and _HEX_DIGITS.issuperset(digits)
 
 
 def shorten_name(name: str) -> str:
@@ -85,22 +85,22 @@ def shorten_name(name: str) -> str:
     return name.removeprefix(f"{DEFAULT_DOMAIN}/").removeprefix("library/")
 
 
-def join_reference(name: str, label: str) -> str:
+def join_reference(name: str, tag_or_digest: str) -> str:
     """Return the name with its tag or digest."""
-    if not label:
+    if not tag_or_digest:
         return name
-    return f"{name}@{label}" if ":" in label else f"{name}:{label}"
+    return f"{name}@{tag_or_digest}" if ":" in tag_or_digest else f"{name}:{tag_or_digest}"
 
 
 def get_auth_key(name: str) -> str:
     """Return the key under which config.json keeps the login for an image's registry."""
     domain, _ = split_domain(name)
-    return INDEX_KEY if domain == DEFAULT_DOMAIN else domain
+    return DOCKER_HUB_AUTH_KEY if domain == DEFAULT_DOMAIN else domain
 
 
 def encode_platform(text: str) -> str:
     """Encode os[/arch[/variant]] as the JSON that queries take since API 1.48."""
-    return encode(dict(zip(NAMES, text.lower().split("/"), strict=False)))
+    return encode(dict(zip(PLATFORM_FIELDS, text.lower().split("/"), strict=False)))
 
 
 def make_platform_query(text: str) -> list[tuple[str, str]]:

@@ -8,7 +8,7 @@ map, so the names of the maps are listed here.
 from sampan.cli.hints import Mapping
 from sampan.lib.gotemplate.values import GoStruct, NilList, NilMap
 
-MAPS = frozenset(
+MAP_FIELDS = frozenset(
     {
         "Annotations",
         "AuxiliaryAddresses",
@@ -29,7 +29,7 @@ MAPS = frozenset(
         "Volumes",
     }
 )
-LISTS = frozenset(
+LIST_FIELDS = frozenset(
     {
         "Aliases",
         "Args",
@@ -70,7 +70,7 @@ LISTS = frozenset(
 )
 
 # Go's spelling of a field -> the JSON name.
-SPELLINGS = {
+GO_FIELD_NAMES = {
     "APIVersion": "ApiVersion",
     "DNS": "Dns",
     "DNSOptions": "DnsOptions",
@@ -80,7 +80,7 @@ SPELLINGS = {
 }
 
 # Members with `omitempty`, by the object they belong to; "" is the inspected object itself.
-ABSENT: dict[str, dict[str, object]] = {
+OMITTED_DEFAULTS: dict[str, dict[str, object]] = {
     "": {
         "SizeRw": None,
         "SizeRootFs": None,
@@ -129,13 +129,13 @@ ABSENT: dict[str, dict[str, object]] = {
 
 
 # Go's field order, for objects that engines send in a different order. It affects `json` output.
-ORDER = {
+FIELD_ORDER = {
     "Healthcheck": ("Test", "Interval", "Timeout", "StartPeriod", "StartInterval", "Retries"),
 }
 
 
 # The members of an image's Config that Docker's clients know. Engines add more, always empty.
-IMAGE_CONFIG = (
+IMAGE_CONFIG_FIELDS = (
     *("User", "ExposedPorts", "Env", "Entrypoint", "Cmd", "Volumes", "WorkingDir", "Labels"),
     *("StopSignal", "ArgsEscaped", "Healthcheck", "OnBuild", "Shell"),
 )
@@ -143,9 +143,9 @@ IMAGE_CONFIG = (
 
 def _make_nil(key: str) -> object:
     """Return Go's nil for the JSON member `key`: a nil list, a nil map, or None."""
-    if key in LISTS:
+    if key in LIST_FIELDS:
         return NilList()
-    return NilMap() if key in MAPS else None
+    return NilMap() if key in MAP_FIELDS else None
 
 
 def to_go_value(value: object, key: str = "", parent: str = "") -> object:
@@ -156,24 +156,26 @@ def to_go_value(value: object, key: str = "", parent: str = "") -> object:
         return [to_go_value(member, key, parent) for member in value]
     if not isinstance(value, dict):
         return value
-    if key in MAPS or (key, parent) == ("Config", "LogConfig"):
+    if key in MAP_FIELDS or (key, parent) == ("Config", "LogConfig"):
         return {name: to_go_value(member) for name, member in value.items()}
-    names = [name for name in ORDER.get(key, ()) if name in value]
+    names = [name for name in FIELD_ORDER.get(key, ()) if name in value]
     names += [name for name in value if name not in names]
     members = {name: to_go_value(value[name], name, key) for name in names}
     if not key and "RootFS" in value and value.get("Config"):
         members["Config"] = _convert_image_config(value["Config"])
-    return GoStruct(members, _list_defaults(key, members))
+    return GoStruct(members, _make_defaults(key, members))
 
 
 def _convert_image_config(config: Mapping[str, object]) -> GoStruct:
     """Convert an image's Config. Templates can access its empty fields, but do not print them."""
     members = {name: to_go_value(value, name, "Config") for name, value in config.items()}
-    shown = {name: members[name] for name in IMAGE_CONFIG if config.get(name)}
-    return GoStruct(shown, {**_list_defaults("Config", shown), **members})
+    printed = {name: members[name] for name in IMAGE_CONFIG_FIELDS if config.get(name)}
+    return GoStruct(printed, {**_make_defaults("Config", printed), **members})
 
 
-def _list_defaults(key: str, members: Mapping[str, object]) -> dict[str, object]:
+def _make_defaults(key: str, members: Mapping[str, object]) -> dict[str, object]:
     """Return a template's extra fields for an object: zero values and Go spellings."""
-    spelled = {go: members[name] for go, name in SPELLINGS.items() if name in members}
-    return {**ABSENT.get(key, {}), **spelled}
+    aliases = {
+        go_name: members[name] for go_name, name in GO_FIELD_NAMES.items() if name in members
+    }
+    return {**OMITTED_DEFAULTS.get(key, {}), **aliases}

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from sampan.client.api import Client
 
 # Not forwarded: kernel notifications for this process, and signals that cannot be caught.
-KEPT = frozenset(
+UNFORWARDED_SIGNALS = frozenset(
     {
         _signal.SIGCHLD,
         _signal.SIGPIPE,
@@ -36,11 +36,11 @@ KEPT = frozenset(
         _signal.SIGILL,
     }
 )
-RESIZE_TRIES = 10
-RESIZE_PAUSE_S = 0.01
+RESIZE_ATTEMPTS = 10
+RESIZE_RETRY_DELAY_S = 0.01
 
 
-def forward_to(client: Client, container: str) -> None:
+def forward_signals(client: Client, container: str) -> None:
     """Install signal handlers that forward signals to the container.
 
     Failed requests are ignored, because the container may have exited.
@@ -56,14 +56,16 @@ def forward_to(client: Client, container: str) -> None:
             return
 
     for number in _signal.valid_signals():
-        if number not in KEPT and number < getattr(_signal, "SIGRTMIN", _signal.NSIG):
+        if number not in UNFORWARDED_SIGNALS and number < getattr(
+            _signal, "SIGRTMIN", _signal.NSIG
+        ):
             try:
                 _signal.signal(number, handle)
             except OSError:  # the signal is reserved by the C library
                 continue
 
 
-def _resize(client: Client, path: str, *, more: int = 0) -> bool:
+def _resize(client: Client, path: str, *, extra: int = 0) -> bool:
     """Post the local terminal's size, with `extra` added to rows and columns, to `path`.
 
     Returns False if the request fails. If the size is unknown, sends nothing and returns True.
@@ -74,22 +76,22 @@ def _resize(client: Client, path: str, *, more: int = 0) -> bool:
     if not rows and not columns:
         return True
     try:
-        client.post(path, [("h", str(rows + more)), ("w", str(columns + more))])
+        client.post(path, [("h", str(rows + extra)), ("w", str(columns + extra))])
     except SampanError:
         return False
     return True
 
 
-def follow_window(client: Client, path: str, *, redraw: bool = False) -> None:
+def monitor_tty_size(client: Client, path: str, *, redraw: bool = False) -> None:
     """Resize the terminal at `path` (".../resize") to the local size, now and on every SIGWINCH.
 
     `redraw` sets another size first, which makes programs draw their screen again. The first
     request is retried, since a process that has just started may not have its terminal yet.
     """
     if redraw:
-        _resize(client, path, more=1)
-    for attempt in range(RESIZE_TRIES):
+        _resize(client, path, extra=1)
+    for attempt in range(RESIZE_ATTEMPTS):
         if _resize(client, path):
             break
-        time.sleep(RESIZE_PAUSE_S * (attempt + 1))
+        time.sleep(RESIZE_RETRY_DELAY_S * (attempt + 1))
     _signal.signal(_signal.SIGWINCH, lambda _number, _frame: _resize(client, path) and None)

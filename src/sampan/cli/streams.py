@@ -57,20 +57,20 @@ class FrameWriter:
                 self._left = int.from_bytes(self._header[4:8], "big")
                 self._header = b""
                 continue
-            part = data[: self._left]
+            chunk = data[: self._left]
             data = data[self._left :]
-            self._left -= len(part)
-            self._deliver(part)
+            self._left -= len(chunk)
+            self._write_payload(chunk)
 
-    def _deliver(self, part: bytes) -> None:
+    def _write_payload(self, chunk: bytes) -> None:
         """Write part of a frame to stdout or stderr; raise Exit for an error frame."""
         if self._stream == SYSTEM_ERROR:
-            self._error += part
+            self._error += chunk
             if not self._left:
                 text = self._error.decode("utf-8", "replace")
                 raise Exit(1, f"error from daemon in stream: {text}")
             return
-        write_all(STDERR if self._stream == STDERR else STDOUT, part)
+        write_all(STDERR if self._stream == STDERR else STDOUT, chunk)
 
 
 def copy_output(chunks: Iterable[bytes], *, framed: bool) -> None:

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from types import TracebackType
     from typing import Any
 
-DEFAULT_KEYS = "ctrl-p,ctrl-q"
-_CONTROL = {"@": 0, "[": 27, "\\": 28, "]": 29, "^": 30, "_": 31}
+DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"
+_CONTROL_CODES = {"@": 0, "[": 27, "\\": 28, "]": 29, "^": 30, "_": 31}
 
 
 def get_size(descriptor: int) -> tuple[int, int]:
@@ -61,7 +61,7 @@ class RawMode:
         termios.tcsetattr(self._descriptor, termios.TCSADRAIN, self._saved)
 
 
-def parse_keys(text: str) -> bytes:
+def parse_detach_keys(text: str) -> bytes:
     """Return the bytes that keys such as "ctrl-p,ctrl-q" send. Raises InvalidArgument."""
     keys = bytearray()
     for key in text.split(","):
@@ -70,8 +70,8 @@ def parse_keys(text: str) -> bytes:
             keys += key.encode("latin-1", "replace")
         elif name.startswith("ctrl-") and len(name) == 6 and name[5].isalpha():
             keys.append(ord(name[5]) - ord("a") + 1)
-        elif name.startswith("ctrl-") and name[5:] in _CONTROL:
-            keys.append(_CONTROL[name[5:]])
+        elif name.startswith("ctrl-") and name[5:] in _CONTROL_CODES:
+            keys.append(_CONTROL_CODES[name[5:]])
         else:
             raise InvalidArgument(f"Unknown character: '{key}'")
     return bytes(keys)
@@ -82,7 +82,7 @@ class DetachKeys:
 
     def __init__(self, keys: bytes) -> None:
         self._keys = keys
-        self._seen = 0
+        self._matched = 0
 
     def filter(self, data: bytes) -> tuple[bytes, bool]:
         """Return the bytes to forward, and whether the user has detached."""
@@ -90,13 +90,13 @@ class DetachKeys:
             return data, False
         out = bytearray()
         for byte in data:
-            if byte == self._keys[self._seen]:
-                self._seen += 1
-                if self._seen == len(self._keys):
+            if byte == self._keys[self._matched]:
+                self._matched += 1
+                if self._matched == len(self._keys):
                     return bytes(out), True
                 continue
-            out += self._keys[: self._seen]
-            self._seen = 1 if byte == self._keys[0] else 0
-            if not self._seen:
+            out += self._keys[: self._matched]
+            self._matched = 1 if byte == self._keys[0] else 0
+            if not self._matched:
                 out.append(byte)
         return bytes(out), False

@@ -6,25 +6,25 @@ For a Docker command that Sampan does not support, the error says so instead of 
 import sys
 
 from sampan.cli.command import PROGRAM, Command
-from sampan.cli.commands.help.lessons import list_lessons
+from sampan.cli.commands.help.lessons import list_help_sections
 from sampan.cli.hints import Iterable, Sequence
 from sampan.cli.verbs import (
     ALIASES,
+    EXTRA_NAMES,
     GROUPS,
-    MORE,
     find_row,
-    list_spellings,
     list_summaries,
+    map_names_to_rows,
     read_row,
 )
 from sampan.lib.text.flags import Flag
 from sampan.lib.text.optionlines import format_option, lay_out_options
 
-COMMON = (
+COMMON_COMMANDS = (
     "compose status why ps logs exec run build pull push images "
     "domains updates backup restore undo alerts dashboard"
 )
-NOT_BUILT = {
+UNSUPPORTED_COMMANDS = {
     "backup restore": "restore is a top-level command: see 'sampan restore --help'",
     "buildx dap": "debugging builds is not supported",
     "buildx debug": "debugging builds is not supported",
@@ -49,10 +49,14 @@ NOT_BUILT = {
 }
 
 # Commands known from other tools, mapped to their Sampan equivalents.
-_ELSEWHERE = {"deploy": "compose up -d", "rollback": "compose rollback", "registry": "hub"}
+_EQUIVALENT_COMMANDS = {
+    "deploy": "compose up -d",
+    "rollback": "compose rollback",
+    "registry": "hub",
+}
 
 
-def _format_explanation(flag: Flag) -> str:
+def _format_flag_help(flag: Flag) -> str:
     """Return a flag's help text, followed by its default if it has one."""
     if flag.shown:
         return f"{flag.text} (default {flag.shown})"
@@ -70,7 +74,7 @@ def format_flags(flags: Sequence[Flag]) -> str:
     rows = []
     for flag in sorted((flag for flag in flags if not flag.hidden), key=lambda flag: flag.name):
         kind = {"bool": "", "swap": "bytes"}.get(flag.kind, flag.kind)
-        rows.append((format_option(flag.name, flag.short, kind), _format_explanation(flag)))
+        rows.append((format_option(flag.name, flag.short, kind), _format_flag_help(flag)))
     return "\n".join(lay_out_options(rows))
 
 
@@ -80,95 +84,95 @@ def format_help(usage: str, summary: str, *sections: tuple[str, str]) -> str:
     return "\n\n".join([f"Usage:  {PROGRAM} {usage}".rstrip(), summary, *parts]) + "\n"
 
 
-def format_commands(summaries: Iterable[tuple[str, str]], least: int = 11) -> str:
+def format_commands(summaries: Iterable[tuple[str, str]], min_width: int = 11) -> str:
     """Return the aligned lines of help for pairs of name and summary."""
     pairs = list(summaries)
-    width = max(least, *(len(name) + 1 for name, _ in pairs))
+    width = max(min_width, *(len(name) + 1 for name, _ in pairs))
     return "\n".join(f"  {name.ljust(width)} {summary}" for name, summary in pairs)
 
 
-def format_more(words: str) -> str:
-    """Return the footer of a help page that lists the subcommands of `words`."""
-    return f"\nRun '{PROGRAM} {words}COMMAND --help' for more information on a command.\n"
+def format_footer(prefix: str) -> str:
+    """Return the footer of a help page that lists the subcommands of `prefix`."""
+    return f"\nRun '{PROGRAM} {prefix}COMMAND --help' for more information on a command.\n"
 
 
-def _list_spellings_of(row: str) -> list[str]:
+def _list_names_of(row: str) -> list[str]:
     """Return all names by which the command `row` can be called, aliases included."""
-    mains = [words for words, verb in list_spellings().items() if verb == row]
-    managed = [words for words in mains if " " in words]
-    aliases = [words for words, main in ALIASES.items() if main in mains]
-    return managed + aliases + [words for words in mains if " " not in words]
+    names = [name for name, row_name in map_names_to_rows().items() if row_name == row]
+    grouped = [name for name in names if " " in name]
+    aliases = [name for name, target in ALIASES.items() if target in names]
+    return grouped + aliases + [name for name in names if " " not in name]
 
 
-def _format_verbs(group: str) -> str:
-    known = GROUPS | list_summaries()
+def _format_subcommands(group: str) -> str:
+    summaries = GROUPS | list_summaries()
     return format_commands(
-        (words.removeprefix(f"{group} "), summary)
-        for words, summary in sorted(known.items())
-        if words.rpartition(" ")[0] == group
+        (name.removeprefix(f"{group} "), summary)
+        for name, summary in sorted(summaries.items())
+        if name.rpartition(" ")[0] == group
     )
 
 
-def format_verb_help(words: str, command: Command) -> str:
+def format_command_help(name: str, command: Command) -> str:
     """Return a command's help page, including its subcommands if it is a group such as `backup`."""
-    row = find_row(words)
-    spellings = [f"{PROGRAM} {spelling}" for spelling in _list_spellings_of(row)]
-    is_group = words in GROUPS
+    row = find_row(name)
+    aliases = [f"{PROGRAM} {alias}" for alias in _list_names_of(row)]
+    is_group = name in GROUPS
     page = format_help(
-        f"{words} {command.usage}",
+        f"{name} {command.usage}",
         command.description or read_row(row)[2],
-        ("Aliases", f"  {', '.join(spellings)}" if spellings[1:] else ""),
-        ("Commands", _format_verbs(words) if is_group else ""),
+        ("Aliases", f"  {', '.join(aliases)}" if aliases[1:] else ""),
+        ("Commands", _format_subcommands(name) if is_group else ""),
         ("Options", format_flags(command.flags)),
-        *list_lessons(row),
+        *list_help_sections(row),
     )
-    return page + format_more(f"{words} ") if is_group else page
+    return page + format_footer(f"{name} ") if is_group else page
 
 
 def format_group_help(group: str) -> str:
-    sections = [("Commands", _format_verbs(group)), *list_lessons(group)]
-    return format_help(f"{group} COMMAND", GROUPS[group], *sections) + format_more(f"{group} ")
+    sections = [("Commands", _format_subcommands(group)), *list_help_sections(group)]
+    return format_help(f"{group} COMMAND", GROUPS[group], *sections) + format_footer(f"{group} ")
 
 
 def format_root_help(flags: Sequence[Flag]) -> str:
-    known = GROUPS | list_summaries()
-    common = COMMON.split()
-    rest = sorted(words for words in known.keys() - {*common, *MORE} if words.isalpha())
-    groups = [(words, GROUPS[words]) for words in rest if words in GROUPS]
-    others = [(words, known[words]) for words in rest if words not in GROUPS]
+    summaries = GROUPS | list_summaries()
+    common = COMMON_COMMANDS.split()
+    rest = sorted(name for name in summaries.keys() - {*common, *EXTRA_NAMES} if name.isalpha())
+    groups = [(name, GROUPS[name]) for name in rest if name in GROUPS]
+    others = [(name, summaries[name]) for name in rest if name not in GROUPS]
     page = format_help(
         "[OPTIONS] COMMAND",
         "A Docker-compatible container platform",
-        ("Common Commands", format_commands((words, known[words]) for words in common)),
+        ("Common Commands", format_commands((name, summaries[name]) for name in common)),
         ("Management Commands", format_commands(groups)),
         ("Commands", format_commands(others)),
         ("Global Options", format_flags(flags)),
     )
-    return page + format_more("")
+    return page + format_footer("")
 
 
-def suggest(path: str, word: str, known: Iterable[str]) -> str:
+def format_suggestion(path: str, word: str, candidates: Iterable[str]) -> str:
     """Return a "Did you mean" line after an empty line, or "" if no command is similar."""
     from difflib import get_close_matches
 
-    known = list(known)
-    swapped = [name for name in known if sorted(name) == sorted(word)]
-    nearest = swapped or get_close_matches(word, known, n=1, cutoff=0.6)
+    candidates = list(candidates)
+    anagrams = [name for name in candidates if sorted(name) == sorted(word)]
+    nearest = anagrams or get_close_matches(word, candidates, n=1, cutoff=0.6)
     return f"\nDid you mean '{path} {nearest[0]}'?\n" if nearest else ""
 
 
-def _list_words(group: str) -> list[str]:
+def _list_subcommands(group: str) -> list[str]:
     """Return the commands that may follow the program's name, or a group's."""
-    spellings = [*GROUPS, *list_spellings(), *ALIASES]
-    split_spellings = [words.rpartition(" ") for words in spellings if words[0] != "_"]
-    return [word for before, _, word in split_spellings if before == group]
+    names = [*GROUPS, *map_names_to_rows(), *ALIASES]
+    split_names = [name.rpartition(" ") for name in names if name[0] != "_"]
+    return [subcommand for parent, _, subcommand in split_names if parent == group]
 
 
-def complain(group: str, word: str) -> int:
+def report_unknown_command(group: str, word: str) -> int:
     """Print an error for the unknown command `word` in `group` ("" for top level); return 1."""
-    words = f"{group} {word}".lstrip()
-    if reason := NOT_BUILT.get(words) or NOT_BUILT.get(group):
-        sys.stderr.write(f"{PROGRAM} {words}: {reason}\n")
+    name = f"{group} {word}".lstrip()
+    if reason := UNSUPPORTED_COMMANDS.get(name) or UNSUPPORTED_COMMANDS.get(group):
+        sys.stderr.write(f"{PROGRAM} {name}: {reason}\n")
         return 1
     if group == "backup" and set(word) & set("/:."):
         from shlex import quote
@@ -178,11 +182,11 @@ def complain(group: str, word: str) -> int:
         return 1
     path = f"{PROGRAM} {group}".rstrip()
     usage = f"\nUsage:  {path}\n" if group else ""
-    guess = suggest(path, word, _list_words(group))
-    if words in _ELSEWHERE:
-        guess = f"\nDid you mean '{PROGRAM} {_ELSEWHERE[words]}'?\n"
+    suggestion = format_suggestion(path, word, _list_subcommands(group))
+    if name in _EQUIVALENT_COMMANDS:
+        suggestion = f"\nDid you mean '{PROGRAM} {_EQUIVALENT_COMMANDS[name]}'?\n"
     sys.stderr.write(
-        f"{PROGRAM}: unknown command: {path} {word}\n{guess}"
+        f"{PROGRAM}: unknown command: {path} {word}\n{suggestion}"
         f"{usage}\nRun '{path} --help' for more information\n"
     )
     return 1

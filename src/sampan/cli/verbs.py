@@ -7,11 +7,11 @@ Shell completion uses the argument kinds (see completion/sources.py). `-` means 
 last kind applies to all remaining arguments. To add a subcommand, add a row and its module.
 
 A single-word command from `containers` or `images` is also a subcommand of `container` or `image`,
-under the same name unless `MORE` renames it. `ALIASES` are not listed as commands in help.
+under the same name unless `EXTRA_NAMES` renames it. `ALIASES` are not listed as commands in help.
 """
 
 # A string, so that startup parses only the row that it needs.
-VERBS = """
+COMMAND_TABLE = """
 run | containers.run:RUN | image files | Create and run a new container from an image
 exec | containers.exec:EXEC | running files | Execute a command in a running container
 ps | containers.listing:LS | - | List containers
@@ -244,7 +244,7 @@ __complete | completion:COMPLETE | - | Print completions for a command line
 """
 
 # Additional command names that cannot be derived from the command's module.
-MORE = {
+EXTRA_NAMES = {
     "bake": "buildx bake",
     "builder build": "build",
     "buildx prune": "builder prune",
@@ -256,8 +256,8 @@ MORE = {
     "system info": "info",
     "updates ls": "updates",
 }
-_OF_MODULE = {"container": "containers.", "image": "images."}
-_RENAMED = ("ps", "images", "rmi")
+_MODULE_PREFIXES = {"container": "containers.", "image": "images."}
+_RENAMED_IN_GROUP = ("ps", "images", "rmi")
 
 ALIASES = {
     "alerts list": "alerts ls",
@@ -299,7 +299,7 @@ ALIASES = {
     "stack up": "stack deploy",
 }
 
-MOST_WORDS = 4  # maximum number of words in a command name
+MAX_COMMAND_WORDS = 4  # maximum number of words in a command name
 
 GROUPS = {
     "alerts": "Manage where alerts are sent",
@@ -333,38 +333,50 @@ GROUPS = {
 
 def read_row(row: str) -> list[str]:
     """Return a row's "module:attribute", argument kinds and summary, or [] for an unknown row."""
-    at = VERBS.find(f"\n{row} | ") + 1
-    if not at or "|" in row:
+    start = COMMAND_TABLE.find(f"\n{row} | ") + 1
+    if not start or "|" in row:
         return []
-    return [cell.lstrip() for cell in VERBS[at : VERBS.index("\n", at)].split(" | ")[1:]]
+    return [
+        cell.lstrip()
+        for cell in COMMAND_TABLE[start : COMMAND_TABLE.index("\n", start)].split(" | ")[1:]
+    ]
 
 
 def list_rows() -> list[str]:
-    """Return the command names of all rows in VERBS."""
-    return [line.partition(" | ")[0] for line in VERBS.strip().splitlines()]
+    """Return the command names of all rows in COMMAND_TABLE."""
+    return [line.partition(" | ")[0] for line in COMMAND_TABLE.strip().splitlines()]
 
 
-def find_row(spelling: str) -> str:
-    """Return the name of the VERBS row for a command such as "container run", or ""."""
-    if read_row(spelling):
-        return spelling
-    if spelling in MORE:
-        return MORE[spelling]
-    group, _, verb = spelling.partition(" ")
-    module = _OF_MODULE.get(group)
-    if module and verb not in _RENAMED and "".join(read_row(verb)).startswith(module):
-        return verb
+def find_row(name: str) -> str:
+    """Return the name of the COMMAND_TABLE row for a command such as "container run", or ""."""
+    if read_row(name):
+        return name
+    if name in EXTRA_NAMES:
+        return EXTRA_NAMES[name]
+    group, _, subcommand = name.partition(" ")
+    module = _MODULE_PREFIXES.get(group)
+    if (
+        module
+        and subcommand not in _RENAMED_IN_GROUP
+        and "".join(read_row(subcommand)).startswith(module)
+    ):
+        return subcommand
     return ""
 
 
-def list_spellings() -> dict[str, str]:
-    """Map every command name, except `ALIASES`, to the name of its VERBS row."""
+def map_names_to_rows() -> dict[str, str]:
+    """Map every command name, except `ALIASES`, to the name of its COMMAND_TABLE row."""
     rows = list_rows()
-    managed = (f"{group} {verb}" for group in _OF_MODULE for verb in rows if " " not in verb)
-    spellings = {words: words for words in rows} | MORE
-    return spellings | {words: row for words in managed if (row := find_row(words))}
+    grouped = (
+        f"{group} {subcommand}"
+        for group in _MODULE_PREFIXES
+        for subcommand in rows
+        if " " not in subcommand
+    )
+    rows_by_name = {name: name for name in rows} | EXTRA_NAMES
+    return rows_by_name | {name: row for name in grouped if (row := find_row(name))}
 
 
 def list_summaries() -> dict[str, str]:
     """Map each command name to its summary."""
-    return {words: read_row(row)[2] for words, row in list_spellings().items()}
+    return {name: read_row(row)[2] for name, row in map_names_to_rows().items()}

@@ -101,11 +101,11 @@ class MovingBack:
                 if image.id not in data.images.values():
                     progress = self._report.begin(f"image {name_image(image)}", image.size)
                     keep_image(self._ours, image, self._journal.locate_archive(image.id), progress)
-            self._report.say("stopping this engine's containers")
+            self._report.print_line("stopping this engine's containers")
             for container in data.source.containers:  # or they'd run alongside Docker's
                 keep_stopped(self._ours, container["Id"])
             stop_containers(self._ours, data.source.running)
-            self._report.say("disabling this engine")
+            self._report.print_line("disabling this engine")
             processes.switch_off(self._ours.endpoint.path, processes.SAMPAN)
         processes.clear_bridges(data.source.networks)
 
@@ -166,7 +166,7 @@ class MovingBack:
             return False
         if data.old is None or not is_other(self._docker, self._ours):
             return False
-        start_again(self._docker, sort_to_start(data.source.running), self._report.say)
+        start_again(self._docker, sort_to_start(data.source.running), self._report.print_line)
         withdraw_settings(data.settings)
         self._journal.forget_copies()
         data.stage = TakeOverStage.PREPARING
@@ -216,7 +216,9 @@ class MovingBack:
             target = layers.read_upper_path(container)
             if layers.read_upper_path(present) is None or target is None:
                 name = name_container(container)
-                self._report.say(f"{name}: its own files are as they were when it left Docker")
+                self._report.print_line(
+                    f"{name}: its own files are as they were when it left Docker"
+                )
             else:
                 layers.copy_upper(present, target, lambda _: None, owners)
             if container.get("LogPath"):
@@ -256,7 +258,7 @@ class MovingBack:
         unmoved = [
             container for container in data.docker.containers if container["Id"] in data.unmoved
         ]
-        failures = maker.failures + start_again(self._docker, unmoved, self._report.say)
+        failures = maker.failures + start_again(self._docker, unmoved, self._report.print_line)
         if not failures:
             data.stage = TakeOverStage.RETURNED
             self._journal.clear_archives()
@@ -284,8 +286,10 @@ class MovingBack:
         if container["Name"] in names:
             old = f"{name}-{identifier[:12]}"
             self._docker.post(f"/containers/{identifier}/rename", [("name", old)])
-            self._report.say(
+            self._report.print_line(
                 f"{name}: replaced since the migration; Docker's old container is now named {old}"
             )
         else:
-            self._report.say(f"{name}: removed since the migration; remains stopped in Docker")
+            self._report.print_line(
+                f"{name}: removed since the migration; remains stopped in Docker"
+            )

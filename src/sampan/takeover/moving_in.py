@@ -72,7 +72,7 @@ class MovingIn:
     def leave_docker(self) -> None:
         """Stop Docker's containers, then stop and disable dockerd."""
         self.stop_docker()
-        self._report.say("disabling dockerd")
+        self._report.print_line("disabling dockerd")
         path = self.docker.endpoint.path
         data = self.journal.data
         # Record the service first: after an interruption, it couldn't be detected any more.
@@ -97,7 +97,7 @@ class MovingIn:
         data.old = data.docker = old
         data.stage = TakeOverStage.SWITCHING
         self.journal.save()
-        self._report.say("stopping Docker's containers")
+        self._report.print_line("stopping Docker's containers")
         moving = [
             container for container in old.running if not explain_unmovable_container(container)
         ]

@@ -59,7 +59,7 @@ class MoveReporter(Protocol):
     def begin(self, what: str, total: int) -> Progress:
         """Start a progress bar of `total` bytes, and return the function that advances it."""
 
-    def say(self, text: str) -> None:
+    def print_line(self, text: str) -> None:
         """Print a line."""
 
 
@@ -103,7 +103,7 @@ class Maker:
         except (EngineError, SuccessorNameTaken, OSError) as error:
             self.failures += 1
             reason = error.detail if isinstance(error, EngineError) else str(error)
-            self._report.say(f"{what}: {reason}")
+            self._report.print_line(f"{what}: {reason}")
         self._journal.save()
 
     # --- volumes ----------------------------------------------------------------------------------
@@ -130,7 +130,7 @@ class Maker:
         done[name] = False  # record it first, so that a resumed run recognizes the volume
         self._journal.save()
         if limit := (volume.get("Options") or {}).get("size"):
-            self._report.say(f"volume {name}: without its limit of {limit}")
+            self._report.print_line(f"volume {name}: without its limit of {limit}")
         request = define_volume(codec.convert(volume, VolumeView))
         made = self._client.post("/volumes/create", body=codec.to_plain(request))
         if has_own_folder(volume):
@@ -222,7 +222,9 @@ class Maker:
         target = layers.find_upper(self._client, made)
         kept = self._journal.locate_archive(container["Id"])
         if target is None:
-            self._report.say(f"{name_container(container)}: starts with only its image's files")
+            self._report.print_line(
+                f"{name_container(container)}: starts with only its image's files"
+            )
         elif layers.read_upper_path(container) is not None:
             size = self._old.sizes.get(container["Id"], 0)
             progress = self._report.begin(f"container {name_container(container)}", size)

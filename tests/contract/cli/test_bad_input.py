@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from integration.forks import SAMPAN
-from sampan.cli.main import load
+from sampan.cli.main import load_command
 from sampan.cli.verbs import list_summaries
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flags
@@ -16,7 +16,7 @@ VALUES = ("", " ", " 1", "1 ", "1.5", "-1", "1/0", "1e999", "9" * 400, "²", "="
 
 
 def test_every_flag_accepts_or_refuses_any_value():
-    flags = {flag for words in list_summaries() for flag in load(words).flags}
+    flags = {flag for words in list_summaries() for flag in load_command(words).flags}
     assert len(flags) > 500
     for flag in flags:
         for value in VALUES:

@@ -23,7 +23,7 @@ class Silence:
     def begin(self, what, total):
         return lambda count: None
 
-    def say(self, text):
+    def print_line(self, text):
         pass
 
 

@@ -6,16 +6,16 @@ import pytest
 
 from sampan.cli.commands.compose import main as compose
 from sampan.cli.main import main
-from sampan.cli.verbs import ALIASES, GROUPS, list_rows, list_spellings
+from sampan.cli.verbs import ALIASES, GROUPS, list_rows, map_names_to_rows
 
 HUB_VERBS = {
     "user": ("add", "passwd", "list", "remove", "quota"),
     "org": ("add", "list", "remove", "quota", "member"),
 }
 COMMANDS = [
-    *(words for words in list_spellings() if not words.startswith("__")),
+    *(words for words in map_names_to_rows() if not words.startswith("__")),
     *(group for group in GROUPS if group not in list_rows()),
-    *(f"compose {name}" for name in compose.VERBS),
+    *(f"compose {name}" for name in compose.SUBCOMMANDS),
     *(f"hub {noun} {verb}" for noun, verbs in HUB_VERBS.items() for verb in verbs),
 ]
 _ENTRY = re.compile(r"^ {2,6}(-\w(?: \w+)?, )?--?[\w-]+")

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from sampan.cli.main import load
-from sampan.cli.verbs import ALIASES, GROUPS, list_spellings, read_row
+from sampan.cli.main import load_command
+from sampan.cli.verbs import ALIASES, GROUPS, map_names_to_rows, read_row
 
 HEAVY = (
     "re", "json", "typing", "enum", "dataclasses", "socket", "asyncio", "msgspec", "argparse",
@@ -15,11 +15,11 @@ HEAVY = (
 
 
 def test_every_verb_loads_and_has_a_summary():
-    for words, row in list_spellings().items():
-        assert load(words).usage is not None
+    for words, row in map_names_to_rows().items():
+        assert load_command(words).usage is not None
         assert list(map(bool, read_row(row))) == [True] * 3
         assert " " not in words or words.split()[0] in GROUPS
-    assert set(ALIASES.values()) <= set(list_spellings())
+    assert set(ALIASES.values()) <= set(map_names_to_rows())
 
 
 def test_importing_the_entry_point_loads_nothing_heavy():

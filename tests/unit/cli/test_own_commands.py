@@ -199,7 +199,7 @@ def test_a_silent_repository_does_not_hold_the_shell(sampan, engine):
     engine.answers.clear()
     engine.on("POST", "/backups/list", hijack=stay_silent)
     assert sampan("__complete", "restore", "--backup", "") == (0, ":none\n", "")
-    assert 0 < timers[0] <= own_sources.REPOSITORY_WAIT_S
+    assert 0 < timers[0] <= own_sources.REPOSITORY_TIMEOUT_S
 
 
 def test_the_first_page_begins_with_everyday_commands(sampan):

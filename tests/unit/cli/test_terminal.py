@@ -2,15 +2,15 @@ import io
 
 import pytest
 
-from sampan.cli.progress import Screen, format_progress
-from sampan.cli.terminal import DetachKeys, parse_keys
+from sampan.cli.progress import ProgressScreen, format_progress
+from sampan.cli.terminal import DetachKeys, parse_detach_keys
 from sampan.errors import InvalidArgument
 
 
 def test_detach_keys_are_parsed():
-    assert parse_keys("ctrl-p,ctrl-q,a,ctrl-X,ctrl-[") == b"\x10\x11a\x18\x1b"
+    assert parse_detach_keys("ctrl-p,ctrl-q,a,ctrl-X,ctrl-[") == b"\x10\x11a\x18\x1b"
     with pytest.raises(InvalidArgument):
-        parse_keys("ctrl-?!")
+        parse_detach_keys("ctrl-?!")
 
 
 def test_the_sequence_detaches_and_is_not_passed_on():
@@ -35,7 +35,7 @@ def test_progress_bars():
 
 def test_layers_are_redrawn_in_place():
     out = io.StringIO()
-    screen = Screen(out, 80)
+    screen = ProgressScreen(out, 80)
     screen.show({"id": "a", "status": "Waiting"})
     screen.show({"id": "b", "status": "Waiting"})
     screen.show({"id": "a", "status": "Done"})

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from sampan.cli.commands.recorder.status import _list_facts
+from sampan.cli.commands.recorder.status import _format_timeline
 from sampan.recorder.narrator import EventTranslator, FactEntry
 from sampan.recorder.problems import Problems
 from sampan.recorder.settings import parse_recording
@@ -47,4 +47,4 @@ async def test_a_later_crash_and_its_end_name_the_failed_update(failure):
 
 async def test_the_timeline_names_the_service_between_its_tasks(failure):
     facts = [entry.fact for entry in (make_crash("web.1"), make_crash("web.2"), failure)]
-    assert "web failed to update" in _list_facts("web", msgspec.to_builtins(facts))[-1]
+    assert "web failed to update" in _format_timeline("web", msgspec.to_builtins(facts))[-1]

@@ -40,7 +40,7 @@ class Engine:
 
 
 class Report(list):
-    say = list.append
+    print_line = list.append
 
     def begin(self, what, total):
         return lambda count: None
@@ -145,7 +145,7 @@ def test_one_container_that_cannot_start_keeps_no_other():
     docker.found["/containers/bad/start"] = EngineError(500, "port is taken")
     report = Report()
     containers = [container("gone"), container("bad"), container("good", Paused=True)]
-    assert start_again(docker, containers, report.say) == 1
+    assert start_again(docker, containers, report.print_line) == 1
     assert docker.posted == ["/containers/good/start", "/containers/good/pause"]
     assert "port is taken" in report[0]
 

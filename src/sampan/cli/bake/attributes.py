@@ -15,19 +15,21 @@ class UnknownTarget(NotFound):
         super().__init__(f"failed to find target {name}")
 
 
-def _read_texts(value: object) -> list[str]:
+def _read_string_list(value: object) -> list[str]:
     """Convert a list value to strings, without nulls, empty strings and repeats."""
     texts = [to_text(item) for item in to_list(value) if item is not None]
     return [text for text in dict.fromkeys(texts) if text]
 
 
-def _read_members(value: object) -> dict[str, str]:
+def _read_string_map(value: object) -> dict[str, str]:
     """Convert an object value to a dict of strings, without its null members."""
     members = to_object(value).items()
     return {name: to_text(member) for name, member in members if member is not None}
 
 
-def _read_items(plain: Callable[[str], dict[str, Any]]) -> Callable[[object], list[Target]]:
+def _make_entry_list_reader(
+    expand_shorthand: Callable[[str], dict[str, Any]],
+) -> Callable[[object], list[Target]]:
     """Return a reader of lists of objects or `key=value` strings, with a shorthand fallback."""
 
     def read_item(item: object) -> dict[str, Any]:
@@ -39,14 +41,14 @@ def _read_items(plain: Callable[[str], dict[str, Any]]) -> Callable[[object], li
             }
         text = to_text(item)
         try:
-            return parse_pairs(text) if "=" in text else plain(text)
+            return parse_pairs(text) if "=" in text else expand_shorthand(text)
         except ValueError as error:
             raise BadHcl(str(error)) from error
 
-    return lambda value: _drop_repeated(read_item(item) for item in to_list(value) if item != "")
+    return lambda value: _deduplicate(read_item(item) for item in to_list(value) if item != "")
 
 
-def _read_agent(item: object) -> dict[str, Any]:
+def _read_ssh_entry(item: object) -> dict[str, Any]:
     """Parse an ssh entry `id[=path,...]` to a dict; return a dict unchanged."""
     if isinstance(item, dict):
         return item
@@ -54,30 +56,30 @@ def _read_agent(item: object) -> dict[str, Any]:
     return {"id": name, "paths": paths.split(",")} if equals else {"id": name}
 
 
-def _drop_repeated(items: Iterable[Any]) -> list[Any]:
+def _deduplicate(items: Iterable[Any]) -> list[Any]:
     unique: list[Any] = []
     unique += (item for item in items if item not in unique)
     return unique
 
 
-def _read_cache(text: str) -> dict[str, str]:
+def _expand_cache_shorthand(text: str) -> dict[str, str]:
     """Expand a bare image reference to a cache entry of type registry."""
     return {"type": "registry", "ref": text}
 
 
-def _read_output(text: str) -> dict[str, str]:
+def _expand_output_shorthand(text: str) -> dict[str, str]:
     """Expand a bare destination to an output entry: tar for "-", else local."""
     return {"type": "tar" if text == "-" else "local", "dest": text}
 
 
-def _refuse(text: str) -> dict[str, str]:
+def _reject_shorthand(text: str) -> dict[str, str]:
     """Raise ValueError for an entry's short form, where the attribute has none."""
     raise ValueError(f"invalid value {text}")
 
 
 def _read_secrets(value: object) -> list[Target]:
     """Parse a bake target's secrets to dicts with `id` and `src` or `env`."""
-    secrets = _read_items(_refuse)(value)
+    secrets = _make_entry_list_reader(_reject_shorthand)(value)
     return [
         {"src" if key == "source" else key: text for key, text in item.items() if key != "type"}
         if item.get("type") != "env" or "env" in item
@@ -86,8 +88,8 @@ def _read_secrets(value: object) -> list[Target]:
     ]
 
 
-_read_caches = _read_items(_read_cache)
-_read_policies = _read_items(_refuse)
+_read_caches = _make_entry_list_reader(_expand_cache_shorthand)
+_read_policies = _make_entry_list_reader(_reject_shorthand)
 
 
 def _read_attestations(value: object) -> list[Target]:
@@ -96,60 +98,64 @@ def _read_attestations(value: object) -> list[Target]:
 
 
 # In the output order of `--print`.
-FORMS: dict[str, Callable[[object], Any]] = {
+ATTRIBUTE_READERS: dict[str, Callable[[object], Any]] = {
     "description": to_text,
-    "inherits": _read_texts,
-    "annotations": _read_texts,
+    "inherits": _read_string_list,
+    "annotations": _read_string_list,
     "attest": _read_attestations,
     "context": to_text,
-    "contexts": _read_members,
+    "contexts": _read_string_map,
     "dockerfile": to_text,
     "dockerfile-inline": to_text,
-    "args": _read_members,
-    "labels": _read_members,
-    "tags": _read_texts,
+    "args": _read_string_map,
+    "labels": _read_string_map,
+    "tags": _read_string_list,
     "cache-from": _read_caches,
     "cache-to": _read_caches,
     "target": to_text,
     "secret": _read_secrets,
-    "ssh": lambda value: _drop_repeated(_read_agent(item) for item in to_list(value)),
-    "platforms": _read_texts,
-    "output": _read_items(_read_output),
+    "ssh": lambda value: _deduplicate(_read_ssh_entry(item) for item in to_list(value)),
+    "platforms": _read_string_list,
+    "output": _make_entry_list_reader(_expand_output_shorthand),
     "pull": to_boolean,
     "no-cache": to_boolean,
     "network": to_text,
-    "no-cache-filter": _read_texts,
+    "no-cache-filter": _read_string_list,
     "shm-size": to_text,
-    "ulimits": _read_texts,
+    "ulimits": _read_string_list,
     "call": to_text,
-    "entitlements": _read_texts,
-    "extra-hosts": _read_members,
-    "resources": _read_members,
+    "entitlements": _read_string_list,
+    "extra-hosts": _read_string_map,
+    "resources": _read_string_map,
     "policy": _read_policies,
 }
-_OBJECTS = frozenset(key for key, form in FORMS.items() if form is _read_members)
-LISTS = (
-    FORMS.keys() - _OBJECTS - {key for key, form in FORMS.items() if form in (to_text, to_boolean)}
+_MAP_ATTRIBUTES = frozenset(
+    key for key, form in ATTRIBUTE_READERS.items() if form is _read_string_map
+)
+LIST_ATTRIBUTES = (
+    ATTRIBUTE_READERS.keys()
+    - _MAP_ATTRIBUTES
+    - {key for key, form in ATTRIBUTE_READERS.items() if form in (to_text, to_boolean)}
 )
 # Lists that are appended to the inherited value. Other lists replace it.
-_ADDED = LISTS - {"inherits", "platforms", "tags", "cache-to", "output"}
-_OTHER_NAMES = {"platform": "platforms", "secrets": "secret"}  # in --set
+_APPENDED_ATTRIBUTES = LIST_ATTRIBUTES - {"inherits", "platforms", "tags", "cache-to", "output"}
+_ALIASES = {"platform": "platforms", "secrets": "secret"}  # in --set
 
 
 def read_attribute(key: str, value: object) -> Any:
     """Return an attribute's value as `--print` shows it; None stays None. Raises BadHcl."""
     try:
-        return None if value is None else FORMS[key](value)
+        return None if value is None else ATTRIBUTE_READERS[key](value)
     except BadHcl as error:
         raise BadHcl(f"{key}: {error.message}") from error
 
 
-def lay_over(target: Target, more: Mapping[str, Any]) -> None:
+def merge_attributes(target: Target, attributes: Mapping[str, Any]) -> None:
     """Merge `attributes` into `target` in place: maps are merged, some lists are appended."""
-    for key, value in more.items():
-        if key in _OBJECTS and value is not None:
+    for key, value in attributes.items():
+        if key in _MAP_ATTRIBUTES and value is not None:
             target[key] = {**target.get(key, {}), **value}
-        elif key in _ADDED and value is not None:
+        elif key in _APPENDED_ATTRIBUTES and value is not None:
             target[key] = read_attribute(key, [*target.get(key, []), *value])
         elif value is not None:
             target[key] = value
@@ -160,17 +166,17 @@ class Overrides:
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._environment = environment
-        self._found: dict[str, dict[str, tuple[list[str], bool]]] = {}
+        self._by_target: dict[str, dict[str, tuple[list[str], bool]]] = {}
 
-    def add(self, word: str, targets: Iterable[str]) -> None:
+    def add(self, override: str, targets: Iterable[str]) -> None:
         """Record one `--set` override for the targets that match its pattern.
 
         Raises InvalidArgument for invalid syntax, and UnknownTarget if no target matches.
         """
-        path, equals, value = word.partition("=")
+        path, equals, value = override.partition("=")
         pattern, dot, key = path.removesuffix("+").partition(".")
         if not dot or not (equals or key.startswith("args.")):
-            raise InvalidArgument(f"invalid override {word}: expected target.name=value")
+            raise InvalidArgument(f"invalid override {override}: expected target.name=value")
         matching = [target for target in targets if fnmatchcase(target, pattern)]
         if not matching:
             raise UnknownTarget(pattern)
@@ -180,42 +186,48 @@ class Overrides:
                 return
             value = self._environment[name]
         for target in matching:
-            changes = self._found.setdefault(target, {})
+            changes = self._by_target.setdefault(target, {})
             values, _ = changes.get(key, ([], False))
             changes[key] = [*values, value], path.endswith("+")
 
     def apply(self, name: str, target: Target) -> None:
         """Apply the changes for `name` to `target`. Raises InvalidArgument for an unknown key."""
-        for path, (values, adds) in self._found.get(name, {}).items():
+        for path, (values, is_append) in self._by_target.get(name, {}).items():
             key, _, member = path.partition(".")
-            key = _OTHER_NAMES.get(key, key)
+            key = _ALIASES.get(key, key)
             if key in {"load", "push"}:
-                target["output"] = _set_destination(
+                target["output"] = _toggle_output(
                     target.get("output", []), key, to_boolean(values[-1])
                 )
-            elif key not in FORMS or key == "inherits" or bool(member) != (key in _OBJECTS):
+            elif (
+                key not in ATTRIBUTE_READERS
+                or key == "inherits"
+                or bool(member) != (key in _MAP_ATTRIBUTES)
+            ):
                 raise InvalidArgument(f"unknown key: {path}")
             elif member:
                 target[key] = {**target.get(key, {}), member: values[-1]}
-            elif key not in LISTS:
+            elif key not in LIST_ATTRIBUTES:
                 target[key] = read_attribute(key, values[-1])
-            elif adds or key in {"annotations", "attest", "entitlements"}:
-                lay_over(target, {key: [*target.get(key, []), *read_attribute(key, values)]})
+            elif is_append or key in {"annotations", "attest", "entitlements"}:
+                merge_attributes(
+                    target, {key: [*target.get(key, []), *read_attribute(key, values)]}
+                )
             else:
                 target[key] = read_attribute(key, values)
 
 
-def _set_destination(outputs: list[Target], key: str, wanted: bool) -> list[Target]:
+def _toggle_output(outputs: list[Target], key: str, enabled: bool) -> list[Target]:
     """Return the outputs with `push` or `load` switched on or off; file outputs are kept."""
     if key == "push":
         outputs = [
-            {**output, "push": to_text(wanted)} if output["type"] == "image" else output
+            {**output, "push": to_text(enabled)} if output["type"] == "image" else output
             for output in outputs
-            if wanted or output["type"] != "registry"
+            if enabled or output["type"] != "registry"
         ]
-        more = {"type": "image", "push": "true"}
-        is_free = all(output["type"] == "docker" for output in outputs)
+        extra = {"type": "image", "push": "true"}
+        can_append = all(output["type"] == "docker" for output in outputs)
     else:
-        more = {"type": "docker"}
-        is_free = all(output["type"] in {"image", "registry", "oci"} for output in outputs)
-    return [*outputs, more] if wanted and is_free else outputs
+        extra = {"type": "docker"}
+        can_append = all(output["type"] in {"image", "registry", "oci"} for output in outputs)
+    return [*outputs, extra] if enabled and can_append else outputs

@@ -3,12 +3,12 @@
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
 
-def find_host(prefix: str, number: int) -> str:
+def compute_host(prefix: str, number: int) -> str:
     """Return address `number` of a network; a negative number counts from its end."""
     return str(_parse_network(prefix)[number])
 
 
-def find_mask(prefix: str) -> str:
+def compute_netmask(prefix: str) -> str:
     """Return the dotted netmask of an IPv4 network in CIDR notation."""
     network = _parse_network(prefix)
     if network.version != 4:
@@ -16,28 +16,28 @@ def find_mask(prefix: str) -> str:
     return str(network.netmask)
 
 
-def find_subnet(prefix: str, more_bits: int, number: int) -> str:
-    """Return subnet `number` of a CIDR network whose prefix grows by `more_bits`."""
+def compute_subnet(prefix: str, new_bits: int, number: int) -> str:
+    """Return subnet `number` of a CIDR network whose prefix grows by `new_bits`."""
     network = _parse_network(prefix)
-    if not 0 <= number < 1 << more_bits:
-        raise ValueError(f"{more_bits} bits are not enough for the number {number}")
+    if not 0 <= number < 1 << new_bits:
+        raise ValueError(f"{new_bits} bits are not enough for the number {number}")
     return _format_subnet(
-        network, int(network.network_address), network.prefixlen + more_bits, number
+        network, int(network.network_address), network.prefixlen + new_bits, number
     )
 
 
-def list_subnets(prefix: str, *more_bits: int) -> list[str]:
-    """Return consecutive subnets whose prefixes are longer by `more_bits`, each aligned."""
+def list_subnets(prefix: str, *new_bits: int) -> list[str]:
+    """Return consecutive subnets whose prefixes are longer by `new_bits`, each aligned."""
     network = _parse_network(prefix)
-    free = int(network.network_address)
+    next_address = int(network.network_address)
     subnets = []
-    for bits in more_bits:
+    for bits in new_bits:
         length = network.prefixlen + bits
         size = 1 << (network.max_prefixlen - length)
-        free = -(-free // size) * size
-        subnets.append(_format_subnet(network, free, length, 0))
-        free += size
-    if free > int(network.broadcast_address) + 1:
+        next_address = -(-next_address // size) * size
+        subnets.append(_format_subnet(network, next_address, length, 0))
+        next_address += size
+    if next_address > int(network.broadcast_address) + 1:
         raise ValueError(f"{prefix} is too small for these networks")
     return subnets
 

@@ -2,7 +2,7 @@
 
 import os
 
-from sampan.cli.bake.attributes import LISTS
+from sampan.cli.bake.attributes import LIST_ATTRIBUTES
 from sampan.cli.commands.compose.builds.bakefile import format_bake_file
 from sampan.cli.hints import Any, Mapping
 from sampan.compose.load.load import LoadOptions, load_project
@@ -12,26 +12,26 @@ from sampan.lib.jsontext import decode
 Target = dict[str, Any]
 
 
-_COMPOSE_LABELS = "com.docker.compose."
+_COMPOSE_LABEL_PREFIX = "com.docker.compose."
 
 
-def read_services(names: list[str], environment: Mapping[str, str]) -> dict[str, Target]:
+def load_compose_targets(files: list[str], environment: Mapping[str, str]) -> dict[str, Target]:
     """Return a target for each built service; dots in names become `_`. Raises InvalidArgument."""
-    project = load_project(LoadOptions(files=names, environment=environment, profiles=["*"]))
+    project = load_project(LoadOptions(files=files, environment=environment, profiles=["*"]))
     services = [service for service in project.services.values() if service.build is not None]
     targets = {}
     for name, target in decode(format_bake_file(project, services, {}))["target"].items():
         service = project.services[name]
         assert service.build is not None
         labels = target.pop("labels", {}).items()
-        target["labels"] = {k: v for k, v in labels if not k.startswith(_COMPOSE_LABELS)}
+        target["labels"] = {k: v for k, v in labels if not k.startswith(_COMPOSE_LABEL_PREFIX)}
         target["tags"] = list(service.build.tags)
         target.pop("output", None)
         if target.get("dockerfile", "").startswith("/"):  # else inline, or in a remote context
             target["dockerfile"] = os.path.relpath(target["dockerfile"], target["context"])
         target["context"] = _make_relative(target["context"])
-        target |= _list_limits(service.build)
-        _add_x_bake(target, service.build.extensions.get("x-bake") or {})
+        target |= _make_extra_attributes(service.build)
+        _merge_x_bake(target, service.build.extensions.get("x-bake") or {})
         target["tags"] = target["tags"] or [service.image]
         targets[name.replace(".", "_")] = target
     return targets
@@ -42,7 +42,7 @@ def _make_relative(path: str) -> str:
     return os.path.relpath(path) if path.startswith("/") else path
 
 
-def _list_limits(build: BuildSection) -> Target:
+def _make_extra_attributes(build: BuildSection) -> Target:
     """Return the attributes that Docker Compose leaves out of its own bake files."""
     limits = build.ulimits.items()
     return {
@@ -57,11 +57,11 @@ def _list_limits(build: BuildSection) -> Target:
     }
 
 
-def _add_x_bake(target: Target, more: Mapping[str, Any]) -> None:
+def _merge_x_bake(target: Target, extension: Mapping[str, Any]) -> None:
     """Merge the fields of `x-bake` into `target`. A list may be a space-separated string."""
-    for key, value in more.items():
-        if key in LISTS:
-            words = value.split() if isinstance(value, str) else value
-            target[key] = [*(target.get(key) or []), *words]
+    for key, value in extension.items():
+        if key in LIST_ATTRIBUTES:
+            items = value.split() if isinstance(value, str) else value
+            target[key] = [*(target.get(key) or []), *items]
         else:
             target[key] = {**value, **target.get(key, {})} if isinstance(value, dict) else value

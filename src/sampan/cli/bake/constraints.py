@@ -14,59 +14,61 @@ from sampan.cli.bake.values import (
 )
 from sampan.cli.hints import Any, Callable, Mapping, Sequence
 
-Convert = Callable[[object], Any]
+Converter = Callable[[object], Any]
 
 
-class Kinds:
+class TypeScope:
     """The scope of type expressions such as `list(string)`, which evaluate to converters."""
 
-    def find(self, name: str) -> object:
+    def resolve(self, name: str) -> object:
         """Return the converter of a simple type. Raises BadHcl."""
-        if name not in _SIMPLE:
+        if name not in _PRIMITIVE_TYPES:
             raise BadHcl(f"unknown type {name!r}")
-        return _SIMPLE[name]
+        return _PRIMITIVE_TYPES[name]
 
     def call(self, name: str, arguments: Sequence[Expression]) -> object:
         """Return the converter of a list, set, map, tuple or object type. Raises BadHcl."""
         inner: Any = arguments[0](self) if len(arguments) == 1 else None
         if name in {"list", "set"} and callable(inner):
-            order = to_set if name == "set" else list
-            return _pass_null(lambda value: order(inner(item) for item in to_list(value)))
+            collect = to_set if name == "set" else list
+            return _make_nullable(lambda value: collect(inner(item) for item in to_list(value)))
         if name == "map" and callable(inner):
-            return _pass_null(lambda value: {k: inner(v) for k, v in to_object(value).items()})
+            return _make_nullable(lambda value: {k: inner(v) for k, v in to_object(value).items()})
         if name == "tuple" and isinstance(inner, list):
-            return _pass_null(lambda value: _convert_each(inner, to_list(value)))
+            return _make_nullable(lambda value: _convert_tuple(inner, to_list(value)))
         if name == "object" and isinstance(inner, dict):
-            return _pass_null(lambda value: _convert_members(inner, to_object(value)))
+            return _make_nullable(lambda value: _convert_object(inner, to_object(value)))
         raise BadHcl(f"{name} is not a valid or supported type")
 
-    def extend(self, _names: Mapping[str, object]) -> Kinds:
+    def extend(self, _names: Mapping[str, object]) -> TypeScope:
         """Return this scope unchanged, because type expressions have no local names."""
         return self
 
 
-def _convert_each(kinds: list[Convert], values: list[object]) -> list[object]:
+def _convert_tuple(converters: list[Converter], values: list[object]) -> list[object]:
     """Convert each value with the converter at its position; the lengths must match."""
-    if len(kinds) != len(values):
-        raise BadHcl(f"{len(kinds)} elements are required")
-    return [kind(value) for kind, value in zip(kinds, values, strict=True)]
+    if len(converters) != len(values):
+        raise BadHcl(f"{len(converters)} elements are required")
+    return [convert(value) for convert, value in zip(converters, values, strict=True)]
 
 
-def _convert_members(kinds: dict[str, Convert], values: dict[str, object]) -> dict[str, object]:
+def _convert_object(
+    converters: dict[str, Converter], values: dict[str, object]
+) -> dict[str, object]:
     """Convert the members that have a converter and drop the others; all are required."""
-    if missing := kinds.keys() - values.keys():
+    if missing := converters.keys() - values.keys():
         raise BadHcl(f"attribute {min(missing)!r} is required")
-    return {name: kind(values[name]) for name, kind in kinds.items()}
+    return {name: convert(values[name]) for name, convert in converters.items()}
 
 
-def _pass_null(convert: Convert) -> Convert:
+def _make_nullable(convert: Converter) -> Converter:
     """Wrap a converter so that None passes through unconverted."""
     return lambda value: None if value is None else convert(value)
 
 
-_SIMPLE: dict[str, Convert] = {
-    "string": _pass_null(to_text),
-    "number": _pass_null(to_number),
-    "bool": _pass_null(to_boolean),
+_PRIMITIVE_TYPES: dict[str, Converter] = {
+    "string": _make_nullable(to_text),
+    "number": _make_nullable(to_number),
+    "bool": _make_nullable(to_boolean),
     "any": lambda value: value,
 }

@@ -16,7 +16,7 @@ Wanted = TypeVar("Wanted", list[object], dict[str, object])
 class Scope(Protocol):
     """Resolves the names and functions in an expression."""
 
-    def find(self, name: str) -> object:
+    def resolve(self, name: str) -> object:
         """Return a name's value. Raises BadHcl for an unknown name."""
         ...
 
@@ -35,17 +35,17 @@ class Spread(list[object]):
     """The value of `list...`: arguments of a call."""
 
 
-def is_equal(left: object, other: object) -> bool:
+def is_equal(left: object, right: object) -> bool:
     """Compare like `==`, except that true doesn't equal 1."""
-    return isinstance(left, bool) == isinstance(other, bool) and left == other
+    return isinstance(left, bool) == isinstance(right, bool) and left == right
 
 
-def _convert_operands(convert: Callable[[object], Any], act: Operator) -> Operator:
-    """Wrap the binary operator `act` so that both operands are converted first."""
-    return lambda left, other: act(convert(left), convert(other))
+def _convert_operands(convert: Callable[[object], Any], operation: Operator) -> Operator:
+    """Wrap the binary operator `operation` so that both operands are converted first."""
+    return lambda left, other: operation(convert(left), convert(other))
 
 
-LEVELS: tuple[dict[str, Operator], ...] = (
+OPERATORS_BY_PRECEDENCE: tuple[dict[str, Operator], ...] = (
     {"||": _convert_operands(to_boolean, operator.or_)},
     {"&&": _convert_operands(to_boolean, operator.and_)},
     {"==": is_equal, "!=": lambda left, other: not is_equal(left, other)},
@@ -68,7 +68,7 @@ LEVELS: tuple[dict[str, Operator], ...] = (
 
 
 @contextmanager
-def refuse_depth() -> Iterator[None]:
+def translate_recursion_error() -> Iterator[None]:
     """Turn a RecursionError in the block into BadHcl."""
     try:
         yield
@@ -76,7 +76,7 @@ def refuse_depth() -> Iterator[None]:
         raise BadHcl("the expression is nested too deeply, or a function calls itself") from error
 
 
-def find_value(
+def evaluate_collection(
     attributes: Mapping[str, Expression], name: str, scope: Scope, kind: type[Wanted]
 ) -> Wanted:
     """Evaluate an attribute that must be a list or an object, as `kind` says. Raises BadHcl."""
@@ -86,7 +86,7 @@ def find_value(
     return value
 
 
-def spread(argument: Expression) -> Expression:
+def make_spread(argument: Expression) -> Expression:
     """Return an expression whose list becomes separate arguments of a call (`list...`)."""
     return lambda scope: Spread(to_list(argument(scope)))
 
@@ -95,12 +95,12 @@ def make_constant(value: object) -> Expression:
     return lambda _scope: value
 
 
-def combine(act: Operator, left: Expression, right: Expression) -> Expression:
+def make_binary(operation: Operator, left: Expression, right: Expression) -> Expression:
     """Return the expression that applies a binary operator to two expressions."""
 
     def compute(scope: Scope) -> object:
         try:
-            result = act(left(scope), right(scope))
+            result = operation(left(scope), right(scope))
         except ZeroDivisionError as error:
             raise BadHcl(str(error)) from error
         return to_number(result) if isinstance(result, float) else result
@@ -108,12 +108,12 @@ def combine(act: Operator, left: Expression, right: Expression) -> Expression:
     return compute
 
 
-def get_member(whole: Any, key: object) -> object:
+def get_member(collection: Any, key: object) -> object:
     """Return a list's item or an object's member. Raises BadHcl."""
     try:
-        return whole[to_number(key) if isinstance(whole, list) else to_text(key)]
+        return collection[to_number(key) if isinstance(collection, list) else to_text(key)]
     except (LookupError, TypeError) as error:
-        raise BadHcl(f"{key!r} not found in {whole!r}") from error
+        raise BadHcl(f"{key!r} not found in {collection!r}") from error
 
 
 def make_lookup(operand: Expression, key: Expression) -> Expression:
@@ -124,15 +124,15 @@ def make_lookup(operand: Expression, key: Expression) -> Expression:
 def make_splat(operand: Expression, member: Expression) -> Expression:
     """Return the expression `operand[*].member`. Each item is bound to the name `*`."""
 
-    def look(scope: Scope) -> object:
-        whole = operand(scope)
-        items = whole if isinstance(whole, list) else [] if whole is None else [whole]
+    def evaluate(scope: Scope) -> object:
+        value = operand(scope)
+        items = value if isinstance(value, list) else [] if value is None else [value]
         return [member(scope.extend({"*": item})) for item in items]
 
-    return look
+    return evaluate
 
 
-def bind(names: list[str], source: object) -> list[dict[str, object]]:
+def list_bindings(names: list[str], source: object) -> list[dict[str, object]]:
     """Return the variable bindings of a `for` expression, one mapping per iteration."""
     if isinstance(source, dict):
         pairs: list[tuple[object, object]] = sorted(source.items())

@@ -17,7 +17,7 @@ from urllib.parse import quote_plus
 from uuid import NAMESPACE_DNS, NAMESPACE_OID, NAMESPACE_URL, NAMESPACE_X500, UUID, uuid4, uuid5
 
 from sampan.cli.bake import cidr, strings, times
-from sampan.cli.bake.constraints import Kinds
+from sampan.cli.bake.constraints import TypeScope
 from sampan.cli.bake.expressions import Expression, Scope, get_member, is_equal
 from sampan.cli.bake.values import (
     BadHcl,
@@ -28,12 +28,12 @@ from sampan.cli.bake.values import (
     to_set,
     to_text,
 )
-from sampan.cli.bake.versions import is_version_in
+from sampan.cli.bake.versions import satisfies_constraint
 from sampan.cli.bcrypt import hash_password
 from sampan.cli.hints import Any, Callable, Sequence
 from sampan.lib.jsontext import decode, encode
 
-_KINDS: dict[str, Callable[[object], Any]] = {
+_ARGUMENT_CONVERTERS: dict[str, Callable[[object], Any]] = {
     "t": to_text,
     "n": to_number,
     "b": to_boolean,
@@ -42,8 +42,15 @@ _KINDS: dict[str, Callable[[object], Any]] = {
     "a": lambda value: value,
     "T": lambda value: [to_text(item) for item in to_list(value)],
 }
-_FAILURES = (TypeError, ValueError, LookupError, ArithmeticError, AttributeError, StopIteration)
-_NAMESPACES = {
+_EVALUATION_ERRORS = (
+    TypeError,
+    ValueError,
+    LookupError,
+    ArithmeticError,
+    AttributeError,
+    StopIteration,
+)
+_UUID_NAMESPACES = {
     "dns": NAMESPACE_DNS,
     "url": NAMESPACE_URL,
     "oid": NAMESPACE_OID,
@@ -63,28 +70,30 @@ def _merge(*objects: dict[str, Any] | None) -> dict[str, Any]:
     return {key: value for mapping in objects for key, value in (mapping or {}).items()}
 
 
-def _find_first(values: Sequence[Any], fits: Callable[[Any], bool]) -> Any:
-    """Return the first value that `fits` accepts; raise BadHcl if there is none."""
+def _find_first(values: Sequence[Any], predicate: Callable[[Any], bool]) -> Any:
+    """Return the first value that `predicate` accepts; raise BadHcl if there is none."""
     for value in values:
-        if fits(value):
+        if predicate(value):
             return value
     raise BadHcl("no argument has a value")
 
 
-def _keep(sets: Sequence[list[Any]], fits: Callable[[int], object]) -> list[Any]:
-    """Return the values for which `fits` accepts the number of sets that contain them."""
+def _filter_by_membership(
+    sets: Sequence[list[Any]], predicate: Callable[[int], object]
+) -> list[Any]:
+    """Return the values for which `predicate` accepts the number of sets that contain them."""
     return [
         value
         for members in sets
         for value in members
-        if fits(sum(value in other for other in sets))
+        if predicate(sum(value in other for other in sets))
     ]
 
 
-def _can_evaluate(act: Callable[[], object]) -> bool:
-    """Return whether calling `act` succeeds without raising BadHcl."""
+def _can_evaluate(evaluate: Callable[[], object]) -> bool:
+    """Return whether calling `evaluate` succeeds without raising BadHcl."""
     try:
-        act()
+        evaluate()
     except BadHcl:
         return False
     return True
@@ -95,11 +104,13 @@ def _contains(items: list[Any], value: object) -> bool:
 
 
 def _find_index(items: list[Any], value: object) -> int:
-    return next(at for at, item in enumerate(items) if is_equal(item, value))
+    return next(index for index, item in enumerate(items) if is_equal(item, value))
 
 
 def _chunk(items: list[Any], size: int) -> list[list[Any]]:
-    return [items[at : at + size] for at in range(0, len(items), size)] if size else [items]
+    return (
+        [items[index : index + size] for index in range(0, len(items), size)] if size else [items]
+    )
 
 
 def _make_range(*bounds: float) -> list[Any]:
@@ -109,13 +120,13 @@ def _make_range(*bounds: float) -> list[Any]:
     size = max(0, math.ceil((end - start) / step))
     if size > 1024:
         raise BadHcl("more than 1024 values were generated")
-    return [to_number(start + at * step) for at in range(size)]
+    return [to_number(start + index * step) for index in range(size)]
 
 
-def _slice(whole: Any, start: int, size: int) -> Any:
+def _slice(sequence: Any, start: int, size: int) -> Any:
     """Return `size` items from `start`, or all the rest for a negative size."""
-    start += len(whole) if start < 0 else 0
-    return whole[start:] if size < 0 else whole[start : start + size]
+    start += len(sequence) if start < 0 else 0
+    return sequence[start:] if size < 0 else sequence[start : start + size]
 
 
 def _decrypt(text: str, key: str) -> str:
@@ -132,7 +143,8 @@ def _make_hasher(name: str) -> Callable[[str], str]:
     return lambda text: hashlib.new(name, text.encode(), usedforsecurity=False).hexdigest()
 
 
-# A signature has one _KINDS letter per argument. A trailing "*" makes the last argument variadic.
+# A signature has one _ARGUMENT_CONVERTERS letter per argument. A trailing "*" makes the last
+# argument variadic.
 FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "absolute": ("n", abs),
     "add": ("nn", operator.add),
@@ -142,13 +154,13 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "basename": ("t", lambda path: posixpath.basename(path.rstrip("/")) or path[:1] or "."),
     "bcrypt": ("tn*", hash_password),
     "byteslen": ("t", lambda text: len(text.encode())),
-    "bytesslice": ("tnn", lambda text, at, size: text.encode()[at : at + size].decode()),
+    "bytesslice": ("tnn", lambda text, index, size: text.encode()[index : index + size].decode()),
     "ceil": ("n", math.ceil),
     "chomp": ("t", lambda text: text.rstrip("\r\n")),
     "chunklist": ("ln", _chunk),
-    "cidrhost": ("tn", cidr.find_host),
-    "cidrnetmask": ("t", cidr.find_mask),
-    "cidrsubnet": ("tnn", cidr.find_subnet),
+    "cidrhost": ("tn", cidr.compute_host),
+    "cidrnetmask": ("t", cidr.compute_netmask),
+    "cidrsubnet": ("tnn", cidr.compute_subnet),
     "cidrsubnets": ("tn*", cidr.list_subnets),
     "coalesce": ("a*", lambda *values: _find_first(values, lambda value: value is not None)),
     "coalescelist": ("l*", lambda *lists: _find_first(lists, bool)),
@@ -157,16 +169,16 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "contains": ("la", _contains),
     "csvdecode": ("t", lambda text: [*csv.DictReader(text.splitlines(), strict=True)]),
     "dirname": ("t", lambda path: posixpath.normpath(posixpath.dirname(path))),
-    "distinct": ("l", lambda items: [x for at, x in enumerate(items) if x not in items[:at]]),
+    "distinct": ("l", lambda items: [x for index, x in enumerate(items) if x not in items[:index]]),
     "divide": ("nn", operator.truediv),
-    "element": ("ln", lambda items, at: items[at % len(items)]),
+    "element": ("ln", lambda items, index: items[index % len(items)]),
     "equal": ("aa", is_equal),
     "flatten": ("l", _flatten),
     "floor": ("n", math.floor),
     "format": ("ta*", strings.format_values),
-    "formatdate": ("tt", times.format_moment),
+    "formatdate": ("tt", times.format_timestamp),
     "formatlist": ("ta*", strings.format_lists),
-    "formattimestamp": ("ta", times.format_moment),
+    "formattimestamp": ("ta", times.format_timestamp),
     "greaterthan": ("nn", operator.gt),
     "greaterthanorequalto": ("nn", operator.ge),
     "hasindex": ("aa", lambda whole, key: _can_evaluate(lambda: get_member(whole, key))),
@@ -198,24 +210,30 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "parseint": ("tn", int),
     "pow": ("nn", operator.pow),
     "range": ("n*", _make_range),
-    "regex": ("tt", strings.find_match),
+    "regex": ("tt", strings.get_first_match),
     "regex_replace": ("ttt", strings.replace_matches),
     "regexall": ("tt", strings.list_matches),
     "replace": ("ttt", str.replace),
     "reverse": ("a", lambda whole: whole[::-1]),
     "reverselist": ("l", lambda items: items[::-1]),
-    "rfc3339parse": ("t", times.describe_moment),
+    "rfc3339parse": ("t", times.split_timestamp),
     "rsadecrypt": ("tt", _decrypt),
     "sanitize": ("t", lambda text: re.sub("[^a-zA-Z0-9_-]", "_", text)),
-    "semvercmp": ("tt", is_version_in),
+    "semvercmp": ("tt", satisfies_constraint),
     "sethaselement": ("la", _contains),
-    "setintersection": ("l*", lambda *lists: to_set(_keep(lists, lambda n: n == len(lists)))),
+    "setintersection": (
+        "l*",
+        lambda *lists: to_set(_filter_by_membership(lists, lambda n: n == len(lists))),
+    ),
     "setproduct": (
         "l*",
         lambda *lists: [[*combination] for combination in itertools.product(*lists)],
     ),
     "setsubtract": ("ll", lambda left, other: to_set(x for x in left if x not in other)),
-    "setsymmetricdifference": ("l*", lambda *lists: to_set(_keep(lists, lambda n: n % 2))),
+    "setsymmetricdifference": (
+        "l*",
+        lambda *lists: to_set(_filter_by_membership(lists, lambda n: n % 2)),
+    ),
     "setunion": ("l*", lambda *lists: to_set(itertools.chain(*lists))),
     "sha1": ("t", _make_hasher("sha1")),
     "sha256": ("t", _make_hasher("sha256")),
@@ -234,29 +252,39 @@ FUNCTIONS: dict[str, tuple[str, Callable[..., Any]]] = {
     "trimprefix": ("tt", str.removeprefix),
     "trimspace": ("t", str.strip),
     "trimsuffix": ("tt", str.removesuffix),
-    "unixtimestampparse": ("n", times.describe_moment),
+    "unixtimestampparse": ("n", times.split_timestamp),
     "upper": ("t", str.upper),
     "urlencode": ("t", quote_plus),
     "uuidv4": ("", lambda: str(uuid4())),
-    "uuidv5": ("tt", lambda space, name: str(uuid5(_NAMESPACES.get(space) or UUID(space), name))),
+    "uuidv5": (
+        "tt",
+        lambda space, name: str(uuid5(_UUID_NAMESPACES.get(space) or UUID(space), name)),
+    ),
     "values": ("o", lambda mapping: [mapping[key] for key in sorted(mapping)]),
     "zipmap": ("Tl", lambda keys, values: dict(zip(keys, values, strict=True))),
 }
 
 
-def call(name: str, arguments: Sequence[object]) -> object:
+def call_builtin(name: str, arguments: Sequence[object]) -> object:
     """Call a built-in function, after converting its arguments. Raises BadHcl."""
     if name not in FUNCTIONS:
         raise BadHcl(f"unknown function {name!r}")
-    kinds, act = FUNCTIONS[name]
-    more = len(arguments) - len(kinds.removesuffix("*"))
-    if more and not (kinds.endswith("*") and more >= -1):
-        raise BadHcl(f"{name} takes {len(kinds.removesuffix('*'))} arguments")
-    if kinds.endswith("*"):
-        kinds = kinds[:-1] + kinds[-2] * more if more >= 0 else kinds[:-2]
+    signature, function = FUNCTIONS[name]
+    extra_count = len(arguments) - len(signature.removesuffix("*"))
+    if extra_count and not (signature.endswith("*") and extra_count >= -1):
+        raise BadHcl(f"{name} takes {len(signature.removesuffix('*'))} arguments")
+    if signature.endswith("*"):
+        signature = (
+            signature[:-1] + signature[-2] * extra_count if extra_count >= 0 else signature[:-2]
+        )
     try:
-        result = act(*(_KINDS[kind](value) for kind, value in zip(kinds, arguments, strict=True)))
-    except _FAILURES as error:
+        result = function(
+            *(
+                _ARGUMENT_CONVERTERS[kind](value)
+                for kind, value in zip(signature, arguments, strict=True)
+            )
+        )
+    except _EVALUATION_ERRORS as error:
         raise BadHcl(f"{name}: {error}") from error
     return to_number(result) if isinstance(result, float) else result
 
@@ -273,12 +301,12 @@ def _try(scope: Scope, *choices: Expression) -> object:
 
 def _convert(scope: Scope, value: Expression, kind: Expression) -> object:
     """Evaluate `value` and convert it to the type that the expression `kind` names."""
-    convert: Any = kind(Kinds())
+    convert: Any = kind(TypeScope())
     return convert(value(scope))
 
 
 # These functions get their arguments unevaluated
-SPECIAL: dict[str, Callable[..., object]] = {
+SPECIAL_FORMS: dict[str, Callable[..., object]] = {
     "can": lambda scope, choice: _can_evaluate(lambda: choice(scope)),
     "convert": _convert,
     "try": _try,

@@ -4,13 +4,13 @@ import csv
 from io import StringIO
 from posixpath import normpath
 
-from sampan.cli.bake.attributes import FORMS
-from sampan.cli.building.sources import REMOTE
+from sampan.cli.bake.attributes import ATTRIBUTE_READERS
+from sampan.cli.building.sources import REMOTE_PREFIXES
 from sampan.cli.hints import Any, Mapping
 from sampan.errors import InvalidArgument
 
-HERE = "cwd://"  # prefix of a local path, regardless of the bake file's location
-TARGET = "target:"
+CWD_PREFIX = "cwd://"  # prefix of a local path, regardless of the bake file's location
+TARGET_PREFIX = "target:"
 # Attribute -> `build` flag. The flag is repeated for each list item or object member.
 _FLAGS = {
     "annotations": "annotation",
@@ -51,60 +51,70 @@ def _format_item(item: Any) -> str:
 
 def normalise_context(source: str) -> str:
     """Return a context as `build` takes it: without `cwd://`, and with a normalised path."""
-    path = source.removeprefix(HERE)
-    return path if path.startswith((TARGET, *REMOTE)) or "://" in path else normpath(path)
+    path = source.removeprefix(CWD_PREFIX)
+    return (
+        path
+        if path.startswith((TARGET_PREFIX, *REMOTE_PREFIXES)) or "://" in path
+        else normpath(path)
+    )
 
 
-def list_words(target: Mapping[str, Any], contexts: Mapping[str, str]) -> list[str]:
+def list_build_args(target: Mapping[str, Any], contexts: Mapping[str, str]) -> list[str]:
     """Return the `build` flags of a target, without `--file`; `contexts` are the named ones."""
-    words = []
+    args = []
     for key, flag in _FLAGS.items():
         value = target.get(key) or []
         if isinstance(value, dict):
             value = [f"{name}={member}" for name, member in value.items()]
         for item in [value] if isinstance(value, str) else value:
-            words += [f"--{flag}", _format_item(item)]
-    words += [f"--{key}" for key in ("no-cache", "pull") if target.get(key)]
-    words += ["--platform", ",".join(target["platforms"])] if target.get("platforms") else []
+            args += [f"--{flag}", _format_item(item)]
+    args += [f"--{key}" for key in ("no-cache", "pull") if target.get(key)]
+    args += ["--platform", ",".join(target["platforms"])] if target.get("platforms") else []
     for context, source in contexts.items():
-        words += ["--build-context", f"{context}={source}"]
-    return words
+        args += ["--build-context", f"{context}={source}"]
+    return args
 
 
-def list_needs(target: Mapping[str, Any]) -> list[str]:
+def list_target_dependencies(target: Mapping[str, Any]) -> list[str]:
     """Return the targets whose results this target uses as contexts."""
     sources = (target.get("contexts") or {}).values()
-    return [source.removeprefix(TARGET) for source in sources if source.startswith(TARGET)]
+    return [
+        source.removeprefix(TARGET_PREFIX) for source in sources if source.startswith(TARGET_PREFIX)
+    ]
 
 
-def order_targets(chosen: list[str], targets: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """Return `chosen` and the targets they need, dependencies first. Raises InvalidArgument."""
-    done: list[str] = []
+def order_targets(selected: list[str], targets: Mapping[str, Mapping[str, Any]]) -> list[str]:
+    """Return `selected` and the targets they need, dependencies first. Raises InvalidArgument."""
+    ordered: list[str] = []
 
-    def visit(name: str, on_the_way: tuple[str, ...]) -> None:
-        if name in done:
+    def visit(name: str, visiting: tuple[str, ...]) -> None:
+        if name in ordered:
             return
-        if name in on_the_way or name not in targets:
+        if name in visiting or name not in targets:
             raise InvalidArgument(f"target {name} can't be a context here")
-        for need in list_needs(targets[name]):
-            visit(need, (*on_the_way, name))
-        done.append(name)
+        for dependency in list_target_dependencies(targets[name]):
+            visit(dependency, (*visiting, name))
+        ordered.append(name)
 
-    for name in chosen:
+    for name in selected:
         visit(name, ())
-    return done
+    return ordered
 
 
-def prepare_for_print(target: Mapping[str, Any], *, is_chosen: bool) -> dict[str, Any]:
+def prepare_for_print(target: Mapping[str, Any], *, is_selected: bool) -> dict[str, Any]:
     """Return a target for `--print`: with defaults, without empty values, `${` escaped."""
     printable = {**target, "context": normalise_context(target.get("context", ""))}
     printable["dockerfile"] = target.get("dockerfile") or "Dockerfile"
-    if not is_chosen:
+    if not is_selected:
         printable["output"] = [{"type": "cacheonly"}]
     for key in ("annotations", "args", "dockerfile-inline", "extra-hosts", "labels"):
         if key in printable:
             printable[key] = _escape(printable[key])
-    return {key: printable[key] for key in FORMS if printable.get(key) not in (None, "", [], {})}
+    return {
+        key: printable[key]
+        for key in ATTRIBUTE_READERS
+        if printable.get(key) not in (None, "", [], {})
+    }
 
 
 def _escape(value: Any) -> Any:

@@ -6,60 +6,60 @@ from datetime import UTC, datetime, timedelta
 from sampan.lib.go.goduration import parse_duration_ns
 
 # Specifiers of HCL's formatdate and their strftime equivalents.
-_LETTERS = (
+_SPECIFIER_PAIRS = (
     "YYYY=%Y YY=%y MMMM=%B MMM=%b MM=%m M=%-m DD=%d D=%-d EEEE=%A EEE=%a hh=%H h=%-H HH=%I H=%-I "
     "AA=%p aa=%P mm=%M m=%-M ss=%S s=%-S ZZZZ=%z ZZZ=%z ZZZZZ=%:z Z=%:z"
 )
-_FORMS = dict(pair.split("=") for pair in _LETTERS.split())
-_AT_UTC = {"ZZZ": "UTC", "Z": "Z"}
+_STRFTIME_CODES = dict(pair.split("=") for pair in _SPECIFIER_PAIRS.split())
+_UTC_NAMES = {"ZZZ": "UTC", "Z": "Z"}
 
 
-def _parse_time(moment: str | float) -> datetime:
-    if isinstance(moment, str):
-        parsed = datetime.fromisoformat(moment)
+def _parse_time(timestamp: str | float) -> datetime:
+    if isinstance(timestamp, str):
+        parsed = datetime.fromisoformat(timestamp)
         if parsed.tzinfo is None:
-            raise ValueError(f"{moment} has no time zone")
+            raise ValueError(f"{timestamp} has no time zone")
         return parsed
-    return datetime.fromtimestamp(int(moment), UTC)
+    return datetime.fromtimestamp(int(timestamp), UTC)
 
 
-def _format_rfc3339(moment: datetime) -> str:
-    return moment.isoformat(timespec="seconds").replace("+00:00", "Z")
+def _format_rfc3339(timestamp: datetime) -> str:
+    return timestamp.isoformat(timespec="seconds").replace("+00:00", "Z")
 
 
 def format_now() -> str:
     return _format_rfc3339(datetime.now(UTC))
 
 
-def add_duration(moment: str, duration: str) -> str:
+def add_duration(timestamp: str, duration: str) -> str:
     return _format_rfc3339(
-        _parse_time(moment) + timedelta(microseconds=parse_duration_ns(duration) / 1000)
+        _parse_time(timestamp) + timedelta(microseconds=parse_duration_ns(duration) / 1000)
     )
 
 
-def format_moment(form: str, moment: str | float) -> str:
+def format_timestamp(layout: str, timestamp: str | float) -> str:
     """Format a time by a layout such as `YYYY-MM-DD`, with quoted literals; `X` is Unix time."""
-    parsed = _parse_time(moment)
-    if form == "X":
+    parsed = _parse_time(timestamp)
+    if layout == "X":
         return str(int(parsed.timestamp()))
 
-    def write(match: re.Match[str]) -> str:
-        letters = match[0]
-        if letters[0] == "'":
-            return letters[1:-1].replace("''", "'")
-        if letters not in _FORMS:
-            raise ValueError(f"{letters} is not a valid date format specifier")
-        if letters in _AT_UTC and not parsed.utcoffset():
-            return _AT_UTC[letters]
-        text = parsed.strftime(_FORMS[letters].replace(":", ""))
-        return f"{text[:3]}:{text[3:]}" if ":" in _FORMS[letters] else text
+    def expand(match: re.Match[str]) -> str:
+        specifier = match[0]
+        if specifier[0] == "'":
+            return specifier[1:-1].replace("''", "'")
+        if specifier not in _STRFTIME_CODES:
+            raise ValueError(f"{specifier} is not a valid date format specifier")
+        if specifier in _UTC_NAMES and not parsed.utcoffset():
+            return _UTC_NAMES[specifier]
+        text = parsed.strftime(_STRFTIME_CODES[specifier].replace(":", ""))
+        return f"{text[:3]}:{text[3:]}" if ":" in _STRFTIME_CODES[specifier] else text
 
-    return re.sub(r"'(?:[^']|'')*'|([A-Za-z])\1*", write, form)
+    return re.sub(r"'(?:[^']|'')*'|([A-Za-z])\1*", expand, layout)
 
 
-def describe_moment(moment: str | float) -> dict[str, object]:
+def split_timestamp(timestamp: str | float) -> dict[str, object]:
     """Split an RFC 3339 or Unix time into named parts: year, month, weekday and so on."""
-    parsed = _parse_time(moment)
+    parsed = _parse_time(timestamp)
     iso = parsed.isocalendar()
     return {
         "year": parsed.year,

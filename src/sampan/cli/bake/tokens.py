@@ -20,38 +20,38 @@ class HclTokenizer:
 
     def __init__(self, text: str) -> None:
         self._text = text
-        self._at = 0
-        self._kind = self._word = ""
-        self._mark = ""
+        self._offset = 0
+        self._kind = self._token = ""
+        self._heredoc_marker = ""
 
-    def _next(self) -> str:
+    def _advance(self) -> str:
         """Advance by one token, and return the one that was current."""
-        passed = self._word
+        previous = self._token
         while True:
-            match = _TOKEN.match(self._text, self._at)
+            match = _TOKEN.match(self._text, self._offset)
             if match is None:
-                if self._at < len(self._text):
-                    raise self._complain(f"unexpected {self._text[self._at]!r}")
-                self._kind = self._word = ""
-                return passed
-            self._at = match.end()
+                if self._offset < len(self._text):
+                    raise self._make_error(f"unexpected {self._text[self._offset]!r}")
+                self._kind = self._token = ""
+                return previous
+            self._offset = match.end()
             if match["space"] is None:
-                self._kind, self._word = str(match.lastgroup), match[0]
+                self._kind, self._token = str(match.lastgroup), match[0]
                 if match["mark"]:
-                    self._kind, self._mark = "heredoc", match["mark"]
-                return passed
+                    self._kind, self._heredoc_marker = "heredoc", match["mark"]
+                return previous
 
-    def _complain(self, what: str) -> BadHcl:
+    def _make_error(self, message: str) -> BadHcl:
         """Build, but don't raise, an error with the current line number."""
-        return BadHcl(f"line {self._text.count(chr(10), 0, self._at) + 1}: {what}")
+        return BadHcl(f"line {self._text.count(chr(10), 0, self._offset) + 1}: {message}")
 
-    def _take(self, sign: str) -> bool:
-        """Skip the current token if it is `sign`, and return whether it was."""
-        if self._kind != "sign" or self._word != sign:
+    def _accept(self, symbol: str) -> bool:
+        """Skip the current token if it is `symbol`, and return whether it was."""
+        if self._kind != "sign" or self._token != symbol:
             return False
-        self._next()
+        self._advance()
         return True
 
-    def _expect(self, sign: str) -> None:
-        if not self._take(sign):
-            raise self._complain(f"expected {sign!r} instead of {self._word or 'the end'!r}")
+    def _expect(self, symbol: str) -> None:
+        if not self._accept(symbol):
+            raise self._make_error(f"expected {symbol!r} instead of {self._token or 'the end'!r}")

@@ -68,4 +68,4 @@ def to_set(values: Iterable[Any]) -> list[Any]:
     try:
         return sorted(set(elements))
     except TypeError:  # lists or objects
-        return [value for at, value in enumerate(elements) if value not in elements[:at]]
+        return [value for index, value in enumerate(elements) if value not in elements[:index]]

@@ -2,14 +2,14 @@
 
 import re
 
-Key = tuple[list[int], list[tuple[int, int, str]]]
+SortKey = tuple[list[int], list[tuple[int, int, str]]]
 
 _VERSION = re.compile(r"v?([\d.]*?)(?:\.?[xX*])*(?:-([\w.-]+))?(?:\+[\w.-]+)?")
-_DEMAND = re.compile(r"([<>=!~^]*)\s*([\w.*+-]+)")
-_LAST = (2, 0, "")  # a release sorts after all its pre-releases
+_CONSTRAINT = re.compile(r"([<>=!~^]*)\s*([\w.*+-]+)")
+_RELEASE_KEY = (2, 0, "")  # a release sorts after all its pre-releases
 
 
-def is_version_in(version: str, constraint: str) -> bool:
+def satisfies_constraint(version: str, constraint: str) -> bool:
     """Return whether a version meets a constraint. Raises ValueError.
 
     Constraints look like `>= 1.2, < 2`, `~1.2.3`, `^1`, `1.x` or `1.2 - 1.4`, with `||` between
@@ -17,8 +17,8 @@ def is_version_in(version: str, constraint: str) -> bool:
     """
     constraint = re.sub(r"(\S+)\s+-\s+(\S+)", r">=\1 <=\2", constraint)
     return any(
-        all(_meets_bound(version, sign, bound) for sign, bound in _DEMAND.findall(choice))
-        for choice in constraint.split("||")
+        all(_meets_bound(version, op, bound) for op, bound in _CONSTRAINT.findall(alternative))
+        for alternative in constraint.split("||")
     )
 
 
@@ -30,27 +30,27 @@ def _parse(text: str) -> tuple[list[int], str]:
     return [int(number) for number in match[1].split(".") if number], match[2] or ""
 
 
-def _make_key(numbers: list[int], candidate: str = "") -> Key:
-    """Build the sort key of a semantic version; `candidate` is its pre-release part."""
+def _make_key(numbers: list[int], prerelease: str = "") -> SortKey:
+    """Build the sort key of a semantic version; `prerelease` is its pre-release part."""
     names = [
-        (0, int(name), "") if name.isdigit() else (1, 0, name) for name in candidate.split(".")
+        (0, int(name), "") if name.isdigit() else (1, 0, name) for name in prerelease.split(".")
     ]
-    return [*numbers, 0, 0, 0][:3], names if candidate else [_LAST]
+    return [*numbers, 0, 0, 0][:3], names if prerelease else [_RELEASE_KEY]
 
 
-def _meets_bound(version: str, sign: str, bound: str) -> bool:
+def _meets_bound(version: str, op: str, bound: str) -> bool:
     """Return whether a semantic version meets one constraint, such as `>=` `1.2`."""
-    numbers, candidate = _parse(bound)
-    own = _parse(version)
-    if own[1] and not candidate:
+    numbers, prerelease = _parse(bound)
+    parsed = _parse(version)
+    if parsed[1] and not prerelease:
         return False  # a pre-release matches only a constraint that names a pre-release
     fixed = len(numbers)
-    if sign == "^":
-        fixed = next((at for at, number in enumerate(numbers, 1) if number), fixed)
-    elif sign.startswith("~"):
+    if op == "^":
+        fixed = next((position for position, number in enumerate(numbers, 1) if number), fixed)
+    elif op.startswith("~"):
         fixed = min(fixed, 2)
-    key = _make_key(*own)
-    low = _make_key(numbers, candidate)
+    key = _make_key(*parsed)
+    low = _make_key(numbers, prerelease)
     is_below = not fixed or key < _make_key([*numbers[: fixed - 1], numbers[fixed - 1] + 1])
     satisfied = {
         "<": key < low,
@@ -59,4 +59,4 @@ def _meets_bound(version: str, sign: str, bound: str) -> bool:
         ">=": key >= low,
         "!=": not (low <= key and is_below),
     }
-    return satisfied.get(sign, low <= key and is_below)
+    return satisfied.get(op, low <= key and is_below)

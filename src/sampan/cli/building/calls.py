@@ -14,7 +14,7 @@ from sampan.cli.building.fields import split_fields
 from sampan.cli.hints import Mapping
 from sampan.lib.text.flags import READERS, Flags
 
-_REQUESTS = {
+_REQUEST_IDS = {
     "check": "frontend.lint",
     "lint": "frontend.lint",
     "outline": "frontend.outline",
@@ -35,7 +35,7 @@ class FrontendCall:
         self.ignores_status = ignores_status
 
 
-def read_call(text: str) -> FrontendCall | None:
+def parse_call(text: str) -> FrontendCall | None:
     """Parse --call; return None for an ordinary build. Raises ValueError."""
     name = ""
     as_json = False
@@ -52,39 +52,39 @@ def read_call(text: str) -> FrontendCall | None:
             raise ValueError(f"invalid field {field!r}")
     if name in {"", "build"}:
         return None
-    if name not in _REQUESTS:
+    if name not in _REQUEST_IDS:
         raise ValueError(
-            f"{name} is not one of build, {', '.join(sorted(_REQUESTS.keys() - {'lint'}))}"
+            f"{name} is not one of build, {', '.join(sorted(_REQUEST_IDS.keys() - {'lint'}))}"
         )
-    return FrontendCall(_REQUESTS[name], as_json=as_json, ignores_status=ignores_status)
+    return FrontendCall(_REQUEST_IDS[name], as_json=as_json, ignores_status=ignores_status)
 
 
-def read_check(text: str) -> FrontendCall | None:
+def parse_check(text: str) -> FrontendCall | None:
     """Parse --check, a switch that stands for --call=check. Raises ValueError."""
-    return read_call("check" if READERS["bool"](text) else "build")
+    return parse_call("check" if READERS["bool"](text) else "build")
 
 
 def find_call(flags: Flags) -> FrontendCall | None:
     """Return the frontend request that `--call` asks for, or None for a plain build."""
-    call_name = flags.value("call")
-    return call_name if isinstance(call_name, FrontendCall) else None
+    call = flags.value("call")
+    return call if isinstance(call, FrontendCall) else None
 
 
-def show_answer(question: FrontendCall, answer: Mapping[str, str]) -> int:
+def print_call_result(call: FrontendCall, response: Mapping[str, str]) -> int:
     """Print the result of a frontend subrequest to stdout, and return the exit status."""
-    if question.as_json:
-        sys.stdout.write(answer.get("result.json", "{}").rstrip("\n") + "\n")
-    elif question.request == _REQUESTS["check"]:
-        _show_findings(answer)
+    if call.as_json:
+        sys.stdout.write(response.get("result.json", "{}").rstrip("\n") + "\n")
+    elif call.request == _REQUEST_IDS["check"]:
+        _print_lint_warnings(response)
     else:
-        sys.stdout.write(answer.get("result.txt", "").rstrip("\n") + "\n")
-    return 0 if question.ignores_status else int(answer.get("result.statuscode", "0"))
+        sys.stdout.write(response.get("result.txt", "").rstrip("\n") + "\n")
+    return 0 if call.ignores_status else int(response.get("result.statuscode", "0"))
 
 
-def _show_findings(answer: Mapping[str, str]) -> None:
+def _print_lint_warnings(response: Mapping[str, str]) -> None:
     """Print the lint warnings of a build check, and how many there are."""
-    text = answer.get("result.txt", "").rstrip("\n")
-    results = json.loads(answer.get("result.json", "{}"))
+    text = response.get("result.txt", "").rstrip("\n")
+    results = json.loads(response.get("result.json", "{}"))
     count = len(results.get("warnings") or ())
     failed = bool(results.get("buildError"))
     if text:

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
     Read = TypeVar("Read")
 
-ANNOTATED = ("manifest", "index", "manifest-descriptor", "index-descriptor")
-SECRET_LIMIT_BYTES = 500 << 10  # BuildKit's maximum secret size
+ANNOTATION_TYPES = ("manifest", "index", "manifest-descriptor", "index-descriptor")
+MAX_SECRET_BYTES = 500 << 10  # BuildKit's maximum secret size
 
 
 class OutputFlag:
@@ -35,8 +35,8 @@ class OutputFlag:
     @property
     def is_layout(self) -> bool:
         """Return whether the image is exported as a directory instead of a tar archive."""
-        is_off = not BOOLEANS.get(self.attributes.get("tar") or "true", True)
-        return self.kind in {"oci", "docker"} and is_off
+        is_tar_disabled = not BOOLEANS.get(self.attributes.get("tar") or "true", True)
+        return self.kind in {"oci", "docker"} and is_tar_disabled
 
 
 def split_fields(text: str) -> list[str]:
@@ -91,17 +91,17 @@ def parse_output(text: str) -> OutputFlag:
 def parse_annotation(text: str) -> dict[str, str]:
     """Convert `[KIND[PLATFORM],...:]NAME=VALUE` to attributes of exporters. Raises ValueError."""
     name, _, value = text.partition("=")
-    kinds, colon, plain = name.partition(":")
+    kinds, colon, key = name.partition(":")
     if not colon:
         return {f"annotation.{name}": value}
     parsed = {}
     for kind_spec in kinds.split(","):
         kind, bracket, platform = kind_spec.partition("[")
-        if kind not in ANNOTATED or (bracket and not platform.endswith("]")):
+        if kind not in ANNOTATION_TYPES or (bracket and not platform.endswith("]")):
             raise ValueError(
-                f"invalid annotation type {kind_spec!r}: one of {', '.join(ANNOTATED)}"
+                f"invalid annotation type {kind_spec!r}: one of {', '.join(ANNOTATION_TYPES)}"
             )
-        parsed[f"annotation-{kind_spec}.{plain}"] = value
+        parsed[f"annotation-{kind_spec}.{key}"] = value
     return parsed
 
 
@@ -142,12 +142,12 @@ def parse_secret(text: str, environment: Mapping[str, str]) -> tuple[str, Callab
         return identifier, lambda: value
     if not os.path.isfile(path):
         raise ValueError(f"failed to stat {path}: no such file or directory")
-    if os.path.getsize(path) > SECRET_LIMIT_BYTES:
-        raise ValueError(f"invalid secret size: {path} is larger than {SECRET_LIMIT_BYTES} bytes")
-    return identifier, lambda: _read(path)
+    if os.path.getsize(path) > MAX_SECRET_BYTES:
+        raise ValueError(f"invalid secret size: {path} is larger than {MAX_SECRET_BYTES} bytes")
+    return identifier, lambda: _read_file(path)
 
 
-def _read(path: str) -> bytes:
+def _read_file(path: str) -> bytes:
     with open(path, "rb") as file:
         return file.read()
 
@@ -171,13 +171,13 @@ def parse_agent(text: str, environment: Mapping[str, str]) -> tuple[str, list[st
     return identifier, agent_paths
 
 
-def guard_flag(flag: str, read: Callable[[str], Read]) -> Callable[[str], Read]:
+def wrap_flag_parser(flag: str, parse: Callable[[str], Read]) -> Callable[[str], Read]:
     """Wrap `parse` so that its ValueError becomes an Exit with a message about `flag`."""
 
-    def run(text: str) -> Read:
+    def wrapper(text: str) -> Read:
         try:
-            return read(text)
+            return parse(text)
         except ValueError as error:
             raise Exit(1, f"ERROR: --{flag}: {error}") from error
 
-    return run
+    return wrapper

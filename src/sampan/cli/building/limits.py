@@ -12,7 +12,7 @@ LIMIT_FLAGS = (
     Flag("-m, --memory bytes", "Memory limit"),
     Flag("--memory-swap swap", "Memory plus swap: -1 to enable unlimited swap"),
 )
-_ATTRIBUTES = {  # flag -> frontend attribute
+_FRONTEND_ATTRIBUTES = {  # flag -> frontend attribute
     "memory": "memory",
     "memory-swap": "memswap",
     "cpu-shares": "cpushares",
@@ -28,18 +28,22 @@ def list_limits(flags: Flags) -> dict[str, str]:
 
     Raises Exit for an invalid --resource value.
     """
-    words = []
+    args = []
     for item in flags.items("resource"):
         name, equals, value = item.partition("=")
-        if not equals or name not in _ATTRIBUTES:
-            known = ", ".join(_ATTRIBUTES)
-            raise Exit(1, f"ERROR: --resource: {item}: expected NAME=VALUE, with one of {known}")
-        words.append(f"--{name}={value}")
+        if not equals or name not in _FRONTEND_ATTRIBUTES:
+            valid_names = ", ".join(_FRONTEND_ATTRIBUTES)
+            raise Exit(
+                1, f"ERROR: --resource: {item}: expected NAME=VALUE, with one of {valid_names}"
+            )
+        args.append(f"--{name}={value}")
     try:
-        given, _ = parse(LIMIT_FLAGS, words)
+        overrides, _ = parse(LIMIT_FLAGS, args)
     except FlagError as error:
         raise Exit(1, f"ERROR: --resource: {error.message}") from error
-    values = {key: given.text(name) or flags.text(name) for name, key in _ATTRIBUTES.items()}
+    values = {
+        key: overrides.text(name) or flags.text(name) for name, key in _FRONTEND_ATTRIBUTES.items()
+    }
     return {
         key: value
         for key, value in values.items()

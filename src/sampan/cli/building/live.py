@@ -17,13 +17,13 @@ from sampan.cli.building.trace import Trace, TracedLine, TracedStep, format_stat
 from sampan.cli.hints import TextIO
 from sampan.wire.buildkit.control import StatusResponse
 
-LOG_LINES = 6
-STATUS_LINES = 8
+MAX_LOG_LINES = 6
+MAX_STATUS_LINES = 8
 _BLUE = "\x1b[34m"
 _RED = "\x1b[31m"
 _FAINT = "\x1b[2m"
-_PLAIN = "\x1b[0m"
-_NARROWEST = 40
+_RESET = "\x1b[0m"
+_MIN_COLUMNS = 40
 
 
 class LiveDisplay:
@@ -33,8 +33,8 @@ class LiveDisplay:
         self._trace = trace
         self._out = out
         self._colours = colours
-        self._drawn = 0
-        self._began_s = time.time()
+        self._drawn_lines = 0
+        self._started_s = time.time()
 
     def update(self, update: StatusResponse, lines: list[tuple[str, TracedLine]]) -> None:
         """Do nothing: the next tick draws the trace."""
@@ -49,40 +49,42 @@ class LiveDisplay:
     def _draw(self, *, finished: bool) -> None:
         columns, rows = _measure_terminal(self._out)
         block = self._render_block(columns, rows, finished=finished)
-        up = f"\x1b[{self._drawn}A" if self._drawn else ""
+        up = f"\x1b[{self._drawn_lines}A" if self._drawn_lines else ""
         text = "".join(f"\x1b[2K{line}\n" for line in block)
         self._out.write(f"{up}\r{text}\x1b[J")
         self._out.flush()
-        self._drawn = 0 if finished else len(block)
+        self._drawn_lines = 0 if finished else len(block)
 
     def _render_block(self, columns: int, rows: int, *, finished: bool) -> list[str]:
         """Return the lines of the build's progress, cut to the terminal unless finished."""
         steps = list(self._trace.steps.values())
         now_s = time.time()
-        ended = sum(step.ended for step in steps)
-        title = f"[+] Building {now_s - self._began_s:.1f}s ({ended}/{len(steps)})"
+        completed = sum(step.is_completed for step in steps)
+        title = f"[+] Building {now_s - self._started_s:.1f}s ({completed}/{len(steps)})"
         groups = [self._render_step(step, columns, now_s, finished=finished) for step in steps]
         if finished:
             return [f"{title} FINISHED", *(line for group in groups for line in group)]
-        room = max(rows - 2, 1)
+        max_lines = max(rows - 2, 1)
         for number, step in enumerate(steps):
-            if sum(map(len, groups)) <= room:
+            if sum(map(len, groups)) <= max_lines:
                 break
-            if step.ended:
+            if step.is_completed:
                 groups[number] = []
         lines = [line for group in groups for line in group]
-        return [title, *lines[-room:]]
+        return [title, *lines[-max_lines:]]
 
     def _render_step(
         self, step: TracedStep, columns: int, now_s: float, *, finished: bool
     ) -> list[str]:
-        mark = "CANCELED " if step.canceled else "ERROR " if step.error else ""
-        mark = mark or ("CACHED " if step.cached else "")
-        took = f"{step.took_s(now_s):.1f}s"
-        lines = [self._render_row(f" => {mark}{step.name}", took, columns, _choose_colour(step))]
-        if step.ended or finished:
+        prefix = "CANCELED " if step.is_canceled else "ERROR " if step.error else ""
+        prefix = prefix or ("CACHED " if step.cached else "")
+        duration = f"{step.get_duration_s(now_s):.1f}s"
+        lines = [
+            self._render_row(f" => {prefix}{step.name}", duration, columns, _choose_colour(step))
+        ]
+        if step.is_completed or finished:
             return lines
-        statuses = list(step.statuses.values())[-STATUS_LINES:]
+        statuses = list(step.statuses.values())[-MAX_STATUS_LINES:]
         return [
             *lines,
             *(
@@ -91,36 +93,36 @@ class LiveDisplay:
             ),
             *(
                 self._render_row(f" => => # {line.text}", "", columns, _FAINT)
-                for line in step.lines[-LOG_LINES:]
+                for line in step.lines[-MAX_LOG_LINES:]
             ),
         ]
 
     def _render_row(self, text: str, right: str, columns: int, colour: str) -> str:
         """Fit the text to the terminal's width, with `right` at the right edge."""
-        room = columns - len(right) - (1 if right else 0)
-        row = fit_width(text, room) + (f" {right}" if right else "")
-        return f"{colour}{row}{_PLAIN}" if colour and self._colours else row
+        text_width = columns - len(right) - (1 if right else 0)
+        row = fit_width(text, text_width) + (f" {right}" if right else "")
+        return f"{colour}{row}{_RESET}" if colour and self._colours else row
 
 
 def _choose_colour(step: TracedStep) -> str:
     if step.error:
         return _RED
-    return _BLUE if step.ended else ""
+    return _BLUE if step.is_completed else ""
 
 
 def fit_width(text: str, columns: int) -> str:
     """Cut or pad a text to exactly `columns` wide, and drop its control characters."""
-    kept: list[str] = []
+    chars: list[str] = []
     used = 0
     for char in text.expandtabs(4):
         if not char.isprintable():
             continue
-        wide = 2 if unicodedata.east_asian_width(char) in {"W", "F"} else 1
-        if used + wide > columns:
+        char_width = 2 if unicodedata.east_asian_width(char) in {"W", "F"} else 1
+        if used + char_width > columns:
             break
-        kept.append(char)
-        used += wide
-    return "".join(kept) + " " * (columns - used)
+        chars.append(char)
+        used += char_width
+    return "".join(chars) + " " * (columns - used)
 
 
 def _measure_terminal(out: TextIO) -> tuple[int, int]:
@@ -129,4 +131,4 @@ def _measure_terminal(out: TextIO) -> tuple[int, int]:
         size = os.get_terminal_size(out.fileno())
     except (OSError, ValueError):
         return 79, 24
-    return max(size.columns - 1, _NARROWEST), max(size.lines, 5)
+    return max(size.columns - 1, _MIN_COLUMNS), max(size.lines, 5)

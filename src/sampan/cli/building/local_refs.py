@@ -9,40 +9,40 @@ and buildx read each other's files.
 import os
 from contextlib import suppress
 
-from sampan.cli.building.sources import REMOTE
+from sampan.cli.building.sources import REMOTE_PREFIXES
 from sampan.cli.context import Context
 from sampan.cli.hints import Mapping
 from sampan.lib.jsontext import NotJson, decode, encode
 
-NODE = "default/default"  # the builder and its node: the engine itself
+BUILDER_NODE = "default/default"  # the builder and its node: the engine itself
 _DEFAULT_FILE = "/Dockerfile"
 
 
-def _locate_folder(context: Context) -> str:
+def _get_refs_dir(context: Context) -> str:
     """Return the directory in which buildx keeps the local paths of past builds."""
     root = context.environment.get("BUILDX_CONFIG") or f"{context.directory}/buildx"
-    return f"{root}/refs/{NODE}"
+    return f"{root}/refs/{BUILDER_NODE}"
 
 
-def remember(context: Context, reference: str, source: str, dockerfile: str) -> None:
+def save_local_paths(context: Context, reference: str, source: str, dockerfile: str) -> None:
     """Store the paths of a build's context and Dockerfile; a failure to write is ignored."""
-    is_local = source != "-" and not source.startswith(REMOTE)
+    is_local = source != "-" and not source.startswith(REMOTE_PREFIXES)
     if is_local:
         source = os.path.abspath(source)
         dockerfile = dockerfile and os.path.abspath(dockerfile)
         dockerfile = dockerfile or f"{source}{_DEFAULT_FILE}"
-    place = {"Target": "default", "LocalPath": source, "DockerfilePath": dockerfile}
-    folder = _locate_folder(context)
+    paths = {"Target": "default", "LocalPath": source, "DockerfilePath": dockerfile}
+    directory = _get_refs_dir(context)
     with suppress(OSError):
-        os.makedirs(folder, mode=0o700, exist_ok=True)
-        with open(f"{folder}/{reference}", "w", encoding="utf-8") as file:
-            file.write(encode(place))
+        os.makedirs(directory, mode=0o700, exist_ok=True)
+        with open(f"{directory}/{reference}", "w", encoding="utf-8") as file:
+            file.write(encode(paths))
 
 
-def recall(context: Context, reference: str) -> tuple[str, str]:
+def load_local_paths(context: Context, reference: str) -> tuple[str, str]:
     """Return the paths of a build's context and Dockerfile, "" if they aren't known."""
     try:
-        with open(f"{_locate_folder(context)}/{os.path.basename(reference)}", "rb") as file:
+        with open(f"{_get_refs_dir(context)}/{os.path.basename(reference)}", "rb") as file:
             document = decode(file.read())
     except (OSError, NotJson):
         return "", ""
@@ -51,36 +51,37 @@ def recall(context: Context, reference: str) -> tuple[str, str]:
     return str(document.get("LocalPath") or ""), str(document.get("DockerfilePath") or "")
 
 
-def forget(context: Context, reference: str) -> None:
+def remove_local_paths(context: Context, reference: str) -> None:
     """Delete the file that records a past build's local paths, if it exists."""
     with suppress(OSError):
-        os.unlink(f"{_locate_folder(context)}/{os.path.basename(reference)}")
+        os.unlink(f"{_get_refs_dir(context)}/{os.path.basename(reference)}")
 
 
-def name_build(attributes: Mapping[str, str], source: str, dockerfile: str) -> str:
-    """Return a build's display name. `source` and `dockerfile` are the result of `recall`.
+def format_build_name(attributes: Mapping[str, str], source: str, dockerfile: str) -> str:
+    """Return a build's display name. `source` and `dockerfile` are the result of
+    `load_local_paths`.
 
     /src/shop                              shop
     /src/shop, /src/shop/web/Dockerfile    shop/web
     /src/shop, /src/shop/Dockerfile.test   shop/Dockerfile.test
     --target api                           shop (api)
     """
-    if given := attributes.get("build-arg:BUILDKIT_BUILD_NAME"):
-        return given
-    name = attributes.get("context", "") or _name_place(attributes, source, dockerfile)
+    if explicit_name := attributes.get("build-arg:BUILDKIT_BUILD_NAME"):
+        return explicit_name
+    name = attributes.get("context", "") or _derive_name_from_paths(attributes, source, dockerfile)
     target = attributes.get("target", "")
     if target:
         return f"{name} ({target})" if name else target
     return name or attributes.get("vcs:source", "")
 
 
-def _name_place(attributes: Mapping[str, str], source: str, dockerfile: str) -> str:
+def _derive_name_from_paths(attributes: Mapping[str, str], source: str, dockerfile: str) -> str:
     """Derive a build's display name from its context directory and Dockerfile path."""
-    if source in {"", "-"} or source.startswith(REMOTE):
+    if source in {"", "-"} or source.startswith(REMOTE_PREFIXES):
         file = attributes.get("filename", "")
         return "" if file == _DEFAULT_FILE[1:] else file
-    whole = (dockerfile or source).removesuffix(_DEFAULT_FILE)
-    if whole.startswith(source):
-        return os.path.basename(source) + whole.removeprefix(source)
-    above, name = os.path.split(whole)
-    return name if dockerfile.endswith(_DEFAULT_FILE) else f"{os.path.basename(above)}/{name}"
+    path = (dockerfile or source).removesuffix(_DEFAULT_FILE)
+    if path.startswith(source):
+        return os.path.basename(source) + path.removeprefix(source)
+    parent, name = os.path.split(path)
+    return name if dockerfile.endswith(_DEFAULT_FILE) else f"{os.path.basename(parent)}/{name}"

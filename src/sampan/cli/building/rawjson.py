@@ -10,7 +10,7 @@ from sampan.wire.buildkit.common import Position, Timestamp
 from sampan.wire.buildkit.control import StatusResponse, VertexWarning
 
 
-class RawJson:
+class RawJsonDisplay:
     """The `run.Display` for `--progress rawjson`."""
 
     def __init__(self, out: TextIO) -> None:
@@ -55,10 +55,12 @@ class RawJson:
             ],
             "warnings": [_encode_warning(warning) for warning in update.warnings],
         }
-        told = {
-            key: [_drop_empty(entry) for entry in ones] for key, ones in sections.items() if ones
+        document = {
+            key: [_drop_empty(entry) for entry in entries]
+            for key, entries in sections.items()
+            if entries
         }
-        self._out.write(json.dumps(told, separators=(",", ":")) + "\n")
+        self._out.write(json.dumps(document, separators=(",", ":")) + "\n")
         self._out.flush()
 
     def tick(self) -> None:
@@ -72,8 +74,8 @@ class RawJson:
 
 def _drop_empty(record: dict[str, Any]) -> dict[str, Any]:
     """Drop the empty fields of a record, except those where 0 has a meaning."""
-    kept = {"current", "stream", "level"}
-    return {key: value for key, value in record.items() if value or key in kept}
+    required_keys = {"current", "stream", "level"}
+    return {key: value for key, value in record.items() if value or key in required_keys}
 
 
 def _encode_warning(warning: VertexWarning) -> dict[str, Any]:
@@ -100,8 +102,8 @@ def _encode_base64(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-def _format_time(moment: Timestamp | None) -> str:
-    if moment is None:
+def _format_time(timestamp: Timestamp | None) -> str:
+    if timestamp is None:
         return ""
-    whole = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(moment.seconds))
-    return f"{whole}.{moment.nanos:09d}Z"
+    date_time = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(timestamp.seconds))
+    return f"{date_time}.{timestamp.nanos:09d}Z"

@@ -22,39 +22,39 @@ from sampan.lib.text.flags import Flags
 from sampan.wire.buildkit.control import CacheEntry, CacheOptions, Exporter, SolveRequest
 
 FRONTEND = "dockerfile.v0"
-EPOCH = "SOURCE_DATE_EPOCH"
-_FILES = frozenset({"tar", "oci", "docker"})
+EPOCH_VARIABLE = "SOURCE_DATE_EPOCH"
+_ARCHIVE_EXPORTERS = frozenset({"tar", "oci", "docker"})
 
 
 def list_outputs(flags: Flags) -> list[OutputFlag]:
     """Return the outputs of -o, --push and --load; without any, the engine's store. Raises Exit."""
-    read = fields.guard_flag("output", fields.parse_output)
-    wanted = [read(text) for text in flags.items("output")]
+    parse = fields.wrap_flag_parser("output", fields.parse_output)
+    outputs = [parse(text) for text in flags.items("output")]
     if flags.on("push"):
-        images = [output for output in wanted if output.kind == "image"]
+        images = [output for output in outputs if output.kind == "image"]
         for image in images:
             image.attributes["push"] = "true"
         if not images:
-            wanted.append(fields.OutputFlag("image", {"push": "true"}))
-    if flags.on("load") and not any(output.kind == "moby" for output in wanted):
-        wanted.append(fields.OutputFlag("moby", {}))
-    if not wanted:
-        wanted.append(fields.OutputFlag("moby", {}))
-    if sum(output.is_layout for output in wanted) > 1:
+            outputs.append(fields.OutputFlag("image", {"push": "true"}))
+    if flags.on("load") and not any(output.kind == "moby" for output in outputs):
+        outputs.append(fields.OutputFlag("moby", {}))
+    if not outputs:
+        outputs.append(fields.OutputFlag("moby", {}))
+    if sum(output.is_layout for output in outputs) > 1:
         raise Exit(1, "ERROR: only one output of a build can have tar=false")
-    for image in wanted:
+    for image in outputs:
         if image.dest == "-" and sys.stdout.isatty():
             raise Exit(
                 1,
                 f"ERROR: dest file is required for {image.kind} exporter. "
                 "refusing to write to console",
             )
-    return wanted
+    return outputs
 
 
-def list_targets(wanted: list[OutputFlag]) -> dict[int, ExportTarget]:
+def list_export_targets(outputs: list[OutputFlag]) -> dict[int, ExportTarget]:
     """Return the local destinations, by the number of their exporter in the request."""
-    exporting = [output for output in wanted if output.kind != "cacheonly"]
+    exporting = [output for output in outputs if output.kind != "cacheonly"]
     return {number: _make_target(output) for number, output in enumerate(exporting) if output.dest}
 
 
@@ -63,26 +63,28 @@ def _make_target(output: OutputFlag) -> ExportTarget:
     is_layout = output.is_layout
     return ExportTarget(
         output.dest,
-        is_file=output.kind in _FILES and not is_layout,
+        is_file=output.kind in _ARCHIVE_EXPORTERS and not is_layout,
         is_layout=is_layout,
         clears=output.attributes.get("mode") == "delete",
     )
 
 
 def make_request(
-    context: Context, flags: Flags, sources: LocalSources, wanted: list[OutputFlag]
+    context: Context, flags: Flags, sources: LocalSources, outputs: list[OutputFlag]
 ) -> SolveRequest:
     """Return the Solve request for the flags; add named contexts and caches to `sources`.
 
     Raises Exit.
     """
-    read = fields.guard_flag("annotation", fields.parse_annotation)
-    own = {name: value for text in flags.items("annotation") for name, value in read(text).items()}
+    parse = fields.wrap_flag_parser("annotation", fields.parse_annotation)
+    common_attributes = {
+        name: value for text in flags.items("annotation") for name, value in parse(text).items()
+    }
     if flags.items("tag"):
-        own["name"] = ",".join(flags.items("tag"))
+        common_attributes["name"] = ",".join(flags.items("tag"))
     exporters = [
-        Exporter(output.kind, {**output.attributes, **own})
-        for output in wanted
+        Exporter(output.kind, {**output.attributes, **common_attributes})
+        for output in outputs
         if output.kind != "cacheonly"
     ]
     return SolveRequest(
@@ -102,7 +104,7 @@ def _list_attributes(context: Context, flags: Flags) -> dict[str, str]:
     """Convert the build flags to the attributes of BuildKit's Dockerfile frontend."""
     platform = flags.text("platform") or context.environment.get("DOCKER_DEFAULT_PLATFORM", "")
     network = flags.text("network")
-    question = find_call(flags)
+    call = find_call(flags)
     attributes = {
         "target": flags.text("target"),
         "platform": platform.lower(),
@@ -110,40 +112,40 @@ def _list_attributes(context: Context, flags: Flags) -> dict[str, str]:
         "add-hosts": ",".join(_convert_host(entry) for entry in flags.items("add-host")),
         "cgroup-parent": flags.text("cgroup-parent"),
         "shm-size": str(flags.number("shm-size") or ""),
-        "ulimit": ",".join(map(_format_limit, flags.objects("ulimit"))),
+        "ulimit": ",".join(map(_format_ulimit, flags.objects("ulimit"))),
         "image-resolve-mode": "pull" if flags.on("pull") else "",
         "squash": "true" if flags.on("squash") else "",
-        "requestid": question.request if question else "",
+        "requestid": call.request if call else "",
         **list_attestations(flags),
         **list_limits(flags),
         **{f"label:{name}": value for name, value in flags.mapping("label").items()},
-        **{f"build-arg:{name}": value for name, value in _list_arguments(context, flags).items()},
+        **{f"build-arg:{name}": value for name, value in _list_build_args(context, flags).items()},
     }
-    kept = {name: value for name, value in attributes.items() if value or ":" in name}
+    non_empty = {name: value for name, value in attributes.items() if value or ":" in name}
     if flags.on("no-cache"):
-        kept["no-cache"] = ""
+        non_empty["no-cache"] = ""
     elif flags.items("no-cache-filter"):
-        kept["no-cache"] = ",".join(flags.items("no-cache-filter"))
-    return kept
+        non_empty["no-cache"] = ",".join(flags.items("no-cache-filter"))
+    return non_empty
 
 
-def _list_arguments(context: Context, flags: Flags) -> dict[str, str]:
+def _list_build_args(context: Context, flags: Flags) -> dict[str, str]:
     """Return the build arguments; a bare NAME takes its value from the environment, if set."""
     arguments: dict[str, str] = {}
     for item in flags.items("build-arg"):
         name, equals, value = item.partition("=")
         if equals or name in os.environ:
             arguments[name] = value if equals else os.environ[name]
-    for name, value in context.config.proxy_variables(context.client.endpoint.address).items():
+    for name, value in context.config.get_proxy_variables(context.client.endpoint.address).items():
         arguments.setdefault(name, value)
-    if epoch := context.environment.get(EPOCH, ""):
-        arguments.setdefault(EPOCH, epoch)
+    if epoch := context.environment.get(EPOCH_VARIABLE, ""):
+        arguments.setdefault(EPOCH_VARIABLE, epoch)
     if flags.on("explain"):
         arguments["SAMPAN_EXPLAIN"] = "1"
     return arguments
 
 
-def _format_limit(limit: object) -> str:
+def _format_ulimit(limit: object) -> str:
     """Format a parsed ulimit as `name=soft:hard`."""
     assert isinstance(limit, dict)  # as the flag's ulimit parser returns it
     return f"{limit['Name']}={limit['Soft']}:{limit['Hard']}"
@@ -151,8 +153,10 @@ def _format_limit(limit: object) -> str:
 
 def _convert_host(entry: str) -> str:
     """Convert `name:address` or `name=address` to BuildKit's `name=address`."""
-    cut = min((at for at in (entry.find(":"), entry.find("=")) if at >= 0), default=len(entry))
-    return f"{entry[:cut]}={entry[cut + 1 :]}"
+    separator_index = min(
+        (index for index in (entry.find(":"), entry.find("=")) if index >= 0), default=len(entry)
+    )
+    return f"{entry[:separator_index]}={entry[separator_index + 1 :]}"
 
 
 def _list_contexts(flags: Flags, sources: LocalSources) -> dict[str, str]:
@@ -176,7 +180,7 @@ def _list_caches(flags: Flags, flag: str, sources: LocalSources) -> list[CacheEn
     """Return the entries of --cache-to or --cache-from; add their directories to `sources`."""
     caches = []
     for text in flags.items(flag):
-        kind, attributes = fields.guard_flag(flag, fields.parse_cache_entry)(text)
+        kind, attributes = fields.wrap_flag_parser(flag, fields.parse_cache_entry)(text)
         key = "dest" if flag == "cache-to" else "src"
         if kind == "local" and (path := attributes.get(key)):
             attributes[key] = quote(os.fsencode(path))  # the name is sent in a header

@@ -20,17 +20,17 @@ from typing import Protocol, TextIO
 from msgspec.structs import replace
 
 from sampan.cli.building import fields, summary
-from sampan.cli.building.agents import lend_agents
-from sampan.cli.building.calls import find_call, show_answer
-from sampan.cli.building.local_refs import NODE, remember
-from sampan.cli.building.request import list_outputs, list_targets, make_request
-from sampan.cli.building.sources import prepare
+from sampan.cli.building.agents import open_agents
+from sampan.cli.building.calls import find_call, print_call_result
+from sampan.cli.building.local_refs import BUILDER_NODE, save_local_paths
+from sampan.cli.building.request import list_export_targets, list_outputs, make_request
+from sampan.cli.building.sources import prepare_sources
 from sampan.cli.building.trace import Trace, TracedLine
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
-from sampan.cli.credentials import auth_of
+from sampan.cli.credentials import get_auth
 from sampan.cli.hints import Mapping
-from sampan.cli.references import INDEX_KEY
+from sampan.cli.references import DOCKER_HUB_AUTH_KEY
 from sampan.client.buildkit.layout import write_cache_index, write_index
 from sampan.client.buildkit.results import FileSink
 from sampan.client.buildkit.session import SessionOffer
@@ -49,8 +49,8 @@ if TYPE_CHECKING:
         def finish(self) -> None: ...
 
 
-MODES = ("auto", "plain", "tty", "rawjson", "quiet")
-HUB_HOSTS = frozenset({"registry-1.docker.io", "docker.io", "index.docker.io"})
+PROGRESS_MODES = ("auto", "plain", "tty", "rawjson", "quiet")
+DOCKER_HUB_HOSTS = frozenset({"registry-1.docker.io", "docker.io", "index.docker.io"})
 
 
 class SilentDisplay:
@@ -64,15 +64,15 @@ class SilentDisplay:
         return
 
 
-def choose_mode(context: Context, flags: Flags) -> str:
+def choose_progress_mode(context: Context, flags: Flags) -> str:
     """Return the progress mode, from the flags, the environment and the terminal. Raises Exit."""
     if flags.on("quiet"):
         return "quiet"
     mode = flags.text("progress")
     if mode in {"", "auto"}:
         mode = context.environment.get("BUILDKIT_PROGRESS", "") or "auto"
-    if mode not in MODES:
-        raise Exit(1, f"ERROR: invalid progress mode {mode}: one of {', '.join(MODES)}")
+    if mode not in PROGRESS_MODES:
+        raise Exit(1, f"ERROR: invalid progress mode {mode}: one of {', '.join(PROGRESS_MODES)}")
     if mode == "auto":
         return "tty" if sys.stderr.isatty() else "plain"
     return mode
@@ -89,9 +89,9 @@ def make_display(mode: str, trace: Trace, out: TextIO, environment: Mapping[str,
 
             return LiveDisplay(trace, out, colours="NO_COLOR" not in environment)
         case "rawjson":
-            from sampan.cli.building.rawjson import RawJson
+            from sampan.cli.building.rawjson import RawJsonDisplay
 
-            return RawJson(out)
+            return RawJsonDisplay(out)
         case _:
             return SilentDisplay()
 
@@ -102,56 +102,60 @@ def run(context: Context, flags: Flags, source: str) -> int:
     Deletes an existing --iidfile first, and records the local paths for `buildx history`. With
     --call, prints the subrequest's result instead of building. Raises Exit if the build fails.
     """
-    mode = choose_mode(context, flags)
+    mode = choose_progress_mode(context, flags)
     trace = Trace()
     reference = make_reference()
     display = make_display(mode, trace, sys.stderr, context.environment)
     _remove_if_present(flags.text("iidfile"))
     with ExitStack() as stack:
-        sources = prepare(source, flags.text("file"), stack)
-        wanted = list_outputs(flags)
-        request = make_request(context, flags, sources, wanted)
-        agent = fields.guard_flag("ssh", lambda text: fields.parse_agent(text, context.environment))
-        secret = fields.guard_flag(
+        sources = prepare_sources(source, flags.text("file"), stack)
+        outputs = list_outputs(flags)
+        request = make_request(context, flags, sources, outputs)
+        parse_agent = fields.wrap_flag_parser(
+            "ssh", lambda text: fields.parse_agent(text, context.environment)
+        )
+        parse_secret = fields.wrap_flag_parser(
             "secret", lambda text: fields.parse_secret(text, context.environment)
         )
         offer = SessionOffer(
             directories=sources.directories,
             caches=sources.caches,
-            outputs=list_targets(wanted),
-            secrets=dict(secret(text) for text in flags.items("secret")),
+            outputs=list_export_targets(outputs),
+            secrets=dict(parse_secret(text) for text in flags.items("secret")),
             agents=stack.enter_context(
-                lend_agents(dict(agent(text) for text in flags.items("ssh")))
+                open_agents(dict(parse_agent(text) for text in flags.items("ssh")))
             ),
             credentials=lambda host: find_credentials(context, host),
             uploads=sources.uploads,
         )
         if not request.Internal:
-            remember(context, reference, source, flags.text("file"))
-        answer = _solve_and_show(context, replace(request, Ref=reference), offer, trace, display)
-    if question := find_call(flags):
-        return show_answer(question, answer)
-    _write_indexes(request, offer, answer)
-    _print_endings(flags, mode, trace)
-    _write_results(context, flags, mode, {**answer, "buildx.build.ref": f"{NODE}/{reference}"})
+            save_local_paths(context, reference, source, flags.text("file"))
+        response = _solve_and_show(context, replace(request, Ref=reference), offer, trace, display)
+    if call := find_call(flags):
+        return print_call_result(call, response)
+    _write_indexes(request, offer, response)
+    _print_summary(flags, mode, trace)
+    _write_results(
+        context, flags, mode, {**response, "buildx.build.ref": f"{BUILDER_NODE}/{reference}"}
+    )
     return 0
 
 
-def _write_indexes(request: SolveRequest, offer: SessionOffer, answer: Mapping[str, str]) -> None:
+def _write_indexes(request: SolveRequest, offer: SessionOffer, response: Mapping[str, str]) -> None:
     """Write index.json of the directories that the engine has filled with blobs."""
-    for place in offer.outputs.values():
-        if place.is_layout:
-            write_index(place.path, answer)
+    for target in offer.outputs.values():
+        if target.is_layout:
+            write_index(target.path, response)
     for cache in request.Cache.Exports if request.Cache else ():
         name = cache.Attrs.get("dest", "")
-        manifest = answer.get(f"cache.manifest:{name}") or answer.get("cache.manifest")
+        manifest = response.get(f"cache.manifest:{name}") or response.get("cache.manifest")
         if manifest and name in offer.caches:
             write_cache_index(offer.caches[name], cache.Attrs.get("tag", "latest"), manifest)
 
 
 def find_credentials(context: Context, host: str) -> tuple[str, str]:
     """Return user and secret for a registry; an identity token has no user."""
-    auth = auth_of(context.config, INDEX_KEY if host in HUB_HOSTS else host)
+    auth = get_auth(context.config, DOCKER_HUB_AUTH_KEY if host in DOCKER_HUB_HOSTS else host)
     if auth.get("identitytoken"):
         return "", auth["identitytoken"]
     return auth.get("username", ""), auth.get("password", "")
@@ -169,7 +173,7 @@ def _solve_and_show(
         display.update(update, trace.add(update))
 
     try:
-        answer = solve(context.client, request, offer, on_status=on_status, tick=display.tick)
+        response = solve(context.client, request, offer, on_status=on_status, tick=display.tick)
     except CallFailed as error:
         display.finish()
         sys.stdout.flush()
@@ -179,10 +183,10 @@ def _solve_and_show(
         display.finish()
         raise
     display.finish()
-    return answer
+    return response
 
 
-def _print_endings(flags: Flags, mode: str, trace: Trace) -> None:
+def _print_summary(flags: Flags, mode: str, trace: Trace) -> None:
     """Print the warnings, and with --explain the reasons for cache misses."""
     if mode in {"plain", "tty"}:
         sys.stderr.write(summary.render_warnings(trace.warnings))
@@ -190,14 +194,14 @@ def _print_endings(flags: Flags, mode: str, trace: Trace) -> None:
         sys.stderr.write(summary.render_explanations(trace))
 
 
-def _write_results(context: Context, flags: Flags, mode: str, answer: Mapping[str, str]) -> None:
+def _write_results(context: Context, flags: Flags, mode: str, response: Mapping[str, str]) -> None:
     """Print the image ID for --quiet, and write --iidfile and --metadata-file.
 
     Raises Exit if a file cannot be written, or if --iidfile is set and the result has no image.
     """
-    image = answer.get("containerimage.config.digest", "")
+    image = response.get("containerimage.config.digest", "")
     if flags.on("quiet") and image:
-        context.say(image)
+        context.println(image)
     if flags.text("iidfile"):
         if not image:
             raise Exit(
@@ -205,11 +209,11 @@ def _write_results(context: Context, flags: Flags, mode: str, answer: Mapping[st
             )
         _write_file(flags.text("iidfile"), image)
     if flags.text("metadata-file"):
-        told = {name: _read_answer(value) for name, value in sorted(answer.items())}
-        _write_file(flags.text("metadata-file"), json.dumps(told, indent=2) + "\n")
+        metadata = {name: _decode_metadata_value(value) for name, value in sorted(response.items())}
+        _write_file(flags.text("metadata-file"), json.dumps(metadata, indent=2) + "\n")
 
 
-def _read_answer(value: str) -> object:
+def _decode_metadata_value(value: str) -> object:
     """Decode a value that is a JSON object in base64; return others as they are."""
     try:
         document = json.loads(b64decode(value, validate=True))

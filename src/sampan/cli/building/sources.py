@@ -11,15 +11,15 @@ import sys
 import tempfile
 from contextlib import ExitStack
 
-from sampan.cli.archive import pieces, reason
+from sampan.cli.archive import format_os_error, read_chunks
 from sampan.cli.command import Exit
 from sampan.cli.hints import Callable, Iterable, Iterator
 
-DEFAULT_NAME = "Dockerfile"
-REMOTE = ("http://", "https://", "git://", "git@", "github.com/")
-ARCHIVES = (b"\x1f\x8b", b"BZh", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd")
-TAR_MAGIC = slice(257, 262)
-PEEK = 512
+DEFAULT_DOCKERFILE = "Dockerfile"
+REMOTE_PREFIXES = ("http://", "https://", "git://", "git@", "github.com/")
+COMPRESSION_MAGICS = (b"\x1f\x8b", b"BZh", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd")
+TAR_MAGIC_SLICE = slice(257, 262)
+PEEK_BYTES = 512
 UPLOAD_URL = "http://buildkit-session/"
 
 
@@ -33,15 +33,15 @@ class LocalSources:
         self.uploads: dict[str, Callable[[], Iterable[bytes]]] = {}
 
 
-def prepare(source: str, dockerfile: str, stack: ExitStack) -> LocalSources:
+def prepare_sources(source: str, dockerfile: str, stack: ExitStack) -> LocalSources:
     """Find the context and the Dockerfile; `stack` removes temporary directories. Raises Exit."""
     sources = LocalSources()
     if source == "-":
         _add_stdin(dockerfile, sources, stack)
-    elif source.startswith(REMOTE) or source.endswith(".git"):
-        sources.attributes = {"context": source, "filename": dockerfile or DEFAULT_NAME}
+    elif source.startswith(REMOTE_PREFIXES) or source.endswith(".git"):
+        sources.attributes = {"context": source, "filename": dockerfile or DEFAULT_DOCKERFILE}
         if dockerfile == "-":
-            _offer_dockerfile(sys.stdin.buffer.read(), sources, stack)
+            _add_temp_dockerfile(sys.stdin.buffer.read(), sources, stack)
             sources.attributes["dockerfilekey"] = "dockerfile"  # overrides the URL's Dockerfile
     else:
         _add_directory(source, dockerfile, sources, stack)
@@ -58,16 +58,18 @@ def _add_directory(source: str, dockerfile: str, sources: LocalSources, stack: E
         raise Exit(1, f'ERROR: unable to prepare context: path "{source}" {kind}')
     sources.directories["context"] = source
     if dockerfile == "-":
-        _offer_dockerfile(sys.stdin.buffer.read(), sources, stack)
+        _add_temp_dockerfile(sys.stdin.buffer.read(), sources, stack)
         return
-    path = dockerfile or os.path.join(source, DEFAULT_NAME)
-    lower = os.path.join(source, DEFAULT_NAME.lower())
+    path = dockerfile or os.path.join(source, DEFAULT_DOCKERFILE)
+    lower = os.path.join(source, DEFAULT_DOCKERFILE.lower())
     if not dockerfile and not os.path.lexists(path) and os.path.lexists(lower):
         path = lower
     try:
         os.stat(path)
     except OSError as error:
-        raise Exit(1, f"ERROR: failed to read dockerfile: open {path}: {reason(error)}") from error
+        raise Exit(
+            1, f"ERROR: failed to read dockerfile: open {path}: {format_os_error(error)}"
+        ) from error
     sources.directories["dockerfile"] = os.path.dirname(path) or "."
     sources.attributes["filename"] = os.path.basename(path)
 
@@ -79,15 +81,15 @@ def _add_stdin(dockerfile: str, sources: LocalSources, stack: ExitStack) -> None
             1, "ERROR: invalid argument: can't use stdin for both build context and dockerfile"
         )
     stdin = sys.stdin.buffer
-    first = stdin.read(PEEK)
-    if not first:
+    head = stdin.read(PEEK_BYTES)
+    if not head:
         raise Exit(1, "ERROR: unable to prepare context: build context from stdin is empty")
-    if first.startswith(ARCHIVES) or first[TAR_MAGIC] == b"ustar":
+    if head.startswith(COMPRESSION_MAGICS) or head[TAR_MAGIC_SLICE] == b"ustar":
         name = os.urandom(12).hex()
-        sources.uploads[name] = lambda: _prepend(first, pieces(stdin))
+        sources.uploads[name] = lambda: _prepend(head, read_chunks(stdin))
         sources.attributes = {
             "context": f"{UPLOAD_URL}{name}",
-            "filename": dockerfile or DEFAULT_NAME,
+            "filename": dockerfile or DEFAULT_DOCKERFILE,
         }
         return
     if dockerfile:
@@ -96,16 +98,16 @@ def _add_stdin(dockerfile: str, sources: LocalSources, stack: ExitStack) -> None
         )
     empty = stack.enter_context(tempfile.TemporaryDirectory(prefix="sampan-context-"))
     sources.directories["context"] = empty
-    _offer_dockerfile(first + stdin.read(), sources, stack)
+    _add_temp_dockerfile(head + stdin.read(), sources, stack)
 
 
-def _offer_dockerfile(data: bytes, sources: LocalSources, stack: ExitStack) -> None:
+def _add_temp_dockerfile(data: bytes, sources: LocalSources, stack: ExitStack) -> None:
     """Write `data` to a temporary directory, and add it to `sources` as the Dockerfile."""
-    folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="sampan-dockerfile-"))
-    with open(f"{folder}/{DEFAULT_NAME}", "wb") as file:
+    directory = stack.enter_context(tempfile.TemporaryDirectory(prefix="sampan-dockerfile-"))
+    with open(f"{directory}/{DEFAULT_DOCKERFILE}", "wb") as file:
         file.write(data)
-    sources.directories["dockerfile"] = folder
-    sources.attributes["filename"] = DEFAULT_NAME
+    sources.directories["dockerfile"] = directory
+    sources.attributes["filename"] = DEFAULT_DOCKERFILE
 
 
 def _prepend(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:

@@ -28,15 +28,15 @@ from sampan.cli.hints import Any, Iterator
 from sampan.wire.buildkit.common import Status
 from sampan.wire.buildkit.control import VertexWarning
 
-_SOURCE = "errdefs.Source+json"
-_SHOWN_LOG = 50
+_SOURCE_TYPE_URL = "errdefs.Source+json"
+_MAX_LOG_LINES = 50
 
 
 def render_explanations(trace: Trace) -> str:
     """Render the list of build steps that missed the cache, each with its reason."""
     explanations = [
         f"  #{step.number} {step.name}: {step.reason.removeprefix('not cached: ')}\n"
-        for step in trace.explained()
+        for step in trace.list_cache_misses()
     ]
     return (
         "".join(["\nNot cached:\n", *explanations])
@@ -66,11 +66,11 @@ def render_failure(trace: Trace, status: Status) -> str:
 
 def _render_log(trace: Trace) -> Iterator[str]:
     """Yield the last log lines of the failed build step, between separator lines."""
-    step = trace.failed()
+    step = trace.find_failed_step()
     if step is None or not step.lines:
         return
     yield f"------\n > {step.name}:\n"
-    for line in step.lines[-_SHOWN_LOG:]:
+    for line in step.lines[-_MAX_LOG_LINES:]:
         yield f"{line.after_s:.3f} {line.text}\n"
     yield "------\n"
 
@@ -78,7 +78,7 @@ def _render_log(trace: Trace) -> Iterator[str]:
 def _render_source(status: Status) -> Iterator[str]:
     """Yield the Dockerfile excerpts in an error's details, with failed lines marked."""
     for detail in status.details:
-        if not detail.type_url.endswith(_SOURCE):
+        if not detail.type_url.endswith(_SOURCE_TYPE_URL):
             continue
         try:
             source = json.loads(detail.value)

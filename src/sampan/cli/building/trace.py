@@ -13,9 +13,9 @@ from sampan.wire.buildkit.control import (
     VertexWarning,
 )
 
-EXPLANATION = 3  # the stream of logs that say why a step isn't cached
-KEPT_LINES = 1000
-CANCELED = "context canceled"
+EXPLANATION_STREAM = 3  # the stream of logs that say why a step isn't cached
+MAX_RETAINED_LINES = 1000
+CANCELED_MESSAGE = "context canceled"
 
 
 _UNITS = ("kB", "MB", "GB", "TB")
@@ -57,51 +57,51 @@ class TracedStep:
         self.reason = ""
         self.lines: list[TracedLine] = []
         self.statuses: dict[str, VertexStatus] = {}
-        self._rest: dict[int, bytes] = {}
+        self._partial_lines: dict[int, bytes] = {}
 
     @property
-    def ended(self) -> bool:
+    def is_completed(self) -> bool:
         return bool(self.completed_s)
 
     @property
-    def canceled(self) -> bool:
-        return CANCELED in self.error
+    def is_canceled(self) -> bool:
+        return CANCELED_MESSAGE in self.error
 
-    def took_s(self, now_s: float) -> float:
+    def get_duration_s(self, now_s: float) -> float:
         """Return the step's duration in seconds, up to `now_s` if it is still running."""
         return max(0.0, (self.completed_s or now_s) - self.started_s)
 
-    def take(self, record: VertexRecord) -> None:
+    def update(self, record: VertexRecord) -> None:
         """Update the step's times, cached flag and error from a vertex record."""
         self.started_s = to_seconds(record.started) or self.started_s
         self.completed_s = to_seconds(record.completed) or self.completed_s
         self.cached = record.cached or self.cached
         self.error = record.error or self.error
 
-    def log(self, log: VertexLog) -> list[TracedLine]:
+    def add_log(self, log: VertexLog) -> list[TracedLine]:
         """Add output, and return the lines that are now complete."""
-        if log.stream == EXPLANATION:
+        if log.stream == EXPLANATION_STREAM:
             self.reason = log.msg.decode("utf-8", "replace").strip()
-        data = self._rest.pop(log.stream, b"") + log.msg
-        *whole, rest = data.split(b"\n")
-        if rest:
-            self._rest[log.stream] = rest
-        return self._keep(whole, to_seconds(log.timestamp) - self.started_s)
+        data = self._partial_lines.pop(log.stream, b"") + log.msg
+        *complete, partial = data.split(b"\n")
+        if partial:
+            self._partial_lines[log.stream] = partial
+        return self._append_lines(complete, to_seconds(log.timestamp) - self.started_s)
 
     def flush(self) -> list[TracedLine]:
         """Append and return each stream's last line if it has no line break."""
-        rest = list(self._rest.values())
-        self._rest = {}
-        return self._keep(rest, self.took_s(self.completed_s))
+        partial = list(self._partial_lines.values())
+        self._partial_lines = {}
+        return self._append_lines(partial, self.get_duration_s(self.completed_s))
 
-    def _keep(self, texts: list[bytes], after_s: float) -> list[TracedLine]:
+    def _append_lines(self, texts: list[bytes], after_s: float) -> list[TracedLine]:
         """Decode and return log lines, and add them to the step's most recent lines."""
         lines = [
             TracedLine(max(0.0, after_s), text.rstrip(b"\r").decode("utf-8", "replace"))
             for text in texts
         ]
         self.lines += lines
-        del self.lines[:-KEPT_LINES]
+        del self.lines[:-MAX_RETAINED_LINES]
         return lines
 
 
@@ -112,9 +112,9 @@ def format_status(status: VertexStatus) -> str:
         text += f" {format_size(status.current)} / {format_size(status.total)}"
     elif status.current:
         text += f" {format_size(status.current)}"
-    took = to_seconds(status.completed or status.timestamp) - to_seconds(status.started)
-    if status.started is not None and took > 0.01:
-        text += f" {took:.1f}s"
+    duration_s = to_seconds(status.completed or status.timestamp) - to_seconds(status.started)
+    if status.started is not None and duration_s > 0.01:
+        text += f" {duration_s:.1f}s"
     return f"{text} done" if status.completed is not None else text
 
 
@@ -125,28 +125,28 @@ class Trace:
 
     def add(self, update: StatusResponse) -> list[tuple[str, TracedLine]]:
         """Apply an update; return the new lines of output, each with its step's digest."""
-        new: list[tuple[str, TracedLine]] = []
+        new_lines: list[tuple[str, TracedLine]] = []
         for record in update.vertexes:
             step = self.steps.get(record.digest)
             if step is None:
                 step = self.steps[record.digest] = TracedStep(len(self.steps) + 1, record)
-            step.take(record)
-            if step.ended:
-                new += [(record.digest, line) for line in step.flush()]
+            step.update(record)
+            if step.is_completed:
+                new_lines += [(record.digest, line) for line in step.flush()]
         for status in update.statuses:
             if status.vertex in self.steps:
                 self.steps[status.vertex].statuses[status.ID] = status
         for log in update.logs:
             if log.vertex in self.steps:
-                new += [(log.vertex, line) for line in self.steps[log.vertex].log(log)]
+                new_lines += [(log.vertex, line) for line in self.steps[log.vertex].add_log(log)]
         self.warnings += update.warnings
-        return new
+        return new_lines
 
-    def failed(self) -> TracedStep | None:
+    def find_failed_step(self) -> TracedStep | None:
         """Return the step that made the build fail, or None."""
-        failed_steps = [step for step in self.steps.values() if step.error and not step.canceled]
+        failed_steps = [step for step in self.steps.values() if step.error and not step.is_canceled]
         return failed_steps[-1] if failed_steps else None
 
-    def explained(self) -> list[TracedStep]:
+    def list_cache_misses(self) -> list[TracedStep]:
         """Return the steps that have a reason why they weren't cached."""
         return [step for step in self.steps.values() if step.reason]

@@ -10,8 +10,8 @@ from pathlib import Path
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
-from sampan.cli.human import format_date, format_due, format_size, parse_seconds
-from sampan.cli.output import LIST_FORMAT, Columns, Listing, align
+from sampan.cli.human import format_date, format_next_run, format_size, parse_seconds
+from sampan.cli.output import LIST_FORMAT, Columns, Listing, align_columns
 from sampan.client.errors import ConnectFailed
 from sampan.errors import SampanError
 from sampan.lib.features import BACKUP_CHOICES, BACKUP_FILES, BACKUPS, STORED_RESTORES
@@ -21,10 +21,10 @@ from sampan.lib.text.textfile import NotText, decode_text
 from sampan.lib.units import NANOS
 from sampan.wire.recorder.moments import parse_moment_end_s
 
-_SERVERS = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
-_CREDENTIALS = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
-_STORED = ("schedule", "timezone", "keep", "max-pause", "max-dump", "webhook")
-_FEATURES = {
+_REMOTE_SCHEMES = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
+_CREDENTIAL_ENV_PREFIXES = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
+_STORED_SETTINGS = ("schedule", "timezone", "keep", "max-pause", "max-dump", "webhook")
+_FEATURE_BY_FLAG = {
     **dict.fromkeys(("include", "exclude", "max-dump", "dry-run", "project"), BACKUP_CHOICES),
     **dict.fromkeys(("swarm", "unguarded"), BACKUP_FILES),
 }
@@ -39,9 +39,9 @@ _RESTORE_OPTIONS = (
     "swarm",
     "unguarded",
 )
-_HEX = frozenset("0123456789abcdefABCDEF")
-_LOGGED_LINES = 10  # without a terminal, print only every Nth progress line
-_BACKUPS: Columns = {
+_HEX_DIGITS = frozenset("0123456789abcdefABCDEF")
+_PROGRESS_LINE_INTERVAL = 10  # without a terminal, print only every Nth progress line
+_BACKUP_COLUMNS: Columns = {
     "ID": ("BACKUP", lambda row: row["ID"]),
     "CreatedAt": ("CREATED", lambda row: format_date(parse_seconds(row["Created"]))),
     "Engine": ("ENGINE", lambda row: row["Engine"]),
@@ -57,7 +57,7 @@ def _is_pattern(text: str) -> bool:
     return "*" in text or "?" in text
 
 
-def _complete_name(text: str) -> str:
+def _normalize_target(text: str) -> str:
     """Make a path absolute. Keep a volume name, and strip trailing slashes from a name pattern."""
     if _is_pattern(text) and ("/" not in text.rstrip("/") or text.startswith("**/")):
         return text.rstrip("/")
@@ -71,24 +71,30 @@ def _read_settings(context: Context, flags: Flags) -> dict[str, object]:
     With --to or --from, storage credentials are copied from environment variables. Raises Exit for
     an unknown repository scheme or an unreadable key.
     """
-    given: dict[str, object] = {
-        name.replace("-", "_"): flags.text(name) for name in _STORED if flags.given(name)
+    settings: dict[str, object] = {
+        name.replace("-", "_"): flags.text(name) for name in _STORED_SETTINGS if flags.given(name)
     }
     for name in ("include", "exclude"):
         if flags.given(name):
-            given[name] = [_complete_name(text) for text in flags.items(name)]
-    if place := flags.text("to") or flags.text("from"):
-        given["repository"] = place if place.startswith(_SERVERS) else str(Path(place).absolute())
-        if ":" in place.partition("/")[0] and not place.startswith(_SERVERS):
-            raise Exit(1, f"a repository must be a directory or begin with {', '.join(_SERVERS)}")
+            settings[name] = [_normalize_target(text) for text in flags.items(name)]
+    if repository := flags.text("to") or flags.text("from"):
+        settings["repository"] = (
+            repository
+            if repository.startswith(_REMOTE_SCHEMES)
+            else str(Path(repository).absolute())
+        )
+        if ":" in repository.partition("/")[0] and not repository.startswith(_REMOTE_SCHEMES):
+            raise Exit(
+                1, f"a repository must be a directory or begin with {', '.join(_REMOTE_SCHEMES)}"
+            )
         variables = context.environment.items()
         if environment := {
-            name: value for name, value in variables if name.startswith(_CREDENTIALS)
+            name: value for name, value in variables if name.startswith(_CREDENTIAL_ENV_PREFIXES)
         }:
-            given["environment"] = environment
+            settings["environment"] = environment
     if file := flags.text("key-file"):
-        given["key"] = _read_key(file)
-    return given
+        settings["key"] = _read_key(file)
+    return settings
 
 
 def _read_key(file: str) -> str:
@@ -110,11 +116,11 @@ def _read_key(file: str) -> str:
     return key.splitlines()[0].strip() if file == "-" else key
 
 
-def _choose_backup(text: str) -> dict[str, object]:
+def _parse_backup_selector(text: str) -> dict[str, object]:
     """Return the request's fields for an ID, `latest`, or the last backup of a day or a time."""
     if text.lower() == "latest":
         return {"backup": ""}
-    if not set(text) <= _HEX:  # "12d" is an ID prefix, not a duration
+    if not set(text) <= _HEX_DIGITS:  # "12d" is an ID prefix, not a duration
         with suppress(ValueError):
             return {"until_s": int(parse_moment_end_s(text, time.time()))}
     return {"backup": text}
@@ -124,12 +130,12 @@ def _require_features(context: Context, flags: Flags, target: str) -> None:
     """Raise an error if the engine is too old for one of the requested options."""
     client = context.client
     client.require(BACKUPS, "backups")
-    for name, feature in _FEATURES.items():
+    for name, feature in _FEATURE_BY_FLAG.items():
         if flags.given(name):
             client.require(feature, f"--{name}")
     if target.startswith("/") or flags.text("as").startswith(("/", ".", "~")):
         client.require(BACKUP_CHOICES, "restoring a path")
-    if "until_s" in _choose_backup(flags.text("backup")):
+    if "until_s" in _parse_backup_selector(flags.text("backup")):
         client.require(BACKUP_FILES, "--backup with a date")
     if flags.given("exclude") and any(map(_is_pattern, flags.items("exclude"))):
         client.require(BACKUP_FILES, "patterns in --exclude")
@@ -140,7 +146,7 @@ def _require_features(context: Context, flags: Flags, target: str) -> None:
 def _make_request(context: Context, flags: Flags, **request: object) -> dict[str, object]:
     """Build a job's request body, and check that the engine supports the requested options."""
     body = {"settings": _read_settings(context, flags), **request}
-    body |= _choose_backup(flags.text("backup"))
+    body |= _parse_backup_selector(flags.text("backup"))
     _require_features(context, flags, str(request.get("target", "")))
     return body
 
@@ -154,19 +160,19 @@ def _follow_job(context: Context, kind: str, body: dict[str, object]) -> Any:
 
     Dump data is written to stdout. Raises SampanError if the job fails or the stream is truncated.
     """
-    answer = context.client.post_raw(f"/backups/{kind}", body={**body, "progress": True})
+    response = context.client.post_raw(f"/backups/{kind}", body={**body, "progress": True})
     listing = None
-    shown = 0
+    progress_count = 0
     is_terminal = sys.stderr.isatty()
-    for message in context.client.objects(answer):
-        if shown and is_terminal:
+    for message in context.client.objects(response):
+        if progress_count and is_terminal:
             context.err("\r\x1b[K")
-        shown = shown + 1 if "progress" in message else 0
-        if shown:
-            if is_terminal or not shown % _LOGGED_LINES:
+        progress_count = progress_count + 1 if "progress" in message else 0
+        if progress_count:
+            if is_terminal or not progress_count % _PROGRESS_LINE_INTERVAL:
                 context.err(f"    {message['progress']}" + ("" if is_terminal else "\n"))
         elif "text" in message:
-            context.say(message["text"])
+            context.println(message["text"])
         elif "warning" in message:
             context.err(message["warning"] + "\n")
         elif "data" in message:
@@ -180,11 +186,11 @@ def _follow_job(context: Context, kind: str, body: dict[str, object]) -> Any:
     raise SampanError("Error: the engine stopped before the job finished")
 
 
-def _tell_schedule(context: Context) -> None:
+def _print_next_backup(context: Context) -> None:
     """Print the time of the next backup, because the first backup sets a schedule automatically."""
     status = context.client.find("/backups/status")
     if status and status["due_ns"]:
-        context.say(f"Next backup: {format_due(status['due_ns'] / NANOS)}")
+        context.println(f"Next backup: {format_next_run(status['due_ns'] / NANOS)}")
 
 
 def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
@@ -195,18 +201,18 @@ def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
     if not flags.on("dry-run"):
         _run_job(context, flags, "save")
         if any(map(flags.given, ("to", "schedule", "timezone"))):
-            _tell_schedule(context)
+            _print_next_backup(context)
         return
     rows = [["DATA", "SIZE", "SAVED", "USED BY"]]
     listing = _run_job(context, flags, "plan")
-    for backup in listing:
-        size = "" if backup["Size"] is None else format_size(backup["Size"])
-        saved = f"NO: {backup['Lack']}" if backup["Lack"] else "yes"
-        saved = f"no: {backup['LeftOut']}" if backup["LeftOut"] else saved
-        rows.append([backup["Name"], size, saved, ", ".join(backup["Users"])])
-        rows += [[path, "", "no: excluded", ""] for path in backup["Excluded"]]
-    context.out(align(rows))
-    if any(backup["Lack"] for backup in listing):
+    for source in listing:
+        size = "" if source["Size"] is None else format_size(source["Size"])
+        saved = f"NO: {source['Lack']}" if source["Lack"] else "yes"
+        saved = f"no: {source['LeftOut']}" if source["LeftOut"] else saved
+        rows.append([source["Name"], size, saved, ", ".join(source["Users"])])
+        rows += [[path, "", "no: excluded", ""] for path in source["Excluded"]]
+    context.out(align_columns(rows))
+    if any(source["Lack"] for source in listing):
         raise Exit(1, "a backup would be incomplete")
 
 
@@ -226,10 +232,10 @@ def _format_file_size(row: dict[str, Any]) -> str:
 def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
     """List the volumes and paths in a backup, or the files under the given target."""
     context.client.require(BACKUP_FILES, "backup files")
-    target = _complete_name("".join(names))
+    target = _normalize_target("".join(names))
     rows = _run_job(context, flags, "files", target=target, recursive=flags.on("recursive"))
     if flags.on("json"):
-        context.say(encode(rows))
+        context.println(encode(rows))
         return
     columns: dict[str, Any] = {
         "Name": ("NAME", _format_file_name),
@@ -240,53 +246,55 @@ def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
     else:
         columns["UsedBy"] = ("USED BY", lambda row: ", ".join(row["Users"]))
     listing = Listing("*formatter.savedFileContext", columns, tuple(columns))
-    context.out(listing.text(rows, flags.text("format")))
+    context.out(listing.render(rows, flags.text("format")))
 
 
 def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
     """List the backups, and print the last failure and the next scheduled time to stderr."""
     report = _run_job(context, flags, "list")
     if flags.on("json"):
-        context.say(encode(report))
+        context.println(encode(report))
         return
     format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
-    listing = Listing("*formatter.backupContext", _BACKUPS, tuple(_BACKUPS))
-    context.out(listing.text(report["Backups"], format_text))
+    listing = Listing("*formatter.backupContext", _BACKUP_COLUMNS, tuple(_BACKUP_COLUMNS))
+    context.out(listing.render(report["Backups"], format_text))
     if report["Failure"]:
         context.err(f"The last backup failed: {report['Failure']}\n")
     if report["Next"] and format_text in {"", "table"}:
-        context.err(f"Next backup: {format_due(report['Next'])}\n")
+        context.err(f"Next backup: {format_next_run(report['Next'])}\n")
 
 
 def _abort_restores(context: Context, request: dict[str, object] | None = None) -> None:
     """Abort all unfinished restores, or the one that `request` started; print what is missing."""
     report = context.client.post("/backups/restore/abort", body=request)
     if not report["restores"] and request is None:
-        context.say("No restore is unfinished")
+        context.println("No restore is unfinished")
     for restore in report["restores"]:
         backup = restore["backup"]
-        context.say(f"Aborted the restore of backup {backup}" if backup else "Aborted the restore")
+        context.println(
+            f"Aborted the restore of backup {backup}" if backup else "Aborted the restore"
+        )
         if restore["unrestored"]:
-            context.say(f"Not restored: {', '.join(restore['unrestored'])}")
+            context.println(f"Not restored: {', '.join(restore['unrestored'])}")
         if restore["unstarted"]:
-            context.say(f"Not started: {', '.join(restore['unstarted'])}")
+            context.println(f"Not started: {', '.join(restore['unstarted'])}")
     if report["is_problem_open"]:
-        context.say(
+        context.println(
             "Run the restore again, or accept the data with `sampan alerts dismiss restore`"
         )
 
 
 def _follow_restore(context: Context, request: dict[str, object]) -> None:
     """Run a restore, and abort it on Ctrl-C. An older engine aborts when the connection closes."""
-    is_stored = context.client.has(STORED_RESTORES)
+    is_persistent = context.client.has(STORED_RESTORES)
     try:
         _follow_job(context, "restore", request)
     except KeyboardInterrupt:
-        if is_stored:
+        if is_persistent:
             _abort_restores(context, request)
         raise
     except ConnectFailed as error:
-        if is_stored:
+        if is_persistent:
             error.hint = "the engine continues a restore that it has accepted: see `sampan status`"
         raise
 
@@ -302,7 +310,7 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
         context.client.require(STORED_RESTORES, "--abort")
         _abort_restores(context)
         return
-    target = _complete_name("".join(names))
+    target = _normalize_target("".join(names))
     project = flags.text("project")
     rename = flags.text("as")
     replace = flags.on("replace")
@@ -317,30 +325,37 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
     if not flags.given("dump"):
         # a trailing slash means a directory, as in `cp`
         slash = "/" if rename.endswith("/") else ""
-        rename = os.path.abspath(rename) if rename and target[0] == "/" else _complete_name(rename)
+        rename = (
+            os.path.abspath(rename) if rename and target[0] == "/" else _normalize_target(rename)
+        )
         rename += slash
-        wishes = {"target": target, "project": project, "rename": rename, "replace": replace}
-        wishes |= {"swarm": flags.on("swarm"), "unguarded": flags.on("unguarded")}
-        _follow_restore(context, _make_request(context, flags, **wishes))
+        options = {"target": target, "project": project, "rename": rename, "replace": replace}
+        options |= {"swarm": flags.on("swarm"), "unguarded": flags.on("unguarded")}
+        _follow_restore(context, _make_request(context, flags, **options))
     elif names or sys.stdout.isatty():
         raise Exit(1, "--dump takes no VOLUME, and its output must go to a file or a pipe")
     else:
         _run_job(context, flags, "dump", target=flags.text("dump"))
 
 
-_KEY = Flag("--key-file string", "File with the key of an existing repository (- for STDIN)")
-_FROM = (Flag("--from string", "Repository to read (default: this engine's repository)"), _KEY)
-_WHICH = Flag(
+_KEY_FILE_FLAG = Flag(
+    "--key-file string", "File with the key of an existing repository (- for STDIN)"
+)
+_REPOSITORY_FLAGS = (
+    Flag("--from string", "Repository to read (default: this engine's repository)"),
+    _KEY_FILE_FLAG,
+)
+_BACKUP_FLAG = Flag(
     "--backup string", "Backup ID, latest, or the last backup up to a date (2026-12-22, yesterday)"
 )
-_JSON = Flag("--json", "Print the engine's full response, with exact sizes and times")
+_JSON_FLAG = Flag("--json", "Print the engine's full response, with exact sizes and times")
 
 BACKUP = Command(
     run_backup,
     "[OPTIONS]",
     flags=(
         Flag("--to string", "Repository: a directory, sftp:USER@HOST:PATH or s3:HOST/BUCKET"),
-        _KEY,
+        _KEY_FILE_FLAG,
         Flag("--schedule string", "Cron schedule (five fields), or off", shown='"0 3 * * *"'),
         Flag("--timezone string", "Time zone of the schedule", shown="UTC"),
         Flag(
@@ -359,26 +374,26 @@ BACKUP = Command(
 LS = Command(
     run_backup_ls,
     "[OPTIONS]",
-    flags=(*_FROM, LIST_FORMAT, _JSON, Flag("-q, --quiet", "Only display IDs")),
+    flags=(*_REPOSITORY_FLAGS, LIST_FORMAT, _JSON_FLAG, Flag("-q, --quiet", "Only display IDs")),
 )
 FILES = Command(
     run_backup_files,
     "[OPTIONS] [VOLUME[:FILE]|CONTAINER:PATH|PATH]",
     flags=(
-        *_FROM,
-        _WHICH,
+        *_REPOSITORY_FLAGS,
+        _BACKUP_FLAG,
         Flag("-r, --recursive", "List subdirectories recursively"),
         LIST_FORMAT,
-        _JSON,
+        _JSON_FLAG,
     ),
 )
-TEST = Command(run_backup_test, "[OPTIONS]", flags=(*_FROM, _WHICH))
+TEST = Command(run_backup_test, "[OPTIONS]", flags=(*_REPOSITORY_FLAGS, _BACKUP_FLAG))
 RESTORE = Command(
     run_restore,
     "[OPTIONS] [VOLUME[:FILE]|CONTAINER:PATH|PATH]",
     flags=(
-        *_FROM,
-        _WHICH,
+        *_REPOSITORY_FLAGS,
+        _BACKUP_FLAG,
         Flag("--abort", "Give up an unfinished restore, and list what is incomplete"),
         Flag("--as string", "Restore into the volume of this name, or to this path"),
         Flag("--project string", "Restore only this Compose project"),

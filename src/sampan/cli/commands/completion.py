@@ -20,34 +20,34 @@ _HELP = f"""Generate a shell completion script: {", ".join(SHELLS)}.
          permanently: sampan completion fish > ~/.config/fish/completions/sampan.fish"""
 
 
-def run_completion(context: Context, _flags: Flags, words: list[str]) -> None:
+def run_completion(context: Context, _flags: Flags, args: list[str]) -> None:
     """Print the completion script for the shell in `args[0]`. Raises Exit if unsupported."""
     from sampan.cli.completion.scripts import SCRIPTS
 
-    shell = words[0]
+    shell = args[0]
     if shell not in SCRIPTS:
         raise Exit(1, f"unsupported shell {shell!r}: must be one of {', '.join(SHELLS)}")
     context.out(SCRIPTS[shell])
 
 
-def run_complete(context: Context, _flags: Flags, words: list[str]) -> None:
+def run_complete(context: Context, _flags: Flags, args: list[str]) -> None:
     """Print the candidates for the last word; errors yield no candidates and status 0."""
-    from sampan.cli.completion.line import complete, take_global_words
+    from sampan.cli.completion.line import complete, extract_global_flags
 
-    words = words or [""]
+    args = args or [""]
     try:
-        given, _ = parse(GLOBAL_FLAGS, take_global_words(GLOBAL_FLAGS, words[:-1]))
-        asking = Connected(
+        global_flags, _ = parse(GLOBAL_FLAGS, extract_global_flags(GLOBAL_FLAGS, args[:-1]))
+        completion_context = Connected(
             context.environment,
-            host=read_host(given) or context.host,
-            chosen=given.text("context"),
-            tls=find_tls_files(given, context.environment),
-            config_dir=given.text("config"),
+            host=read_host(global_flags) or context.host,
+            context_flag=global_flags.text("context"),
+            tls=find_tls_files(global_flags, context.environment),
+            config_dir=global_flags.text("config"),
         )
-        completion = complete(asking, GLOBAL_FLAGS, words)
+        completion = complete(completion_context, GLOBAL_FLAGS, args)
     except SampanError:
         return
-    sys.stdout.write("\n".join(completion.lines(words[-1])) + "\n")
+    sys.stdout.write("\n".join(completion.format_lines(args[-1])) + "\n")
 
 
 COMPLETION = Command(run_completion, "SHELL", description=_HELP)

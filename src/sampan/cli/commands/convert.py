@@ -25,18 +25,18 @@ from sampan.compose.model.encode import to_json
 from sampan.lib.text.flags import Flag, Flags
 
 TARGETS = ("kubernetes", "ecs")
-TYPES = ("LoadBalancer", "NodePort")
-FORMS = ("text", "json")
-SECRET = "-secret.yaml"  # written with mode 0600  # noqa: S105 - not a password
-DROPPED = 3  # the exit status of --strict
+SERVICE_TYPES = ("LoadBalancer", "NodePort")
+REPORT_FORMATS = ("text", "json")
+SECRET_FILE_SUFFIX = "-secret.yaml"  # written with mode 0600  # noqa: S105 - not a password
+DROPPED_STATUS = 3  # the exit status of --strict
 
 
-def _make_choice_check(*known: str) -> Callable[[str], str]:
-    """Return a flag validator that raises ValueError for a value outside `known`."""
+def _make_choice_check(*choices: str) -> Callable[[str], str]:
+    """Return a flag validator that raises ValueError for a value outside `choices`."""
 
     def check(text: str) -> str:
-        if text not in known:
-            raise ValueError(f"must be one of {', '.join(known)}")
+        if text not in choices:
+            raise ValueError(f"must be one of {', '.join(choices)}")
         return text
 
     return check
@@ -52,29 +52,29 @@ def run_convert(context: Context, flags: Flags, names: list[str]) -> int:
     source = _load_source(context, flags, names)
     if flags.text("to") == "ecs":
         definition, report = convert_to_ecs(source)
-        whole = format_task_definition(definition)
-        files = {f"{definition['family']}-taskdefinition.json": whole}
+        combined = format_task_definition(definition)
+        files = {f"{definition['family']}-taskdefinition.json": combined}
     else:
-        kind = flags.text("service-type")
+        service_type = flags.text("service-type")
         at_root = flags.on("volumes-at-root")
         manifests, report = convert_to_kubernetes(
-            source, service_type=kind, volumes_at_root=at_root
+            source, service_type=service_type, volumes_at_root=at_root
         )
-        whole = format_documents(manifests, report)
+        combined = format_documents(manifests, report)
         files = format_files(manifests)
     if flags.text("output") == "-":
-        context.out(whole)
+        context.out(combined)
     else:
-        _write(context, flags.text("output"), files)
+        _write_files(context, flags.text("output"), files)
     lines = [to_json(report.plain())] if flags.text("report") == "json" else report.lines()
     context.err("".join(f"{line}\n" for line in lines))
-    return DROPPED if flags.on("strict") and report.lossy else 0
+    return DROPPED_STATUS if flags.on("strict") and report.lossy else 0
 
 
-def _is_compose_file(word: str) -> bool:
+def _is_compose_file(arg: str) -> bool:
     """Return whether an argument names an existing YAML file, and so stands for `-f FILE`."""
 
-    return word.endswith((".yaml", ".yml")) and Path(word).is_file()
+    return arg.endswith((".yaml", ".yml")) and Path(arg).is_file()
 
 
 def _load_source(context: Context, flags: Flags, names: list[str]) -> ConversionSource:
@@ -103,26 +103,27 @@ def _load_source(context: Context, flags: Flags, names: list[str]) -> Conversion
     return source
 
 
-def _write(context: Context, place: str, files: dict[str, str]) -> None:
-    """Write the files into the directory `place`, creating it if necessary, and print their paths.
+def _write_files(context: Context, output_dir: str, files: dict[str, str]) -> None:
+    """Write the files into the directory `output_dir`, creating it if necessary, and print their
+    paths.
 
     Existing files are overwritten. New secret manifests get mode 0600. Raises Exit on an I/O error.
     """
-    folder = Path(place)
+    directory = Path(output_dir)
     try:
-        folder.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
         for name, text in files.items():
-            (folder / name).touch(mode=0o600 if name.endswith(SECRET) else 0o666)
-            (folder / name).write_text(text, encoding="utf-8")
-            context.say(str(folder / name))
+            (directory / name).touch(mode=0o600 if name.endswith(SECRET_FILE_SUFFIX) else 0o666)
+            (directory / name).write_text(text, encoding="utf-8")
+            context.println(str(directory / name))
     except OSError as error:
-        raise Exit(1, f"can't write to {place}: {error.strerror}") from error
+        raise Exit(1, f"can't write to {output_dir}: {error.strerror}") from error
 
 
 CONVERT = Command(
     run_convert,
     "--to kubernetes|ecs [OPTIONS] [FILE...] [SERVICE...]",
-    most=None,
+    max_args=None,
     description="Convert a Compose project to manifests for Kubernetes or Amazon ECS",
     flags=(
         Flag("--env-file list", "Specify an alternate environment file"),
@@ -135,13 +136,13 @@ CONVERT = Command(
             "--report string",
             'Format of the report of unconverted settings, on standard error ("text", "json")',
             default="text",
-            check=_make_choice_check(*FORMS),
+            check=_make_choice_check(*REPORT_FORMATS),
         ),
         Flag(
             "--service-type string",
             'Kubernetes: Service type for published ports ("LoadBalancer", "NodePort")',
             default="LoadBalancer",
-            check=_make_choice_check(*TYPES),
+            check=_make_choice_check(*SERVICE_TYPES),
         ),
         Flag("--strict", "Exit with status 3 if anything was dropped"),
         Flag(

@@ -5,14 +5,14 @@ from sampan.cli.context import Context
 from sampan.lib.text.flags import Flags
 
 
-def run_daemon(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_daemon(context: Context, _flags: Flags, args: list[str]) -> int:
     # Imported by name, because the command line may not depend on the daemon.
     module = __import__("sampan.daemon.main", fromlist=["entry"])
-    status = int(module.entry(words))
-    if status == 0 and "--help" in words:
-        from sampan.cli.commands.help.lessons import format_lessons
+    status = int(module.entry(args))
+    if status == 0 and "--help" in args:
+        from sampan.cli.commands.help.lessons import format_help_sections
 
-        context.out(format_lessons("daemon"))
+        context.out(format_help_sections("daemon"))
     return status
 
 

@@ -11,10 +11,10 @@ from sampan.cli.hints import Sequence
 from sampan.cli.output import Columns, Listing
 from sampan.lib.text.flags import Flags
 
-_SPELLINGS = {"ls": "list", "rm": "remove"}  # accept the names that all other commands use
+_ALIASES = {"ls": "list", "rm": "remove"}  # accept the names that all other commands use
 
 
-def enter_hub(module: str, entry: str, *given: object) -> int:
+def call_hub_entry(module: str, entry: str, *args: object) -> int:
     """Import a module of the hub, call its function `entry`, and return the exit status.
 
     The import is by name, because the command line may not depend on the hub. If the hub's
@@ -23,62 +23,71 @@ def enter_hub(module: str, entry: str, *given: object) -> int:
     try:
         hub_module = __import__(module, fromlist=[entry])
     except ModuleNotFoundError as error:
-        missing = f"the hub's libraries are not installed ({error.name} is missing)"
-        sys.stderr.write(f"{missing}; reinstall Sampan with the [hub] extra\n")
+        message = f"the hub's libraries are not installed ({error.name} is missing)"
+        sys.stderr.write(f"{message}; reinstall Sampan with the [hub] extra\n")
         return 1
-    return int(getattr(hub_module, entry)(*given))
+    return int(getattr(hub_module, entry)(*args))
 
 
-def _run_command(context: Context, entry: str, words: list[str], *more: object) -> int:
+def _run_command(context: Context, entry: str, args: list[str], *extra_args: object) -> int:
     """Call "module:function" of the hub, and add the examples if it has printed its help."""
     module, _, name = f"sampan.hub.{entry}".partition(":")
     try:
-        return enter_hub(module, name, words, *more)
-    except SystemExit as end:  # argparse raises SystemExit after --help
-        if end.code:
+        return call_hub_entry(module, name, args, *extra_args)
+    except SystemExit as exit_request:  # argparse raises SystemExit after --help
+        if exit_request.code:
             raise
-    from sampan.cli.commands.help.lessons import format_lessons
+    from sampan.cli.commands.help.lessons import format_help_sections
 
     context.out(
-        format_lessons(" ".join([context.words, *words[:1]])) or format_lessons(context.words)
+        format_help_sections(" ".join([context.command_name, *args[:1]]))
+        or format_help_sections(context.command_name)
     )
     return 0
 
 
-def run_hub(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_hub(context: Context, _flags: Flags, args: list[str]) -> int:
     """Run the image registry server in this process."""
-    if words and not words[0].startswith("-"):
-        from sampan.cli.usage import complain
+    if args and not args[0].startswith("-"):
+        from sampan.cli.usage import report_unknown_command
 
-        return complain("hub", words[0])
-    return _run_command(context, "main:entry", words)
+        return report_unknown_command("hub", args[0])
+    return _run_command(context, "main:entry", args)
 
 
-def _show(columns: Columns, items: Sequence[object], format_text: str) -> str:
+def _format_listing(columns: Columns, items: Sequence[object], format_text: str) -> str:
     """Format a listing as every other command prints it."""
-    return Listing("*hub.listContext", columns, tuple(columns)).text(items, format_text)
+    return Listing("*hub.listContext", columns, tuple(columns)).render(items, format_text)
 
 
-def _delegate(entry: str, usage: str, *more: object) -> Command:
+def _make_hub_command(entry: str, usage: str, *extra_args: object) -> Command:
     """Return a subcommand that calls the hub's "module:function", appending `extra_args`."""
 
-    def run(context: Context, _flags: Flags, words: list[str]) -> int:
-        if more and words:  # only the commands that print listings have subcommands
-            words = [_SPELLINGS.get(words[0], words[0]), *words[1:]]
-        return _run_command(context, f"commands.{entry}", words, *more)
+    def run(context: Context, _flags: Flags, args: list[str]) -> int:
+        if extra_args and args:  # only the commands that print listings have subcommands
+            args = [_ALIASES.get(args[0], args[0]), *args[1:]]
+        return _run_command(context, f"commands.{entry}", args, *extra_args)
 
     return Command(run, usage, raw=True)
 
 
-_ROOT = "--root DIR [OPTIONS]"
-_NAMED = f"{_ROOT} [NAME]"
-HUB = Command(run_hub, _ROOT, raw=True)
-AUDIT = _delegate("audit:audit_entry", _NAMED)
-GC = _delegate("gc:entry", _ROOT)
-LOGINS = _delegate("logins:logins_entry", _ROOT)
-COPY = _delegate("copies:copy_entry", f"add|list|log|remove|run {_NAMED}", _show)
-RULES = _delegate("tag_rules:rules_entry", f"apply|immutable|list|retention {_NAMED}", _show)
-USER = _delegate("accounts:user_entry", f"add|list|passwd|quota|remove {_NAMED}", _show)
-ORG = _delegate(
-    "accounts:organisation_entry", f"add|list|member|quota|remove|token {_NAMED}", _show
+_ROOT_USAGE = "--root DIR [OPTIONS]"
+_NAMED_USAGE = f"{_ROOT_USAGE} [NAME]"
+HUB = Command(run_hub, _ROOT_USAGE, raw=True)
+AUDIT = _make_hub_command("audit:audit_entry", _NAMED_USAGE)
+GC = _make_hub_command("gc:entry", _ROOT_USAGE)
+LOGINS = _make_hub_command("logins:logins_entry", _ROOT_USAGE)
+COPY = _make_hub_command(
+    "copies:copy_entry", f"add|list|log|remove|run {_NAMED_USAGE}", _format_listing
+)
+RULES = _make_hub_command(
+    "tag_rules:rules_entry", f"apply|immutable|list|retention {_NAMED_USAGE}", _format_listing
+)
+USER = _make_hub_command(
+    "accounts:user_entry", f"add|list|passwd|quota|remove {_NAMED_USAGE}", _format_listing
+)
+ORG = _make_hub_command(
+    "accounts:organisation_entry",
+    f"add|list|member|quota|remove|token {_NAMED_USAGE}",
+    _format_listing,
 )

@@ -11,14 +11,14 @@ from sampan.errors import SampanError
 from sampan.lib.jsontext import encode, encode_indented
 from sampan.lib.text.flags import Flag, Flags
 
-Get = Callable[[str], Any]
+ObjectGetter = Callable[[str], Any]
 
 
 KINDS = ("container", "image", "network", "volume", "service", "task", "node", "secret", "config")
-OF_SWARM = frozenset({"service", "task", "node", "secret", "config"})
+SWARM_KINDS = frozenset({"service", "task", "node", "secret", "config"})
 
 
-def _make_getter(context: Context, kind: str, flags: Flags) -> Get:
+def _make_getter(context: Context, kind: str, flags: Flags) -> ObjectGetter:
     """Return a function that fetches the JSON of an object of this kind by its name.
 
     Raises Exit for an unknown kind.
@@ -41,7 +41,7 @@ def _format_kinds() -> str:
     return "must be one of " + ", ".join(f'"{kind}"' for kind in sorted(KINDS))
 
 
-def _make_any_kind_getter(context: Context, flags: Flags) -> Get:
+def _make_any_kind_getter(context: Context, flags: Flags) -> ObjectGetter:
     """Return a function that inspects a name, trying each kind of object in turn."""
     getters = [(kind, _make_getter(context, kind, flags)) for kind in KINDS]
 
@@ -53,7 +53,7 @@ def _make_any_kind_getter(context: Context, flags: Flags) -> Get:
                 # A name may be invalid for one object type (400) but exist as another type. An
                 # engine that is not a swarm manager returns 503 for swarm objects.
                 if error.status not in {400, 404} and not (
-                    kind in OF_SWARM and error.status == 503
+                    kind in SWARM_KINDS and error.status == 503
                 ):
                     raise
         raise SampanError(f"Error: No such object: {name}")
@@ -61,7 +61,7 @@ def _make_any_kind_getter(context: Context, flags: Flags) -> Get:
     return get
 
 
-def _collect(get: Get, names: Sequence[str]) -> tuple[list[Any], list[str]]:
+def _fetch_objects(get: ObjectGetter, names: Sequence[str]) -> tuple[list[Any], list[str]]:
     """Return the objects found for the names, and the messages of the failures."""
     objects: list[Any] = []
     failures: list[str] = []
@@ -92,12 +92,14 @@ def _render_all(objects: Sequence[Any], text: str) -> tuple[str, str]:
     return "".join(lines) or "\n", ""
 
 
-def show(context: Context, format_text: str, get: Get, names: Sequence[str]) -> int:
+def print_objects(
+    context: Context, format_text: str, get: ObjectGetter, names: Sequence[str]
+) -> int:
     """Print the objects that `get` finds for the names, then the failures; return 1 if any."""
     if format_text not in {"", "json"}:
         # Reject an invalid template before any request is sent.
         _render_all((), format_text)
-    objects, failures = _collect(get, names)
+    objects, failures = _fetch_objects(get, names)
     if not format_text:
         context.out(encode_indented(objects) + "\n")
     elif format_text == "json":
@@ -111,12 +113,16 @@ def show(context: Context, format_text: str, get: Get, names: Sequence[str]) -> 
     return 1 if failures else 0
 
 
-def show_or_describe(
-    context: Context, flags: Flags, get: Get, names: Sequence[str], describe: Callable[[Any], str]
+def print_objects_or_pretty(
+    context: Context,
+    flags: Flags,
+    get: ObjectGetter,
+    names: Sequence[str],
+    describe: Callable[[Any], str],
 ) -> int:
     """Print the objects like `print_objects`, or with `--pretty` by using `describe`."""
     if not flags.on("pretty"):
-        return show(context, flags.text("format"), get, names)
+        return print_objects(context, flags.text("format"), get, names)
     if flags.text("format"):
         raise Exit(1, "--format is incompatible with human friendly format")
     context.out("".join(describe(get(name)) for name in names))
@@ -128,45 +134,47 @@ def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     if flags.given("type") and not kind:
         raise Exit(1, f"type is empty: {_format_kinds()}")
     get = _make_getter(context, kind, flags) if kind else _make_any_kind_getter(context, flags)
-    return show(context, flags.text("format"), get, names)
+    return print_objects(context, flags.text("format"), get, names)
 
 
-def _make_inspect_verb(kind: str) -> Callable[[Context, Flags, list[str]], int]:
+def _make_inspect_handler(kind: str) -> Callable[[Context, Flags, list[str]], int]:
     """Return the handler of the `inspect` command for one kind of object."""
-    return lambda context, flags, names: show(
+    return lambda context, flags, names: print_objects(
         context, flags.text("format"), _make_getter(context, kind, flags), names
     )
 
 
-_FORMAT = Flag("-f, --format string", "Format output: json, or a Go template")
-PRETTY_FLAGS = (_FORMAT, Flag("--pretty", "Print the information in a human friendly format"))
-_SIZE = Flag("-s, --size", "Display total file sizes if the type is container")
+_FORMAT_FLAG = Flag("-f, --format string", "Format output: json, or a Go template")
+PRETTY_FLAGS = (_FORMAT_FLAG, Flag("--pretty", "Print the information in a human friendly format"))
+_SIZE_FLAG = Flag("-s, --size", "Display total file sizes if the type is container")
 
 INSPECT = Command(
     run_inspect,
     "[OPTIONS] NAME|ID [NAME|ID...]",
     flags=(
-        _FORMAT,
-        _SIZE,
+        _FORMAT_FLAG,
+        _SIZE_FLAG,
         Flag("--type string", "Only inspect objects of the given type"),
     ),
 )
 INSPECT_CONTAINER = Command(
-    _make_inspect_verb("container"), "[OPTIONS] CONTAINER [CONTAINER...]", flags=(_FORMAT, _SIZE)
+    _make_inspect_handler("container"),
+    "[OPTIONS] CONTAINER [CONTAINER...]",
+    flags=(_FORMAT_FLAG, _SIZE_FLAG),
 )
 INSPECT_IMAGE = Command(
-    _make_inspect_verb("image"),
+    _make_inspect_handler("image"),
     "[OPTIONS] IMAGE [IMAGE...]",
     flags=(
-        _FORMAT,
+        _FORMAT_FLAG,
         Flag("--platform string", "Inspect this platform (os[/arch[/variant]])"),
     ),
 )
 INSPECT_NETWORK = Command(
-    _make_inspect_verb("network"),
+    _make_inspect_handler("network"),
     "[OPTIONS] NETWORK [NETWORK...]",
-    flags=(_FORMAT, Flag("-v, --verbose", "Verbose output for diagnostics")),
+    flags=(_FORMAT_FLAG, Flag("-v, --verbose", "Verbose output for diagnostics")),
 )
 INSPECT_VOLUME = Command(
-    _make_inspect_verb("volume"), "[OPTIONS] VOLUME [VOLUME...]", flags=(_FORMAT,)
+    _make_inspect_handler("volume"), "[OPTIONS] VOLUME [VOLUME...]", flags=(_FORMAT_FLAG,)
 )

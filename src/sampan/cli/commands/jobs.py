@@ -8,12 +8,12 @@ from msgspec.structs import asdict
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.creation import create_container, make_create_body
 from sampan.cli.commands.containers.logs import LOGS as CONTAINER_LOGS
-from sampan.cli.commands.inspect import show
+from sampan.cli.commands.inspect import print_objects
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
-from sampan.cli.human import format_age, format_date, format_due
+from sampan.cli.human import format_age, format_date, format_next_run
 from sampan.cli.output import LIST_FORMAT, Listing
-from sampan.cli.runflags.table import SHARED
+from sampan.cli.runflags.table import CONTAINER_FLAGS
 from sampan.client.api import encode_body
 from sampan.client.exchange import quote
 from sampan.client.jobs import call_jobs
@@ -27,23 +27,23 @@ from sampan.rpc.jobs import JobChoice, JobRun, RunChoice, RunReply
 from sampan.wire.buildkit.common import Empty
 from sampan.wire.buildkit.protobuf import Message
 
-_LABEL = Flag("--label list", "Only jobs with this label: key or key=value")
-_RUN = Flag("--run string", "The run's number or id (default: the latest)")
-_OF_SCHEDULE = ("timezone", "concurrency", "missed-fires")
-_NOT_FOR_JOBS = {"cidfile", "name", "platform", "rm", "use-api-socket"}
+_LABEL_FLAG = Flag("--label list", "Only jobs with this label: key or key=value")
+_RUN_FLAG = Flag("--run string", "The run's number or id (default: the latest)")
+_SCHEDULE_FLAGS = ("timezone", "concurrency", "missed-fires")
+_EXCLUDED_RUN_FLAGS = {"cidfile", "name", "platform", "rm", "use-api-socket"}
 
 
-def _parse_span_ns(text: str) -> int:
+def _parse_timeout_ns(text: str) -> int:
     try:
         return parse_duration_ns(tidy_span(text))
     except ValueError:
         raise ValueError("expected a duration such as 30s, 10m or 2 hours") from None
 
 
-def run_create(context: Context, flags: Flags, words: list[str]) -> None:
+def run_create(context: Context, flags: Flags, args: list[str]) -> None:
     """Create a job and print its name. The image is pulled according to `--pull`."""
-    body: dict[str, Any] = make_create_body(context, flags, words[1:])
-    schedule = jobs.JobSchedule(flags.text("schedule"), *map(flags.text, _OF_SCHEDULE))
+    body: dict[str, Any] = make_create_body(context, flags, args[1:])
+    schedule = jobs.JobSchedule(flags.text("schedule"), *map(flags.text, _SCHEDULE_FLAGS))
     if not schedule.cron and schedule != jobs.JobSchedule():
         raise Exit(1, "--timezone, --concurrency and --missed-fires need --schedule")
     spec = jobs.JobSpec(
@@ -59,27 +59,27 @@ def run_create(context: Context, flags: Flags, words: list[str]) -> None:
     context.warn_of_labels(spec.labels, "container")
 
     def create(_query: object) -> dict[str, str]:
-        context.client.get(f"/images/{quote(words[1], '/:@')}/json")  # a 404 triggers a pull
-        call_jobs(context.client, "Create", jobs.NewJob(words[0], spec), Empty)
-        return {"Id": words[0]}
+        context.client.get(f"/images/{quote(args[1], '/:@')}/json")  # a 404 triggers a pull
+        call_jobs(context.client, "Create", jobs.NewJob(args[0], spec), Empty)
+        return {"Id": args[0]}
 
-    context.say(create_container(context, flags, body, words[1], create))
-
-
-def _format_age(moment_ns: int) -> str:
-    return format_age(moment_ns / NANOS) if moment_ns else ""
+    context.println(create_container(context, flags, body, args[1], create))
 
 
-def _format_date(moment_ns: int) -> str:
-    return format_date(moment_ns / NANOS) if moment_ns else ""
+def _format_age(timestamp_ns: int) -> str:
+    return format_age(timestamp_ns / NANOS) if timestamp_ns else ""
+
+
+def _format_date(timestamp_ns: int) -> str:
+    return format_date(timestamp_ns / NANOS) if timestamp_ns else ""
 
 
 def _format_exit(run: JobRun | None) -> str:
     return str(run.exit_code.value) if run and run.exit_code else ""
 
 
-def _format_next(job: jobs.JobInfo) -> str:
-    return format_due(job.next_fire_at_nano / NANOS) if job.next_fire_at_nano else ""
+def _format_next_run(job: jobs.JobInfo) -> str:
+    return format_next_run(job.next_fire_at_nano / NANOS) if job.next_fire_at_nano else ""
 
 
 def _format_trigger(job: jobs.JobInfo) -> str:
@@ -95,13 +95,13 @@ def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
         "Paused": ("PAUSED", lambda job: str(job.paused).lower()),
         "LastRun": ("LAST RUN", lambda job: job.latest_run.state if job.latest_run else ""),
         "Exit": ("EXIT", lambda job: _format_exit(job.latest_run)),
-        "NextFire": ("NEXT FIRE", _format_next),
+        "NextFire": ("NEXT FIRE", _format_next_run),
     }
-    wanted = jobs.JobFilter(labels=flags.items("label"))
-    listed_jobs = call_jobs(context.client, "List", wanted, jobs.JobList).jobs
+    job_filter = jobs.JobFilter(labels=flags.items("label"))
+    job_infos = call_jobs(context.client, "List", job_filter, jobs.JobList).jobs
     listing = Listing("*formatter.jobContext", columns, tuple(columns))
     context.out(
-        listing.text(listed_jobs, "{{.Name}}" if flags.on("quiet") else flags.text("format"))
+        listing.render(job_infos, "{{.Name}}" if flags.on("quiet") else flags.text("format"))
     )
 
 
@@ -123,7 +123,7 @@ def run_runs(context: Context, flags: Flags, names: list[str]) -> None:
     query = jobs.RunQuery(names[0], flags.number("limit"), flags.text("before"))
     page = call_jobs(context.client, "ListRuns", query, jobs.RunPage)
     listing = Listing("*formatter.runContext", columns | ages, tuple(columns))
-    context.out(listing.text(page.runs, flags.text("format")))
+    context.out(listing.render(page.runs, flags.text("format")))
     if page.cursor_stale:
         context.err("That run is no longer retained; showing the newest runs.\n")
     if page.next_cursor:
@@ -150,13 +150,15 @@ def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
             return _get_run(context, "InspectRun", RunChoice(name, flags.text("run")))
         return call_jobs(context.client, "Inspect", JobChoice(name), jobs.JobCreated).job
 
-    return show(context, flags.text("format"), lambda name: _make_document(get(name)), names)
+    return print_objects(
+        context, flags.text("format"), lambda name: _make_document(get(name)), names
+    )
 
 
 def run_run(context: Context, flags: Flags, names: list[str]) -> None:
     """Start a run of the job and print the run's ID."""
     start = jobs.JobStart(names[0], flags.on("reschedule"))
-    context.say((call_jobs(context.client, "Run", start, RunReply).run or JobRun()).id)
+    context.println((call_jobs(context.client, "Run", start, RunReply).run or JobRun()).id)
 
 
 def run_wait(context: Context, flags: Flags, names: list[str]) -> int:
@@ -173,10 +175,10 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
 
     Waits for the run to start. Raises Exit if no container remains.
     """
-    chosen = flags.text("run")
-    run = _get_run(context, "InspectRun", RunChoice(names[0], chosen or "latest"))
+    requested_run = flags.text("run")
+    run = _get_run(context, "InspectRun", RunChoice(names[0], requested_run or "latest"))
     runs = [_get_run(context, "Wait", RunChoice(names[0], run.id, jobs.RUNNING))]
-    if not chosen:
+    if not requested_run:
         runs += call_jobs(context.client, "ListRuns", jobs.RunQuery(names[0]), jobs.RunPage).runs
     for run in runs:
         if run.container_id and not run.container_gone:
@@ -187,25 +189,28 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
 def run_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     warning = "WARNING! This will remove all idle jobs that have no schedule."
     if flags.on("force") or context.confirm(warning):
-        wish = jobs.JobPrune(flags.items("label"))
-        for job in call_jobs(context.client, "Prune", wish, jobs.JobsPruned).removed_job_ids:
-            context.say(job)
+        request = jobs.JobPrune(flags.items("label"))
+        for job in call_jobs(context.client, "Prune", request, jobs.JobsPruned).removed_job_ids:
+            context.println(job)
 
 
-def _call_each(method: str, *flags: Flag) -> Command:
+def _make_batch_command(method: str, *flags: Flag) -> Command:
     """Return a subcommand that calls the API method for all named jobs concurrently."""
 
-    def run(context: Context, given: Flags, names: list[str]) -> int:
+    def run(context: Context, parsed_flags: Flags, names: list[str]) -> int:
         def call(name: str) -> object:
-            request = jobs.JobRemoval(name, given.text("runs"))  # without `runs`, a JobChoice
+            # Without `runs`, a JobChoice.
+            request = jobs.JobRemoval(name, parsed_flags.text("runs"))
             return call_jobs(context.client, method, request, Empty)
 
-        return for_each(context, names, call, together=True)
+        return for_each(context, names, call, parallel=True)
 
     return Command(run, "[OPTIONS] JOB [JOB...]", flags=flags)
 
 
-def _take_job(run: Callable[[Context, Flags, list[str]], int | None], *flags: Flag) -> Command:
+def _make_single_job_command(
+    run: Callable[[Context, Flags, list[str]], int | None], *flags: Flag
+) -> Command:
     """Return a subcommand that takes a single JOB argument."""
     return Command(run, "[OPTIONS] JOB", flags=flags)
 
@@ -223,32 +228,36 @@ CREATE = Command(
         Flag(
             "--missed-fires string", "Runs missed while the engine was down: one (default) or skip"
         ),
-        Flag("--timeout duration", "Stop a run after this time", check=_parse_span_ns),
+        Flag("--timeout duration", "Stop a run after this time", check=_parse_timeout_ns),
         Flag("--history uint32", "Number of runs to keep", default=20),
         Flag("--rm-on-success", "Remove the container of a run that succeeded"),
         Flag("--rm-on-failure", "Remove the container of a run that failed"),
         Flag("--help", "Print usage"),
-        *(flag for flag in SHARED if flag.name not in _NOT_FOR_JOBS),
+        *(flag for flag in CONTAINER_FLAGS if flag.name not in _EXCLUDED_RUN_FLAGS),
     ),
-    least=2,
-    most=None,
+    min_args=2,
+    max_args=None,
     interspersed=False,
 )
 LS = Command(
-    run_ls, "[OPTIONS]", flags=(LIST_FORMAT, _LABEL, Flag("-q, --quiet", "Only display names"))
+    run_ls, "[OPTIONS]", flags=(LIST_FORMAT, _LABEL_FLAG, Flag("-q, --quiet", "Only display names"))
 )
-PRUNE = Command(run_prune, "[OPTIONS]", flags=(Flag("-f, --force", "Do not prompt"), _LABEL))
-RUNS = _take_job(
+PRUNE = Command(run_prune, "[OPTIONS]", flags=(Flag("-f, --force", "Do not prompt"), _LABEL_FLAG))
+RUNS = _make_single_job_command(
     run_runs,
     Flag("--before string", "Only runs before the one with this id"),
     LIST_FORMAT,
     Flag("--limit int", "Number of runs to show (default 20)"),
 )
-INSPECT = _take_job(
-    run_inspect, Flag("-f, --format string", "Format output: json, or a Go template"), _RUN
+INSPECT = _make_single_job_command(
+    run_inspect, Flag("-f, --format string", "Format output: json, or a Go template"), _RUN_FLAG
 )
-RUN = _take_job(run_run, Flag("--reschedule", "Replace the next scheduled run"))
-WAIT = _take_job(run_wait, Flag("--condition string", "terminal (default) or running"), _RUN)
-LOGS = _take_job(run_logs, *CONTAINER_LOGS.flags, _RUN)
-RM = _call_each("Remove", Flag("--runs string", "keep (default), remove or remove-finished"))
-CANCEL, PAUSE, UNPAUSE = map(_call_each, ("Cancel", "Pause", "Resume"))
+RUN = _make_single_job_command(run_run, Flag("--reschedule", "Replace the next scheduled run"))
+WAIT = _make_single_job_command(
+    run_wait, Flag("--condition string", "terminal (default) or running"), _RUN_FLAG
+)
+LOGS = _make_single_job_command(run_logs, *CONTAINER_LOGS.flags, _RUN_FLAG)
+RM = _make_batch_command(
+    "Remove", Flag("--runs string", "keep (default), remove or remove-finished")
+)
+CANCEL, PAUSE, UNPAUSE = map(_make_batch_command, ("Cancel", "Pause", "Resume"))

@@ -1,7 +1,7 @@
 """The `prune` subcommand of each object type, and `system prune`."""
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
+from sampan.cli.commands.buildx.common import COMMON_FLAGS, TIMEOUT_FLAG, check_builder
 from sampan.cli.context import Context
 from sampan.client.api import encode_filters
 from sampan.lib.text.flags import Flag, Flags, parse_filter
@@ -25,24 +25,24 @@ IMAGES_WARNING = (
 NETWORKS_WARNING = (
     "WARNING! This will remove all custom networks not used by at least one container."
 )
-ANONYMOUS_WARNING = (
+ANONYMOUS_VOLUMES_WARNING = (
     "WARNING! This will remove anonymous local volumes not used by at least one container."
 )
 VOLUMES_WARNING = "WARNING! This will remove all local volumes not used by at least one container."
-CACHE_BOUNDS = ("keep-storage", "reserved-space", "max-used-space", "min-free-space")
+CACHE_LIMIT_FLAGS = ("keep-storage", "reserved-space", "max-used-space", "min-free-space")
 CACHE_WARNING = "WARNING! This will remove all dangling build cache."
-WHOLE_CACHE_WARNING = "WARNING! This will remove all build cache."
+ALL_CACHE_WARNING = "WARNING! This will remove all build cache."
 
 
 def _read_filters(context: Context, flags: Flags) -> Filters:
     """Return the command line's filters plus those of `pruneFilters` that they don't contradict."""
-    given = flags.filters()
+    explicit = flags.filters()
     filters = flags.filters()
-    context.config.require("pruneFilters")
+    context.config.check_readable("pruneFilters")
     for item in context.config.values.get("pruneFilters") or ():
         key, _, value = str(item).partition("=")
         opposite = {"label": "label!", "label!": "label"}.get(key, "")
-        if value not in given.get(opposite, ()):
+        if value not in explicit.get(opposite, ()):
             filters.setdefault(key, []).append(value)
     return filters
 
@@ -51,11 +51,11 @@ def _format_section(title: str, lines: list[str]) -> str:
     return f"{title}:\n" + "".join(line + "\n" for line in lines) + "\n" if lines else ""
 
 
-def _prune(context: Context, kind: str, query: Query) -> tuple[int, str]:
+def _prune_kind(context: Context, kind: str, query: Query) -> tuple[int, str]:
     """Remove the unused objects of a kind in `SECTIONS`; return the bytes freed and a report."""
-    answer = context.client.post(f"/{kind}/prune", query) or {}
-    title, member = SECTIONS[kind]
-    lines = answer.get(member) or []
+    response = context.client.post(f"/{kind}/prune", query) or {}
+    title, field = SECTIONS[kind]
+    lines = response.get(field) or []
     if kind == "images":
         lines = [
             f"untagged: {line['Untagged']}"
@@ -63,7 +63,7 @@ def _prune(context: Context, kind: str, query: Query) -> tuple[int, str]:
             else f"deleted: {line['Deleted']}"
             for line in lines
         ]
-    return answer.get("SpaceReclaimed") or 0, _format_section(title, lines)
+    return response.get("SpaceReclaimed") or 0, _format_section(title, lines)
 
 
 def _make_query(kind: str, flags: Flags, filters: Filters) -> Query:
@@ -72,7 +72,9 @@ def _make_query(kind: str, flags: Flags, filters: Filters) -> Query:
     query = []
     if kind == "build":
         query += [("all", "1")] if flags.on("all") else []
-        query += [(name, str(flags.number(name))) for name in CACHE_BOUNDS if flags.number(name)]
+        query += [
+            (name, str(flags.number(name))) for name in CACHE_LIMIT_FLAGS if flags.number(name)
+        ]
     return query + encode_filters(filters)
 
 
@@ -88,46 +90,46 @@ def _check_dangling_filter(flags: Flags, filters: Filters) -> None:
             )
 
 
-def _carry_out(
+def _run_prune(
     context: Context, flags: Flags, kinds: list[str], filters: Filters, warning: str
 ) -> None:
     """Prune these object types, prompting unless --force is set. --dry-run only lists them."""
     if "images" in kinds:
         _check_dangling_filter(flags, filters)
     if flags.on("dry-run"):
-        _preview(context, flags, kinds, filters)
+        _print_dry_run(context, flags, kinds, filters)
     elif flags.on("force") or context.confirm(warning):
-        steps = [_prune(context, kind, _make_query(kind, flags, filters)) for kind in kinds]
-        context.out("".join(text for _, text in steps))
+        results = [_prune_kind(context, kind, _make_query(kind, flags, filters)) for kind in kinds]
+        context.out("".join(text for _, text in results))
         if kinds != ["networks"]:
-            context.out(f"Total reclaimed space: {human_size(sum(size for size, _ in steps))}\n")
+            context.out(f"Total reclaimed space: {human_size(sum(size for size, _ in results))}\n")
 
 
-def _preview(context: Context, flags: Flags, kinds: list[str], filters: Filters) -> None:
+def _print_dry_run(context: Context, flags: Flags, kinds: list[str], filters: Filters) -> None:
     """Print what pruning would remove. Raises Exit if the engine does not support dry runs."""
-    listed = [kind for kind in kinds if kind != "build"]
+    previewable = [kind for kind in kinds if kind != "build"]
     all_images = "1" if flags.on("all") and "images" in kinds else "0"
-    query = [*(("type", kind) for kind in listed), ("all-images", all_images)]
+    query = [*(("type", kind) for kind in previewable), ("all-images", all_images)]
     prunable = context.client.find("/system/prunable", [*query, *encode_filters(filters)])
     if prunable is None:
         raise Exit(1, "this engine has no --dry-run: it is Docker, or an older Sampan")
-    text = "".join(_format_section(f"Would remove {kind}", prunable[kind]) for kind in listed)
-    context.out(text or f"Would remove no {', no '.join(listed)}\n")
+    text = "".join(_format_section(f"Would remove {kind}", prunable[kind]) for kind in previewable)
+    context.out(text or f"Would remove no {', no '.join(previewable)}\n")
     if "build" in kinds:
         context.out(f"Would remove {'all' if flags.on('all') else 'unused'} build cache\n")
 
 
 def run_container_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    _carry_out(context, flags, ["containers"], _read_filters(context, flags), CONTAINERS_WARNING)
+    _run_prune(context, flags, ["containers"], _read_filters(context, flags), CONTAINERS_WARNING)
 
 
 def run_image_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     warning = IMAGES_WARNING if flags.on("all") else DANGLING_WARNING
-    _carry_out(context, flags, ["images"], _read_filters(context, flags), warning)
+    _run_prune(context, flags, ["images"], _read_filters(context, flags), warning)
 
 
 def run_network_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    _carry_out(context, flags, ["networks"], _read_filters(context, flags), NETWORKS_WARNING)
+    _run_prune(context, flags, ["networks"], _read_filters(context, flags), NETWORKS_WARNING)
 
 
 def run_volume_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -136,28 +138,28 @@ def run_volume_prune(context: Context, flags: Flags, _arguments: list[str]) -> N
         if "all" in filters:
             raise Exit(1, "conflicting options: cannot specify both --all and --filter all=1")
         filters["all"] = ["true"]
-    warning = VOLUMES_WARNING if flags.on("all") else ANONYMOUS_WARNING
-    _carry_out(context, flags, ["volumes"], filters, warning)
+    warning = VOLUMES_WARNING if flags.on("all") else ANONYMOUS_VOLUMES_WARNING
+    _run_prune(context, flags, ["volumes"], filters, warning)
 
 
 def run_builder_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     check_builder(context, flags)
-    warning = WHOLE_CACHE_WARNING if flags.on("all") else CACHE_WARNING
-    _carry_out(context, flags, ["build"], flags.filters(), warning)
+    warning = ALL_CACHE_WARNING if flags.on("all") else CACHE_WARNING
+    _run_prune(context, flags, ["build"], flags.filters(), warning)
 
 
 def _format_system_warning(flags: Flags, filters: Filters) -> str:
     """Return the confirmation text that lists what `system prune` will remove."""
-    whole = flags.on("all")
+    prune_all = flags.on("all")
     lines = ["all stopped containers", "all networks not used by at least one container"]
     if flags.on("volumes"):
         lines.append("all anonymous volumes not used by at least one container")
     lines.append(
         "all images without at least one container associated to them"
-        if whole
+        if prune_all
         else "all dangling images"
     )
-    lines.append("all build cache" if whole else "unused build cache")
+    lines.append("all build cache" if prune_all else "unused build cache")
     text = "WARNING! This will remove:\n" + "".join(f"  - {line}\n" for line in lines)
     if items := sorted({f"{key}={value}" for key, values in filters.items() for value in values}):
         text += "\n  Items to be pruned will be filtered with:\n"
@@ -171,31 +173,31 @@ def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> N
         raise Exit(1, 'ERROR: The "until" filter is not supported with "--volumes"')
     volumes = ["volumes"] if flags.on("volumes") else []
     kinds = ["containers", "networks", *volumes, "images", "build"]
-    _carry_out(context, flags, kinds, filters, _format_system_warning(flags, filters))
+    _run_prune(context, flags, kinds, filters, _format_system_warning(flags, filters))
 
 
-_DRY_RUN = Flag("--dry-run", "Only list what would be removed")
+_DRY_RUN_FLAG = Flag("--dry-run", "Only list what would be removed")
 # The check refuses an empty filter, such as an unset shell variable: it would prune everything.
-_FILTER = Flag(
+_FILTER_FLAG = Flag(
     "--filter filter", 'Provide filter values (e.g. "label=<key>=<value>")', check=parse_filter
 )
-_FORCE = Flag("-f, --force", "Do not prompt for confirmation")
+_FORCE_FLAG = Flag("-f, --force", "Do not prompt for confirmation")
 
-_SHARED = (_DRY_RUN, _FILTER, _FORCE)
-_ALL_IMAGES = Flag("-a, --all", "Remove all unused images, not just dangling ones")
-_ALL_VOLUMES = Flag("-a, --all", "Remove all unused volumes, not just anonymous ones")
-CONTAINERS = Command(run_container_prune, "[OPTIONS]", flags=_SHARED)
-NETWORKS = Command(run_network_prune, "[OPTIONS]", flags=_SHARED)
-IMAGES = Command(run_image_prune, "[OPTIONS]", flags=(_ALL_IMAGES, *_SHARED))
-VOLUMES = Command(run_volume_prune, "[OPTIONS]", flags=(_ALL_VOLUMES, *_SHARED))
+_SHARED_FLAGS = (_DRY_RUN_FLAG, _FILTER_FLAG, _FORCE_FLAG)
+_ALL_IMAGES_FLAG = Flag("-a, --all", "Remove all unused images, not just dangling ones")
+_ALL_VOLUMES_FLAG = Flag("-a, --all", "Remove all unused volumes, not just anonymous ones")
+CONTAINERS = Command(run_container_prune, "[OPTIONS]", flags=_SHARED_FLAGS)
+NETWORKS = Command(run_network_prune, "[OPTIONS]", flags=_SHARED_FLAGS)
+IMAGES = Command(run_image_prune, "[OPTIONS]", flags=(_ALL_IMAGES_FLAG, *_SHARED_FLAGS))
+VOLUMES = Command(run_volume_prune, "[OPTIONS]", flags=(_ALL_VOLUMES_FLAG, *_SHARED_FLAGS))
 BUILD_CACHE = Command(
     run_builder_prune,
     "[OPTIONS]",
     flags=(
         Flag("-a, --all", "Remove all unused build cache, not just dangling ones"),
-        _FILTER,
-        _FORCE,
-        *(*COMMON, TIMEOUT),
+        _FILTER_FLAG,
+        _FORCE_FLAG,
+        *(*COMMON_FLAGS, TIMEOUT_FLAG),
         Flag("--keep-storage bytes", "Amount of disk space to keep for cache"),
         Flag("--max-used-space bytes", "Maximum disk space that the cache may use after pruning"),
         Flag("--min-free-space bytes", "Target amount of free disk space after pruning"),
@@ -203,5 +205,7 @@ BUILD_CACHE = Command(
         Flag("--verbose", "No effect: removed records are always listed", hidden=True),
     ),
 )
-_WITH_VOLUMES = Flag("--volumes", "Prune anonymous volumes")
-SYSTEM = Command(run_system_prune, "[OPTIONS]", flags=(_ALL_IMAGES, *_SHARED, _WITH_VOLUMES))
+_VOLUMES_FLAG = Flag("--volumes", "Prune anonymous volumes")
+SYSTEM = Command(
+    run_system_prune, "[OPTIONS]", flags=(_ALL_IMAGES_FLAG, *_SHARED_FLAGS, _VOLUMES_FLAG)
+)

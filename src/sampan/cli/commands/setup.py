@@ -18,7 +18,7 @@ from typing import Any
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.contexts import ENGINE, StoredContext
+from sampan.cli.contexts import DOCKER_ENDPOINT, StoredContext
 from sampan.cli.output import Listing
 from sampan.client.transport import DEFAULT_HOST
 from sampan.lib import needs, user_places
@@ -28,9 +28,9 @@ from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_n
 from sampan.setup.inspection import EnginePlaces, inspect, inspect_rootless
 from sampan.setup.service import Init
 
-DATA_ROOT = "/var/lib/sampan"  # the daemon's defaults
-BRIDGE = "sampan0"
-ROOTLESS = "sampan-rootless"  # name of the Docker context
+DEFAULT_DATA_ROOT = "/var/lib/sampan"  # the daemon's defaults
+DEFAULT_BRIDGE = "sampan0"
+ROOTLESS_CONTEXT = "sampan-rootless"  # name of the Docker context
 COLUMNS: dict[str, Any] = {
     "Status": ("STATUS", lambda finding: str(finding.status)),
     "Name": ("NAME", lambda finding: finding.name),
@@ -39,7 +39,7 @@ COLUMNS: dict[str, Any] = {
     "Why": ("WHY", lambda finding: finding.why),
     "Remedy": ("REMEDY", lambda finding: finding.remedy),
 }
-FIELDS = ("Status", "Name", "For", "Found", "Why")
+DEFAULT_COLUMNS = ("Status", "Name", "For", "Found", "Why")
 
 
 def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
@@ -48,23 +48,23 @@ def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
     A check returns 0 if an engine can run on this host, otherwise 1.
     """
     if flags.on("from-docker") or flags.on("back"):
-        return _move(context, flags)
+        return _run_migration(context, flags)
     if flags.on("rootless"):
         return _set_up_rootless(context, flags)
     if flags.on("service"):
         return _install_service(context, yes=flags.on("yes"))
-    findings = _look(flags.text("data-root"))
-    if flags.on("install") and _install(context, flags, findings):
-        findings = _look(flags.text("data-root"))
-    return 0 if _report(context, flags, findings) else 1
+    findings = _inspect_host(flags.text("data-root"))
+    if flags.on("install") and _install_packages(context, flags, findings):
+        findings = _inspect_host(flags.text("data-root"))
+    return 0 if _print_findings(context, flags, findings) else 1
 
 
-def _report(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
+def _print_findings(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
     """Print the findings, and return whether an engine would run."""
 
-    chosen = flags.text("format")
-    context.out(Listing("setup.finding", COLUMNS, FIELDS).text(findings, chosen))
-    if chosen in {"", "table"}:
+    format_text = flags.text("format")
+    context.out(Listing("setup.finding", COLUMNS, DEFAULT_COLUMNS).render(findings, format_text))
+    if format_text in {"", "table"}:
         context.out(_format_advice(findings))
     return can_engine_run(findings)
 
@@ -79,48 +79,48 @@ def _set_up_rootless(context: Context, flags: Flags) -> int:
     if not os.geteuid():
         raise Exit(1, "setup --rootless must be run as the non-root user who will own the engine")
     environment = context.environment
-    own = f"{user_places.find_base_folder('DATA', environment)}/sampan"
-    data_root = flags.text("data-root") if flags.given("data-root") else own
-    if not _report(context, flags, inspect_rootless(Path(data_root), needs.find_family())):
+    default_root = f"{user_places.find_base_folder('DATA', environment)}/sampan"
+    data_root = flags.text("data-root") if flags.given("data-root") else default_root
+    if not _print_findings(context, flags, inspect_rootless(Path(data_root), needs.find_family())):
         return 1
-    made = StoredContext(context.directory, ROOTLESS)
-    made.values["Metadata"]["Description"] = "Rootless Sampan"
+    docker_context = StoredContext(context.directory, ROOTLESS_CONTEXT)
+    docker_context.values["Metadata"]["Description"] = "Rootless Sampan"
     host = f"unix://{user_places.find_user_socket(environment)}"
-    made.values["Endpoints"][ENGINE] = {"Host": host, "SkipTLSVerify": False}
-    made.write()
-    context.say(f"\nfor the docker CLI: docker context use {ROOTLESS}")
-    context.say(f"for other clients:  export DOCKER_HOST={host}")
+    docker_context.values["Endpoints"][DOCKER_ENDPOINT] = {"Host": host, "SkipTLSVerify": False}
+    docker_context.write()
+    context.println(f"\nfor the docker CLI: docker context use {ROOTLESS_CONTEXT}")
+    context.println(f"for other clients:  export DOCKER_HOST={host}")
     if not Path(user_places.find_runtime_folder(environment), "systemd").is_dir():
-        context.say(
+        context.println(
             "systemd is not running for this user; start the engine with: "
             "sampan daemon --rootless --detach"
         )
         return 0
     command = service.find_own_command(sys.argv[0], sys.executable)
-    folder = Path(user_places.find_base_folder("CONFIG", environment))
-    for path in service.write(service.USER_SYSTEMD, command, folder):
-        context.say(f"wrote {path}")
-    if _enable(context, service.USER_SYSTEMD, yes=flags.on("yes")):
-        context.say(
+    directory = Path(user_places.find_base_folder("CONFIG", environment))
+    for path in service.write(service.USER_SYSTEMD, command, directory):
+        context.println(f"wrote {path}")
+    if _enable_service(context, service.USER_SYSTEMD, yes=flags.on("yes")):
+        context.println(
             "the engine runs while you are logged in; to start it at boot: loginctl enable-linger"
         )
     return 0
 
 
-def _move(context: Context, flags: Flags) -> int:
+def _run_migration(context: Context, flags: Flags) -> int:
     """Migrate from Docker to this engine, or back with `--back`; this needs root."""
     from sampan.cli.commands import setup_docker
 
     _require_root("--back" if flags.on("back") else "--from-docker")
     if flags.on("back"):
-        return setup_docker.move_back(context, flags)
-    return setup_docker.move_in(context, flags)
+        return setup_docker.migrate_back_to_docker(context, flags)
+    return setup_docker.migrate_from_docker(context, flags)
 
 
-def _look(data_root: str) -> list[Finding]:
+def _inspect_host(data_root: str) -> list[Finding]:
     """Inspect this machine for what an engine, a hub and a swarm need."""
 
-    return inspect(EnginePlaces(Path(data_root), DEFAULT_HOST, BRIDGE), needs.find_family())
+    return inspect(EnginePlaces(Path(data_root), DEFAULT_HOST, DEFAULT_BRIDGE), needs.find_family())
 
 
 def _format_advice(findings: Sequence[Finding]) -> str:
@@ -158,7 +158,7 @@ def _make_install_command(findings: Sequence[Finding], *statuses: FindingStatus)
     return needs.make_install_command(list_needs(findings, *statuses), needs.find_family())
 
 
-def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
+def _install_packages(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
     """Install the missing packages if the user agrees, and return whether any was installed.
 
     Raises Exit unless run as root, or if the package manager fails.
@@ -167,18 +167,18 @@ def _install(context: Context, flags: Flags, findings: Sequence[Finding]) -> boo
     statuses = [FindingStatus.MISSING, *([FindingStatus.OPTIONAL] if flags.on("all") else [])]
     command = _make_install_command(findings, *statuses)
     if not command:
-        _explain_nothing(context, list_needs(findings, *statuses))
+        _print_nothing_to_install(context, list_needs(findings, *statuses))
         return False
     _require_root("--install")
     if not flags.on("yes") and not context.confirm(f"This will run: {' '.join(command)}"):
         return False
-    _carry_out(command)
+    _run_package_manager(command)
     return True
 
 
-def _explain_nothing(context: Context, wanted: Sequence[needs.Need]) -> None:
+def _print_nothing_to_install(context: Context, requirements: Sequence[needs.Need]) -> None:
     """Print why nothing is installed: no package is missing, or none is known."""
-    names = ", ".join(need.name for need in wanted)
+    names = ", ".join(need.name for need in requirements)
     context.err(
         f"No package of this distribution is known for: {names}\n"
         if names
@@ -191,7 +191,7 @@ def _require_root(flag: str) -> None:
         raise Exit(1, f"setup {flag} needs root privileges")
 
 
-def _carry_out(command: list[str]) -> None:
+def _run_package_manager(command: list[str]) -> None:
     """Run the package manager's command on the user's terminal. Raises Exit if it fails."""
 
     steps = [["apt-get", "update"], command] if command[0] == "apt-get" else [command]
@@ -208,41 +208,41 @@ def _install_service(context: Context, *, yes: bool) -> int:
     `yes` skips the prompt. Raises Exit unless run as root.
     """
 
-    init, runs = service.detect()
+    init, is_init_running = service.detect()
     _require_root("--service")
     command = service.find_own_command(sys.argv[0], sys.executable)
     if service.ensure_group():
-        context.say(f"created the group {service.GROUP}: its members may use the socket")
+        context.println(f"created the group {service.GROUP}: its members may use the socket")
     for path in service.write(init, command):
-        context.say(f"wrote {path}")
-    if not runs:
-        context.say(
+        context.println(f"wrote {path}")
+    if not is_init_running:
+        context.println(
             f"{init.name} is not running here. On a system where it is, "
-            f"run:{_format_enabling(init)}"
+            f"run:{_format_enable_commands(init)}"
         )
         return 0
-    if _enable(context, init, yes=yes):
-        context.say(
+    if _enable_service(context, init, yes=yes):
+        context.println(
             "the engine is enabled and running; for docker and other clients:\n"
             f"  export DOCKER_HOST={DEFAULT_HOST}"
         )
     return 0
 
 
-def _enable(context: Context, init: Init, *, yes: bool) -> bool:
+def _enable_service(context: Context, init: Init, *, yes: bool) -> bool:
     """Enable and start the written service if the user agrees; return whether that was done."""
 
     if init.after_writing:
         service.run(init.after_writing)
-    if not yes and not context.confirm(f"This will run:{_format_enabling(init)}"):
-        context.say(f"To enable it later:{_format_enabling(init)}")
+    if not yes and not context.confirm(f"This will run:{_format_enable_commands(init)}"):
+        context.println(f"To enable it later:{_format_enable_commands(init)}")
         return False
     for step in init.enabling:
         service.run(step)
     return True
 
 
-def _format_enabling(init: Init) -> str:
+def _format_enable_commands(init: Init) -> str:
     """Format the commands that enable the engine's service, one on each line."""
     return "".join(f"\n  {' '.join(step)}" for step in init.enabling)
 
@@ -255,7 +255,9 @@ SETUP = Command(
     flags=(
         Flag("-a, --all", "With --install: also install optional packages"),
         Flag("--back", "Move everything that came from Docker back to dockerd"),
-        Flag("--data-root string", "Where the engine would keep its state", default=DATA_ROOT),
+        Flag(
+            "--data-root string", "Where the engine would keep its state", default=DEFAULT_DATA_ROOT
+        ),
         Flag(
             "--docker-host string",
             "With --from-docker and --back: dockerd's socket",

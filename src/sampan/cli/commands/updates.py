@@ -19,7 +19,7 @@ def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.client.require(AUTO_UPDATES, "updates")
     listing = Listing("*formatter.updateContext", _COLUMNS, tuple(_COLUMNS))
     format_text = "{{.Name}}" if flags.on("quiet") else flags.text("format")
-    context.out(listing.text(context.client.get("/sampan/updates"), format_text))
+    context.out(listing.render(context.client.get("/sampan/updates"), format_text))
 
 
 def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -40,7 +40,7 @@ def run_rollback(context: Context, flags: Flags, names: list[str]) -> None:
     query = [("container", names[0]), ("with-data", str(int(flags.on("with-data"))))]
     image = context.client.post("/sampan/updates/rollback", query)["Image"]
     data = "the data from before the update" if flags.on("with-data") else "the current data"
-    context.say(f"{names[0]} runs the previous {image} again, with {data}")
+    context.println(f"{names[0]} runs the previous {image} again, with {data}")
 
 
 ROLLBACK = Command(

@@ -4,11 +4,11 @@ The project is loaded, with all profiles, from the files named on the command li
 default files. If loading fails, no services are offered.
 """
 
-from sampan.cli.commands.compose.main import ALIASES, GLOBAL_FLAGS, VERBS, load
+from sampan.cli.commands.compose.main import ALIASES, GLOBAL_FLAGS, SUBCOMMANDS, load_subcommand
 from sampan.cli.completion.kinds import get_value_kind
 from sampan.cli.completion.words import (
     Completion,
-    WordScan,
+    WordScanner,
     complete_command,
     complete_kind,
     list_flags,
@@ -20,7 +20,7 @@ from sampan.lib.text.flags import parse
 
 # Subcommand -> argument kinds. The default is any number of services. `=` and `:` mean a service
 # name followed by that character.
-ARGUMENTS = {
+ARGUMENT_KINDS = {
     "attach": ("service", ""),
     "commit": ("service", ""),
     "cp": (":", ":", ""),
@@ -36,32 +36,32 @@ ARGUMENTS = {
 
 def complete_compose(context: Context, words: Sequence[str], current: str) -> Completion:
     """Return the candidates for the word `current`, which follows `compose` and `words`."""
-    scan = WordScan(GLOBAL_FLAGS, interspersed=False)
+    scan = WordScanner(GLOBAL_FLAGS, interspersed=False)
     for word in words:
-        scan.take(word)
-    if scan.waiting is not None:
-        return complete_kind(context, get_value_kind("compose", scan.waiting.name))
+        scan.feed(word)
+    if scan.pending_flag is not None:
+        return complete_kind(context, get_value_kind("compose", scan.pending_flag.name))
     if not scan.arguments:
         if current.startswith("-"):
             return list_flags(GLOBAL_FLAGS)
-        return Completion((name, summary) for name, (_, summary) in VERBS.items())
+        return Completion((name, summary) for name, (_, summary) in SUBCOMMANDS.items())
     name = ALIASES.get(scan.arguments[0], scan.arguments[0])
-    if name not in VERBS:
+    if name not in SUBCOMMANDS:
         return Completion()
     completion = complete_command(
-        context, f"compose {name}", load(name), scan.arguments[1:], current
+        context, f"compose {name}", load_subcommand(name), scan.arguments[1:], current
     )
     if isinstance(completion, Completion):
         return completion
-    kinds = ARGUMENTS.get(name, ("service",))
+    kinds = ARGUMENT_KINDS.get(name, ("service",))
     kind = kinds[min(completion, len(kinds) - 1)]
     if kind in {"", "files"}:
         return complete_kind(context, kind)
-    behind = kind if kind in ":=" else ""
+    suffix = kind if kind in ":=" else ""
     options = words[: len(words) - len(scan.arguments)]
-    also = {":": "files", "=": "nospace"}.get(behind, "none")
+    directive = {":": "files", "=": "nospace"}.get(suffix, "none")
     return Completion(
-        ((service + behind, "") for service in _list_services(context, options)), also
+        ((service + suffix, "") for service in _list_services(context, options)), directive
     )
 
 
@@ -71,7 +71,9 @@ def _list_services(context: Context, options: Sequence[str]) -> list[str]:
     from sampan.compose.load.load import load_project
 
     try:
-        given, _ = parse(GLOBAL_FLAGS, options, interspersed=False)
-        return list(load_project(ComposeContext(context, given).load_options()).all_services())
+        global_flags, _ = parse(GLOBAL_FLAGS, options, interspersed=False)
+        return list(
+            load_project(ComposeContext(context, global_flags).make_load_options()).all_services()
+        )
     except SampanError:
         return []

@@ -4,8 +4,8 @@ A kind is a name in `sources.SOURCES`, `files`, `folders`, or alternatives such 
 `image|container`. A trailing `:` or `=` means that the word continues after that character.
 """
 
-# Flag -> kind of its value. VALUES_OF overrides this for specific subcommands.
-VALUES: dict[str, str] = {
+# Flag -> kind of its value. VALUE_KINDS_BY_COMMAND overrides this for specific subcommands.
+VALUE_KINDS: dict[str, str] = {
     "availability": "=active|pause|drain",
     "backup": "backup",
     "ca-cert": "files",
@@ -66,7 +66,7 @@ VALUES: dict[str, str] = {
 }
 
 
-VALUES_OF: dict[tuple[str, str], str] = {
+VALUE_KINDS_BY_COMMAND: dict[tuple[str, str], str] = {
     ("convert", "report"): "=text|json",
     ("convert", "service-type"): "=LoadBalancer|NodePort",
     ("convert", "to"): "=kubernetes|ecs",
@@ -89,9 +89,10 @@ VALUES_OF: dict[tuple[str, str], str] = {
     ("restore", "project"): "project|saved-project",
     ("socket create", "for"): "level",
 }
-OF_OWN_REPOSITORY = ("backup", "dump", "project")  # flags that are not completed after --from
+# Flags that are not completed after --from.
+DEFAULT_REPOSITORY_FLAGS = ("backup", "dump", "project")
 
 
-def get_value_kind(row: str, flag: str) -> str:
+def get_value_kind(command_name: str, flag: str) -> str:
     """Return the kind of a flag's value. `command_name` is "" for global flags."""
-    return VALUES_OF.get((row, flag), VALUES.get(flag, ""))
+    return VALUE_KINDS_BY_COMMAND.get((command_name, flag), VALUE_KINDS.get(flag, ""))

@@ -3,7 +3,7 @@
 `sampan __complete WORDS..` prints the candidates for the shells:
 
     <word>[TAB<description>]      one line for each candidate
-    :none | :nospace | :files | :folders
+    :none | :nospace | :files | :directories
 
 The last line is a directive to the shell: offer nothing else, also omit the trailing space, offer
 file names, or offer directory names.
@@ -11,7 +11,7 @@ file names, or offer directory names.
 
 from sampan.cli.completion.words import (
     Completion,
-    WordScan,
+    WordScanner,
     complete_command,
     complete_kind,
     complete_value,
@@ -19,58 +19,62 @@ from sampan.cli.completion.words import (
 )
 from sampan.cli.context import Context
 from sampan.cli.hints import Sequence
-from sampan.cli.main import load
-from sampan.cli.verbs import ALIASES, GROUPS, MOST_WORDS, find_row, list_summaries, read_row
+from sampan.cli.main import load_command
+from sampan.cli.verbs import ALIASES, GROUPS, MAX_COMMAND_WORDS, find_row, list_summaries, read_row
 from sampan.lib.text.flags import Flag, FlagError, parse
 
 
-def _complete_verbs(group: str = "") -> Completion:
+def _complete_subcommands(group: str = "") -> Completion:
     """Return the subcommands of `group`, or the top-level commands, as completions."""
-    known = list_summaries() | GROUPS
+    summaries = list_summaries() | GROUPS
     subcommands = [
-        (*words.rpartition(" "), text) for words, text in known.items() if words[0] != "_"
+        (*words.rpartition(" "), text) for words, text in summaries.items() if words[0] != "_"
     ]
-    return Completion([(word, text) for before, _, word, text in subcommands if before == group])
+    return Completion([(word, text) for parent, _, word, text in subcommands if parent == group])
 
 
 def complete(context: Context, flags: Sequence[Flag], words: Sequence[str]) -> Completion:
     """Return the candidates for the last of `words`; `flags` are the global flags."""
     *finished, current = words
-    scan = WordScan(flags, interspersed=False)
+    scan = WordScanner(flags, interspersed=False)
     for word in finished:
-        scan.take(word)
-    if scan.waiting is not None:
-        return complete_value(context, scan.waiting)
-    verb = scan.arguments
-    if not verb:
-        return list_flags(flags) if current.startswith("-") else _complete_verbs()
-    if " ".join(verb) in GROUPS and not current.startswith("-"):
-        return _complete_verbs(" ".join(verb))
-    for count in range(MOST_WORDS, 0, -1):
-        spelling = " ".join(verb[:count])
-        row = find_row(ALIASES.get(spelling, spelling)) if len(verb) >= count else ""
-        if row:
-            return _complete_in_verb(context, row, verb[count:], current)
+        scan.feed(word)
+    if scan.pending_flag is not None:
+        return complete_value(context, scan.pending_flag)
+    positionals = scan.arguments
+    if not positionals:
+        return list_flags(flags) if current.startswith("-") else _complete_subcommands()
+    if " ".join(positionals) in GROUPS and not current.startswith("-"):
+        return _complete_subcommands(" ".join(positionals))
+    for count in range(MAX_COMMAND_WORDS, 0, -1):
+        spelling = " ".join(positionals[:count])
+        command_name = (
+            find_row(ALIASES.get(spelling, spelling)) if len(positionals) >= count else ""
+        )
+        if command_name:
+            return _complete_in_subcommand(context, command_name, positionals[count:], current)
     return Completion()
 
 
-def _complete_in_verb(context: Context, row: str, words: Sequence[str], current: str) -> Completion:
+def _complete_in_subcommand(
+    context: Context, command_name: str, words: Sequence[str], current: str
+) -> Completion:
     """Complete the word `current` as a flag, value or argument of a subcommand."""
-    if row == "compose":
+    if command_name == "compose":
         from sampan.cli.completion.compose import complete_compose
 
         return complete_compose(context, words, current)
-    if row.startswith("hub") and current.startswith("-"):
-        return Completion(list_hub_flags([*row.split()[1:], *words]))
-    completion = complete_command(context, row, load(row), words, current)
+    if command_name.startswith("hub") and current.startswith("-"):
+        return Completion(list_hub_flags([*command_name.split()[1:], *words]))
+    completion = complete_command(context, command_name, load_command(command_name), words, current)
     if isinstance(completion, Completion):
         return completion
-    kinds = read_row(row)[1].split()
+    kinds = read_row(command_name)[1].split()
     kind = kinds[min(completion, len(kinds) - 1)]
     return complete_kind(context, kind.removeprefix("-"))
 
 
-def take_global_words(flags: Sequence[Flag], words: Sequence[str]) -> list[str]:
+def extract_global_flags(flags: Sequence[Flag], words: Sequence[str]) -> list[str]:
     """Return the leading global flags with their values, or [] if they can't be parsed."""
     try:
         _, rest = parse(flags, words, interspersed=False)

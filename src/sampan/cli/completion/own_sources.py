@@ -10,53 +10,55 @@ from sampan.errors import Unavailable
 
 Candidates = list[tuple[str, str]]  # (word, description)
 
-REPOSITORY_WAIT_S = 5  # the shell accepts no input while it waits
-_PROJECT = "com.docker.compose.project"
-_DUMP = "--dump "  # marks a database dump in a file listing
+REPOSITORY_TIMEOUT_S = 5  # the shell accepts no input while it waits
+_PROJECT_LABEL = "com.docker.compose.project"
+_DUMP_PREFIX = "--dump "  # marks a database dump in a file listing
 
 
-def _give_up(_number: int, _frame: FrameType | None) -> None:
+def _raise_timeout(_signum: int, _frame: FrameType | None) -> None:
     raise Unavailable("the repository doesn't answer")
 
 
-def _ask_repository(context: Context, kind: str) -> Any:
+def _query_repository(context: Context, kind: str) -> Any:
     """Run a listing job on the engine's backup repository, and return the listing or None.
 
-    Temporarily installs a SIGALRM handler that raises Unavailable after REPOSITORY_WAIT_S.
+    Temporarily installs a SIGALRM handler that raises Unavailable after REPOSITORY_TIMEOUT_S.
     """
-    former = signal.signal(signal.SIGALRM, _give_up)
-    timer = signal.setitimer(signal.ITIMER_REAL, REPOSITORY_WAIT_S)
+    previous_handler = signal.signal(signal.SIGALRM, _raise_timeout)
+    previous_timer = signal.setitimer(signal.ITIMER_REAL, REPOSITORY_TIMEOUT_S)
     try:
-        answer = context.client.post_raw(f"/backups/{kind}", body={"settings": {}})
-        messages = list(context.client.objects(answer))
+        response = context.client.post_raw(f"/backups/{kind}", body={"settings": {}})
+        messages = list(context.client.objects(response))
     finally:
-        signal.setitimer(signal.ITIMER_REAL, *timer)
-        signal.signal(signal.SIGALRM, former)
+        signal.setitimer(signal.ITIMER_REAL, *previous_timer)
+        signal.signal(signal.SIGALRM, previous_handler)
     return next((message["listing"] for message in messages if "listing" in message), None)
 
 
 def _list_backups(context: Context) -> Candidates:
-    report = _ask_repository(context, "list")
+    report = _query_repository(context, "list")
     rows = report["Backups"] if report else []
     backups = [(row["ID"], format_date(parse_seconds(row["Created"]))) for row in rows]
     return [("latest", ""), *backups] if backups else []
 
 
 def _list_dumps(context: Context) -> Candidates:
-    names = [row["Name"] for row in _ask_repository(context, "files") or ()]
-    return [(name.removeprefix(_DUMP), "") for name in names if name.startswith(_DUMP)]
+    names = [row["Name"] for row in _query_repository(context, "files") or ()]
+    return [
+        (name.removeprefix(_DUMP_PREFIX), "") for name in names if name.startswith(_DUMP_PREFIX)
+    ]
 
 
 def _list_saved_projects(context: Context) -> Candidates:
     names: set[str] = set()
-    for row in _ask_repository(context, "files") or ():
+    for row in _query_repository(context, "files") or ():
         names.update(row.get("Projects", ()))
     return [(name, "project") for name in names]
 
 
 def _list_projects(context: Context) -> Candidates:
     containers = context.client.get("/containers/json", [("all", "1")])
-    names = {(container.get("Labels") or {}).get(_PROJECT) for container in containers}
+    names = {(container.get("Labels") or {}).get(_PROJECT_LABEL) for container in containers}
     return [(name, "project") for name in names if name]
 
 
@@ -92,7 +94,7 @@ def _list_trash(context: Context) -> Candidates:
     return [(item["Name"], item["Type"]) for item in context.client.get("/trash")["Items"]]
 
 
-OWN_SOURCES: dict[str, Callable[[Context], Candidates]] = {
+SAMPAN_SOURCES: dict[str, Callable[[Context], Candidates]] = {
     "backup": _list_backups,
     "dump": _list_dumps,
     "job": _list_jobs,

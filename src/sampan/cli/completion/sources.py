@@ -3,14 +3,14 @@
 An engine that can't be reached yields no candidates, because errors would disturb the shell.
 """
 
-from sampan.cli.completion.own_sources import OWN_SOURCES, Candidates
+from sampan.cli.completion.own_sources import SAMPAN_SOURCES, Candidates
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Callable, Iterator
 from sampan.errors import SampanError
 
 SHELLS = ("bash", "zsh", "fish")
-STACK = "com.docker.stack.namespace"
-STOPPED = ("created", "exited", "dead")
+STACK_LABEL = "com.docker.stack.namespace"
+STOPPED_STATES = ("created", "exited", "dead")
 
 
 def _list_containers(context: Context, *, states: tuple[str, ...] = ()) -> Candidates:
@@ -30,11 +30,11 @@ def _list_contexts(context: Context) -> Candidates:
 
 
 def _list_images(context: Context) -> Candidates:
-    words: list[str] = []
+    names: list[str] = []
     for row in context.client.get("/images/json"):
         for tag in row.get("RepoTags") or ():
-            words += [tag, tag.removesuffix(":latest")] if tag.endswith(":latest") else [tag]
-    return [(word, "image") for word in words]
+            names += [tag, tag.removesuffix(":latest")] if tag.endswith(":latest") else [tag]
+    return [(name, "image") for name in names]
 
 
 def _list_volumes(context: Context) -> Candidates:
@@ -48,10 +48,12 @@ def _get_image(template: dict[str, Any]) -> str:
 
 def _list_stacks(context: Context) -> Candidates:
     label_sets = (row["Spec"].get("Labels") or {} for row in context.client.get("/services"))
-    return [(labels[STACK], "stack") for labels in label_sets if STACK in labels]
+    return [(labels[STACK_LABEL], "stack") for labels in label_sets if STACK_LABEL in labels]
 
 
-def _list(path: str, describe: Callable[[Any], tuple[str, str]]) -> Callable[[Context], Candidates]:
+def _make_api_source(
+    path: str, describe: Callable[[Any], tuple[str, str]]
+) -> Callable[[Context], Candidates]:
     """Return the source that has a word and a description for each object at an API path."""
     return lambda context: list(map(describe, context.client.get(path)))
 
@@ -83,22 +85,24 @@ def _list_capabilities(_context: Context) -> Candidates:
 
 SOURCES: dict[str, Callable[[Context], Candidates]] = {
     "capability": _list_capabilities,
-    "config": _list("/configs", lambda row: (row["Spec"]["Name"], "")),
+    "config": _make_api_source("/configs", lambda row: (row["Spec"]["Name"], "")),
     "container": _list_containers,
     "context": _list_contexts,
     "image": _list_images,
-    "network": _list("/networks", lambda row: (row["Name"], row["Driver"])),
-    "node": _list("/nodes", lambda row: (row["Description"]["Hostname"], row["Spec"]["Role"])),
+    "network": _make_api_source("/networks", lambda row: (row["Name"], row["Driver"])),
+    "node": _make_api_source(
+        "/nodes", lambda row: (row["Description"]["Hostname"], row["Spec"]["Role"])
+    ),
     "running": lambda context: _list_containers(context, states=("running", "paused")),
-    "secret": _list("/secrets", lambda row: (row["Spec"]["Name"], "")),
-    "service": _list("/services", _describe_service),
+    "secret": _make_api_source("/secrets", lambda row: (row["Spec"]["Name"], "")),
+    "service": _make_api_source("/services", _describe_service),
     "shell": lambda _: [(shell, "") for shell in SHELLS],
     "signal": _list_signals,
     "stack": _list_stacks,
-    "stopped": lambda context: _list_containers(context, states=STOPPED),
-    "task": _list("/tasks", _describe_task),
+    "stopped": lambda context: _list_containers(context, states=STOPPED_STATES),
+    "task": _make_api_source("/tasks", _describe_task),
     "volume": _list_volumes,
-    **OWN_SOURCES,
+    **SAMPAN_SOURCES,
 }
 
 

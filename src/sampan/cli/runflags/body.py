@@ -27,16 +27,18 @@ def _check_flags(flags: Flags) -> None:
         raise InvalidArgument(
             f"invalid value: {swappiness}. Valid memory swappiness range is 0-100"
         )
-    for name, word, allowed in (
+    for name, label, allowed in (
         ("pid", "PID", ("", "host")),
         ("uts", "UTS", ("", "host")),
         ("userns", "USER", ("", "host")),
         ("cgroupns", "CGROUP", ("", "host", "private")),
     ):
         value = flags.text(name)
-        of_container = name == "pid" and value.partition(":")[0] == "container" and ":" in value
-        if value not in allowed and not of_container:
-            raise InvalidArgument(f"--{name}: invalid {word} mode")
+        is_container_mode = (
+            name == "pid" and value.partition(":")[0] == "container" and ":" in value
+        )
+        if value not in allowed and not is_container_mode:
+            raise InvalidArgument(f"--{name}: invalid {label} mode")
     if flags.text("mac-address"):
         try:
             parse_mac_address(flags.text("mac-address").strip())
@@ -52,8 +54,8 @@ def _make_log_config(flags: Flags) -> Document:
     return {"Type": driver, "Config": options}
 
 
-def _drop_empty(**members: object) -> Document:
-    return {name: value for name, value in members.items() if value}
+def _drop_empty(**fields: object) -> Document:
+    return {name: value for name, value in fields.items() if value}
 
 
 def _choose_streams(flags: Flags) -> tuple[bool, bool, bool]:
@@ -70,10 +72,10 @@ def _choose_streams(flags: Flags) -> tuple[bool, bool, bool]:
 def _list_labels(flags: Flags) -> list[str]:
     """Return the `--label` values, and the label that `--health-on-failure` sets."""
     labels = flags.items("label")
-    if reaction := flags.text("health-on-failure"):
+    if action := flags.text("health-on-failure"):
         from sampan.lib.labels import HEALTH_ON_FAILURE
 
-        labels = [*labels, f"{HEALTH_ON_FAILURE}={reaction}"]
+        labels = [*labels, f"{HEALTH_ON_FAILURE}={action}"]
     return labels
 
 
@@ -126,7 +128,7 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
     _, bindings = read_ports(flags.items("publish"), flags.items("expose"))
     binds, _ = split_volumes(flags.items("volume"))
     security, unmasked = read_security_options(flags.items("security-opt"))
-    host: Document = {
+    host_config: Document = {
         "Binds": binds or None,
         "ContainerIDFile": flags.text("cidfile"),
         "LogConfig": _make_log_config(flags),
@@ -161,7 +163,7 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
         "MaskedPaths": [] if unmasked else None,
         "ReadonlyPaths": [] if unmasked else None,
     }
-    host |= _drop_empty(
+    host_config |= _drop_empty(
         StorageOpt=parse_storage_options(flags.items("storage-opt")),
         Tmpfs=parse_tmpfs(flags.items("tmpfs")),
         Annotations=flags.mapping("annotation"),
@@ -169,12 +171,12 @@ def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Documen
         Runtime=flags.text("runtime"),
         Mounts=flags.objects("mount"),
     )
-    host |= _make_resources(flags)
+    host_config |= _make_resources(flags)
     if flags.given("umask"):
-        host["Umask"] = flags.number("umask")
+        host_config["Umask"] = flags.number("umask")
     if flags.given("init"):
-        host["Init"] = flags.on("init")
-    return host
+        host_config["Init"] = flags.on("init")
+    return host_config
 
 
 def list_ulimits(flags: Flags) -> list[Document]:
@@ -220,26 +222,28 @@ def _make_resources(flags: Flags) -> Document:
     }
 
 
-def make_body(flags: Flags, words: list[str], proxies: dict[str, str]) -> Document:
-    """Return the create request for the image and command in `words`.
+def make_body(flags: Flags, args: list[str], proxies: dict[str, str]) -> Document:
+    """Return the create request for the image and command in `args`.
 
     `proxies` are defaults for environment variables. Reads env files, label files and seccomp
     profiles. Raises InvalidArgument for invalid or conflicting values.
     """
     _check_flags(flags)
-    image, *command = words
+    image, *command = args
     env = read_environment(flags.items("env-file"), flags.items("env"))
-    named = {item.partition("=")[0] for item in env}
-    env += [f"{name}={value}" for name, value in sorted(proxies.items()) if name not in named]
+    env_names = {item.partition("=")[0] for item in env}
+    env += [f"{name}={value}" for name, value in sorted(proxies.items()) if name not in env_names]
     networks = list_networks(flags)
     body = _make_config(flags, image, command, env)
-    host = _make_host_config(flags, networks)
+    host_config = _make_host_config(flags, networks)
     if flags.on("rm") and flags.text("restart").partition(":")[0] not in {"", "no"}:
         raise InvalidArgument("conflicting options: cannot specify both --restart and --rm")
-    body["HostConfig"] = host
+    body["HostConfig"] = host_config
     body["NetworkingConfig"] = {
         "EndpointsConfig": {
-            network.name: network.endpoint() for network in networks if network.has_endpoint
+            network.name: network.make_endpoint_config()
+            for network in networks
+            if network.has_endpoint
         }
     }
     return body

@@ -15,8 +15,17 @@ ULIMIT_NAMES = (
     *("core", "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nice", "nofile", "nproc"),
     *("rss", "rtprio", "rttime", "sigpending", "stack"),
 )
-_IPC = ("msgmax", "msgmnb", "msgmni", "sem", "shmall", "shmmax", "shmmni", "shm_rmid_forced")
-IPC_SYSCTLS = frozenset(f"kernel.{name}" for name in _IPC)
+_IPC_SYSCTL_NAMES = (
+    "msgmax",
+    "msgmnb",
+    "msgmni",
+    "sem",
+    "shmall",
+    "shmmax",
+    "shmmni",
+    "shm_rmid_forced",
+)
+IPC_SYSCTLS = frozenset(f"kernel.{name}" for name in _IPC_SYSCTL_NAMES)
 STREAMS = frozenset({"stdin", "stdout", "stderr"})
 
 
@@ -127,7 +136,7 @@ def parse_byte_rate(text: str) -> dict[str, object]:
     return {"Path": path, "Rate": value}
 
 
-def parse_operation_rate(text: str) -> dict[str, object]:
+def parse_iops_rate(text: str) -> dict[str, object]:
     """Parse `DEVICE:RATE` to a device path and I/O operations per second."""
     path, rate = _split_device(text)
     if not rate.isdecimal():
@@ -141,28 +150,28 @@ def parse_operation_rate(text: str) -> dict[str, object]:
 def parse_sysctl(text: str) -> str:
     """Accept only a sysctl that belongs to the container's own namespaces."""
     name, equals, _ = text.partition("=")
-    known = name in IPC_SYSCTLS or name.startswith(("net.", "fs.mqueue."))
-    if not equals or not known:
+    is_namespaced = name in IPC_SYSCTLS or name.startswith(("net.", "fs.mqueue."))
+    if not equals or not is_namespaced:
         raise ValueError(f"sysctl '{text}' is not allowed")
     return text
 
 
 def parse_device_rule(text: str) -> str:
     """Accept only a line of the devices cgroup, such as "c 1:3 rwm"."""
-    words = text.split()
-    numbers = words[1].split(":") if len(words) == 3 else []
-    fits = (
+    fields = text.split()
+    numbers = fields[1].split(":") if len(fields) == 3 else []
+    is_valid = (
         len(numbers) == 2
-        and words[0] in {"a", "b", "c"}
+        and fields[0] in {"a", "b", "c"}
         and all(part == "*" or part.isdecimal() for part in numbers)
-        and set(words[2]) <= set("rwm")
+        and set(fields[2]) <= set("rwm")
     )
-    if not fits:
+    if not is_valid:
         raise ValueError(f"invalid device cgroup format '{text}'")
     return text
 
 
-def parse_health_reaction(text: str) -> str:
+def parse_health_action(text: str) -> str:
     """Validate a `--health-on-failure` value, and return it."""
     from sampan.lib.labels import HEALTH_REACTIONS
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from sampan.cli.archive import reason
+from sampan.cli.archive import format_os_error
 from sampan.errors import InvalidArgument
 from sampan.lib.jsontext import NotJson, decode, encode
 from sampan.lib.text.csvfields import split_fields
@@ -23,10 +23,10 @@ def parse_device(text: str) -> dict[str, str]:
     if len(parts) > 3 or not parts[0]:
         raise InvalidArgument(f"bad format for path: {text}")
     source = parts[0]
-    inside = parts[0]
+    container_path = parts[0]
     mode = "rwm"
     if len(parts) == 3:
-        inside = parts[1]
+        container_path = parts[1]
         mode = parts[2]
         if not _is_mode(mode):
             raise InvalidArgument(f"bad mode specified: {mode}")
@@ -34,12 +34,12 @@ def parse_device(text: str) -> dict[str, str]:
         if _is_mode(parts[1]):
             mode = parts[1]
         else:
-            inside = parts[1]
-    if not (inside or source).startswith("/"):
-        raise InvalidArgument(f"{inside or source} is not an absolute path")
+            container_path = parts[1]
+    if not (container_path or source).startswith("/"):
+        raise InvalidArgument(f"{container_path or source} is not an absolute path")
     return {
         "PathOnHost": source,
-        "PathInContainer": os.path.normpath(inside or source),
+        "PathInContainer": os.path.normpath(container_path or source),
         "CgroupPermissions": mode,
     }
 
@@ -114,13 +114,13 @@ def read_security_options(options: list[str]) -> tuple[list[str], bool]:
         if option == "systempaths=unconfined":
             unmasked = True
         elif key == "seccomp" and value not in {"unconfined", "builtin"}:
-            resolved.append(f"seccomp={_read_profile(value)}")
+            resolved.append(f"seccomp={_read_seccomp_profile(value)}")
         else:
             resolved.append(option)
     return resolved, unmasked
 
 
-def _read_profile(path: str) -> str:
+def _read_seccomp_profile(path: str) -> str:
     """Read a seccomp profile and return it as compact JSON. Raises InvalidArgument on failure."""
 
     try:
@@ -128,7 +128,7 @@ def _read_profile(path: str) -> str:
             return encode(decode(file.read()))
     except OSError as error:
         raise InvalidArgument(
-            f"opening seccomp profile ({path}) failed: open {path}: {reason(error)}"
+            f"opening seccomp profile ({path}) failed: open {path}: {format_os_error(error)}"
         ) from error
     except NotJson as error:
         raise InvalidArgument(f"compacting json for seccomp profile ({path}) failed") from error

@@ -8,7 +8,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.lib.text.flags import Flags
 
-NUMBERS = {
+NUMERIC_HEALTH_FIELDS = {
     "health-interval": "Interval",
     "health-timeout": "Timeout",
     "health-start-period": "StartPeriod",
@@ -23,17 +23,19 @@ def read_healthcheck(flags: Flags) -> dict[str, object] | None:
     Raises InvalidArgument for a negative value or a conflict with --no-healthcheck.
     """
     command = flags.text("health-cmd")
-    numbers = {name: flags.number(name) for name in NUMBERS}
-    asked = bool(command) or any(numbers.values())
+    numbers = {name: flags.number(name) for name in NUMERIC_HEALTH_FIELDS}
+    has_health_flags = bool(command) or any(numbers.values())
     if flags.on("no-healthcheck"):
-        if asked:
+        if has_health_flags:
             raise InvalidArgument("--no-healthcheck conflicts with --health-* options")
         return {"Test": ["NONE"]}
-    if not asked:
+    if not has_health_flags:
         return None
     for name, value in numbers.items():
         if value < 0:
             raise InvalidArgument(f"--{name} cannot be negative")
     check: dict[str, object] = {"Test": ["CMD-SHELL", command]} if command else {}
-    check.update({key: numbers[name] for name, key in NUMBERS.items() if numbers[name]})
+    check.update(
+        {key: numbers[name] for name, key in NUMERIC_HEALTH_FIELDS.items() if numbers[name]}
+    )
     return check

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import os
 
-from sampan.cli.archive import reason
+from sampan.cli.archive import format_os_error
 from sampan.errors import InvalidArgument
 from sampan.lib.text.textfile import NotText, decode_text
 
-_BLANK = " \t"
+_WHITESPACE = " \t"
 
 
-def read_lines(path: str) -> list[str]:
+def read_env_file(path: str) -> list[str]:
     """Return a file's NAME=value lines, without comments and empty lines.
 
     A bare NAME takes its value from the environment, and is omitted if it is unset. Raises
@@ -27,7 +27,7 @@ def _read_file(path: str) -> list[str]:
         # not splitlines(), which also splits at form feeds and U+2028
         return text.replace("\r\n", "\n").replace("\r", "\n").split("\n")
     except OSError as error:
-        raise InvalidArgument(f"open {path}: {reason(error)}") from error
+        raise InvalidArgument(f"open {path}: {format_os_error(error)}") from error
     except NotText as error:
         raise InvalidArgument(f"invalid env file ({path}): {error}") from error
 
@@ -39,7 +39,7 @@ def _parse_lines(path: str, lines: list[str], environment: dict[str, str]) -> li
         if not text or text.startswith("#"):
             continue
         name, equals, _ = text.partition("=")
-        if any(blank in name for blank in _BLANK):
+        if any(blank in name for blank in _WHITESPACE):
             raise InvalidArgument(
                 f"invalid env file ({path}): variable '{name}' contains whitespaces"
             )
@@ -52,19 +52,19 @@ def _parse_lines(path: str, lines: list[str], environment: dict[str, str]) -> li
     return entries
 
 
-def read_environment(files: list[str], given: list[str]) -> list[str]:
+def read_environment(files: list[str], flag_values: list[str]) -> list[str]:
     """Return the files' variables followed by `flag_values`, which therefore take precedence."""
-    return [line for path in files for line in read_lines(path)] + given
+    return [line for path in files for line in read_env_file(path)] + flag_values
 
 
-def read_labels(files: list[str], given: list[str]) -> dict[str, str]:
+def read_labels(files: list[str], flag_values: list[str]) -> dict[str, str]:
     """Merge the `key=value` lines of label files with `flag_values`, which take precedence.
 
     Raises InvalidArgument if a file is unreadable or malformed.
     """
     contents = [(path, _read_file(path)) for path in files]
     entries = [entry for path, lines in contents for entry in _parse_lines(path, lines, {})]
-    pairs = (entry.partition("=") for entry in entries + given)
+    pairs = (entry.partition("=") for entry in entries + flag_values)
     labels = {name: value for name, _, value in pairs}
     for path, lines in contents:
         from sampan.lib.labels import check_label_file  # few commands need it

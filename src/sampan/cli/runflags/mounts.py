@@ -10,7 +10,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-_KEYS = {
+_FIELD_BY_KEY = {
     "source": "Source",
     "src": "Source",
     "target": "Target",
@@ -18,7 +18,9 @@ _KEYS = {
     "destination": "Target",
     "consistency": "Consistency",
 }
-_FLAGS = frozenset({"readonly", "ro", "volume-nocopy", "bind-nonrecursive", "bind-create-src"})
+_BOOLEAN_KEYS = frozenset(
+    {"readonly", "ro", "volume-nocopy", "bind-nonrecursive", "bind-create-src"}
+)
 # Option -> (field of the mount, key inside that field).
 _OPTIONS = {
     "bind-propagation": ("BindOptions", "Propagation"),
@@ -34,13 +36,13 @@ _OPTIONS = {
     "tmpfs-size": ("TmpfsOptions", "SizeBytes"),
     "tmpfs-mode": ("TmpfsOptions", "Mode"),
 }
-_FAMILIES = {
+_MOUNT_TYPE_BY_OPTIONS = {
     "BindOptions": "bind",
     "VolumeOptions": "volume",
     "ImageOptions": "image",
     "TmpfsOptions": "tmpfs",
 }
-_RECURSION = {
+_BIND_RECURSIVE_OPTIONS = {
     "enabled": {},
     "disabled": {"NonRecursive": True},
     "writable": {"ReadOnlyNonRecursive": True},
@@ -48,29 +50,29 @@ _RECURSION = {
 }
 
 
-def parse_bool(text: str, word: str) -> bool:
-    """Parse a Go boolean; `word` names the option in the error message."""
+def parse_bool(text: str, option: str) -> bool:
+    """Parse a Go boolean; `option` names the option in the error message."""
     if text in {"1", "true", "TRUE", "True", "t", "T"}:
         return True
     if text in {"0", "false", "FALSE", "False", "f", "F"}:
         return False
-    raise ValueError(f"invalid value for {word}: {text}")
+    raise ValueError(f"invalid value for {option}: {text}")
 
 
-class _Mount:
+class _MountBuilder:
     """One --mount under construction."""
 
     def __init__(self) -> None:
         self.kind = "volume"
-        self.plain: dict[str, object] = {}
+        self.fields: dict[str, object] = {}
         self.read_only = False
         self.options: dict[str, dict[str, Any]] = {}
 
-    def take(self, field: str) -> None:
+    def add_field(self, field: str) -> None:
         """Apply one `key=value` field of a `--mount` flag."""
         name, equals, value = field.partition("=")
         key = name.lower()
-        if not equals and key not in _FLAGS:
+        if not equals and key not in _BOOLEAN_KEYS:
             raise ValueError(f"invalid field '{field}' must be a key=value pair")
         if equals and not value.strip():  # usually an unset shell variable
             raise ValueError(f"invalid value for '{name}': value is empty")
@@ -82,52 +84,56 @@ class _Mount:
             self.kind = value
         elif key in {"readonly", "ro"}:
             self.read_only = parse_bool(value, key) if equals else True
-        elif key in _KEYS:
-            relative = _KEYS[key] == "Source" and value.startswith(".")
-            self.plain[_KEYS[key]] = make_absolute(value) if relative else value
+        elif key in _FIELD_BY_KEY:
+            relative = _FIELD_BY_KEY[key] == "Source" and value.startswith(".")
+            self.fields[_FIELD_BY_KEY[key]] = make_absolute(value) if relative else value
         elif key in _OPTIONS:
             self._set_option(key, value if equals else "true")
         else:
             raise ValueError(f"unexpected key '{key}' in '{field}'")
 
     def _set_option(self, key: str, value: str) -> None:
-        family, name = _OPTIONS[key]
-        held = self.options.setdefault(family, {})
-        if key in _FLAGS:
-            held[name] = parse_bool(value, key)
+        section, name = _OPTIONS[key]
+        options = self.options.setdefault(section, {})
+        if key in _BOOLEAN_KEYS:
+            options[name] = parse_bool(value, key)
         elif key == "bind-recursive":
-            if value not in _RECURSION:
+            if value not in _BIND_RECURSIVE_OPTIONS:
                 raise ValueError(f"invalid value for bind-recursive: {value}")
-            held.update(_RECURSION[value])
+            options.update(_BIND_RECURSIVE_OPTIONS[value])
         elif key == "volume-label":
             label, _, text = value.partition("=")
-            held.setdefault("Labels", {})[label] = text
+            options.setdefault("Labels", {})[label] = text
         elif key == "volume-driver":
-            held.setdefault("DriverConfig", {})["Name"] = value
+            options.setdefault("DriverConfig", {})["Name"] = value
         elif key == "volume-opt":
             option, _, text = value.partition("=")
-            held.setdefault("DriverConfig", {}).setdefault("Options", {})[option] = text
+            options.setdefault("DriverConfig", {}).setdefault("Options", {})[option] = text
         elif key == "tmpfs-size":
-            held[name] = _parse_size(value)
+            options[name] = _parse_size(value)
         elif key == "tmpfs-mode":
-            held[name] = _parse_octal_mode(value)
+            options[name] = _parse_octal_mode(value)
         else:
-            held[name] = value
+            options[name] = value
 
-    def result(self) -> dict[str, object]:
+    def build(self) -> dict[str, object]:
         """Validate the collected fields and return the mount in the API's form."""
-        if not self.plain.get("Target"):
+        if not self.fields.get("Target"):
             raise ValueError("target is required")
-        for family, word in _FAMILIES.items():
-            if family in self.options and self.kind != word:
-                raise ValueError(f"cannot mix '{word}-*' options with mount type '{self.kind}'")
+        for section, mount_type in _MOUNT_TYPE_BY_OPTIONS.items():
+            if section in self.options and self.kind != mount_type:
+                raise ValueError(
+                    f"cannot mix '{mount_type}-*' options with mount type '{self.kind}'"
+                )
         self._check_recursion(self.options.get("BindOptions", {}))
         mount: dict[str, object] = {"Type": self.kind}
-        mount.update({key: self.plain[key] for key in ("Source", "Target") if self.plain.get(key)})
+        mount.update(
+            {key: self.fields[key] for key in ("Source", "Target") if self.fields.get(key)}
+        )
         if self.read_only:
             mount["ReadOnly"] = True
-        if self.plain.get("Consistency"):
-            mount["Consistency"] = self.plain["Consistency"]
+        if self.fields.get("Consistency"):
+            mount["Consistency"] = self.fields["Consistency"]
         mount.update(self.options)
         return mount
 
@@ -158,10 +164,10 @@ def _parse_octal_mode(text: str) -> int:
 
 def parse_mount(text: str) -> dict[str, object]:
     """Parse one `--mount` into the API's Mount. Raises ValueError with Docker's text."""
-    mount = _Mount()
+    mount = _MountBuilder()
     for field in split_fields(text.strip()):
-        mount.take(field)
-    return mount.result()
+        mount.add_field(field)
+    return mount.build()
 
 
 def split_volumes(specs: list[str]) -> tuple[list[str], dict[str, object]]:

@@ -10,7 +10,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.lib.text.flags import Flags
 
-_RESERVED = frozenset({"default", "bridge", "host", "none"})
+_PREDEFINED_NETWORKS = frozenset({"default", "bridge", "host", "none"})
 
 
 class RequestedNetwork:
@@ -24,28 +24,28 @@ class RequestedNetwork:
         self.link_local: list[str] = []
         self.links: list[str] = []
         self.priority = 0
-        self.implied = False
+        self.is_implicit = False
 
     @property
-    def user_defined(self) -> bool:
-        return self.name not in _RESERVED and not self.name.startswith("container:")
+    def is_user_defined(self) -> bool:
+        return self.name not in _PREDEFINED_NETWORKS and not self.name.startswith("container:")
 
     @property
     def has_endpoint(self) -> bool:
         """Return whether to send endpoint settings. A named predefined network may not need any."""
-        asked = self.ipv4, self.ipv6, self.mac, self.link_local, self.driver_opts, self.priority
-        return self.implied or self.user_defined or any(asked)
+        settings = self.ipv4, self.ipv6, self.mac, self.link_local, self.driver_opts, self.priority
+        return self.is_implicit or self.is_user_defined or any(settings)
 
-    def endpoint(self) -> dict[str, object]:
+    def make_endpoint_config(self) -> dict[str, object]:
         """Build the API's endpoint settings for joining this network."""
         ipam = {
             "IPv4Address": self.ipv4,
             "IPv6Address": self.ipv6,
             "LinkLocalIPs": self.link_local,
         }
-        ipam_given = {key: value for key, value in ipam.items() if value}
+        ipam_config = {key: value for key, value in ipam.items() if value}
         return {
-            "IPAMConfig": ipam_given or None,
+            "IPAMConfig": ipam_config or None,
             "Links": self.links or None,
             "Aliases": self.aliases or None,
             "MacAddress": self.mac,
@@ -110,8 +110,8 @@ def list_networks(flags: Flags) -> list[RequestedNetwork]:
     networks = [item for item in flags.objects("network") if isinstance(item, RequestedNetwork)]
     if not networks:
         networks = [RequestedNetwork("default")]
-        networks[0].implied = True
-    modes = {attachment.user_defined for attachment in networks}
+        networks[0].is_implicit = True
+    modes = {attachment.is_user_defined for attachment in networks}
     if len(modes) > 1:
         raise InvalidArgument(
             "conflicting options: cannot attach both user-defined and non-user-defined "
@@ -125,7 +125,7 @@ def list_networks(flags: Flags) -> list[RequestedNetwork]:
             raise InvalidArgument(f'network "{name}" is specified multiple times')
     _apply_to_first(networks[0], flags)
     for attachment in networks:
-        if attachment.aliases and not attachment.user_defined:
+        if attachment.aliases and not attachment.is_user_defined:
             raise InvalidArgument(
                 "network-scoped aliases are only supported for user-defined networks"
             )
@@ -142,7 +142,7 @@ def _apply_to_first(first: RequestedNetwork, flags: Flags) -> None:
             "conflicting options: cannot specify both --network-alias and per-network alias"
         )
     first.aliases += flags.items("network-alias")
-    if first.user_defined:
+    if first.is_user_defined:
         first.links += flags.items("link")
     for flag, name in (("ip", "ipv4"), ("ip6", "ipv6"), ("mac-address", "mac")):
         if value := flags.text(flag):

@@ -8,7 +8,7 @@ from sampan.cli.runflags.mounts import parse_mount
 from sampan.cli.runflags.networks import parse_network
 from sampan.lib.text.flags import Flag
 
-_PROCESS = (
+_PROCESS_FLAGS = (
     Flag(
         "-a, --attach list", "Attach to STDIN, STDOUT or STDERR", check=checks.parse_attach_stream
     ),
@@ -26,7 +26,7 @@ _PROCESS = (
     Flag("-u, --user string", "Username or UID (format: <name|uid>[:<group|gid>])"),
     Flag("-w, --workdir string", "Working directory inside the container"),
 )
-_CONTAINER = (
+_CONTAINER_FLAGS = (
     Flag("--annotation map", "Add an annotation to the container"),
     Flag("--cidfile string", "Write the container ID to the file"),
     Flag("--disable-content-trust", "Skip image verification", default=True),
@@ -46,7 +46,7 @@ _CONTAINER = (
     Flag("--rm", "Remove the container and its anonymous volumes when it exits"),
     Flag("--runtime string", "Runtime to use for this container"),
 )
-_NETWORK = (
+_NETWORK_FLAGS = (
     Flag(
         "--add-host list",
         "Add a custom host-to-IP mapping (host:ip)",
@@ -79,7 +79,7 @@ _NETWORK = (
     Flag("-p, --publish list", "Publish a container's port(s) to the host"),
     Flag("-P, --publish-all", "Publish all exposed ports to random ports"),
 )
-_FILES = (
+_MOUNT_FLAGS = (
     Flag("--mount mount", "Attach a filesystem mount to the container", check=parse_mount),
     Flag("--read-only", "Mount the container's root filesystem as read only"),
     Flag("--storage-opt list", "Storage driver options for the container"),
@@ -88,7 +88,7 @@ _FILES = (
     Flag("--volume-driver string", "Optional volume driver for the container"),
     Flag("--volumes-from list", "Mount volumes from the specified container(s)"),
 )
-_SECURITY = (
+_SECURITY_FLAGS = (
     Flag("--cap-add list", "Add Linux capabilities"),
     Flag("--cap-drop list", "Drop Linux capabilities"),
     Flag("--cgroup-parent string", "Optional parent cgroup for the container"),
@@ -113,7 +113,7 @@ _SECURITY = (
     Flag("--userns string", "User namespace to use"),
     Flag("--uts string", "UTS namespace to use"),
 )
-_LIMITS = (
+_LIMIT_FLAGS = (
     Flag("--blkio-weight uint16", "Block IO weight, 10 to 1000, or 0 to disable"),
     Flag(
         "--blkio-weight-device list",
@@ -138,7 +138,7 @@ _LIMITS = (
     Flag(
         "--device-read-iops list",
         "Limit read rate (IO per second) from a device",
-        check=checks.parse_operation_rate,
+        check=checks.parse_iops_rate,
     ),
     Flag(
         "--device-write-bps list",
@@ -148,7 +148,7 @@ _LIMITS = (
     Flag(
         "--device-write-iops list",
         "Limit write rate (IO per second) to a device",
-        check=checks.parse_operation_rate,
+        check=checks.parse_iops_rate,
     ),
     Flag("--io-maxbandwidth bytes", "IO bandwidth limit (Windows only)", hidden=True),
     Flag("--io-maxiops uint", "IO operations limit (Windows only)", hidden=True),
@@ -163,13 +163,13 @@ _LIMITS = (
     Flag("--shm-size bytes", "Size of /dev/shm"),
     Flag("--ulimit ulimit", "Ulimit options", check=checks.parse_ulimit),
 )
-_HEALTH = (
+_HEALTH_FLAGS = (
     Flag("--health-cmd string", "Command to run to check health"),
     Flag("--health-interval duration", "Time between running the check (ms|s|m|h)"),
     Flag(
         "--health-on-failure string",
         'What to do when the container turns unhealthy: "none", "kill", "restart", "stop"',
-        check=checks.parse_health_reaction,
+        check=checks.parse_health_action,
     ),
     Flag("--health-retries int", "Consecutive failures needed to report unhealthy"),
     Flag("--health-start-interval duration", "Time between checks while starting"),
@@ -178,4 +178,12 @@ _HEALTH = (
     Flag("--no-healthcheck", "Disable any container-specified HEALTHCHECK"),
 )
 
-SHARED = _PROCESS + _CONTAINER + _NETWORK + _FILES + _SECURITY + _LIMITS + _HEALTH
+CONTAINER_FLAGS = (
+    _PROCESS_FLAGS
+    + _CONTAINER_FLAGS
+    + _NETWORK_FLAGS
+    + _MOUNT_FLAGS
+    + _SECURITY_FLAGS
+    + _LIMIT_FLAGS
+    + _HEALTH_FLAGS
+)

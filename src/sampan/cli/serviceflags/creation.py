@@ -6,11 +6,11 @@ from sampan.cli.runflags.body import list_ulimits
 from sampan.cli.runflags.keyvalues import read_environment
 from sampan.cli.serviceflags.references import resolve_files
 from sampan.cli.serviceflags.shared import (
-    ensure_member,
-    label_ports,
+    apply_replica_flags,
+    apply_shared_flags,
+    ensure_object,
     merge_capabilities,
-    set_mode_numbers,
-    set_shared,
+    update_port_labels,
 )
 from sampan.client.api import Client
 from sampan.lib.text.flags import Flags
@@ -23,7 +23,7 @@ _MODES = {
 }
 
 
-def make_service_spec(client: Client, flags: Flags, words: list[str]) -> Document:
+def make_service_spec(client: Client, flags: Flags, args: list[str]) -> Document:
     """Return the spec for `service create`'s flags, image and command.
 
     Looks up secrets and configs on the engine. Raises Exit for invalid or conflicting flags.
@@ -32,7 +32,7 @@ def make_service_spec(client: Client, flags: Flags, words: list[str]) -> Documen
         "Name": flags.text("name"),
         "Labels": flags.mapping("label"),
         "TaskTemplate": {
-            "ContainerSpec": _make_container(flags, words),
+            "ContainerSpec": _make_container_spec(flags, args),
             "Resources": {"Limits": {}, "Reservations": {}},
             "Placement": {},
             "ForceUpdate": 0,
@@ -40,22 +40,22 @@ def make_service_spec(client: Client, flags: Flags, words: list[str]) -> Documen
         "Mode": _make_mode(flags),
         "EndpointSpec": {"Mode": "vip"},
     }
-    set_shared(spec, flags)
+    apply_shared_flags(spec, flags)
     task = spec["TaskTemplate"]
     container = task["ContainerSpec"]
     for kind, key in (("secret", "Secrets"), ("config", "Configs")):
         if references := resolve_files(client, kind, _list_objects(flags, kind)):
             container[key] = references
     if resources := flags.objects("generic-resource"):
-        ensure_member(task, "Resources", "Reservations")["GenericResources"] = resources
+        ensure_object(task, "Resources", "Reservations")["GenericResources"] = resources
     if constraints := flags.items("constraint"):
-        ensure_member(task, "Placement")["Constraints"] = constraints
+        ensure_object(task, "Placement")["Constraints"] = constraints
     if preferences := flags.objects("placement-pref"):
-        ensure_member(task, "Placement")["Preferences"] = preferences
+        ensure_object(task, "Placement")["Preferences"] = preferences
     if networks := flags.objects("network"):
         task["Networks"] = networks
     if ports := _list_ports(flags, "publish"):
-        label_ports(spec, ports, [])
+        update_port_labels(spec, ports, [])
         spec["EndpointSpec"]["Ports"] = ports
     _apply_job_rules(spec)
     return spec
@@ -74,20 +74,20 @@ def _list_ports(flags: Flags, name: str) -> list[Document]:
 def _make_mode(flags: Flags) -> Document:
     """Build a new service's mode (replicated, global or a job) from the flags."""
     default = "replicated-job" if flags.text("schedule") else "replicated"
-    word = flags.text("mode") if flags.given("mode") else default
-    if word not in _MODES:
+    mode_name = flags.text("mode") if flags.given("mode") else default
+    if mode_name not in _MODES:
         raise Exit(
             1,
-            f"Unknown mode: {word}, only replicated (default), global, replicated-job, and "
+            f"Unknown mode: {mode_name}, only replicated (default), global, replicated-job, and "
             "global-job are supported",
         )
-    mode: Document = {_MODES[word]: {}}
-    if word == "replicated":
+    mode: Document = {_MODES[mode_name]: {}}
+    if mode_name == "replicated":
         mode["Replicated"]["Replicas"] = 1
-    if flags.given("replicas-max-per-node") and word in {"global", "global-job"}:
+    if flags.given("replicas-max-per-node") and mode_name in {"global", "global-job"}:
         raise Exit(1, "replicas-max-per-node can only be used with replicated mode")
-    set_mode_numbers(mode, flags)
-    if word == "replicated-job":
+    apply_replica_flags(mode, flags)
+    if mode_name == "replicated-job":
         job = mode["ReplicatedJob"]
         job.setdefault("MaxConcurrent", job.get("TotalCompletions", 1))
         job.setdefault("TotalCompletions", job["MaxConcurrent"] or 1)
@@ -104,13 +104,13 @@ def _apply_job_rules(spec: Document) -> None:
         return
     if spec.pop("UpdateConfig", None) or spec.pop("RollbackConfig", None):
         raise Exit(1, "update and rollback configuration is not supported for jobs")
-    policy = ensure_member(spec["TaskTemplate"], "RestartPolicy")
+    policy = ensure_object(spec["TaskTemplate"], "RestartPolicy")
     condition = policy.setdefault("Condition", "on-failure")
     if condition == "any":
         raise Exit(1, "invalid restart condition (any) for mode replicated-job or global-job")
 
 
-def _make_container(flags: Flags, words: list[str]) -> Document:
+def _make_container_spec(flags: Flags, args: list[str]) -> Document:
     """Build a service's ContainerSpec from the flags, the image and its arguments."""
     added, dropped = merge_capabilities(flags.items("cap-add"), flags.items("cap-drop"), {})
     environment = read_environment(flags.items("env-file"), flags.items("env"))
@@ -121,8 +121,8 @@ def _make_container(flags: Flags, words: list[str]) -> Document:
         "Options": flags.items("dns-option"),
     }
     container: Document = {
-        "Image": words[0],
-        "Args": words[1:],
+        "Image": args[0],
+        "Args": args[1:],
         "Labels": flags.mapping("container-label"),
         "Env": list(variables.values()),
         "Groups": flags.items("group"),

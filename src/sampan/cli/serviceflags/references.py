@@ -15,26 +15,26 @@ from sampan.client.exchange import quote
 from sampan.lib.jsontext import decode
 
 
-def resolve_files(client: Client, kind: str, wanted: list[Document]) -> list[Document]:
+def resolve_files(client: Client, kind: str, requested: list[Document]) -> list[Document]:
     """Look up secrets or configs by name, and return references with their IDs.
 
     Raises Exit for an unknown name or a duplicate target.
     """
-    if not wanted:
+    if not requested:
         return []
-    targets = [reference["target"] for reference in wanted]
+    targets = [reference["target"] for reference in requested]
     for target in targets:
         if targets.count(target) > 1:
             raise Exit(1, f"duplicate {kind} target for {target} not allowed")
-    names = sorted({reference["source"] for reference in wanted})
+    names = sorted({reference["source"] for reference in requested})
     query = encode_filters({"name": names})
-    known = {
+    ids_by_name = {
         stored_file["Spec"]["Name"]: stored_file["ID"]
         for stored_file in client.get(f"/{kind}s", query)
     }
     references = []
-    for reference in wanted:
-        if reference["source"] not in known:
+    for reference in requested:
+        if reference["source"] not in ids_by_name:
             raise Exit(1, f"{kind} not found: {reference['source']}")
         file = {
             "Name": reference["target"],
@@ -42,12 +42,12 @@ def resolve_files(client: Client, kind: str, wanted: list[Document]) -> list[Doc
             "GID": reference["gid"],
             "Mode": reference["mode"],
         }
-        word = kind.capitalize()
+        prefix = kind.capitalize()
         references.append(
             {
                 "File": file,
-                f"{word}ID": known[reference["source"]],
-                f"{word}Name": reference["source"],
+                f"{prefix}ID": ids_by_name[reference["source"]],
+                f"{prefix}Name": reference["source"],
             }
         )
     return references
@@ -61,13 +61,13 @@ def pin_image(context: Context, spec: Document) -> str:
     """
     container = spec["TaskTemplate"]["ContainerSpec"]
     image = container["Image"]
-    name, label = split_reference(image)
-    if ":" in label:
+    name, tag = split_reference(image)
+    if ":" in tag:
         return ""
-    reference = join_reference(shorten_name(name), label or "latest")
+    reference = join_reference(shorten_name(name), tag or "latest")
     container["Image"] = reference
     try:
-        answer = context.client.call(
+        response = context.client.call(
             "GET",
             f"/distribution/{quote(reference, '/:@')}/json",
             headers={"X-Registry-Auth": make_auth_header(context, name)},
@@ -78,7 +78,7 @@ def pin_image(context: Context, spec: Document) -> str:
             f"node will access {reference} independently,\npossibly leading to different nodes "
             "running different\nversions of the image.\n\n"
         )
-    distribution = decode(answer.read())
+    distribution = decode(response.read())
     digest = (distribution.get("Descriptor") or {}).get("digest", "")
     if digest:
         container["Image"] = f"{reference}@{digest}"

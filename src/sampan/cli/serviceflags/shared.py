@@ -7,11 +7,11 @@ A document is the API's ServiceSpec as plain dicts. Only flags that were given c
 from sampan.cli.command import Exit
 from sampan.cli.hints import Document
 from sampan.cli.runflags.body import normalise_capability
-from sampan.cli.runflags.health import NUMBERS, read_healthcheck
-from sampan.cli.serviceflags.values import KEEP_SOURCE, NOTE, PROXY_PROTOCOL
+from sampan.cli.runflags.health import NUMERIC_HEALTH_FIELDS, read_healthcheck
+from sampan.cli.serviceflags.values import KEEP_SOURCE_LABEL, LABEL_FIELD, PROXY_PROTOCOL_LABEL
 from sampan.lib.text.flags import Flags
 
-POLICY: Document = {
+DEFAULT_UPDATE_POLICY: Document = {
     "Parallelism": 1,
     "FailureAction": "pause",
     "Monitor": 5_000_000_000,
@@ -19,7 +19,7 @@ POLICY: Document = {
     "Order": "stop-first",
 }
 # flag -> field
-_CONTAINER = {
+_CONTAINER_FIELDS = {
     "hostname": "Hostname",
     "isolation": "Isolation",
     "stop-grace-period": "StopGracePeriod",
@@ -32,13 +32,13 @@ _CONTAINER = {
     "oom-score-adj": "OomScoreAdj",
     "privileged": "Privileged",
 }
-_RESTART = {
+_RESTART_FIELDS = {
     "restart-condition": "Condition",
     "restart-delay": "Delay",
     "restart-max-attempts": "MaxAttempts",
     "restart-window": "Window",
 }
-_POLICY = {
+_POLICY_FIELDS = {
     "parallelism": "Parallelism",
     "delay": "Delay",
     "failure-action": "FailureAction",
@@ -46,8 +46,8 @@ _POLICY = {
     "max-failure-ratio": "MaxFailureRatio",
     "order": "Order",
 }
-_PORT_LABELS = KEEP_SOURCE, f"{PROXY_PROTOCOL}.v1", f"{PROXY_PROTOCOL}.v2"
-LABELS = {
+_PORT_LABELS = KEEP_SOURCE_LABEL, f"{PROXY_PROTOCOL_LABEL}.v1", f"{PROXY_PROTOCOL_LABEL}.v2"
+LABEL_BY_FLAG = {
     "rebalance": "org.sampan.rebalance",
     "replicas-max": "org.sampan.scale.max",
     "replicas-min": "org.sampan.scale.min",
@@ -58,17 +58,17 @@ LABELS = {
     "schedule-overlap": "org.sampan.schedule.overlap",
     "schedule-timezone": "org.sampan.schedule.timezone",
 }
-_HEADS = {  # label prefix -> flags, one of which is needed for the other labels to apply
+_ENABLING_FLAGS = {  # label prefix -> flags, one of which is needed for the other labels to apply
     "org.sampan.schedule": ("schedule",),
     "org.sampan.scale": ("scale-cpu", "scale-requests"),
 }
-_RESET = "CAP_RESET"  # Docker's RESET, normalised: it empties its list of capabilities
-_SWAP = {"memory-swap": "SwapBytes", "memory-swappiness": "MemorySwappiness"}
-_LIMITS = {"limit-cpu": "NanoCPUs", "limit-memory": "MemoryBytes", "limit-pids": "Pids"}
-_RESERVATIONS = {"reserve-cpu": "NanoCPUs", "reserve-memory": "MemoryBytes"}
+_RESET_CAPABILITY = "CAP_RESET"  # Docker's RESET, normalised: it empties its list of capabilities
+_SWAP_FIELDS = {"memory-swap": "SwapBytes", "memory-swappiness": "MemorySwappiness"}
+_LIMIT_FIELDS = {"limit-cpu": "NanoCPUs", "limit-memory": "MemoryBytes", "limit-pids": "Pids"}
+_RESERVATION_FIELDS = {"reserve-cpu": "NanoCPUs", "reserve-memory": "MemoryBytes"}
 
 
-def ensure_member(document: Document, *names: str) -> Document:
+def ensure_object(document: Document, *names: str) -> Document:
     """Return the nested object at the path `names`, creating missing objects."""
     for name in names:
         if document.get(name) is None:
@@ -77,41 +77,41 @@ def ensure_member(document: Document, *names: str) -> Document:
     return document
 
 
-def _copy_given(document: Document, flags: Flags, table: dict[str, str], *path: str) -> None:
+def _copy_given_flags(document: Document, flags: Flags, table: dict[str, str], *path: str) -> None:
     """Copy each given flag's value to the object at `path`, under the key that `table` names."""
     for name, key in table.items():
         if flags.given(name):
-            ensure_member(document, *path)[key] = flags.value(name)
+            ensure_object(document, *path)[key] = flags.value(name)
 
 
-def set_shared(spec: Document, flags: Flags) -> None:
+def apply_shared_flags(spec: Document, flags: Flags) -> None:
     """Write the shared flags into `spec`. Raises Exit for flags that contradict each other."""
-    container = ensure_member(spec, "TaskTemplate", "ContainerSpec")
-    _copy_given(container, flags, _CONTAINER)
+    container = ensure_object(spec, "TaskTemplate", "ContainerSpec")
+    _copy_given_flags(container, flags, _CONTAINER_FIELDS)
     if flags.given("entrypoint"):
         container["Command"] = flags.items("entrypoint") or None
     if flags.given("credential-spec"):
-        ensure_member(container, "Privileges")["CredentialSpec"] = flags.value("credential-spec")
+        ensure_object(container, "Privileges")["CredentialSpec"] = flags.value("credential-spec")
     _set_health(container, flags)
     task = spec["TaskTemplate"]
-    _copy_given(task, flags, _SWAP, "Resources")
-    _copy_given(task, flags, _LIMITS, "Resources", "Limits")
-    _copy_given(task, flags, _RESERVATIONS, "Resources", "Reservations")
-    _copy_given(task, flags, _RESTART, "RestartPolicy")
+    _copy_given_flags(task, flags, _SWAP_FIELDS, "Resources")
+    _copy_given_flags(task, flags, _LIMIT_FIELDS, "Resources", "Limits")
+    _copy_given_flags(task, flags, _RESERVATION_FIELDS, "Resources", "Reservations")
+    _copy_given_flags(task, flags, _RESTART_FIELDS, "RestartPolicy")
     if flags.given("replicas-max-per-node"):
-        ensure_member(task, "Placement")["MaxReplicas"] = flags.number("replicas-max-per-node")
+        ensure_object(task, "Placement")["MaxReplicas"] = flags.number("replicas-max-per-node")
     if flags.text("log-driver"):
         task["LogDriver"] = {"Name": flags.text("log-driver"), "Options": {}}
     if flags.given("log-opt"):
-        ensure_member(task, "LogDriver", "Options").update(flags.mapping("log-opt"))
-    for word, key in (("update", "UpdateConfig"), ("rollback", "RollbackConfig")):
-        table = {f"{word}-{name}": member for name, member in _POLICY.items()}
+        ensure_object(task, "LogDriver", "Options").update(flags.mapping("log-opt"))
+    for prefix, key in (("update", "UpdateConfig"), ("rollback", "RollbackConfig")):
+        table = {f"{prefix}-{name}": field for name, field in _POLICY_FIELDS.items()}
         if any(map(flags.given, table)):
-            spec[key] = {**POLICY, **(spec.get(key) or {})}
-            _copy_given(spec[key], flags, table)
+            spec[key] = {**DEFAULT_UPDATE_POLICY, **(spec.get(key) or {})}
+            _copy_given_flags(spec[key], flags, table)
     _set_labels(spec, flags)
     if flags.given("endpoint-mode"):
-        ensure_member(spec, "EndpointSpec")["Mode"] = flags.text("endpoint-mode").lower()
+        ensure_object(spec, "EndpointSpec")["Mode"] = flags.text("endpoint-mode").lower()
 
 
 def _set_labels(spec: Document, flags: Flags) -> None:
@@ -119,62 +119,68 @@ def _set_labels(spec: Document, flags: Flags) -> None:
 
     Removing the last label that enables scheduling or autoscaling also removes the related labels.
     """
-    for name, label in LABELS.items():
+    for name, label in LABEL_BY_FLAG.items():
         if flags.given(name):
-            labels = ensure_member(spec, "Labels")
+            labels = ensure_object(spec, "Labels")
             labels.pop(label, None)
             if text := flags.text(name):
                 labels[label] = text
-    for family, heads in _HEADS.items():
+    for prefix, enabling_flags in _ENABLING_FLAGS.items():
         labels = spec.get("Labels") or {}
-        if any(map(flags.given, heads)) and not any(LABELS[head] in labels for head in heads):
-            for other in [key for key in labels if key.startswith(f"{family}.")]:
-                del labels[other]
+        if any(map(flags.given, enabling_flags)) and not any(
+            LABEL_BY_FLAG[flag] in labels for flag in enabling_flags
+        ):
+            for stale in [key for key in labels if key.startswith(f"{prefix}.")]:
+                del labels[stale]
 
 
-def label_ports(spec: Document, added: list[Document], gone: list[Document]) -> None:
+def update_port_labels(spec: Document, added: list[Document], removed: list[Document]) -> None:
     """Move `source=keep` and `proxy-protocol` of added ports into labels that list target ports."""
-    notes = [port.pop(NOTE, "") for port in added]
+    port_labels = [port.pop(LABEL_FIELD, "") for port in added]
     for label in _PORT_LABELS:
-        noted = [port for port, note in zip(added, notes, strict=True) if note == label]
-        _update_port_label(spec, label, noted, [*gone, *added])
+        labelled = [
+            port for port, port_label in zip(added, port_labels, strict=True) if port_label == label
+        ]
+        _update_port_label(spec, label, labelled, [*removed, *added])
 
 
 def _update_port_label(
-    spec: Document, label: str, noted: list[Document], changing: list[Document]
+    spec: Document, label: str, labelled: list[Document], changing: list[Document]
 ) -> None:
     """Remove the `changing` ports from a label's list in `spec`, then add the `labelled` ones."""
 
-    def name(port: Document) -> str:
+    def format_port(port: Document) -> str:
         return f"{port['TargetPort']}/{port.get('Protocol') or 'tcp'}"
 
-    held = (spec.get("Labels") or {}).get(label, "")
-    kept = [word if "/" in word else f"{word}/tcp" for word in held.replace(",", " ").split()]
-    changed = set(map(name, changing))
-    wanted = {word for word in kept if word not in changed} | set(map(name, noted))
-    if wanted != set(kept):
-        labels = ensure_member(spec, "Labels")
+    current = (spec.get("Labels") or {}).get(label, "")
+    entries = [
+        entry if "/" in entry else f"{entry}/tcp" for entry in current.replace(",", " ").split()
+    ]
+    changed = set(map(format_port, changing))
+    desired = {entry for entry in entries if entry not in changed} | set(map(format_port, labelled))
+    if desired != set(entries):
+        labels = ensure_object(spec, "Labels")
         labels.pop(label, None)
-        if wanted:
-            labels[label] = ",".join(sorted(wanted))
+        if desired:
+            labels[label] = ",".join(sorted(desired))
 
 
 def _set_health(container: Document, flags: Flags) -> None:
     """Merge the health check flags into the current check. An empty or zero value unsets."""
-    held = container.get("Healthcheck") or {}
-    for name, key in {"health-cmd": "Test", **NUMBERS}.items():
+    current = container.get("Healthcheck") or {}
+    for name, key in {"health-cmd": "Test", **NUMERIC_HEALTH_FIELDS}.items():
         if flags.given(name):
-            held.pop(key, None)
+            current.pop(key, None)
     check = read_healthcheck(flags)
     if check is None:
         return
-    if check.get("Test") != ["NONE"] and held.get("Test") != ["NONE"]:
-        check = {**held, **check}
+    if check.get("Test") != ["NONE"] and current.get("Test") != ["NONE"]:
+        check = {**current, **check}
     container["Healthcheck"] = check
 
 
 def merge_capabilities(
-    added: list[str], dropped: list[str], held: Document
+    added: list[str], dropped: list[str], container: Document
 ) -> tuple[list[str], list[str]]:
     """Return the added and dropped capabilities of `container` after this change.
 
@@ -182,21 +188,29 @@ def merge_capabilities(
     """
     to_add = set(map(normalise_capability, added))
     to_drop = set(map(normalise_capability, dropped))
-    held_add = set() if _RESET in to_add else _reduce_capabilities(held.get("CapabilityAdd"))
-    held_drop = set() if _RESET in to_drop else _reduce_capabilities(held.get("CapabilityDrop"))
+    current_add = (
+        set()
+        if _RESET_CAPABILITY in to_add
+        else _reduce_capabilities(container.get("CapabilityAdd"))
+    )
+    current_drop = (
+        set()
+        if _RESET_CAPABILITY in to_drop
+        else _reduce_capabilities(container.get("CapabilityDrop"))
+    )
     to_drop -= to_add
-    add = (held_add - to_drop) | (to_add - held_drop)
-    drop = (held_drop - to_add) | (to_drop - held_add)
+    add = (current_add - to_drop) | (to_add - current_drop)
+    drop = (current_drop - to_add) | (to_drop - current_add)
     return sorted(_reduce_capabilities(add)), sorted(_reduce_capabilities(drop))
 
 
 def _reduce_capabilities(names: list[str] | set[str] | None) -> set[str]:
     """Return the normalised names without RESET, or ALL alone if it is among them."""
-    capabilities = set(map(normalise_capability, names or ())) - {_RESET}
+    capabilities = set(map(normalise_capability, names or ())) - {_RESET_CAPABILITY}
     return {"ALL"} if "ALL" in capabilities else capabilities
 
 
-def set_mode_numbers(mode: Document, flags: Flags) -> None:
+def apply_replica_flags(mode: Document, flags: Flags) -> None:
     """Write --replicas and --max-concurrent into `mode`. Raises Exit if the mode disallows them."""
     if flags.given("replicas"):
         if mode.get("Replicated") is not None:

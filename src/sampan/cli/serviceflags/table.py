@@ -5,7 +5,7 @@ from sampan.cli.runflags.mounts import parse_mount
 from sampan.cli.serviceflags import values
 from sampan.lib.text.flags import Flag
 
-BOTH = (
+SHARED_FLAGS = (
     Flag("--cap-add list", "Add Linux capabilities"),
     Flag("--cap-drop list", "Drop Linux capabilities"),
     Flag(
@@ -86,7 +86,7 @@ BOTH = (
     Flag("-w, --workdir string", "Working directory inside the container"),
 )
 CREATE = (
-    *BOTH,
+    *SHARED_FLAGS,
     Flag("--config config", "Specify configurations to expose", check=values.parse_file_reference),
     Flag("--constraint list", "Placement constraints"),
     Flag("--container-label list", "Container labels", check=checks.parse_label),
@@ -111,7 +111,7 @@ CREATE = (
     Flag("--ulimit ulimit", "Ulimit options", check=checks.parse_ulimit),
 )
 UPDATE = (
-    *BOTH,
+    *SHARED_FLAGS,
     Flag("--args command", "Service command args", check=values.parse_command),
     Flag("--config-add config", "Add or update a config", check=values.parse_file_reference),
     Flag("--config-rm list", "Remove a configuration file"),

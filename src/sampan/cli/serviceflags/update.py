@@ -10,11 +10,11 @@ from sampan.cli.hints import Any, Callable, Document
 from sampan.cli.runflags.addresses import is_address
 from sampan.cli.serviceflags.references import resolve_files
 from sampan.cli.serviceflags.shared import (
-    ensure_member,
-    label_ports,
+    apply_replica_flags,
+    apply_shared_flags,
+    ensure_object,
     merge_capabilities,
-    set_mode_numbers,
-    set_shared,
+    update_port_labels,
 )
 from sampan.cli.serviceflags.values import parse_ports
 from sampan.client.api import Client
@@ -22,34 +22,34 @@ from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flags
 
 # Flag name without -add or -rm -> field of the container spec.
-_LISTS = {"group": "Groups", "device": "Devices"}
-_DNS = {"dns": "Nameservers", "dns-search": "Search", "dns-option": "Options"}
+_LIST_FIELDS = {"group": "Groups", "device": "Devices"}
+_DNS_FIELDS = {"dns": "Nameservers", "dns-search": "Search", "dns-option": "Options"}
 
 
-def change_spec(client: Client, spec: Document, flags: Flags) -> None:
+def update_spec(client: Client, spec: Document, flags: Flags) -> None:
     """Apply the flags of `service update` to a service's spec, in place. Raises Exit."""
-    set_shared(spec, flags)
+    apply_shared_flags(spec, flags)
     task = spec["TaskTemplate"]
     container = task["ContainerSpec"]
-    set_mode_numbers(spec["Mode"], flags)
+    apply_replica_flags(spec["Mode"], flags)
     if flags.given("image"):
         container["Image"] = flags.text("image")
     if flags.given("args"):
         container["Args"] = flags.items("args")
     if flags.on("force"):
         task["ForceUpdate"] = task.get("ForceUpdate", 0) + 1
-    _change_maps(spec, container, flags)
-    _change_container(container, flags)
-    _change_files(client, container, flags)
-    _change_task(client, task, flags)
-    _change_ports(spec, flags)
+    _update_maps(spec, container, flags)
+    _update_container(container, flags)
+    _update_file_references(client, container, flags)
+    _update_task(client, task, flags)
+    _update_ports(spec, flags)
 
 
 def _is_changed(flags: Flags, stem: str) -> bool:
     return flags.given(f"{stem}-add") or flags.given(f"{stem}-rm")
 
 
-def _change_maps(spec: Document, container: Document, flags: Flags) -> None:
+def _update_maps(spec: Document, container: Document, flags: Flags) -> None:
     """Apply the `-add` and `-rm` flags of labels, container labels and sysctls."""
     for owner, key, stem in (
         (spec, "Labels", "label"),
@@ -57,25 +57,25 @@ def _change_maps(spec: Document, container: Document, flags: Flags) -> None:
         (container, "Sysctls", "sysctl"),
     ):
         if _is_changed(flags, stem):
-            held = dict(owner.get(key) or {})
+            mapping = dict(owner.get(key) or {})
             for name in flags.items(f"{stem}-rm"):
-                held.pop(name.partition("=")[0] if stem == "sysctl" else name, None)
-            owner[key] = held | flags.mapping(f"{stem}-add")
+                mapping.pop(name.partition("=")[0] if stem == "sysctl" else name, None)
+            owner[key] = mapping | flags.mapping(f"{stem}-add")
 
 
-def _change_container(container: Document, flags: Flags) -> None:
+def _update_container(container: Document, flags: Flags) -> None:
     """Apply `service update`'s flags that add and remove items to the container spec."""
-    for stem, key in _LISTS.items():
-        _change_list(container, key, flags, stem)
+    for stem, key in _LIST_FIELDS.items():
+        _update_list(container, key, flags, stem)
     if _is_changed(flags, "host"):
-        _change_hosts(container, flags)
-    if any(_is_changed(flags, stem) for stem in _DNS):
-        settings = ensure_member(container, "DNSConfig")
-        for stem, key in _DNS.items():
-            _change_list(settings, key, flags, stem)
-    _change_by_name(container, "Env", flags, "env", lambda pair: pair.partition("=")[0])
-    _change_mounts(container, flags)
-    _change_by_name(container, "Ulimits", flags, "ulimit", lambda limit: limit.get("Name"))
+        _update_hosts(container, flags)
+    if any(_is_changed(flags, stem) for stem in _DNS_FIELDS):
+        settings = ensure_object(container, "DNSConfig")
+        for stem, key in _DNS_FIELDS.items():
+            _update_list(settings, key, flags, stem)
+    _update_by_name(container, "Env", flags, "env", lambda pair: pair.partition("=")[0])
+    _update_mounts(container, flags)
+    _update_by_name(container, "Ulimits", flags, "ulimit", lambda limit: limit.get("Name"))
     if flags.given("cap-add") or flags.given("cap-drop"):
         added, dropped = merge_capabilities(
             flags.items("cap-add"), flags.items("cap-drop"), container
@@ -84,7 +84,7 @@ def _change_container(container: Document, flags: Flags) -> None:
         container["CapabilityDrop"] = dropped
 
 
-def _change_mounts(container: Document, flags: Flags) -> None:
+def _update_mounts(container: Document, flags: Flags) -> None:
     """Apply `--mount-rm` and `--mount-add`. Raises Exit if added mounts differ for one target."""
     added: dict[object, Document] = {}
     for mount in flags.objects("mount-add"):
@@ -92,30 +92,30 @@ def _change_mounts(container: Document, flags: Flags) -> None:
         target = mount.get("Target")
         if added.setdefault(target, mount) != mount:
             raise Exit(1, f"duplicate mount target: {target}")
-    _change_by_name(container, "Mounts", flags, "mount", lambda mount: mount.get("Target"))
+    _update_by_name(container, "Mounts", flags, "mount", lambda mount: mount.get("Target"))
 
 
-def _change_hosts(container: Document, flags: Flags) -> None:
+def _update_hosts(container: Document, flags: Flags) -> None:
     """Apply `--host-rm` and `--host-add`, preserving order because a name's first address wins."""
     removed = set(flags.items("host-rm"))
     lines = []
     for line in container.get("Hosts") or ():
         address, _, names = " ".join(line.split()).partition(" ")
-        kept = [name for name in names.split() if not removed & {name, f"{address} {name}"}]
-        if kept:
-            lines.append(" ".join([address, *kept]))
+        remaining = [name for name in names.split() if not removed & {name, f"{address} {name}"}]
+        if remaining:
+            lines.append(" ".join([address, *remaining]))
         elif not names:
             lines.append(line)
     container["Hosts"] = list(dict.fromkeys(lines + flags.items("host-add")))
 
 
-def _change_list(owner: Document, key: str, flags: Flags, stem: str) -> None:
+def _update_list(owner: Document, key: str, flags: Flags, stem: str) -> None:
     """Apply `--STEM-add` and `--STEM-rm` to the list `owner[key]`, and sort it."""
     if _is_changed(flags, stem):
         removed = flags.items(f"{stem}-rm")
-        held = [entry for entry in owner.get(key) or () if entry not in removed]
-        held += [entry for entry in flags.items(f"{stem}-add") if entry not in held]
-        owner[key] = sorted(held, key=_make_address_key if stem == "dns" else None)
+        entries = [entry for entry in owner.get(key) or () if entry not in removed]
+        entries += [entry for entry in flags.items(f"{stem}-add") if entry not in entries]
+        owner[key] = sorted(entries, key=_make_address_key if stem == "dns" else None)
 
 
 def _make_address_key(text: str) -> tuple[int, int, str]:
@@ -126,34 +126,36 @@ def _make_address_key(text: str) -> tuple[int, int, str]:
     return address.version, int(address), text
 
 
-def _change_by_name(
+def _update_by_name(
     owner: Document, key: str, flags: Flags, stem: str, name_of: Callable[[Any], object]
 ) -> None:
     """Apply `--STEM-add` and `--STEM-rm` to `owner[key]`, replacing items with the same name."""
     if _is_changed(flags, stem):
         removed = flags.items(f"{stem}-rm")
-        kept = [entry for entry in owner.get(key) or () if name_of(entry) not in removed]
-        items = {name_of(entry): entry for entry in (*kept, *flags.objects(f"{stem}-add"))}
+        remaining = [entry for entry in owner.get(key) or () if name_of(entry) not in removed]
+        items = {name_of(entry): entry for entry in (*remaining, *flags.objects(f"{stem}-add"))}
         owner[key] = list(items.values())
 
 
-def _change_files(client: Client, container: Document, flags: Flags) -> None:
+def _update_file_references(client: Client, container: Document, flags: Flags) -> None:
     """Apply the `-add` and `-rm` flags of secrets and configs, resolving added names to IDs."""
     for kind, key in (("secret", "Secrets"), ("config", "Configs")):
         added = flags.objects(f"{kind}-add")
         removed = flags.items(f"{kind}-rm")
         if not added and not removed:
             continue
-        name = f"{kind.capitalize()}Name"
-        held = [
+        name_field = f"{kind.capitalize()}Name"
+        remaining = [
             reference
             for reference in container.get(key) or ()
-            if reference.get(name) not in removed
+            if reference.get(name_field) not in removed
         ]
-        new = resolve_files(
+        resolved = resolve_files(
             client, kind, [reference for reference in added if isinstance(reference, dict)]
         )
-        files = {(file.get(name), _get_target(file)): file for file in (*held, *new)}
+        files = {
+            (file.get(name_field), _get_target(file)): file for file in (*remaining, *resolved)
+        }
         container[key] = list(files.values())
 
 
@@ -161,64 +163,66 @@ def _get_target(reference: Document) -> object:
     return (reference.get("File") or {}).get("Name")
 
 
-def _change_task(client: Client, task: Document, flags: Flags) -> None:
+def _update_task(client: Client, task: Document, flags: Flags) -> None:
     """Apply the constraint, preference, generic resource and network flags to a task.
 
     Raises Exit if a generic resource to remove does not exist, or an added network is already
     attached.
     """
     if _is_changed(flags, "constraint"):
-        _change_list(ensure_member(task, "Placement"), "Constraints", flags, "constraint")
+        _update_list(ensure_object(task, "Placement"), "Constraints", flags, "constraint")
     if _is_changed(flags, "placement-pref"):
-        placement = ensure_member(task, "Placement")
+        placement = ensure_object(task, "Placement")
         removed = flags.objects("placement-pref-rm")
-        held = [
+        remaining = [
             preference
             for preference in placement.get("Preferences") or ()
             if preference not in removed
         ]
-        placement["Preferences"] = held + flags.objects("placement-pref-add")
+        placement["Preferences"] = remaining + flags.objects("placement-pref-add")
     if _is_changed(flags, "generic-resource"):
-        reserved = ensure_member(task, "Resources", "Reservations")
-        kinds = {_get_kind(resource) for resource in reserved.get("GenericResources") or ()}
+        reserved = ensure_object(task, "Resources", "Reservations")
+        kinds = {
+            _get_resource_kind(resource) for resource in reserved.get("GenericResources") or ()
+        }
         for kind in flags.items("generic-resource-rm"):
             if kind not in kinds:
                 advice = ": specify the name without a value" if "=" in kind else ""
                 raise Exit(1, f"could not find generic-resource `{kind}` to remove it{advice}")
-        _change_by_name(reserved, "GenericResources", flags, "generic-resource", _get_kind)
+        _update_by_name(reserved, "GenericResources", flags, "generic-resource", _get_resource_kind)
     if _is_changed(flags, "network"):
-        _change_networks(client, task, flags)
+        _update_networks(client, task, flags)
 
 
-def _get_kind(resource: Document) -> object:
+def _get_resource_kind(resource: Document) -> object:
     return (resource.get("DiscreteResourceSpec") or {}).get("Kind")
 
 
-def _change_networks(client: Client, task: Document, flags: Flags) -> None:
+def _update_networks(client: Client, task: Document, flags: Flags) -> None:
     """Apply `--network-rm` and `--network-add`, resolving names to IDs through the engine.
 
     Raises Exit if an added network is already attached.
     """
 
-    def identify(name: str) -> str:
+    def resolve_id(name: str) -> str:
         return str(client.get(f"/networks/{quote(name)}")["Id"])
 
-    removed = [identify(name) for name in flags.items("network-rm")]
-    held = [
+    removed = [resolve_id(name) for name in flags.items("network-rm")]
+    networks = [
         network for network in task.get("Networks") or () if network.get("Target") not in removed
     ]
-    known = {network.get("Target") for network in held}
+    attached_ids = {network.get("Target") for network in networks}
     for network in flags.objects("network-add"):
         assert isinstance(network, dict)
-        target = identify(network["Target"])
-        if target in known:
+        target = resolve_id(network["Target"])
+        if target in attached_ids:
             raise Exit(1, f"service is already attached to network {network['Target']}")
-        known.add(target)
-        held.append({**network, "Target": target})
-    task["Networks"] = sorted(held, key=lambda network: str(network.get("Target")))
+        attached_ids.add(target)
+        networks.append({**network, "Target": target})
+    task["Networks"] = sorted(networks, key=lambda network: str(network.get("Target")))
 
 
-def _change_ports(spec: Document, flags: Flags) -> None:
+def _update_ports(spec: Document, flags: Flags) -> None:
     """Apply `--publish-add` and `--publish-rm` to the service's ports and port labels."""
     added: list[Document] = []
     for ports in flags.objects("publish-add"):
@@ -226,14 +230,16 @@ def _change_ports(spec: Document, flags: Flags) -> None:
         added += ports
     if not _is_changed(flags, "publish"):
         return
-    endpoint = ensure_member(spec, "EndpointSpec")
-    present = endpoint.get("Ports") or []
-    removed = [port for text in flags.items("publish-rm") for port in _select_ports(present, text)]
-    label_ports(spec, added, [port for port in removed if port.get("PublishMode") != "host"])
-    held = [port for port in present if port not in removed]
-    identity = ("Protocol", "PublishedPort", "PublishMode", "TargetPort")
-    new = {tuple(port.get(key) for key in identity): port for port in [*held, *added]}
-    endpoint["Ports"] = sorted(new.values(), key=lambda port: port.get("PublishedPort", 0))
+    endpoint = ensure_object(spec, "EndpointSpec")
+    current = endpoint.get("Ports") or []
+    removed = [port for text in flags.items("publish-rm") for port in _select_ports(current, text)]
+    update_port_labels(spec, added, [port for port in removed if port.get("PublishMode") != "host"])
+    remaining = [port for port in current if port not in removed]
+    key_fields = ("Protocol", "PublishedPort", "PublishMode", "TargetPort")
+    ports_by_key = {
+        tuple(port.get(key) for key in key_fields): port for port in [*remaining, *added]
+    }
+    endpoint["Ports"] = sorted(ports_by_key.values(), key=lambda port: port.get("PublishedPort", 0))
 
 
 def _select_ports(ports: list[Document], text: str) -> list[Document]:
@@ -242,8 +248,8 @@ def _select_ports(ports: list[Document], text: str) -> list[Document]:
     Target, protocol and mode must match, as with Docker. If no port does, a plain `53` or `53/udp`
     also names ports whose protocol or mode isn't the default.
     """
-    named = {_identify_port(port) for port in parse_ports(text)}
-    if matching := [port for port in ports if _identify_port(port) in named]:
+    port_keys = {_make_port_key(port) for port in parse_ports(text)}
+    if matching := [port for port in ports if _make_port_key(port) in port_keys]:
         return matching
     target, _, protocol = text.partition("/")
     return [
@@ -253,6 +259,6 @@ def _select_ports(ports: list[Document], text: str) -> list[Document]:
     ]
 
 
-def _identify_port(port: Document) -> tuple[object, str, str]:
+def _make_port_key(port: Document) -> tuple[object, str, str]:
     mode = port.get("PublishMode") or "ingress"
     return port.get("TargetPort"), port.get("Protocol") or "tcp", mode

@@ -8,11 +8,11 @@ from sampan.cli.hints import Document
 from sampan.errors import InvalidArgument
 from sampan.lib.text.csvfields import split_fields
 
-FILE_MODE = 0o444
-NOTE = "Note"  # temporary port field: the label that will list the port
-KEEP_SOURCE = "org.sampan.keep-source"
-PROXY_PROTOCOL = "org.sampan.proxy-protocol"
-_FORM = "invalid field '{}' must be a key=value pair"
+DEFAULT_FILE_MODE = 0o444
+LABEL_FIELD = "Note"  # temporary port field: the label that will list the port
+KEEP_SOURCE_LABEL = "org.sampan.keep-source"
+PROXY_PROTOCOL_LABEL = "org.sampan.proxy-protocol"
+_INVALID_PAIR_MESSAGE = "invalid field '{}' must be a key=value pair"
 _PROTOCOLS = frozenset({"tcp", "udp", "sctp"})
 
 
@@ -22,7 +22,7 @@ def _parse_pairs(text: str) -> list[tuple[str, str]]:
     for field in split_fields(text):
         key, equals, value = field.partition("=")
         if not equals:
-            raise ValueError(_FORM.format(field))
+            raise ValueError(_INVALID_PAIR_MESSAGE.format(field))
         pairs.append((key.strip().lower(), value.strip()))
     return pairs
 
@@ -63,7 +63,7 @@ def _parse_long_port(text: str) -> Document:
                     f"invalid publish mode value ({value}): must be either 'ingress' or 'host'"
                 )
             port["PublishMode"] = value
-        elif key in {"source", "proxy-protocol"} and NOTE in port:
+        elif key in {"source", "proxy-protocol"} and LABEL_FIELD in port:
             raise ValueError(
                 "source and proxy-protocol are mutually exclusive: "
                 "both pass on the client's address"
@@ -71,11 +71,11 @@ def _parse_long_port(text: str) -> Document:
         elif key == "source":
             if value != "keep":
                 raise ValueError(f"invalid source value ({value}): must be 'keep'")
-            port[NOTE] = KEEP_SOURCE
+            port[LABEL_FIELD] = KEEP_SOURCE_LABEL
         elif key == "proxy-protocol":
             if value not in {"v1", "v2"}:
                 raise ValueError(f"invalid proxy-protocol value ({value}): must be 'v1' or 'v2'")
-            port[NOTE] = f"{PROXY_PROTOCOL}.{value}"
+            port[LABEL_FIELD] = f"{PROXY_PROTOCOL_LABEL}.{value}"
         elif key in {"target", "published"}:
             if not value.isdecimal() or int(value) > 0xFFFF:
                 raise ValueError(f"invalid {key} port ({value}): value must be an integer")
@@ -84,20 +84,22 @@ def _parse_long_port(text: str) -> Document:
             raise ValueError(f"invalid field key: {key}")
     if "TargetPort" not in port:
         raise ValueError("missing mandatory field 'target'")
-    _check_note(port)
+    _check_source_options(port)
     return port
 
 
-def _check_note(port: Document) -> None:
+def _check_source_options(port: Document) -> None:
     """Raise ValueError if `source=keep` or `proxy-protocol` doesn't fit mode and protocol."""
-    through = port["PublishMode"] == "ingress"
+    is_ingress = port["PublishMode"] == "ingress"
     protocol = port["Protocol"]
-    if port.get(NOTE) == KEEP_SOURCE and (not through or protocol == "sctp"):
+    if port.get(LABEL_FIELD) == KEEP_SOURCE_LABEL and (not is_ingress or protocol == "sctp"):
         raise ValueError(
             "source=keep requires mode=ingress and tcp or udp; "
             "mode=host already preserves the client's address"
         )
-    if port.get(NOTE, KEEP_SOURCE) != KEEP_SOURCE and (not through or protocol != "tcp"):
+    if port.get(LABEL_FIELD, KEEP_SOURCE_LABEL) != KEEP_SOURCE_LABEL and (
+        not is_ingress or protocol != "tcp"
+    ):
         raise ValueError(
             "proxy-protocol requires mode=ingress and tcp; "
             "mode=host already preserves the client's address"
@@ -121,7 +123,13 @@ def parse_service_network(text: str) -> Document:
 
 def parse_file_reference(text: str) -> Document:
     """Parse a secret's or config's name, or `source=..,target=..,uid=..,gid=..,mode=0400`."""
-    reference: Document = {"source": "", "target": "", "uid": "0", "gid": "0", "mode": FILE_MODE}
+    reference: Document = {
+        "source": "",
+        "target": "",
+        "uid": "0",
+        "gid": "0",
+        "mode": DEFAULT_FILE_MODE,
+    }
     if text and "=" not in text and "," not in text:
         reference["source"] = reference["target"] = text
         return reference
@@ -149,9 +157,9 @@ def _parse_mode(text: str) -> int:
         mode = int(text, 8)
     except ValueError as error:
         raise ValueError(f"invalid mode specified: {text}") from error
-    owner_rights = (mode >> 6) & 0o7
-    other_rights = (mode >> 3 | mode) & 0o7
-    if not text.startswith("0") and other_rights & ~owner_rights:
+    owner_bits = (mode >> 6) & 0o7
+    other_bits = (mode >> 3 | mode) & 0o7
+    if not text.startswith("0") and other_bits & ~owner_bits:
         raise ValueError(f"ambiguous mode {text}: write it in octal with a leading 0, like 0400")
     return mode
 
@@ -169,8 +177,8 @@ def parse_preference(text: str) -> Document:
 
 def parse_command(text: str) -> list[str]:
     """Split a command into arguments. A backslash escapes any character outside single quotes."""
-    words = []
-    word: str | None = None
+    args = []
+    arg: str | None = None
     quote = ""
     characters = iter(text)
     for character in characters:
@@ -178,20 +186,20 @@ def parse_command(text: str) -> list[str]:
             escaped = next(characters, None)
             if escaped is None:
                 raise ValueError("EOF found after escape character")
-            word = (word or "") + escaped
+            arg = (arg or "") + escaped
         elif character == quote:
             quote = ""
         elif not quote and character in "'\"":
             quote = character
-            word = word or ""
+            arg = arg or ""
         elif quote or character not in " \t\r\n":
-            word = (word or "") + character
-        elif word is not None:
-            words.append(word)
-            word = None
+            arg = (arg or "") + character
+        elif arg is not None:
+            args.append(arg)
+            arg = None
     if quote:
         raise ValueError("EOF found when expecting closing quote")
-    return words if word is None else [*words, word]
+    return args if arg is None else [*args, arg]
 
 
 def check_removed_port(text: str) -> str:

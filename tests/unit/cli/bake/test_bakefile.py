@@ -4,7 +4,7 @@ import pytest
 
 from sampan.cli.bake.attributes import Overrides
 from sampan.cli.bake.bakefile import BakeFile
-from sampan.cli.bake.targets import list_words, order_targets
+from sampan.cli.bake.targets import list_build_args, order_targets
 from sampan.errors import SampanError
 
 FILE = """
@@ -51,7 +51,7 @@ def read(text=FILE, *, changes=(), **environment):
     file.add_text("docker-bake.hcl", text)
     overrides = Overrides(environment)
     for word in changes:
-        overrides.add(word, file.name_targets())
+        overrides.add(word, file.expand_targets())
     return file, file.list_targets(overrides)
 
 
@@ -80,7 +80,7 @@ def test_variables_take_the_environment_in_their_defaults_kind():
 
 def test_groups_and_matrices_are_resolved_and_needs_come_first():
     file, targets = read()
-    chosen, groups = file.list_chosen(["default"], targets)
+    chosen, groups = file.expand_groups(["default"], targets)
     assert chosen == ["web", "worker-1-0", "worker-2-0"]
     assert groups["worker"] == ["worker-1-0", "worker-2-0"]
     assert order_targets(chosen, targets) == ["base", *chosen]
@@ -123,7 +123,7 @@ def test_wrong_overrides_are_refused(change, message):
 
 def test_a_target_becomes_words_of_build():
     _, targets = read()
-    words = list_words(targets["web"], {"base": "docker-image://x"})
+    words = list_build_args(targets["web"], {"base": "docker-image://x"})
     assert words == [
         *("--build-arg", "MODE=own", "--build-arg", "KEPT=1", "--build-arg", "COUNT=7"),
         *("--cache-from", "type=registry,ref=r/x", "--cache-from", "type=local,src=/c"),
@@ -162,14 +162,14 @@ def test_a_target_becomes_words_of_build():
 def test_what_is_wrong_is_said(text, message):
     with pytest.raises(SampanError, match=message):
         file, targets = read(text)
-        file.list_chosen(["a"], targets)
+        file.expand_groups(["a"], targets)
 
 
 def test_groups_may_name_each_other():
     file, targets = read(
         'group "a" { targets = ["b", "x"] }\ngroup "b" { targets = ["a"] }\ntarget "x" {}'
     )
-    assert file.list_chosen(["a"], targets)[0] == ["x"]
+    assert file.expand_groups(["a"], targets)[0] == ["x"]
 
 
 def test_attributes_that_nobody_reads_are_reported():

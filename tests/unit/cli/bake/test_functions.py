@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric.padding import PKCS1v15
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from sampan.cli.bake.bakefile import BakeFile
-from sampan.cli.bake.functions import FUNCTIONS, SPECIAL
+from sampan.cli.bake.functions import FUNCTIONS, SPECIAL_FORMS
 from sampan.cli.bake.values import to_text
 from sampan.errors import SampanError
 from sampan.lib.jsontext import encode
@@ -138,7 +138,7 @@ max([1, 5, 3]...) -> 5
 def evaluate(expression):
     file = BakeFile({}, {})
     file.add_text("x.hcl", f"value = {expression}")
-    value = file.find_variable("value")
+    value = file.get_variable("value")
     if isinstance(value, list | dict):
         return encode(value, sort_keys=True, escape_html=True)
     return to_text(value)
@@ -159,7 +159,7 @@ def test_a_secret_is_decrypted():
 
 def test_every_function_has_a_case():
     called = set(re.findall(r"(\w+)\(", VALUES))
-    assert {*FUNCTIONS, *SPECIAL} - called == {"rsadecrypt"}
+    assert {*FUNCTIONS, *SPECIAL_FORMS} - called == {"rsadecrypt"}
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.cli.building.calls import read_call, show_answer
+from sampan.cli.building.calls import parse_call, print_call_result
 
 ANSWER = {
     "result.json": '{"warnings": [{}]}\n',
@@ -13,13 +13,13 @@ ANSWER = {
 
 @pytest.mark.parametrize("text", ["build", "", "build,format=json"])
 def test_build_is_no_question(text):
-    assert read_call(text) is None
+    assert parse_call(text) is None
 
 
 @pytest.mark.parametrize("text", ["nonsense", "check,outline", "check,colour=red"])
 def test_unknown_questions_are_refused(text):
     with pytest.raises(ValueError, match=r"is not one of|invalid field"):
-        read_call(text)
+        parse_call(text)
 
 
 @pytest.mark.parametrize(
@@ -32,5 +32,5 @@ def test_unknown_questions_are_refused(text):
     ],
 )
 def test_answers_are_shown_as_asked(capsys, text, shown, status):
-    assert show_answer(read_call(text), ANSWER) == status
+    assert print_call_result(parse_call(text), ANSWER) == status
     assert capsys.readouterr().out == shown

@@ -7,7 +7,7 @@ import pytest
 from sampan.cli.building.request import list_outputs, make_request
 from sampan.cli.building.sources import LocalSources
 from sampan.cli.command import Exit
-from sampan.cli.commands.images.build import BUILD, _refuse_unbuilt
+from sampan.cli.commands.images.build import BUILD, _reject_unsupported_flags
 from sampan.lib.text.flags import parse
 
 VALUES = {
@@ -39,7 +39,7 @@ NEVER = {"force-rm", "load", "rm"}
 FLAGS = {flag.name: flag for flag in BUILD.flags}
 CONTEXT = SimpleNamespace(
     environment={},
-    config=SimpleNamespace(proxy_variables=lambda _: {}),
+    config=SimpleNamespace(get_proxy_variables=lambda _: {}),
     client=SimpleNamespace(endpoint=SimpleNamespace(address="")),
 )
 
@@ -48,7 +48,7 @@ def request(*words):
     """Return the request, or why there is none."""
     flags, _ = parse(BUILD.flags, [*words, "."])
     try:
-        _refuse_unbuilt(flags)
+        _reject_unsupported_flags(flags)
         return make_request(CONTEXT, flags, LocalSources(), list_outputs(flags))
     except Exit as error:
         return error.message

@@ -4,7 +4,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.cli.building.local_refs import forget, name_build, recall, remember
+from sampan.cli.building.local_refs import (
+    format_build_name,
+    load_local_paths,
+    remove_local_paths,
+    save_local_paths,
+)
 
 
 @pytest.mark.parametrize(
@@ -23,21 +28,21 @@ from sampan.cli.building.local_refs import forget, name_build, recall, remember
     ],
 )
 def test_a_build_is_named_after_its_place(attributes, source, dockerfile, name):
-    assert name_build(attributes, source, dockerfile) == name
+    assert format_build_name(attributes, source, dockerfile) == name
 
 
 def test_places_are_kept_in_buildxs_own_files(tmp_path, write):
     context = SimpleNamespace(environment={}, directory=str(tmp_path))
-    remember(context, "abc", "shop", "")
+    save_local_paths(context, "abc", "shop", "")
     assert (tmp_path / "buildx/refs/default/default/abc").exists()
     shop = f"{tmp_path}/shop"
-    assert recall(context, "abc") == (shop, f"{shop}/Dockerfile")
-    forget(context, "abc")
-    assert recall(context, "abc") == ("", "")
+    assert load_local_paths(context, "abc") == (shop, f"{shop}/Dockerfile")
+    remove_local_paths(context, "abc")
+    assert load_local_paths(context, "abc") == ("", "")
 
 
 def test_a_configuration_that_cant_be_written_stops_no_build(tmp_path):
     (tmp_path / "file").touch()
     context = SimpleNamespace(environment={"BUILDX_CONFIG": f"{tmp_path}/file"}, directory="")
-    remember(context, "abc", ".", "")
-    assert recall(context, "abc") == ("", "")
+    save_local_paths(context, "abc", ".", "")
+    assert load_local_paths(context, "abc") == ("", "")

@@ -125,7 +125,7 @@ def test_bake_needs_leave_for_what_lies_outside(sampan, tmp_path, monkeypatch, a
     (tmp_path / "app/docker-bake.hcl").write_text(f'target "default" {{ {attributes} }}')
     (tmp_path / "app/link").symlink_to(tmp_path / "other")
     monkeypatch.chdir(tmp_path / "app")
-    monkeypatch.setattr("sampan.cli.commands.buildx.bake._build", lambda *_, **__: "")
+    monkeypatch.setattr("sampan.cli.commands.buildx.bake._build_target", lambda *_, **__: "")
     allow = f"--allow={grant.format(tmp_path)}"
     warned = sampan("buildx", "bake", "--allow=fs=../oth")
     assert (warned.status, f"requested: pass {allow} to" in warned.err) == (0, True)

@@ -74,7 +74,7 @@ def test_tls_files_go_along_and_are_exported(sampan, tmp_path):
     assert sampan("context", "import", "two", str(archive)).out == "two\n"
     shown = json.loads(sampan("context", "inspect", "two").out)[0]
     assert (shown["Name"], shown["TLSMaterial"]) == ("two", {"docker": ["ca.pem"]})
-    stored = StoredContext(str(sampan.home), "two").tls / "docker/ca.pem"
+    stored = StoredContext(str(sampan.home), "two").tls_dir / "docker/ca.pem"
     assert (stored.read_text(), stored.stat().st_mode & 0o777) == ("certificate", 0o600)
     sampan("context", "update", "two", "--description", "kept")
     assert stored.exists()
@@ -101,7 +101,7 @@ def test_what_describes_no_context_is_neither_imported_nor_in_the_way(sampan, tm
     (tmp_path / "saved").write_bytes(make_tar({"meta.json": values.encode()}))
     outcome = sampan("context", "import", "one", str(tmp_path / "saved"))
     assert (outcome.status, outcome.err.startswith("invalid context: meta.json: ")) == (1, True)
-    folder = StoredContext(str(sampan.home), "one").meta
+    folder = StoredContext(str(sampan.home), "one").meta_dir
     folder.mkdir(parents=True)
     (folder / "meta.json").write_text(values.replace("{", '{"Name": "one", ', 1))
     assert sampan("context", "ls", "-q").out == "default\n"

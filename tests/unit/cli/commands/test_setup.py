@@ -21,7 +21,7 @@ FINE = Finding(name="kernel", status=FindingStatus.OK, found="6.1", why="all")
 def machine(monkeypatch):
     """What is found there, one look after the other."""
     looks = []
-    monkeypatch.setattr(command, "_look", lambda data_root: looks.pop(0))
+    monkeypatch.setattr(command, "_inspect_host", lambda data_root: looks.pop(0))
     monkeypatch.setattr(needs, "find_family", lambda *_: "apt")
     return looks
 
@@ -29,14 +29,14 @@ def machine(monkeypatch):
 @pytest.fixture
 def ran(monkeypatch):
     commands = []
-    monkeypatch.setattr(command, "_carry_out", commands.append)
+    monkeypatch.setattr(command, "_run_package_manager", commands.append)
     monkeypatch.setattr(command.os, "geteuid", lambda: 0)
     return commands
 
 
 def test_its_defaults_are_the_daemons():
-    assert str(DEFAULT_DATA_ROOT) == command.DATA_ROOT
-    assert derive(DaemonConfig()).bridge == command.BRIDGE
+    assert str(DEFAULT_DATA_ROOT) == command.DEFAULT_DATA_ROOT
+    assert derive(DaemonConfig()).bridge == command.DEFAULT_BRIDGE
 
 
 def test_a_machine_that_has_everything(machine, sampan):

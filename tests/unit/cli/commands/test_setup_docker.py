@@ -22,9 +22,9 @@ def test_dockers_socket_is_known_by_its_other_name(tmp_path):
 
     context = SimpleNamespace(client=Client(EngineAddress(f"unix://{tmp_path}/var/docker.sock")))
     with pytest.raises(Exit, match="belongs to Docker"):
-        setup_docker._clients(context, flags("run/docker.sock"))
+        setup_docker._make_clients(context, flags("run/docker.sock"))
     context.client = Client(EngineAddress(f"unix://{tmp_path}/run/sampan.sock"))
-    assert setup_docker._clients(context, flags("run/docker.sock"))
+    assert setup_docker._make_clients(context, flags("run/docker.sock"))
 
 
 def test_a_way_back_that_has_begun_is_ended_first(monkeypatch, tmp_path):
@@ -32,7 +32,7 @@ def test_a_way_back_that_has_begun_is_ended_first(monkeypatch, tmp_path):
     journal.data.stage = TakeOverStage.RETURNING
     journal.save()
     ours = SimpleNamespace(get=lambda path: {"Version": "28 (sampan)"})
-    monkeypatch.setattr(setup_docker, "_clients", lambda context, flags: (None, ours))
-    monkeypatch.setattr(setup_docker, "_journal", lambda ours, data_root: journal)
+    monkeypatch.setattr(setup_docker, "_make_clients", lambda context, flags: (None, ours))
+    monkeypatch.setattr(setup_docker, "_open_journal", lambda ours, data_root: journal)
     with pytest.raises(Exit, match="--back"):
-        setup_docker.move_in(None, SimpleNamespace(text=lambda name: ""))
+        setup_docker.migrate_from_docker(None, SimpleNamespace(text=lambda name: ""))

@@ -4,13 +4,13 @@ import shlex
 import pytest
 
 from sampan.cli.runflags.body import make_body
-from sampan.cli.runflags.table import SHARED
+from sampan.cli.runflags.table import CONTAINER_FLAGS
 from sampan.errors import InvalidArgument
 from sampan.lib.text.flags import FlagError, parse
 
 
 def body(line="", **proxies):
-    flags, rest = parse(SHARED, [*shlex.split(line), "busybox"], interspersed=False)
+    flags, rest = parse(CONTAINER_FLAGS, [*shlex.split(line), "busybox"], interspersed=False)
     return make_body(flags, rest, proxies)
 
 

@@ -13,19 +13,19 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.wire.buildkit.history import BlobDescriptor, HistoryRecord
 
-PREDICATE = "in-toto.io/predicate-type"
-PROVENANCE = "https://slsa.dev/provenance/"
-SPDX = "https://spdx.dev/Document"
+PREDICATE_TYPE_ANNOTATION = "in-toto.io/predicate-type"
+PROVENANCE_PREFIX = "https://slsa.dev/provenance/"
+SPDX_PREDICATE = "https://spdx.dev/Document"
 
 
 def read_blob(context: Context, digest: str) -> bytes:
     """Read a blob from the builder's content store. Raises CallFailed."""
-    pieces = ask(context.client, READ, ReadContentRequest(digest), ReadContentResponse)
-    return b"".join(piece.data for piece in pieces)
+    chunks = ask(context.client, READ, ReadContentRequest(digest), ReadContentResponse)
+    return b"".join(chunk.data for chunk in chunks)
 
 
 def get_attachment_type(blob: BlobDescriptor) -> str:
-    return blob.annotations.get(PREDICATE, "") or blob.media_type
+    return blob.annotations.get(PREDICATE_TYPE_ANNOTATION, "") or blob.media_type
 
 
 def list_attachments(record: HistoryRecord) -> list[BlobDescriptor]:
@@ -35,12 +35,12 @@ def list_attachments(record: HistoryRecord) -> list[BlobDescriptor]:
     )
 
 
-def find_attachment(record: HistoryRecord, kind: str) -> BlobDescriptor:
+def get_attachment(record: HistoryRecord, kind: str) -> BlobDescriptor:
     """Return the record's attachment of a type, `provenance` or `sbom`. Raises Exit."""
-    wanted = {"provenance": PROVENANCE, "sbom": SPDX}.get(kind, kind)
+    attachment_type = {"provenance": PROVENANCE_PREFIX, "sbom": SPDX_PREDICATE}.get(kind, kind)
     for blob in list_attachments(record):
-        if get_attachment_type(blob) == wanted or (
-            kind == "provenance" and get_attachment_type(blob).startswith(wanted)
+        if get_attachment_type(blob) == attachment_type or (
+            kind == "provenance" and get_attachment_type(blob).startswith(attachment_type)
         ):
             return blob
     raise Exit(1, f'ERROR: no matching attachment found for ref "{record.Ref}"')
@@ -54,18 +54,18 @@ def list_materials(context: Context, record: HistoryRecord) -> list[dict[str, An
     provenances = [
         attachment
         for attachment in list_attachments(record)
-        if get_attachment_type(attachment).startswith(PROVENANCE)
+        if get_attachment_type(attachment).startswith(PROVENANCE_PREFIX)
     ]
     if not provenances:
         return []
     try:
-        told = decode(read_blob(context, provenances[0].digest))
+        provenance = decode(read_blob(context, provenances[0].digest))
     except NotJson as error:
         raise Exit(
             1, f"ERROR: provenance {provenances[0].digest} can't be read: {error}"
         ) from error
-    told = told.get("predicate", told)
-    materials = told.get("buildDefinition", {}).get("resolvedDependencies") or []
+    provenance = provenance.get("predicate", provenance)
+    materials = provenance.get("buildDefinition", {}).get("resolvedDependencies") or []
     return [
         {
             "URI": material.get("uri", ""),

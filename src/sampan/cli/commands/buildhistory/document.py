@@ -7,7 +7,7 @@ and the others are listed in `Config.RestRaw`.
 import os
 import time
 
-from sampan.cli.building.local_refs import name_build, recall
+from sampan.cli.building.local_refs import format_build_name, load_local_paths
 from sampan.cli.commands.buildhistory.attachments import (
     get_attachment_type,
     list_attachments,
@@ -20,7 +20,7 @@ from sampan.lib.go.gotime import format_ns
 from sampan.lib.units import NANOS
 from sampan.wire.buildkit.history import HistoryRecord
 
-_CONFIG = {
+_CONFIG_ATTRIBUTES = {
     "Network": "force-network-mode",
     "ExtraHosts": "add-hosts",
     "Hostname": "hostname",
@@ -43,39 +43,39 @@ _CONFIG = {
     "SourceDateEpoch": "build-arg:SOURCE_DATE_EPOCH",
     "SandboxHostname": "build-arg:SANDBOX_HOSTNAME",
 }
-_LISTS = frozenset({"ExtraHosts", "NoCacheFilter"})
-_SWITCHES = frozenset({"MultiPlatform", "NoCache"})
-_GROUPS = {"NamedContexts": "context:", "BuildArgs": "build-arg:", "Labels": "label:"}
-_TOLD = ("vcs:", "attest:", *_GROUPS.values())
-_STATUSES = {"error": "failed"}
-_KEEP_GIT = "build-arg:BUILDKIT_CONTEXT_KEEP_GIT_DIR"
+_LIST_FIELDS = frozenset({"ExtraHosts", "NoCacheFilter"})
+_BOOLEAN_FIELDS = frozenset({"MultiPlatform", "NoCache"})
+_GROUP_PREFIXES = {"NamedContexts": "context:", "BuildArgs": "build-arg:", "Labels": "label:"}
+_HANDLED_PREFIXES = ("vcs:", "attest:", *_GROUP_PREFIXES.values())
+_STATUS_NAMES = {"error": "failed"}
+_KEEP_GIT_DIR_ATTRIBUTE = "build-arg:BUILDKIT_CONTEXT_KEEP_GIT_DIR"
 
 
-def describe(context: Context, record: HistoryRecord) -> Document:
+def make_inspect_document(context: Context, record: HistoryRecord) -> Document:
     """Return the record with all fields, including empty ones. `Duration` is in nanoseconds."""
     attributes = dict(record.FrontendAttrs)
     attributes.pop("frontend.caps", None)
-    source, dockerfile = recall(context, record.Ref)
-    name = name_build(attributes, source, dockerfile)
+    source, dockerfile = load_local_paths(context, record.Ref)
+    name = format_build_name(attributes, source, dockerfile)
     remote = attributes.pop("context", "") if not source else ""
     file = attributes.pop("filename", "")
-    config = _take_config(attributes)
+    config = _pop_config(attributes)
     document: Document = {
         "Name": name,
         "Ref": record.Ref,
-        "Context": _shorten(source, os.getcwd()) or remote,
-        "Dockerfile": _shorten(dockerfile, source) or file,
+        "Context": _make_relative(source, os.getcwd()) or remote,
+        "Dockerfile": _make_relative(dockerfile, source) or file,
         "VCSRepository": attributes.get("vcs:source", ""),
         "VCSRevision": attributes.get("vcs:revision", ""),
         "Target": attributes.pop("target", ""),
         "Platform": [
             platform for platform in attributes.pop("platform", "").split(",") if platform
         ],
-        "KeepGitDir": attributes.pop(_KEEP_GIT, "") in {"1", "true"},
-        "NamedContexts": _take_group(attributes, _GROUPS["NamedContexts"]),
+        "KeepGitDir": attributes.pop(_KEEP_GIT_DIR_ATTRIBUTE, "") in {"1", "true"},
+        "NamedContexts": _pop_group(attributes, _GROUP_PREFIXES["NamedContexts"]),
         **_describe_outcome(record),
-        "BuildArgs": _take_group(attributes, _GROUPS["BuildArgs"]),
-        "Labels": _take_group(attributes, _GROUPS["Labels"]),
+        "BuildArgs": _pop_group(attributes, _GROUP_PREFIXES["BuildArgs"]),
+        "Labels": _pop_group(attributes, _GROUP_PREFIXES["Labels"]),
         "Config": config,
         "Materials": list_materials(context, record),
         "Attachments": [
@@ -86,7 +86,7 @@ def describe(context: Context, record: HistoryRecord) -> Document:
     config["RestRaw"] = [
         {"Name": key, "Value": value}
         for key, value in sorted(attributes.items())
-        if not key.startswith(_TOLD)
+        if not key.startswith(_HANDLED_PREFIXES)
     ]
     return document
 
@@ -101,7 +101,7 @@ def _describe_outcome(record: HistoryRecord) -> Document:
         if record.CompletedAt
         else None,
         "Duration": measure_duration_ns(record),
-        "Status": _STATUSES.get(status, status),
+        "Status": _STATUS_NAMES.get(status, status),
         "Error": {"Code": error.code, "Message": error.message} if error else None,
         "NumCompletedSteps": record.numCompletedSteps,
         "NumTotalSteps": record.numTotalSteps,
@@ -109,48 +109,48 @@ def _describe_outcome(record: HistoryRecord) -> Document:
     }
 
 
-def _take_config(attributes: dict[str, str]) -> Document:
+def _pop_config(attributes: dict[str, str]) -> Document:
     """Remove the attributes that belong to `Config`, and return that field."""
     config: Document = {}
-    for name, key in _CONFIG.items():
+    for name, key in _CONFIG_ATTRIBUTES.items():
         value = attributes.get(key)
-        if name in _LISTS:
+        if name in _LIST_FIELDS:
             config[name] = [part for part in (value or "").split(",") if part]
-        elif name in _SWITCHES:
+        elif name in _BOOLEAN_FIELDS:
             config[name] = value is not None and value in {"", "1", "true"}
         else:
             config[name] = value or ""
-    for key in _CONFIG.values():
+    for key in _CONFIG_ATTRIBUTES.values():
         attributes.pop(key, None)
     return config
 
 
-def _take_group(attributes: dict[str, str], prefix: str) -> list[dict[str, str]]:
+def _pop_group(attributes: dict[str, str], prefix: str) -> list[dict[str, str]]:
     """Remove the attributes with a prefix, and return them as Name and Value pairs."""
     names = sorted(key for key in attributes if key.startswith(prefix))
     return [{"Name": key.removeprefix(prefix), "Value": attributes.pop(key)} for key in names]
 
 
-def _shorten(path: str, below: str) -> str:
-    """Return the path relative to `below` if it is inside that directory, otherwise unchanged."""
-    if not (path.startswith("/") and below.startswith("/")):
+def _make_relative(path: str, base: str) -> str:
+    """Return the path relative to `base` if it is inside that directory, otherwise unchanged."""
+    if not (path.startswith("/") and base.startswith("/")):
         return path
-    relative = os.path.relpath(path, below)
+    relative = os.path.relpath(path, base)
     return path if relative.startswith("..") else relative
 
 
-def _format_local_time(moment_ns: int) -> str:
+def _format_local_time(timestamp_ns: int) -> str:
     """Format a time in this machine's zone, as Go prints RFC 3339."""
-    zone = time.localtime(moment_ns // NANOS).tm_gmtoff
-    text = format_ns(moment_ns + zone * NANOS).removesuffix("Z")
-    sign = "-" if zone < 0 else "+"
-    minutes = abs(zone) // 60
-    return f"{text}{sign}{minutes // 60:02}:{minutes % 60:02}" if zone else f"{text}Z"
+    utc_offset_s = time.localtime(timestamp_ns // NANOS).tm_gmtoff
+    text = format_ns(timestamp_ns + utc_offset_s * NANOS).removesuffix("Z")
+    sign = "-" if utc_offset_s < 0 else "+"
+    minutes = abs(utc_offset_s) // 60
+    return f"{text}{sign}{minutes // 60:02}:{minutes % 60:02}" if utc_offset_s else f"{text}Z"
 
 
 def drop_empty(document: Document) -> Document:
     """Return the document without empty fields, except counts, `Ref` and `Config`."""
-    kept: Document = {}
+    result: Document = {}
     for name, value in document.items():
         if isinstance(value, dict):
             value = drop_empty(value)
@@ -159,5 +159,5 @@ def drop_empty(document: Document) -> Document:
                 drop_empty(element) if isinstance(element, dict) else element for element in value
             ]
         if value or name.startswith("Num") or name in {"Ref", "Config"}:
-            kept[name] = value
-    return kept
+            result[name] = value
+    return result

@@ -11,11 +11,11 @@ import tarfile
 
 from msgspec.structs import asdict
 
-from sampan.cli.building.local_refs import recall
+from sampan.cli.building.local_refs import load_local_paths
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildhistory.attachments import list_attachments, read_blob
-from sampan.cli.commands.buildhistory.records import find_record, list_records
-from sampan.cli.commands.buildx.common import COMMON, check_builder
+from sampan.cli.commands.buildhistory.records import get_record, list_records
+from sampan.cli.commands.buildx.common import COMMON_FLAGS, check_builder
 from sampan.cli.context import Context
 from sampan.cli.hints import Document
 from sampan.lib.jsontext import encode, encode_indented
@@ -26,8 +26,8 @@ from sampan.oci.platform import host_platform
 from sampan.wire.buildkit.history import HistoryRecord
 from sampan.wire.buildkit.protobuf import Message
 
-RECORD_TYPE = "application/vnd.buildkit.historyrecord.v0"
-REFERENCE = "vnd.buildkit.history.reference"
+RECORD_MEDIA_TYPE = "application/vnd.buildkit.historyrecord.v0"
+REFERENCE_ANNOTATION = "vnd.buildkit.history.reference"
 
 
 def run_buildx_history_export(context: Context, flags: Flags, names: list[str]) -> None:
@@ -42,9 +42,9 @@ def run_buildx_history_export(context: Context, flags: Flags, names: list[str]) 
     if not path and sys.stdout.isatty():
         raise Exit(1, "ERROR: refusing to write to console, use --output to specify a file")
     if flags.on("all"):
-        records = list_records(context, ended=True)
+        records = list_records(context, completed_only=True)
     else:
-        records = [find_record(context, name) for name in names or [""]]
+        records = [get_record(context, name) for name in names or [""]]
     if not records:
         raise Exit(1, "ERROR: no records found")
     layout = _Layout()
@@ -63,24 +63,24 @@ class _Layout:
     def __init__(self) -> None:
         self._blobs: dict[str, bytes] = {}
 
-    def add(self, kind: str, data: bytes) -> Document:
+    def add(self, media_type: str, data: bytes) -> Document:
         """Store a blob and return its descriptor."""
         digest = sha256_of(data)
         self._blobs[digest] = data
-        return {"mediaType": kind, "digest": digest, "size": len(data)}
+        return {"mediaType": media_type, "digest": digest, "size": len(data)}
 
-    def add_document(self, kind: str, document: Document) -> Document:
+    def add_document(self, media_type: str, document: Document) -> Document:
         """Add a JSON document as a blob, and return its descriptor."""
-        return self.add(kind, encode_indented(document, "  ").encode())
+        return self.add(media_type, encode_indented(document, "  ").encode())
 
     def pack(self, manifests: list[Document]) -> bytes:
         """Return the layout as a gzipped tar, with these manifests at the top."""
-        top = manifests[0]
+        root = manifests[0]
         if len(manifests) > 1:
             index = {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests}
-            top = self.add_document(OCI_INDEX, index)
-        named = {name: top[name] for name in ("mediaType", "digest", "size")}
-        index = {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": [named]}
+            root = self.add_document(OCI_INDEX, index)
+        descriptor = {name: root[name] for name in ("mediaType", "digest", "size")}
+        index = {"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": [descriptor]}
         files = {f"blobs/{name.replace(':', '/')}": data for name, data in self._blobs.items()}
         files["index.json"] = encode(index).encode()
         files["oci-layout"] = b'{"imageLayoutVersion":"1.0.0"}'
@@ -100,7 +100,7 @@ def _add_record(context: Context, layout: _Layout, record: HistoryRecord) -> Doc
     for blob in [*blobs, *list_attachments(record)]:
         layer = layout.add(blob.media_type, read_blob(context, blob.digest))
         layers.append({**layer, "annotations": blob.annotations} if blob.annotations else layer)
-    config = layout.add_document(RECORD_TYPE, _describe(context, record))
+    config = layout.add_document(RECORD_MEDIA_TYPE, _make_record_document(context, record))
     manifest = {
         "schemaVersion": 2,
         "mediaType": OCI_MANIFEST,
@@ -108,42 +108,42 @@ def _add_record(context: Context, layout: _Layout, record: HistoryRecord) -> Doc
         "layers": layers,
     }
     descriptor = layout.add_document(OCI_MANIFEST, manifest)
-    return {**descriptor, "annotations": {REFERENCE: record.Ref}}
+    return {**descriptor, "annotations": {REFERENCE_ANNOTATION: record.Ref}}
 
 
-def _describe(context: Context, record: HistoryRecord) -> Document:
+def _make_record_document(context: Context, record: HistoryRecord) -> Document:
     """Convert a build record to its exported JSON form, with platform and local paths."""
-    members = _list_members(record)
-    members["DefaultPlatform"] = str(host_platform())
-    source, dockerfile = recall(context, record.Ref)
+    fields = _message_to_dict(record)
+    fields["DefaultPlatform"] = str(host_platform())
+    source, dockerfile = load_local_paths(context, record.Ref)
     if source:
-        place = {"Target": "default", "LocalPath": source, "DockerfilePath": dockerfile}
-        members["localState"] = place
-    return members
+        local_state = {"Target": "default", "LocalPath": source, "DockerfilePath": dockerfile}
+        fields["localState"] = local_state
+    return fields
 
 
-def _list_members(message: Message) -> Document:
+def _message_to_dict(message: Message) -> Document:
     """Return a message's non-empty fields, by their names in the protocol."""
-    members: Document = {}
+    fields: Document = {}
     for name, value in asdict(message).items():
         if isinstance(value, Message):
-            members[name] = _list_members(value)
+            fields[name] = _message_to_dict(value)
         elif isinstance(value, list):
             value = [
-                _list_members(element) if isinstance(element, Message) else element
+                _message_to_dict(element) if isinstance(element, Message) else element
                 for element in value
             ]
-            members[name] = value
+            fields[name] = value
         else:
-            members[name] = value
-    return {name: value for name, value in members.items() if value}
+            fields[name] = value
+    return {name: value for name, value in fields.items() if value}
 
 
 EXPORT = Command(
     run_buildx_history_export,
     "[OPTIONS] [REF...]",
     flags=(
-        *COMMON,
+        *COMMON_FLAGS,
         Flag("--all", "Export all build records"),
         Flag("--finalize", "No effect: records are always complete", hidden=True),
         Flag("-o, --output string", "Output file path"),

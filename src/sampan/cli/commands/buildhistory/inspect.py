@@ -1,10 +1,10 @@
 """`buildx history inspect`, and `buildx history inspect attachment`."""
 
 from sampan.cli.command import PROGRAM, Command, Exit
-from sampan.cli.commands.buildhistory.attachments import find_attachment, read_blob
-from sampan.cli.commands.buildhistory.document import describe, drop_empty
-from sampan.cli.commands.buildhistory.records import find_record, format_duration
-from sampan.cli.commands.buildx.common import COMMON, check_builder
+from sampan.cli.commands.buildhistory.attachments import get_attachment, read_blob
+from sampan.cli.commands.buildhistory.document import drop_empty, make_inspect_document
+from sampan.cli.commands.buildhistory.records import format_duration, get_record
+from sampan.cli.commands.buildx.common import COMMON_FLAGS, check_builder
 from sampan.cli.context import Context
 from sampan.cli.hints import Document, Iterator, Sequence
 from sampan.client.buildkit.calls import CONTROL, ask_for_each
@@ -15,8 +15,8 @@ from sampan.wire.buildkit.control import StatusRequest, StatusResponse
 from sampan.wire.buildkit.history import HistoryRecord
 from sampan.wire.buildkit.protobuf import decode
 
-_TAB = 8
-_FACTS = {
+_TAB_WIDTH = 8
+_SUMMARY_TITLES = {
     "Name": "Name",
     "Ref": "Ref",
     "Context": "Context",
@@ -27,7 +27,7 @@ _FACTS = {
     "Platform": "Platforms",
     "KeepGitDir": "Keep Git Dir",
 }
-_CONFIG = {
+_CONFIG_TITLES = {
     "Network": "Network",
     "Hostname": "Hostname",
     "ExtraHosts": "Extra Hosts",
@@ -54,8 +54,8 @@ _CONFIG = {
 
 def run_buildx_history_inspect(context: Context, flags: Flags, names: list[str]) -> None:
     check_builder(context, flags)
-    record = find_record(context, *names)
-    document = describe(context, record)
+    record = get_record(context, *names)
+    document = make_inspect_document(context, record)
     format_text = flags.text("format")
     if format_text == "json":
         context.out(encode_indented(drop_empty(document), "  ") + "\n")
@@ -64,18 +64,21 @@ def run_buildx_history_inspect(context: Context, flags: Flags, names: list[str])
 
         context.out(render_document(document, format_text, "inspect") + "\n")
     else:
-        shown = {**document, "Ref": ""} if names else document
-        context.out("".join(_format_record(shown)) + _format_failure(context, record))
+        displayed = {**document, "Ref": ""} if names else document
+        context.out("".join(_format_record(displayed)) + _format_failure(context, record))
         context.out(f"Print build logs: {PROGRAM} buildx history logs {record.Ref}\n")
 
 
 def _tabulate(rows: Sequence[tuple[str, ...]]) -> str:
     """Format rows as columns that are aligned with tabs."""
     last = len(rows[0]) - 1 if rows else 0
-    widths = [(max(len(row[at]) for row in rows) // _TAB + 1) * _TAB for at in range(last)]
+    widths = [
+        (max(len(row[column]) for row in rows) // _TAB_WIDTH + 1) * _TAB_WIDTH
+        for column in range(last)
+    ]
     return "".join(
         "".join(
-            cell + "\t" * -(-(width - len(cell)) // _TAB)
+            cell + "\t" * -(-(width - len(cell)) // _TAB_WIDTH)
             for cell, width in zip(row, widths, strict=False)
         )
         + f"{row[-1]}\n"
@@ -90,23 +93,23 @@ def _format_value(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def _pick_rows(document: Document, names: dict[str, str]) -> list[tuple[str, str]]:
+def _pick_rows(document: Document, titles: dict[str, str]) -> list[tuple[str, str]]:
     """Return (title, value) rows for the non-empty fields that have an entry in `titles`."""
     return [
         (f"{title}:", _format_value(document[name]))
-        for name, title in names.items()
+        for name, title in titles.items()
         if document[name]
     ]
 
 
 def _format_record(document: Document) -> Iterator[str]:
     """Yield the sections of `history inspect`'s readable text for a build."""
-    yield _tabulate(_pick_rows(document, _FACTS)) + "\n"
+    yield _tabulate(_pick_rows(document, _SUMMARY_TITLES)) + "\n"
     yield _format_pairs("NAMED CONTEXT", document["NamedContexts"])
     yield _tabulate(list(_list_outcome_rows(document))) + "\n"
     config = document["Config"]
-    rest = [(f"{setting['Name']}:", setting["Value"]) for setting in config["RestRaw"]]
-    yield _tabulate(_pick_rows(config, _CONFIG) + rest) + "\n"
+    raw_rows = [(f"{setting['Name']}:", setting["Value"]) for setting in config["RestRaw"]]
+    yield _tabulate(_pick_rows(config, _CONFIG_TITLES) + raw_rows) + "\n"
     yield _format_pairs("BUILD ARG", document["BuildArgs"])
     yield _format_pairs("LABEL", document["Labels"])
     if document["Materials"]:
@@ -166,8 +169,8 @@ def run_buildx_history_inspect_attachment(
     kind = flags.text("type")
     if len(arguments) < 2 and not kind:
         raise Exit(1, "ERROR: at least one of --type or DIGEST must be specified")
-    record = find_record(context, *arguments[:1])
-    digest = arguments[1] if len(arguments) > 1 else find_attachment(record, kind).digest
+    record = get_record(context, *arguments[:1])
+    digest = arguments[1] if len(arguments) > 1 else get_attachment(record, kind).digest
     context.out(read_blob(context, digest).decode("utf-8", "replace"))
 
 
@@ -175,12 +178,12 @@ INSPECT = Command(
     run_buildx_history_inspect,
     "[OPTIONS] [REF]",
     flags=(
-        *COMMON,
+        *COMMON_FLAGS,
         Flag("--format string", "Format output: pretty, json, or a Go template"),
     ),
 )
 ATTACHMENT = Command(
     run_buildx_history_inspect_attachment,
     "[OPTIONS] [REF [DIGEST]]",
-    flags=(*COMMON, Flag("--type string", "Type of attachment: provenance, sbom or its URL")),
+    flags=(*COMMON_FLAGS, Flag("--type string", "Type of attachment: provenance, sbom or its URL")),
 )

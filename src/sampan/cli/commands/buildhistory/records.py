@@ -26,26 +26,26 @@ from sampan.wire.buildkit.history import (
     HistoryRequest,
 )
 
-Test = Callable[[HistoryRecord], bool]
+RecordFilter = Callable[[HistoryRecord], bool]
 
 
 _FILTER = re.compile(r"(\w+)(!=|<=|>=|=|<|>)(.*)", re.DOTALL)
-_ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_COMPARISONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 
 
 def list_records(
-    context: Context, reference: str = "", *, ended: bool = False
+    context: Context, reference: str = "", *, completed_only: bool = False
 ) -> list[HistoryRecord]:
     """Return the records that `reference` names, newest first. Raises Exit for a wrong offset."""
     reference = reference.rpartition("/")[2]
-    offset = _read_offset(reference) if reference.startswith("^") else None
+    offset = _parse_offset(reference) if reference.startswith("^") else None
     request = HistoryRequest(Ref="" if offset is not None else reference, EarlyExit=True)
     events = ask(context.client, f"{CONTROL}ListenBuildHistory", request, HistoryEvent)
-    least = HistoryEventType.COMPLETE if ended else HistoryEventType.STARTED
+    min_type = HistoryEventType.COMPLETE if completed_only else HistoryEventType.STARTED
     records = [
         event.record
         for event in events
-        if event.record is not None and least <= event.type < HistoryEventType.DELETED
+        if event.record is not None and min_type <= event.type < HistoryEventType.DELETED
     ]
     records.sort(key=lambda record: to_nanoseconds(record.CreatedAt), reverse=True)
     if offset is not None:
@@ -55,24 +55,24 @@ def list_records(
     return records
 
 
-def find_record(context: Context, reference: str = "") -> HistoryRecord:
+def get_record(context: Context, reference: str = "") -> HistoryRecord:
     """Return the record of a reference, or the newest one. Raises Exit."""
     records = list_records(context, reference)
     if not records:
-        wanted = f'no record found for ref "{reference}"' if reference else "no records found"
-        raise Exit(1, f"ERROR: {wanted}")
+        message = f'no record found for ref "{reference}"' if reference else "no records found"
+        raise Exit(1, f"ERROR: {message}")
     return records[0]
 
 
-def _read_offset(reference: str) -> int:
+def _parse_offset(reference: str) -> int:
     """Parse a build reference of the form `^N` and return N. Raises Exit if N is invalid."""
     if not reference[1:].isdecimal():
         raise Exit(1, f'ERROR: invalid offset "{reference}"')
     return int(reference[1:])
 
 
-def to_nanoseconds(stamp: Timestamp | None) -> int:
-    return 0 if stamp is None else stamp.seconds * NANOS + stamp.nanos
+def to_nanoseconds(timestamp: Timestamp | None) -> int:
+    return 0 if timestamp is None else timestamp.seconds * NANOS + timestamp.nanos
 
 
 def measure_duration_ns(record: HistoryRecord) -> int:
@@ -80,8 +80,8 @@ def measure_duration_ns(record: HistoryRecord) -> int:
     return (to_nanoseconds(record.CompletedAt) or now_ns()) - to_nanoseconds(record.CreatedAt)
 
 
-def format_duration(length_ns: int) -> str:
-    seconds = length_ns / NANOS
+def format_duration(duration_ns: int) -> str:
+    seconds = duration_ns / NANOS
     return f"{seconds:.1f}s" if seconds < 60 else f"{int(seconds) // 60}m {int(seconds) % 60:2}s"
 
 
@@ -100,52 +100,52 @@ def get_repository(record: HistoryRecord) -> str:
     return record.FrontendAttrs.get("vcs:source") or (source if ".git" in source else "")
 
 
-def read_filter(text: str) -> Test:
+def parse_filter(text: str) -> RecordFilter:
     """Parse a `--filter` into a predicate on records. Raises Exit."""
     match = _FILTER.fullmatch(text)
     if match is None:
         raise Exit(1, f'ERROR: invalid filter "{text}"')
-    key, sign, value = match.groups()
-    texts: dict[str, Callable[[HistoryRecord], str]] = {
+    key, op, value = match.groups()
+    getters: dict[str, Callable[[HistoryRecord], str]] = {
         "ref": lambda record: record.Ref,
         "repository": get_repository,
         "status": get_status,
     }
-    if key in texts:
-        if sign not in {"=", "!="}:
+    if key in getters:
+        if op not in {"=", "!="}:
             raise Exit(1, f'ERROR: invalid separator for "{text}", expected = or !=')
-        return _compare_text(texts[key], value, whole=key == "status", equal=sign == "=")
+        return _make_text_filter(getters[key], value, exact=key == "status", equal=op == "=")
     if key not in {"startedAt", "completedAt", "duration"}:
         raise Exit(1, f'ERROR: unsupported filter "{text}"')
-    if sign not in _ORDERS:
+    if op not in _COMPARISONS:
         raise Exit(1, f'ERROR: invalid separator for "{text}", expected <=, <, >= or >')
-    return _compare_time(key, value, _ORDERS[sign])
+    return _make_time_filter(key, value, _COMPARISONS[op])
 
 
-def _compare_text(
-    read: Callable[[HistoryRecord], str], value: str, *, whole: bool, equal: bool
-) -> Test:
+def _make_text_filter(
+    get_text: Callable[[HistoryRecord], str], value: str, *, exact: bool, equal: bool
+) -> RecordFilter:
     """Build a record filter on a string field: equal, containing, or unequal."""
     if not equal:
-        return lambda record: read(record) != value
-    return lambda record: read(record) == value if whole else value in read(record)
+        return lambda record: get_text(record) != value
+    return lambda record: get_text(record) == value if exact else value in get_text(record)
 
 
-def _compare_time(key: str, value: str, compare: Callable[[int, int], bool]) -> Test:
+def _make_time_filter(key: str, value: str, compare: Callable[[int, int], bool]) -> RecordFilter:
     """Build a record filter that compares the duration, start or end with `value`."""
     try:
-        length_ns: int | None = parse_duration_ns(value)
+        duration_ns: int | None = parse_duration_ns(value)
     except ValueError:
-        length_ns = None
+        duration_ns = None
     if key == "duration":
-        if length_ns is None:
+        if duration_ns is None:
             raise Exit(1, f"ERROR: invalid duration {value}")
-        wanted_ns = length_ns
+        threshold_ns = duration_ns
         return lambda record: (
-            record.CompletedAt is not None and compare(measure_duration_ns(record), wanted_ns)
+            record.CompletedAt is not None and compare(measure_duration_ns(record), threshold_ns)
         )
     try:
-        limit_ns = parse_ns(value) if length_ns is None else now_ns() - length_ns
+        limit_ns = parse_ns(value) if duration_ns is None else now_ns() - duration_ns
     except ValueError as error:
         raise Exit(1, f"ERROR: invalid time {value}") from error
     if key == "startedAt":

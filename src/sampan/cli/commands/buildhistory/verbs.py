@@ -2,19 +2,19 @@
 
 import sys
 
-from sampan.cli.building.local_refs import forget, name_build, recall
+from sampan.cli.building.local_refs import format_build_name, load_local_paths, remove_local_paths
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.buildhistory.records import (
-    find_record,
     format_duration,
+    get_record,
     get_repository,
     get_status,
     list_records,
     measure_duration_ns,
-    read_filter,
+    parse_filter,
     to_nanoseconds,
 )
-from sampan.cli.commands.buildx.common import COMMON, check_builder
+from sampan.cli.commands.buildx.common import COMMON_FLAGS, check_builder
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age
@@ -30,16 +30,18 @@ from sampan.wire.buildkit.control import StatusRequest, StatusResponse
 from sampan.wire.buildkit.history import HistoryRecord, HistoryUpdate
 
 _NAME_WIDTH = 36
-_STATUSES = {"running": "Running", "completed": "Completed"}
+_STATUS_NAMES = {"running": "Running", "completed": "Completed"}
 
 
 def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     check_builder(context, flags)
-    tests = [read_filter(text) for text in flags.items("filter")]
+    filters = [parse_filter(text) for text in flags.items("filter")]
     if flags.on("local"):
-        source = _find_repository()
-        tests.append(lambda record: get_repository(record) == source)
-    records = [record for record in list_records(context) if all(test(record) for test in tests)]
+        source = _get_git_remote_url()
+        filters.append(lambda record: get_repository(record) == source)
+    records = [
+        record for record in list_records(context) if all(matches(record) for matches in filters)
+    ]
     records.sort(key=lambda record: record.CompletedAt is not None)
     format_text = flags.text("format")
     if format_text == "json":
@@ -51,23 +53,23 @@ def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str])
         )
         return
     is_table = format_text in {"", "table"} or format_text.startswith("table ")
-    listing = _make_listing(context, whole=flags.on("no-trunc") or not is_table)
-    context.out(listing.text(records, format_text))
+    listing = _make_listing(context, no_trunc=flags.on("no-trunc") or not is_table)
+    context.out(listing.render(records, format_text))
 
 
-def _name_record(context: Context, record: HistoryRecord) -> str:
+def _format_record_name(context: Context, record: HistoryRecord) -> str:
     """Return a past build's display name."""
-    return name_build(record.FrontendAttrs, *recall(context, record.Ref))
+    return format_build_name(record.FrontendAttrs, *load_local_paths(context, record.Ref))
 
 
-def _make_listing(context: Context, *, whole: bool) -> Listing:
+def _make_listing(context: Context, *, no_trunc: bool) -> Listing:
     """Define the table of `buildx history ls`; `no_trunc` disables the truncation of names."""
 
     def name(record: HistoryRecord) -> str:
-        record_name = _name_record(context, record)
+        record_name = _format_record_name(context, record)
         return (
             record_name
-            if whole or len(record_name) <= _NAME_WIDTH
+            if no_trunc or len(record_name) <= _NAME_WIDTH
             else f"..{record_name[2 - _NAME_WIDTH :]}"
         )
 
@@ -77,7 +79,7 @@ def _make_listing(context: Context, *, whole: bool) -> Listing:
     columns: dict[str, Any] = {
         "Ref": ("BUILD ID", lambda record: record.Ref),
         "Name": ("NAME", name),
-        "Status": ("STATUS", lambda record: _STATUSES.get(get_status(record), "Error")),
+        "Status": ("STATUS", lambda record: _STATUS_NAMES.get(get_status(record), "Error")),
         "CreatedAt": (
             "CREATED AT",
             lambda record: format_age(to_nanoseconds(record.CreatedAt) // NANOS),
@@ -93,8 +95,8 @@ def _describe_record(context: Context, record: HistoryRecord) -> dict[str, objec
     """Return a build's summary for `buildx history ls --format json`."""
     row: dict[str, object] = {
         "ref": f"default/default/{record.Ref}",
-        "name": _name_record(context, record),
-        "status": _STATUSES.get(get_status(record), "Error"),
+        "name": _format_record_name(context, record),
+        "status": _STATUS_NAMES.get(get_status(record), "Error"),
         "created_at": format_ns(to_nanoseconds(record.CreatedAt)),
         "total_steps": record.numTotalSteps,
         "completed_steps": record.numCompletedSteps,
@@ -105,7 +107,7 @@ def _describe_record(context: Context, record: HistoryRecord) -> dict[str, objec
     return row
 
 
-def _find_repository() -> str:
+def _get_git_remote_url() -> str:
     """Return the remote URL of the current git repository, without credentials.
 
     Raises Exit if git is not installed, or if there is no `origin` or `upstream` remote.
@@ -114,13 +116,13 @@ def _find_repository() -> str:
 
     from sampan.lib.web.url_secrets import hide_credentials
 
-    for words in (["remote", "get-url", "origin"], ["remote", "get-url", "upstream"]):
+    for args in (["remote", "get-url", "origin"], ["remote", "get-url", "upstream"]):
         try:
-            done = subprocess.run(["git", *words], capture_output=True, text=True, check=False)
+            result = subprocess.run(["git", *args], capture_output=True, text=True, check=False)
         except OSError as error:
             raise Exit(1, "ERROR: --local requires git to be installed") from error
-        if done.returncode == 0:
-            return hide_credentials(done.stdout.strip())
+        if result.returncode == 0:
+            return hide_credentials(result.stdout.strip())
     raise Exit(
         1, "ERROR: --local requires the current directory to be in a git repository with a remote"
     )
@@ -133,7 +135,7 @@ def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> i
         raise Exit(1, "ERROR: rm requires either --all or at least one argument")
 
     status = 0
-    for name in names or [record.Ref for record in list_records(context, ended=True)]:
+    for name in names or [record.Ref for record in list_records(context, completed_only=True)]:
         reference = name.rpartition("/")[2]
         request = HistoryUpdate(Ref=reference, Delete=True)
         try:
@@ -141,24 +143,26 @@ def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> i
         except CallFailed as error:
             context.err(f"ERROR: {error.message}\n")
             status = 1
-        forget(context, reference)
+        remove_local_paths(context, reference)
     return status
 
 
 def run_buildx_history_logs(context: Context, flags: Flags, names: list[str]) -> None:
-    from sampan.cli.building.run import choose_mode, make_display
+    from sampan.cli.building.run import choose_progress_mode, make_display
     from sampan.cli.building.trace import Trace
 
     check_builder(context, flags)
-    record = find_record(context, *names)
+    record = get_record(context, *names)
     trace = Trace()
-    display = make_display(choose_mode(context, flags), trace, sys.stderr, context.environment)
+    display = make_display(
+        choose_progress_mode(context, flags), trace, sys.stderr, context.environment
+    )
 
-    def take(update: StatusResponse) -> None:
+    def on_status(update: StatusResponse) -> None:
         display.update(update, trace.add(update))
 
     ask_for_each(
-        context.client, f"{CONTROL}Status", StatusRequest(record.Ref), StatusResponse, take
+        context.client, f"{CONTROL}Status", StatusRequest(record.Ref), StatusResponse, on_status
     )
     display.finish()
 
@@ -167,7 +171,7 @@ LS = Command(
     run_buildx_history_ls,
     "[OPTIONS]",
     flags=(
-        *COMMON,
+        *COMMON_FLAGS,
         Flag("--filter list", "Filter by ref, repository, status, startedAt, duration, ..."),
         Flag("--format string", "Format output: table, json, or a Go template"),
         Flag("--local", "Only list builds of the current git repository"),
@@ -177,13 +181,13 @@ LS = Command(
 RM = Command(
     run_buildx_history_rm,
     "[OPTIONS] [REF...]",
-    flags=(*COMMON, Flag("--all", "Remove all build records")),
+    flags=(*COMMON_FLAGS, Flag("--all", "Remove all build records")),
 )
 LOGS = Command(
     run_buildx_history_logs,
     "[OPTIONS] [REF]",
     flags=(
-        *COMMON,
+        *COMMON_FLAGS,
         Flag("--progress string", "Display: plain, tty or rawjson", default="plain"),
     ),
 )

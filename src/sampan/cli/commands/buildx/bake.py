@@ -11,19 +11,19 @@ from pathlib import Path
 
 from sampan.cli.bake.attributes import Overrides
 from sampan.cli.bake.bakefile import BakeFile
-from sampan.cli.bake.compose_files import read_services
-from sampan.cli.bake.entitlements import list_missing, list_privileges, read_grants
+from sampan.cli.bake.compose_files import load_compose_targets
+from sampan.cli.bake.entitlements import list_missing_grants, list_privileges, parse_grants
 from sampan.cli.bake.targets import (
-    HERE,
-    TARGET,
-    list_words,
+    CWD_PREFIX,
+    TARGET_PREFIX,
+    list_build_args,
     normalise_context,
     order_targets,
     prepare_for_print,
 )
-from sampan.cli.building.sources import REMOTE
+from sampan.cli.building.sources import REMOTE_PREFIXES
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.buildx.common import COMMON, check_builder
+from sampan.cli.commands.buildx.common import COMMON_FLAGS, check_builder
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Mapping
 from sampan.errors import Unsupported
@@ -37,7 +37,7 @@ BAKE_FILES = (
     *("docker-bake.json", "docker-bake.hcl"),
     *("docker-bake.override.json", "docker-bake.override.hcl"),
 )
-PASSED = ("call", "provenance", "sbom")  # flags passed unchanged to each build
+FORWARDED_FLAGS = ("call", "provenance", "sbom")  # flags passed unchanged to each build
 
 
 def _read_files(context: Context, flags: Flags) -> BakeFile:
@@ -46,8 +46,11 @@ def _read_files(context: Context, flags: Flags) -> BakeFile:
     for item in flags.items("var"):
         name, _, value = item.partition("=")
         environment[name] = value
-    given = {"BAKE_CMD_CONTEXT": HERE, "BAKE_LOCAL_PLATFORM": str(host_platform())}
-    bake_file = BakeFile(environment, given)
+    builtin_variables = {
+        "BAKE_CMD_CONTEXT": CWD_PREFIX,
+        "BAKE_LOCAL_PLATFORM": str(host_platform()),
+    }
+    bake_file = BakeFile(environment, builtin_variables)
     names = flags.items("file")
     if not names:
         compose = [name for name in COMPOSE_FILES if Path(name).exists()][:1]
@@ -56,7 +59,7 @@ def _read_files(context: Context, flags: Flags) -> BakeFile:
         raise Exit(1, "ERROR: couldn't find a bake definition")
     compose = [name for name in names if name.endswith((".yaml", ".yml"))]
     if compose:
-        bake_file.add_targets(read_services(compose, environment))
+        bake_file.add_targets(load_compose_targets(compose, environment))
     for name in names:
         if name not in compose:
             try:
@@ -72,36 +75,42 @@ def _read_files(context: Context, flags: Flags) -> BakeFile:
 def _read_overrides(context: Context, flags: Flags, file: BakeFile) -> Overrides:
     """Return the overrides from `--set` and its shorthand flags."""
     overrides = Overrides(context.environment)
-    words = flags.items("set") + [f"*.{name}=true" for name in ("push", "load") if flags.on(name)]
+    assignments = flags.items("set") + [
+        f"*.{name}=true" for name in ("push", "load") if flags.on(name)
+    ]
     for name in ("no-cache", "pull"):
         if flags.given(name):
-            words.append(f"*.{name}={str(flags.on(name)).lower()}")
-    for word in words:
-        overrides.add(word, file.name_targets())
+            assignments.append(f"*.{name}={str(flags.on(name)).lower()}")
+    for assignment in assignments:
+        overrides.add(assignment, file.expand_targets())
     return overrides
 
 
-def _expand_patterns(asked: list[str], known: list[str]) -> list[str]:
+def _expand_patterns(requested: list[str], available: list[str]) -> list[str]:
     """Return the names, with patterns such as `web-*` replaced by the names they match."""
     return [
         name
-        for word in asked
-        for name in (fnmatch.filter(known, word) if set(word) & set("*?[") else ()) or [word]
+        for pattern in requested
+        for name in (fnmatch.filter(available, pattern) if set(pattern) & set("*?[") else ())
+        or [pattern]
     ]
 
 
 def _format_definition(
-    asked: list[str], groups: dict[str, list[str]], chosen: list[str], targets: Mapping[str, Any]
+    requested: list[str],
+    groups: dict[str, list[str]],
+    selected: list[str],
+    targets: Mapping[str, Any],
 ) -> str:
-    """Return the groups and targets as a JSON bake file; `asked` is its default group."""
-    default = {*groups.get("default", []), *asked} - {"default"}
-    shown = {name: {"targets": members} for name, members in groups.items()}
-    shown["default"] = {"targets": sorted(default) or ["default"]}
+    """Return the groups and targets as a JSON bake file; `requested` is its default group."""
+    default = {*groups.get("default", []), *requested} - {"default"}
+    group_blocks = {name: {"targets": members} for name, members in groups.items()}
+    group_blocks["default"] = {"targets": sorted(default) or ["default"]}
     printable = {
-        name: prepare_for_print(targets[name], is_chosen=name in chosen)
-        for name in sorted(order_targets(chosen, targets))
+        name: prepare_for_print(targets[name], is_selected=name in selected)
+        for name in sorted(order_targets(selected, targets))
     }
-    return encode_indented({"group": shown, "target": printable}, "  ") + "\n"
+    return encode_indented({"group": group_blocks, "target": printable}, "  ") + "\n"
 
 
 def _check_privileges(
@@ -112,16 +121,16 @@ def _check_privileges(
     On a terminal, prompt and raise Exit if the user declines. Without a terminal, print a warning,
     or raise Exit if BUILDX_BAKE_ENTITLEMENTS_FS=1.
     """
-    words = [word for text in flags.items("allow") for word in text.split(",")]
+    allowed = [value for text in flags.items("allow") for value in text.split(",")]
     setting = context.environment.get("BUILDX_BAKE_ENTITLEMENTS_FS", "").lower()
-    granted = read_grants([*words, "fs=*" if setting in {"0", "false"} else "fs=."])
-    granted += read_grants(f"fs.read={Path(name).parent}" for name in flags.items("file"))
+    granted = parse_grants([*allowed, "fs=*" if setting in {"0", "false"} else "fs=."])
+    granted += parse_grants(f"fs.read={Path(name).parent}" for name in flags.items("file"))
     for name in targets:
-        typed: dict[str, Any] = {}
-        overrides.apply(name, typed)
-        granted += list_privileges(typed)
+        overridden: dict[str, Any] = {}
+        overrides.apply(name, overridden)
+        granted += list_privileges(overridden)
     needed = (privilege for target in targets.values() for privilege in list_privileges(target))
-    if missing := list_missing(needed, granted):
+    if missing := list_missing_grants(needed, granted):
         text = f"additional privileges requested: pass {' '.join(missing)} to grant them"
         if not sys.stdin.isatty() and setting not in {"1", "true"}:
             context.err(f"WARNING: {text}\n")
@@ -134,7 +143,7 @@ def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> None:
 
     Raises Unsupported for a remote definition, and Exit at the first failed build.
     """
-    if names and names[0].startswith(REMOTE):
+    if names and names[0].startswith(REMOTE_PREFIXES):
         raise Unsupported("bake of a remote definition is not supported: clone it first")
     file = _read_files(context, flags)
     overrides = _read_overrides(context, flags, file)
@@ -145,31 +154,36 @@ def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> None:
     for text in sorted(file.warnings):
         context.err(f"WARN: {text}\n")
     names = _expand_patterns(names or ["default"], [*file.groups, *targets])
-    chosen, groups = file.list_chosen(names, targets)
+    selected, groups = file.expand_groups(names, targets)
     if flags.on("print"):
-        context.out(_format_definition(names, groups, chosen, targets))
+        context.out(_format_definition(names, groups, selected, targets))
         return
     check_builder(context, flags)
-    built = {name: targets[name] for name in order_targets(chosen, targets)}
+    built = {name: targets[name] for name in order_targets(selected, targets)}
     _check_privileges(context, flags, built, overrides)
     images: dict[str, str] = {}
-    told: dict[str, object] = {}
+    metadata: dict[str, object] = {}
     for name in built:
-        images[name] = _build(
-            context, flags, name, targets, images, told=None if name not in chosen else told
+        images[name] = _build_target(
+            context,
+            flags,
+            name,
+            targets,
+            images,
+            metadata=None if name not in selected else metadata,
         )
     if path := flags.text("metadata-file"):
-        Path(path).write_text(encode_indented(told, "  ") + "\n", encoding="utf-8")
+        Path(path).write_text(encode_indented(metadata, "  ") + "\n", encoding="utf-8")
 
 
-def _build(
+def _build_target(
     context: Context,
     flags: Flags,
     name: str,
     targets: Mapping[str, Mapping[str, Any]],
     images: Mapping[str, str],
     *,
-    told: dict[str, object] | None,
+    metadata: dict[str, object] | None,
 ) -> str:
     """Build one target, store its result in `metadata`, and return the image ID or "".
 
@@ -179,44 +193,44 @@ def _build(
     from sampan.cli.commands.images.build import BUILD
 
     target = dict(targets[name])
-    if told is None:
+    if metadata is None:
         target.pop("output", None)
     contexts = {
-        key: f"docker-image://{images[source.removeprefix(TARGET)]}"
-        if source.startswith(TARGET)
+        key: f"docker-image://{images[source.removeprefix(TARGET_PREFIX)]}"
+        if source.startswith(TARGET_PREFIX)
         else normalise_context(source)
         for key, source in (target.get("contexts") or {}).items()
     }
-    words = list_words(target, contexts)
-    if told is not None:
-        words += ["--check"] if flags.on("check") else []
-        words += [f"--{flag}={flags.text(flag)}" for flag in PASSED if flags.text(flag)]
-    words += ["--progress", flags.text("progress")] if flags.text("progress") else []
+    args = list_build_args(target, contexts)
+    if metadata is not None:
+        args += ["--check"] if flags.on("check") else []
+        args += [f"--{flag}={flags.text(flag)}" for flag in FORWARDED_FLAGS if flags.text(flag)]
+    args += ["--progress", flags.text("progress")] if flags.text("progress") else []
     source = normalise_context(target.get("context", ""))
     context.err(f"[{name}] building {source}\n")
-    with tempfile.TemporaryDirectory(prefix="sampan-bake") as scratch:
-        words += ["--file", _find_dockerfile(target, source, scratch)]
-        words += ["--iidfile", f"{scratch}/id", "--metadata-file", f"{scratch}/told"]
-        given, rest = parse(BUILD.flags, [*words, source])
-        if status := BUILD.run(context, given, rest):
+    with tempfile.TemporaryDirectory(prefix="sampan-bake") as temp_dir:
+        args += ["--file", _prepare_dockerfile(target, source, temp_dir)]
+        args += ["--iidfile", f"{temp_dir}/id", "--metadata-file", f"{temp_dir}/told"]
+        build_flags, positionals = parse(BUILD.flags, [*args, source])
+        if status := BUILD.run(context, build_flags, positionals):
             raise Exit(status, f"ERROR: target {name} failed")
-        identity = Path(scratch, "id")
-        result = Path(scratch, "told")
-        if told is not None and result.exists():
-            told[name] = decode(result.read_bytes())
-        return identity.read_text() if identity.exists() else ""
+        iid_file = Path(temp_dir, "id")
+        metadata_file = Path(temp_dir, "told")
+        if metadata is not None and metadata_file.exists():
+            metadata[name] = decode(metadata_file.read_bytes())
+        return iid_file.read_text() if iid_file.exists() else ""
 
 
-def _find_dockerfile(target: Mapping[str, Any], source: str, scratch: str) -> str:
-    """Return the path of the target's Dockerfile; write an inline one into `scratch`."""
+def _prepare_dockerfile(target: Mapping[str, Any], source: str, temp_dir: str) -> str:
+    """Return the path of the target's Dockerfile; write an inline one into `temp_dir`."""
     if inline := target.get("dockerfile-inline"):
-        path = Path(scratch, "Dockerfile")
+        path = Path(temp_dir, "Dockerfile")
         path.write_text(str(inline))
         return str(path)
     name = target.get("dockerfile") or "Dockerfile"
-    if name.startswith(HERE):
-        return str(name.removeprefix(HERE))
-    return name if source.startswith(REMOTE) else str(Path(source, name))
+    if name.startswith(CWD_PREFIX):
+        return str(name.removeprefix(CWD_PREFIX))
+    return name if source.startswith(REMOTE_PREFIXES) else str(Path(source, name))
 
 
 BAKE = Command(
@@ -224,7 +238,7 @@ BAKE = Command(
     "[OPTIONS] [TARGET...]",
     flags=(
         Flag("--allow list", "Grant fs.read=DIR, fs.write=DIR, ssh, network.host, ..."),
-        *COMMON,
+        *COMMON_FLAGS,
         Flag("--call string", "What to do: build, check, outline or targets"),
         Flag("--check", "Check the Dockerfiles and build nothing"),
         Flag("-f, --file list", "Build definition file"),

@@ -4,10 +4,10 @@ from sampan.cli.context import Context
 from sampan.cli.hints import Sequence
 from sampan.lib.text.flags import Flag, Flags, parse
 
-DEBUG = Flag("-D, --debug", "No effect: messages are always shown in full", hidden=True)
-BUILDER = Flag("--builder string", "Builder name (all names use the engine's builder)")
-TIMEOUT = Flag("--timeout duration", "No effect: the builder is in the engine", hidden=True)
-COMMON = (BUILDER, DEBUG)
+DEBUG_FLAG = Flag("-D, --debug", "No effect: messages are always shown in full", hidden=True)
+BUILDER_FLAG = Flag("--builder string", "Builder name (all names use the engine's builder)")
+TIMEOUT_FLAG = Flag("--timeout duration", "No effect: the builder is in the engine", hidden=True)
+COMMON_FLAGS = (BUILDER_FLAG, DEBUG_FLAG)
 
 
 def check_builder(context: Context, flags: Flags) -> None:
@@ -15,10 +15,10 @@ def check_builder(context: Context, flags: Flags) -> None:
     if name := flags.text("builder") or context.environment.get("BUILDX_BUILDER", ""):
         from sampan.cli.commands.buildx.instances import Builders
 
-        Builders(context).check(name)
+        Builders(context).check_exists(name)
 
 
-def split_leading_flags(words: Sequence[str]) -> tuple[list[str], list[str]]:
+def split_leading_flags(args: Sequence[str]) -> tuple[list[str], list[str]]:
     """Return the subcommand with its arguments, and the flags before it. Raises FlagError."""
-    _, rest = parse(COMMON, words, interspersed=False)
-    return rest, list(words[: len(words) - len(rest)])
+    _, rest = parse(COMMON_FLAGS, args, interspersed=False)
+    return rest, list(args[: len(args) - len(rest)])

@@ -1,8 +1,8 @@
 """`buildx ls` and `buildx inspect`: builders and their one node, as buildx shows them."""
 
 from sampan.cli.command import Command
-from sampan.cli.commands.buildx.common import COMMON, TIMEOUT
-from sampan.cli.commands.buildx.instances import DEFAULT, DEFAULT_DRIVER, Builders
+from sampan.cli.commands.buildx.common import COMMON_FLAGS, TIMEOUT_FLAG
+from sampan.cli.commands.buildx.instances import DEFAULT_BUILDER, DEFAULT_DRIVER, Builders
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.output import Listing
@@ -22,16 +22,16 @@ HEADINGS = {
     "Platforms": "PLATFORMS",
     "LastActivity": "LAST ACTIVITY",
 }
-IN_TABLE = tuple(HEADINGS)[:-1]
-NEVER = "0001-01-01T00:00:00Z"  # Go's zero time: the engine does not track last activity
-JSON = frozenset({"json", "{{json.}}"})
+TABLE_COLUMNS = tuple(HEADINGS)[:-1]
+ZERO_TIME = "0001-01-01T00:00:00Z"  # Go's zero time: the engine does not track last activity
+JSON_FORMATS = frozenset({"json", "{{json.}}"})
 
 
-def _describe(context: Context, builders: Builders, name: str, driver: str) -> Builder:
+def _describe_builder(context: Context, builders: Builders, name: str, driver: str) -> Builder:
     """Return a builder as buildx describes it; its only node is the engine."""
     engine = context.client.get("/version")
     node = {
-        "Endpoint": context.engine_name,
+        "Endpoint": context.context_name,
         "Name": name if driver == DEFAULT_DRIVER else f"{name}0",
         "Platforms": [f"{engine.get('Os', '')}/{engine.get('Arch', '')}"],
         "Status": "running",
@@ -41,68 +41,68 @@ def _describe(context: Context, builders: Builders, name: str, driver: str) -> B
         "Current": name == builders.current,
         "Driver": driver,
         "Dynamic": False,
-        "LastActivity": NEVER,
+        "LastActivity": ZERO_TIME,
         "Name": name,
         "Nodes": [node],
     }
 
 
-def _make_rows(builder: Builder, *, marked: bool) -> list[Row]:
-    """Return the rows of a builder and its node; `marked` adds the table's star and indent."""
+def _make_rows(builder: Builder, *, is_table: bool) -> list[Row]:
+    """Return the rows of a builder and its node; `is_table` adds the table's star and indent."""
     node = builder["Nodes"][0]
-    current, below = ("*" if builder["Current"] else "", " \\_ ") if marked else ("", "")
-    own = {"Name": builder["Name"] + current, "DriverEndpoint": builder["Driver"]}
-    its = {
-        "Name": below + node["Name"],
-        "DriverEndpoint": below + node["Endpoint"],
+    marker, indent = ("*" if builder["Current"] else "", " \\_ ") if is_table else ("", "")
+    builder_row = {"Name": builder["Name"] + marker, "DriverEndpoint": builder["Driver"]}
+    node_row = {
+        "Name": indent + node["Name"],
+        "DriverEndpoint": indent + node["Endpoint"],
         "Status": node["Status"],
         "Buildkit": node["Version"],
         "Platforms": ", ".join(node["Platforms"]),
     }
-    return [dict.fromkeys(HEADINGS, "") | own, dict.fromkeys(HEADINGS, "") | its]
+    return [dict.fromkeys(HEADINGS, "") | builder_row, dict.fromkeys(HEADINGS, "") | node_row]
 
 
 def run_buildx_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     builders = Builders(context)
     drivers = builders.list_all()
-    names = [*(name for name in drivers if name != DEFAULT), DEFAULT]
-    descriptions = [_describe(context, builders, name, drivers[name]) for name in names]
+    names = [*(name for name in drivers if name != DEFAULT_BUILDER), DEFAULT_BUILDER]
+    descriptions = [_describe_builder(context, builders, name, drivers[name]) for name in names]
     format_text = flags.text("format").strip()
-    if format_text.replace(" ", "") in JSON:
+    if format_text.replace(" ", "") in JSON_FORMATS:
         context.out("".join(encode(builder) + "\n" for builder in descriptions))
         return
-    marked = format_text in {"", "table"} or format_text.startswith("table ")
-    rows = [row for builder in descriptions for row in _make_rows(builder, marked=marked)]
+    is_table = format_text in {"", "table"} or format_text.startswith("table ")
+    rows = [row for builder in descriptions for row in _make_rows(builder, is_table=is_table)]
     columns: dict[str, Any] = {
         name: (heading, lambda row, name=name: row[name]) for name, heading in HEADINGS.items()
     }
-    context.out(Listing("*commands.lsContext", columns, IN_TABLE).text(rows, format_text))
+    context.out(Listing("*commands.lsContext", columns, TABLE_COLUMNS).render(rows, format_text))
 
 
 def run_buildx_inspect(context: Context, flags: Flags, names: list[str]) -> None:
     builders = Builders(context)
     name = names[0] if names else flags.text("builder") or builders.current
-    builders.check(name)
-    builder = _describe(context, builders, name, builders.list_all()[name])
+    builders.check_exists(name)
+    builder = _describe_builder(context, builders, name, builders.list_all()[name])
     node = builder["Nodes"][0]
-    lines = {"Name": name, "Driver": builder["Driver"]}
-    below = {
+    builder_fields = {"Name": name, "Driver": builder["Driver"]}
+    node_fields = {
         "Name": node["Name"],
         "Endpoint": node["Endpoint"],
         "Status": node["Status"],
         "BuildKit version": node["Version"],
         "Platforms": ", ".join(node["Platforms"]),
     }
-    context.out("".join(f"{key + ':':<15}{value}\n" for key, value in lines.items()))
+    context.out("".join(f"{key + ':':<15}{value}\n" for key, value in builder_fields.items()))
     context.out("\nNodes:\n")
-    context.out("".join(f"{key + ':':<18}{value}\n" for key, value in below.items()))
+    context.out("".join(f"{key + ':':<18}{value}\n" for key, value in node_fields.items()))
 
 
 LS = Command(
     run_buildx_ls,
     "[OPTIONS]",
     flags=(
-        *(*COMMON, TIMEOUT),
+        *(*COMMON_FLAGS, TIMEOUT_FLAG),
         Flag("--format string", "Format output: table, json, or a Go template"),
         Flag("--no-trunc", "No effect: output is never truncated", hidden=True),
     ),
@@ -111,7 +111,7 @@ INSPECT = Command(
     run_buildx_inspect,
     "[OPTIONS] [NAME]",
     flags=(
-        *(*COMMON, TIMEOUT),
+        *(*COMMON_FLAGS, TIMEOUT_FLAG),
         Flag("--bootstrap", "No effect: the builder runs with the engine"),
     ),
 )

@@ -1,7 +1,7 @@
 """`buildx du`: the records of the build cache, as a table or (`--verbose`) one block each."""
 
 from sampan.cli.command import Command
-from sampan.cli.commands.buildx.common import COMMON, TIMEOUT, check_builder
+from sampan.cli.commands.buildx.common import COMMON_FLAGS, TIMEOUT_FLAG, check_builder
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age
@@ -10,33 +10,33 @@ from sampan.lib.go.gotime import format_ns, parse_ns
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import NANOS, human_size
 
-Item = dict[str, Any]
+CacheRecordJson = dict[str, Any]
 
 
-_PARTIAL = frozenset({"id"})  # filters that accept a partial value
+_PARTIAL_MATCH_FILTERS = frozenset({"id"})  # filters that accept a partial value
 
 
 def run_buildx_du(context: Context, flags: Flags, _arguments: list[str]) -> None:
     check_builder(context, flags)
     items = _list_filtered(context, flags) if flags.items("filter") else _list_records(context)
     if flags.on("verbose"):
-        context.out("".join(_describe(item) for item in items))
+        context.out("".join(_format_verbose(item) for item in items))
     else:
         columns = _make_columns()
         listing = Listing("*commands.duContext", columns, tuple(columns)[:4])
-        context.out(listing.text(items, flags.text("format")))
+        context.out(listing.render(items, flags.text("format")))
     if flags.on("verbose") or not flags.text("format"):
         context.out(_format_totals(items))
 
 
-def _list_records(context: Context) -> list[Item]:
+def _list_records(context: Context) -> list[CacheRecordJson]:
     """Fetch the build cache's records from the engine."""
     usage = context.client.get("/system/df", [("type", "build-cache")])
-    items: list[Item] = usage.get("BuildCache") or []
+    items: list[CacheRecordJson] = usage.get("BuildCache") or []
     return items
 
 
-def _list_filtered(context: Context, flags: Flags) -> list[Item]:
+def _list_filtered(context: Context, flags: Flags) -> list[CacheRecordJson]:
     """Return the cache records that match `--filter`, which the engine evaluates."""
     from sampan.client.buildkit.calls import CONTROL, ask
     from sampan.wire.buildkit.control import DiskUsageRequest, DiskUsageResponse
@@ -44,8 +44,10 @@ def _list_filtered(context: Context, flags: Flags) -> list[Item]:
     terms = []
     for text in flags.items("filter"):
         name, _, value = text.partition("=")
-        terms.append(f"{name}{'~=' if name in _PARTIAL else '=='}{value}")
-    answers = ask(context.client, f"{CONTROL}DiskUsage", DiskUsageRequest(terms), DiskUsageResponse)
+        terms.append(f"{name}{'~=' if name in _PARTIAL_MATCH_FILTERS else '=='}{value}")
+    responses = ask(
+        context.client, f"{CONTROL}DiskUsage", DiskUsageRequest(terms), DiskUsageResponse
+    )
     return [
         {
             "ID": record.ID,
@@ -59,18 +61,18 @@ def _list_filtered(context: Context, flags: Flags) -> list[Item]:
             "LastUsedAt": _format_time(record.LastUsedAt),
             "UsageCount": record.UsageCount,
         }
-        for answer in answers
-        for record in answer.record
+        for response in responses
+        for record in response.record
     ]
 
 
-def _format_time(stamp: Any) -> str:
-    return format_ns(stamp.seconds * NANOS + stamp.nanos) if stamp is not None else ""
+def _format_time(timestamp: Any) -> str:
+    return format_ns(timestamp.seconds * NANOS + timestamp.nanos) if timestamp is not None else ""
 
 
-def _format_last_used(item: Item) -> str:
-    moment = item.get("LastUsedAt")
-    return format_age(parse_ns(moment) // NANOS) if moment else ""
+def _format_last_used(item: CacheRecordJson) -> str:
+    last_used = item.get("LastUsedAt")
+    return format_age(parse_ns(last_used) // NANOS) if last_used else ""
 
 
 def _make_columns() -> dict[str, Any]:
@@ -89,11 +91,11 @@ def _make_columns() -> dict[str, Any]:
     }
 
 
-def _describe(item: Item) -> str:
+def _format_verbose(item: CacheRecordJson) -> str:
     """Format a build cache record as a block of lines for `buildx du --verbose`."""
     parents = "".join(f" - {parent}\n" for parent in item.get("Parents") or ())
     created = item.get("CreatedAt", "").replace("T", " ").replace("Z", " +0000 UTC")
-    facts = {
+    fields = {
         "Created at": created,
         "Mutable": "false",
         "Reclaimable": str(not item.get("InUse")).lower(),
@@ -104,25 +106,25 @@ def _describe(item: Item) -> str:
         "Last used": _format_last_used(item),
         "Type": item["Type"],
     }
-    lines = "".join(f"{name + ':':<14}{value}\n" for name, value in facts.items() if value != "")
+    lines = "".join(f"{name + ':':<14}{value}\n" for name, value in fields.items() if value != "")
     return f"{'ID:':<14}{item['ID']}\n" + (f"Parents:\n{parents}" if parents else "") + lines + "\n"
 
 
-def _format_totals(items: list[Item]) -> str:
+def _format_totals(items: list[CacheRecordJson]) -> str:
     """Format the build cache's shared, private, reclaimable and total sizes."""
     shared = sum(item["Size"] for item in items if item.get("Shared"))
-    free = sum(item["Size"] for item in items if not item.get("InUse"))
+    reclaimable = sum(item["Size"] for item in items if not item.get("InUse"))
     total = sum(item["Size"] for item in items)
-    parts = f"Shared:\t\t{human_size(shared)}\nPrivate:\t{human_size(total - shared)}\n"
-    rest = f"Reclaimable:\t{human_size(free)}\nTotal:\t\t{human_size(total)}\n"
-    return (parts if shared else "") + rest
+    breakdown = f"Shared:\t\t{human_size(shared)}\nPrivate:\t{human_size(total - shared)}\n"
+    totals = f"Reclaimable:\t{human_size(reclaimable)}\nTotal:\t\t{human_size(total)}\n"
+    return (breakdown if shared else "") + totals
 
 
 DU = Command(
     run_buildx_du,
     "[OPTIONS]",
     flags=(
-        *(*COMMON, TIMEOUT),
+        *(*COMMON_FLAGS, TIMEOUT_FLAG),
         Flag("--filter filter", "Provide filter values (type=regular)"),
         Flag("--format string", "Format output: table, json, or a Go template"),
         Flag("--verbose", "Provide a more verbose output"),

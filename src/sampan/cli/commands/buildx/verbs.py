@@ -3,7 +3,7 @@
 import os
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.buildx.common import COMMON, TIMEOUT
+from sampan.cli.commands.buildx.common import COMMON_FLAGS, TIMEOUT_FLAG
 from sampan.cli.commands.buildx.instances import Builders
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
@@ -12,12 +12,12 @@ from sampan.lib.text.flags import Flag, Flags
 
 BUILDX_VERSION = "v0.29.1"  # the release with these commands and flags; scripts compare it
 DRIVERS = ("docker", "docker-container")
-NO_EFFECT = ("buildkitd-config", "buildkitd-flags", "driver-opt", "node", "platform")
-ONE_NODE = ("append", "leave")
+IGNORED_FLAGS = ("buildkitd-config", "buildkitd-flags", "driver-opt", "node", "platform")
+MULTI_NODE_FLAGS = ("append", "leave")
 
 
 def run_buildx_version(context: Context, _flags: Flags, _arguments: list[str]) -> None:
-    context.say(f"github.com/docker/buildx {BUILDX_VERSION} sampan-{RELEASE}")
+    context.println(f"github.com/docker/buildx {BUILDX_VERSION} sampan-{RELEASE}")
 
 
 def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> None:
@@ -28,17 +28,17 @@ def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> N
     driver = flags.text("driver") or "docker-container"
     if driver not in DRIVERS:
         raise Exit(1, f"ERROR: driver {driver} is not supported: builds run in the engine itself")
-    for name in ONE_NODE:
+    for name in MULTI_NODE_FLAGS:
         if flags.on(name):
             raise Exit(1, f"ERROR: --{name} is not supported: the engine is a builder's only node")
-    address = context.find_endpoint().address
-    if arguments and arguments[0] not in {address, context.engine_name}:
+    address = context.get_endpoint().address
+    if arguments and arguments[0] not in {address, context.context_name}:
         raise Exit(
             1,
             f"ERROR: {arguments[0]}: a builder always uses the current engine; "
             "select another with --context",
         )
-    for name in NO_EFFECT:
+    for name in IGNORED_FLAGS:
         if flags.given(name):
             context.err(f"WARNING: --{name} has no effect: builds run in the engine itself\n")
     builders = Builders(context)
@@ -48,7 +48,7 @@ def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> N
     builders.create(name, driver, address)
     if flags.on("use"):
         builders.use(name, address)
-    context.say(name)
+    context.println(name)
 
 
 def _generate_builder_name() -> str:
@@ -56,7 +56,7 @@ def _generate_builder_name() -> str:
 
 
 def run_buildx_use(context: Context, _flags: Flags, names: list[str]) -> None:
-    Builders(context).use(names[0], context.find_endpoint().address)
+    Builders(context).use(names[0], context.get_endpoint().address)
 
 
 def run_buildx_rm(context: Context, flags: Flags, names: list[str]) -> int:
@@ -66,23 +66,23 @@ def run_buildx_rm(context: Context, flags: Flags, names: list[str]) -> int:
     return for_each(
         context,
         names or [flags.text("builder") or builders.current],
-        lambda name: _remove(builders, name, flags),
+        lambda name: _remove_builder(builders, name, flags),
     )
 
 
-def _remove(builders: Builders, name: str, flags: Flags) -> str:
+def _remove_builder(builders: Builders, name: str, flags: Flags) -> str:
     """Remove a builder and return the line to print; `--force` allows a missing one."""
     if not (flags.on("force") and name not in builders.list_all()):
         builders.remove(name)
     return f"{name} removed"
 
 
-VERSION = Command(run_buildx_version, "", flags=COMMON)
+VERSION = Command(run_buildx_version, "", flags=COMMON_FLAGS)
 CREATE = Command(
     run_buildx_create,
     "[OPTIONS] [CONTEXT|ENDPOINT]",
     flags=(
-        *(*COMMON, TIMEOUT),
+        *(*COMMON_FLAGS, TIMEOUT_FLAG),
         Flag("--append", "Append a node to a builder (not supported)", hidden=True),
         Flag("--bootstrap", "No effect: the builder runs with the engine"),
         Flag("--buildkitd-config string", "No effect", hidden=True),
@@ -100,7 +100,7 @@ USE = Command(
     run_buildx_use,
     "[OPTIONS] NAME",
     flags=(
-        *COMMON,
+        *COMMON_FLAGS,
         Flag("--default", "No effect: there is one engine", hidden=True),
         Flag("--global", "No effect: there is one engine", hidden=True),
     ),
@@ -109,7 +109,7 @@ RM = Command(
     run_buildx_rm,
     "[OPTIONS] [NAME...]",
     flags=(
-        *(*COMMON, TIMEOUT),
+        *(*COMMON_FLAGS, TIMEOUT_FLAG),
         Flag("--all-inactive", "Remove all inactive builders"),
         Flag("-f, --force", "Do not error if the builder does not exist"),
         Flag("--keep-daemon", "No effect", hidden=True),

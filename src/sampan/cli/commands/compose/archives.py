@@ -5,7 +5,7 @@ import sys
 from sampan.cli.archive import save_body
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.main import INDEX, Verb
+from sampan.cli.commands.compose.main import INDEX_FLAG, ComposeSubcommand
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.containers.cp import CP as CONTAINER_CP
 from sampan.cli.commands.containers.cp_paths import split_spec
@@ -14,7 +14,7 @@ from sampan.compose.plan.observe import ObservedContainer
 from sampan.lib.text.flags import Flag, Flags
 
 
-def _find_container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
+def _get_container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
     """Return the service's container `index` (0: the first), running or not. Raises Exit."""
     containers = list_service_containers(context, [service])
     for container in containers:
@@ -24,10 +24,10 @@ def _find_container(context: ComposeContext, service: str, index: int) -> Observ
     raise Exit(1, f'service "{service}" has no container{number}')
 
 
-def run_compose_commit(context: ComposeContext, flags: Flags, words: list[str]) -> None:
+def run_compose_commit(context: ComposeContext, flags: Flags, args: list[str]) -> None:
     from sampan.cli.references import split_reference
 
-    container = _find_container(context, words[0], flags.number("index"))
+    container = _get_container(context, args[0], flags.number("index"))
     query = [
         ("author", flags.text("author")),
         ("comment", flags.text("message")),
@@ -36,19 +36,19 @@ def run_compose_commit(context: ComposeContext, flags: Flags, words: list[str]) 
     ]
     if not flags.on("pause"):
         query.append(("pause", "0"))
-    if len(words) > 1:
-        name, label = split_reference(words[1])
-        query += [("repo", name), ("tag", label or "latest")]
-    with context.display("Committing") as display:
+    if len(args) > 1:
+        name, tag = split_reference(args[1])
+        query += [("repo", name), ("tag", tag or "latest")]
+    with context.open_display("Committing") as display:
         reporter = StepReporter(display, container.name)
         reporter.working(f"Commit {container.name} Committing")
-        identity = context.cli.client.post("/commit", query)["Id"]
-        reporter.done(f"Commit {container.name} Committed as {identity}")
+        image_id = context.cli.client.post("/commit", query)["Id"]
+        reporter.done(f"Commit {container.name} Committed as {image_id}")
 
 
-def run_compose_export(context: ComposeContext, flags: Flags, words: list[str]) -> None:
+def run_compose_export(context: ComposeContext, flags: Flags, args: list[str]) -> None:
 
-    container = _find_container(context, words[0], flags.number("index"))
+    container = _get_container(context, args[0], flags.number("index"))
     output = flags.text("output")
     if not output and sys.stdout.isatty():
         raise Exit(1, "output option is required when exporting to terminal")
@@ -56,30 +56,30 @@ def run_compose_export(context: ComposeContext, flags: Flags, words: list[str]) 
     save_body(response, output)
 
 
-COMMIT = Verb(
+COMMIT = ComposeSubcommand(
     run_compose_commit,
     "[OPTIONS] SERVICE [REPOSITORY[:TAG]]",
     flags=(
         Flag("-a, --author string", 'Author (e.g., "Ada <ada@example.com>")'),
         Flag("-c, --change list", "Apply Dockerfile instruction to the created image"),
-        INDEX,
+        INDEX_FLAG,
         Flag("-m, --message string", "Commit message"),
         Flag("-p, --pause", "Pause container during commit", default=True),
     ),
-    least=1,
-    most=2,
+    min_args=1,
+    max_args=2,
 )
-EXPORT = Verb(
+EXPORT = ComposeSubcommand(
     run_compose_export,
     "[OPTIONS] SERVICE",
-    flags=(INDEX, Flag("-o, --output string", "Write to a file, instead of STDOUT")),
-    least=1,
-    most=1,
+    flags=(INDEX_FLAG, Flag("-o, --output string", "Write to a file, instead of STDOUT")),
+    min_args=1,
+    max_args=1,
 )
 
 
 def _list_copy_containers(
-    context: ComposeContext, service: str, flags: Flags, *, several: bool
+    context: ComposeContext, service: str, flags: Flags, *, is_upload: bool
 ) -> list[ObservedContainer]:
     """Return the containers to copy to (all) or from (the first); --index selects one.
 
@@ -90,37 +90,37 @@ def _list_copy_containers(
         containers = [container for container in containers if container.number == index]
     if not containers:
         raise Exit(1, f'no container found for service "{service}"')
-    return containers if several else containers[:1]
+    return containers if is_upload else containers[:1]
 
 
-def run_compose_cp(context: ComposeContext, flags: Flags, words: list[str]) -> None:
+def run_compose_cp(context: ComposeContext, flags: Flags, args: list[str]) -> None:
     """Copy files to all containers of a service, or from the first; --index selects one.
 
     Raises Exit unless exactly one of the two arguments names a service.
     """
-    source, target = words
+    source, target = args
     from_service, from_path = split_spec(source)
     to_service, to_path = split_spec(target)
     if from_service and to_service:
         raise Exit(1, "copying between services is not supported")
     if not (from_service or to_service):
         raise Exit(1, "unknown copy direction")
-    several = bool(to_service)
+    is_upload = bool(to_service)
     service = to_service or from_service
-    with context.display("Copying") as display:
-        for container in _list_copy_containers(context, service, flags, several=several):
-            inside = f"{container.name}:{to_path if several else from_path}"
-            pair = [source, inside] if several else [inside, target]
-            text = f"copy {pair[0]} to {pair[1]}"
+    with context.open_display("Copying") as display:
+        for container in _list_copy_containers(context, service, flags, is_upload=is_upload):
+            container_path = f"{container.name}:{to_path if is_upload else from_path}"
+            cp_args = [source, container_path] if is_upload else [container_path, target]
+            text = f"copy {cp_args[0]} to {cp_args[1]}"
             reporter = StepReporter(display, container.name)
-            if "-" not in words:
+            if "-" not in args:
                 reporter.working(f"{text} Copying")
-            CONTAINER_CP.run(context.cli, flags, pair)
-            if "-" not in words:
+            CONTAINER_CP.run(context.cli, flags, cp_args)
+            if "-" not in args:
                 reporter.done(f"{text} Copied")
 
 
-CP = Verb(
+CP = ComposeSubcommand(
     run_compose_cp,
     "[OPTIONS] SERVICE:SRC_PATH DEST_PATH|-\n\tsampan compose cp [OPTIONS] SRC_PATH|- "
     "SERVICE:DEST_PATH",
@@ -128,9 +128,9 @@ CP = Verb(
         Flag("--all", "Include containers created by the run command"),
         Flag("-a, --archive", "Archive mode (copy all uid/gid information)"),
         Flag("-L, --follow-link", "Always follow symbol link in SRC_PATH"),
-        INDEX,
+        INDEX_FLAG,
         Flag("--quiet", "Never report", default=True, hidden=True),
     ),
-    least=2,
-    most=2,
+    min_args=2,
+    max_args=2,
 )

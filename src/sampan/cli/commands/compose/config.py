@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.main import Verb
-from sampan.cli.output import align
+from sampan.cli.commands.compose.main import ComposeSubcommand
+from sampan.cli.output import align_columns
 from sampan.compose.apply.translate import name_image
 from sampan.compose.load.consistency import check_names
 from sampan.compose.load.interpolate import list_variables
@@ -36,8 +36,8 @@ if TYPE_CHECKING:
     from sampan.compose.model.model import ComposeService, Project
     from sampan.lib.text.flags import Flags
 
-COLUMN = 20
-_LISTS = (  # if several are given, the first in this order takes precedence
+MIN_COLUMN_WIDTH = 20
+_LIST_FLAGS = (  # if several are given, the first in this order takes precedence
     *("services", "volumes", "networks", "models", "hash"),
     *("profiles", "images", "variables", "environment"),
 )
@@ -48,24 +48,26 @@ def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) 
 
     With --quiet, only validates the files. Raises Exit for an unsupported --format.
     """
-    asked = next((name for name in _LISTS if flags.value(name)), "")
-    if asked == "variables":
+    list_flag = next((name for name in _LIST_FLAGS if flags.value(name)), "")
+    if list_flag == "variables":
         _print_variables(context, flags, names)
-    elif asked:
-        context.cli.out("".join(f"{line}\n" for line in _list_lines(context, flags, names, asked)))
-    if asked:
+    elif list_flag:
+        context.cli.out(
+            "".join(f"{line}\n" for line in _list_lines(context, flags, names, list_flag))
+        )
+    if list_flag:
         return
-    kind = flags.text("format") or "yaml"
-    if kind not in {"yaml", "json"}:
-        raise Exit(1, f'unsupported format "{kind}"')
-    whole = flags.on("no-interpolate")
-    if flags.on("quiet") and not whole:
+    output_format = flags.text("format") or "yaml"
+    if output_format not in {"yaml", "json"}:
+        raise Exit(1, f'unsupported format "{output_format}"')
+    is_raw = flags.on("no-interpolate")
+    if flags.on("quiet") and not is_raw:
         _load_checked(context, flags, names)
         return
     text = (
-        _format_tree(context, flags, names, kind)
-        if whole
-        else _format_project(context, flags, names, kind)
+        _format_tree(context, flags, names, output_format)
+        if is_raw
+        else _format_project(context, flags, names, output_format)
     )
     if flags.on("quiet"):
         return
@@ -78,7 +80,7 @@ def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) 
 def _make_load_options(context: ComposeContext, flags: Flags, names: list[str]) -> LoadOptions:
     consistent = not flags.on("no-consistency")
     return replace(
-        context.load_options(names),
+        context.make_load_options(names),
         interpolate=not flags.on("no-interpolate"),
         normalise=not (flags.on("no-normalize") or context.flags.on("compatibility")),
         resolve_paths=not flags.on("no-path-resolution"),
@@ -88,7 +90,7 @@ def _make_load_options(context: ComposeContext, flags: Flags, names: list[str]) 
     )
 
 
-def _load(
+def _load_project(
     context: ComposeContext, flags: Flags, names: list[str], *, environment: bool = True
 ) -> Project:
     """Load the Compose project for the named services, and print its warnings."""
@@ -103,36 +105,40 @@ def _load(
 
 def _load_checked(context: ComposeContext, flags: Flags, names: list[str]) -> Project:
     """Load the Compose project and, unless `--no-consistency`, check its names."""
-    project = _load(context, flags, names)
+    project = _load_project(context, flags, names)
     if not flags.on("no-consistency"):
         check_names(project)
     return project
 
 
-def _format_project(context: ComposeContext, flags: Flags, names: list[str], kind: str) -> str:
-    """Load the project and render it in canonical form; `kind` is "json" or "yaml"."""
+def _format_project(
+    context: ComposeContext, flags: Flags, names: list[str], output_format: str
+) -> str:
+    """Load the project and render it in canonical form; `output_format` is "json" or "yaml"."""
     project = _load_checked(context, flags, names)
-    only = flags.on("lock-image-digests")
-    if only or flags.on("resolve-image-digests"):
+    digests_only = flags.on("lock-image-digests")
+    if digests_only or flags.on("resolve-image-digests"):
         project = pin_project(project, context.cli)
-    rendered = render_project(project, json=kind == "json")
-    if only:
+    rendered = render_project(project, json=output_format == "json")
+    if digests_only:
         rendered = {
             "services": {
                 name: _keep_image_only(service) for name, service in rendered["services"].items()
             }
         }
-    text = to_json(rendered) if kind == "json" else to_yaml(rendered)
+    text = to_json(rendered) if output_format == "json" else to_yaml(rendered)
     return text.replace("$", "$$")
 
 
 def _keep_image_only(service: dict[str, Any]) -> dict[str, Any]:
     """Reduce a service to its image, with any command and entrypoint set to null."""
-    nothing = {key: None for key in ("command", "entrypoint") if key in service}
-    return nothing | {key: service[key] for key in ("image",) if key in service}
+    nulls = {key: None for key in ("command", "entrypoint") if key in service}
+    return nulls | {key: service[key] for key in ("image",) if key in service}
 
 
-def _format_tree(context: ComposeContext, flags: Flags, names: list[str], kind: str) -> str:
+def _format_tree(
+    context: ComposeContext, flags: Flags, names: list[str], output_format: str
+) -> str:
     """Render the merged Compose files as JSON or YAML, without building a project."""
     loaded = load_tree(_make_load_options(context, flags, names))
     for warning in loaded.notes.warnings:
@@ -147,7 +153,7 @@ def _format_tree(context: ComposeContext, flags: Flags, names: list[str], kind: 
                 name: _keep_image_only(service or {}) for name, service in services.items()
             }
         }
-    return to_json(_sort_keys(tree)) if kind == "json" else to_yaml(tree, sort=True)
+    return to_json(_sort_keys(tree)) if output_format == "json" else to_yaml(tree, sort=True)
 
 
 def _sort_keys(value: Any) -> Any:
@@ -156,18 +162,22 @@ def _sort_keys(value: Any) -> Any:
     return [_sort_keys(element) for element in value] if isinstance(value, list) else value
 
 
-def _list_lines(context: ComposeContext, flags: Flags, names: list[str], asked: str) -> list[str]:
-    """Return the output lines for the list flag `asked`, such as "services"."""
-    if asked == "services" and flags.on("no-interpolate"):
+def _list_lines(
+    context: ComposeContext, flags: Flags, names: list[str], list_flag: str
+) -> list[str]:
+    """Return the output lines for the list flag `list_flag`, such as "services"."""
+    if list_flag == "services" and flags.on("no-interpolate"):
         return sorted(load_tree(_make_load_options(context, flags, [])).tree.get("services") or {})
-    selected = names if asked in {"profiles", "images", "environment"} else []
-    if asked == "hash" and flags.text("hash") != "*":
+    selected = names if list_flag in {"profiles", "images", "environment"} else []
+    if list_flag == "hash" and flags.text("hash") != "*":
         selected = flags.text("hash").split(",")
     # Hashes include the env files, so that they match the containers' labels.
-    project = _load(context, flags, selected, environment=asked in {"hash", "environment"})
-    every = project.all_services().values()
+    project = _load_project(
+        context, flags, selected, environment=list_flag in {"hash", "environment"}
+    )
+    all_services = project.all_services().values()
     enabled = sorted(project.list_enabled(), key=lambda service: service.name)
-    lists: dict[str, Callable[[], list[str]]] = {
+    listers: dict[str, Callable[[], list[str]]] = {
         "services": lambda: order_services(project.services),
         "volumes": lambda: sorted(project.volumes),
         "networks": lambda: sorted(project.networks),
@@ -177,11 +187,13 @@ def _list_lines(context: ComposeContext, flags: Flags, names: list[str], asked: 
             for service in enabled
             if not selected or service.name in selected
         ],
-        "profiles": lambda: sorted({profile for service in every for profile in service.profiles}),
+        "profiles": lambda: sorted(
+            {profile for service in all_services for profile in service.profiles}
+        ),
         "images": lambda: [name_image(project, service) for service in enabled],
         "environment": lambda: sorted(f"{key}={text}" for key, text in project.environment.items()),
     }
-    return lists[asked]()
+    return listers[list_flag]()
 
 
 def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) -> None:
@@ -189,32 +201,32 @@ def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) ->
     options = replace(_make_load_options(context, flags, names), interpolate=False)
     variables: dict[str, dict[str, object]] = {}
     for variable in list_variables(load_tree(options).tree):
-        kind = variable.operator[-1:]
+        operator = variable.operator[-1:]
         variables[variable.name] = {
             "Name": variable.name,
-            "DefaultValue": variable.argument if kind == "-" else "",
-            "PresenceValue": variable.argument if kind == "+" else "",
-            "Required": kind == "?",
+            "DefaultValue": variable.argument if operator == "-" else "",
+            "PresenceValue": variable.argument if operator == "+" else "",
+            "Required": operator == "?",
         }
     variables = dict(sorted(variables.items()))
     match flags.text("format"):
         case "json":
-            context.say(to_json(variables, step=4) + "\n")
+            context.println(to_json(variables, step=4) + "\n")
         case "yaml":
-            low = {
+            lowercased = {
                 name: {k.lower(): v for k, v in variable.items()}
                 for name, variable in variables.items()
             }
-            context.cli.out(to_yaml(low, step=4))
+            context.cli.out(to_yaml(lowercased, step=4))
         case _:
             rows = [["NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE"]]
             for name, row in variables.items():
                 values = (str(row[key]) for key in ("DefaultValue", "PresenceValue"))
                 rows.append([name, str(row["Required"]).lower(), *values])
-            context.cli.out(align(rows, least=COLUMN, gap=3))
+            context.cli.out(align_columns(rows, min_width=MIN_COLUMN_WIDTH, gap=3))
 
 
-CONFIG = Verb(
+CONFIG = ComposeSubcommand(
     run_compose_config,
     flags=(
         Flag("--environment", "Print environment used for interpolation."),
@@ -247,8 +259,10 @@ def pin_project(project: Project, context: Context) -> Project:
     """Return the project with every service's image named by digest. Raises EngineError."""
 
     def pin_service(service: ComposeService) -> ComposeService:
-        hooks = tuple(replace(hook, image=pin(hook.image, context)) for hook in service.pre_start)
-        return replace(service, image=pin(service.image, context), pre_start=hooks)
+        hooks = tuple(
+            replace(hook, image=pin_image(hook.image, context)) for hook in service.pre_start
+        )
+        return replace(service, image=pin_image(service.image, context), pre_start=hooks)
 
     services = {name: pin_service(service) for name, service in project.services.items()}
     jobs = {name: pin_service(job) for name, job in project.jobs.items()}
@@ -258,7 +272,7 @@ def pin_project(project: Project, context: Context) -> Project:
 def pin_tree(tree: dict[str, Any], context: Context) -> dict[str, Any]:
     """Return a file's tree with every service's image named by digest. Raises EngineError."""
     services = {
-        name: {**service, "image": pin(service["image"], context)}
+        name: {**service, "image": pin_image(service["image"], context)}
         if service and service.get("image")
         else service
         for name, service in (tree.get("services") or {}).items()
@@ -266,7 +280,7 @@ def pin_tree(tree: dict[str, Any], context: Context) -> dict[str, Any]:
     return {**tree, "services": services}
 
 
-def pin(image: str, context: Context) -> str:
+def pin_image(image: str, context: Context) -> str:
     """Return the image's canonical name pinned to its current registry digest.
 
     An existing digest is kept without a registry lookup. Raises EngineError if the lookup fails.

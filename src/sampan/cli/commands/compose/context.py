@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 PARALLEL_VARIABLE = "COMPOSE_PARALLEL_LIMIT"
 ALWAYS = "always"
 NEVER = "never"
-TRUE = frozenset({"1", "t", "true", "y", "yes", "on"})
+TRUE_VALUES = frozenset({"1", "t", "true", "y", "yes", "on"})
 
 
 class ComposeContext:
@@ -40,7 +40,7 @@ class ComposeContext:
         self.cli = cli
         self.flags = flags
         self.environment = cli.environment
-        self.say = cli.say
+        self.println = cli.println
         self.err = cli.err
         self._projects: dict[tuple[tuple[str, ...], bool, bool], Project] = {}
         self._warnings: list[str] = []
@@ -56,15 +56,15 @@ class ComposeContext:
         """Return the environment plus the project's `.env`, for `-e NAME` and COMPOSE_ settings."""
         from sampan.compose.load.files import FileChoices
 
-        given = FileChoices(**self._read_file_choices())
+        choices = FileChoices(**self._read_file_choices())
         try:
-            return given.add_variables(self.environment, given.files)
+            return choices.add_variables(self.environment, choices.files)
         except SampanError:
             return self.environment  # the error is reported when the files are loaded
 
-    def is_set(self, name: str) -> bool:
+    def is_env_true(self, name: str) -> bool:
         """Return whether a COMPOSE_ variable is true."""
-        return self.variables.get(name, "").lower() in TRUE
+        return self.variables.get(name, "").lower() in TRUE_VALUES
 
     def _read_file_choices(self) -> dict[str, Any]:
         return {
@@ -74,7 +74,9 @@ class ComposeContext:
             "environment": self.environment,
         }
 
-    def load_options(self, names: Sequence[str] = (), *, needed: bool = True) -> LoadOptions:
+    def make_load_options(
+        self, names: Sequence[str] = (), *, with_dependencies: bool = True
+    ) -> LoadOptions:
         """Build the options to load the named services, by default with their dependencies."""
         from sampan.compose.load.load import LoadOptions
 
@@ -83,20 +85,24 @@ class ComposeContext:
             project_name=self.flags.text("project-name"),
             profiles=self.flags.items("profile"),
             services=names,
-            dependencies=needed,
+            dependencies=with_dependencies,
             all_resources=self.flags.on("all-resources"),
-            stdin=self._stdin if "-" in self.flags.items("file") else None,
+            stdin=self._stdin_text if "-" in self.flags.items("file") else None,
         )
 
     @cached_property
-    def _stdin(self) -> str:
+    def _stdin_text(self) -> str:
         """Return the Compose file's text from stdin, read only once."""
         from sampan.compose.load.text import read_yaml_text
 
         return read_yaml_text(sys.stdin.buffer.read(), "-")
 
-    def project(
-        self, names: Sequence[str] = (), *, needed: bool = True, complete: bool = True
+    def get_project(
+        self,
+        names: Sequence[str] = (),
+        *,
+        with_dependencies: bool = True,
+        read_env_files: bool = True,
     ) -> Project:
         """Load the project with the named services, by default with their dependencies.
 
@@ -107,11 +113,11 @@ class ComposeContext:
         from sampan.compose.model.label_checks import list_deploy_warnings
         from sampan.lib.records import replace
 
-        key = (tuple(names), needed, complete)
+        key = (tuple(names), with_dependencies, read_env_files)
         if key not in self._projects:
-            options = self.load_options(names, needed=needed)
-            project = load_project(replace(options, resolve_environment=complete))
-            if self.flags.on("compatibility") or self.is_set("COMPOSE_COMPATIBILITY"):
+            options = self.make_load_options(names, with_dependencies=with_dependencies)
+            project = load_project(replace(options, resolve_environment=read_env_files))
+            if self.flags.on("compatibility") or self.is_env_true("COMPOSE_COMPATIBILITY"):
                 project = replace(project, separator="_")
             self._projects[key] = project
             if len(self._projects) == 1:
@@ -119,7 +125,9 @@ class ComposeContext:
                     self.warn(warning)
         return self._projects[key]
 
-    def project_if_any(self, names: Sequence[str] = (), *, needed: bool = True) -> Project | None:
+    def find_project(
+        self, names: Sequence[str] = (), *, with_dependencies: bool = True
+    ) -> Project | None:
         """Load the project, or return None if only its name is known.
 
         That is the case with `-p` but no `-f`, and with COMPOSE_PROJECT_NAME if the files can't be
@@ -128,21 +136,23 @@ class ComposeContext:
         if self.flags.text("project-name") and not self.flags.items("file"):
             return None
         try:
-            return self.project(names, needed=needed, complete=False)
+            return self.get_project(
+                names, with_dependencies=with_dependencies, read_env_files=False
+            )
         except SampanError:
-            if self._get_given_name():
+            if self._get_explicit_name():
                 return None
             raise
 
-    def _get_given_name(self) -> str:
+    def _get_explicit_name(self) -> str:
         """Return the project name from the flag or COMPOSE_PROJECT_NAME, or ""."""
-        named = self.flags.text("project-name")
-        return (named or self.variables.get("COMPOSE_PROJECT_NAME", "")).lower()
+        name = self.flags.text("project-name")
+        return (name or self.variables.get("COMPOSE_PROJECT_NAME", "")).lower()
 
-    def project_name(self) -> str:
+    def get_project_name(self) -> str:
         """Return the project's name, loading the Compose files unless `-p` is given without `-f`."""
-        project = self.project_if_any()
-        return project.name if project else self._get_given_name()
+        project = self.find_project()
+        return project.name if project else self._get_explicit_name()
 
     @property
     def dry_run(self) -> bool:
@@ -154,33 +164,33 @@ class ComposeContext:
 
         Raises Exit if COMPOSE_PARALLEL_LIMIT is not an integer.
         """
-        given = self.flags.number("parallel")
+        limit = self.flags.number("parallel")
         if not self.flags.given("parallel"):
             text = self.variables.get(PARALLEL_VARIABLE, "")
             if text and not text.lstrip("-").isdecimal():
                 raise Exit(1, f'{PARALLEL_VARIABLE} must be an integer (found: "{text}")')
-            given = int(text or -1)
-        return max(given, 0)
+            limit = int(text or -1)
+        return max(limit, 0)
 
-    def colours(self, descriptor: int) -> bool:
+    def should_use_colour(self, fd: int) -> bool:
         """Return whether escape sequences may be written to a descriptor."""
 
-        wanted = self.flags.text("ansi")
+        mode = self.flags.text("ansi")
         if not self.flags.given("ansi"):
-            wanted = self.variables.get("COMPOSE_ANSI", wanted)
-        if wanted == ALWAYS:
+            mode = self.variables.get("COMPOSE_ANSI", mode)
+        if mode == ALWAYS:
             return True
-        if wanted == NEVER or self.flags.on("no-ansi") or self.environment.get("NO_COLOR"):
+        if mode == NEVER or self.flags.on("no-ansi") or self.environment.get("NO_COLOR"):
             return False
-        return os.isatty(descriptor)
+        return os.isatty(fd)
 
-    def display(self, title: str = "Running") -> StepDisplay:
+    def open_display(self, title: str = "Running") -> StepDisplay:
         """Return a context manager that shows progress, by default on standard error."""
         from sampan.cli.commands.compose.display import make_display
 
-        on_output = self.environment.get("COMPOSE_STATUS_STDOUT", "").lower() in TRUE
-        out = sys.stdout if on_output else sys.stderr
-        coloured = self.colours(out.fileno())
+        use_stdout = self.environment.get("COMPOSE_STATUS_STDOUT", "").lower() in TRUE_VALUES
+        out = sys.stdout if use_stdout else sys.stderr
+        coloured = self.should_use_colour(out.fileno())
         return make_display(self.progress, title, out, coloured=coloured)
 
     @property
@@ -200,6 +210,6 @@ class ComposeContext:
             self._log("debug", text)
 
     def _log(self, level: str, text: str) -> None:
-        moment = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+        timestamp = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
         quoted = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-        self.cli.err(f'time="{moment}" level={level} msg="{quoted}"\n')
+        self.cli.err(f'time="{timestamp}" level={level} msg="{quoted}"\n')

@@ -23,9 +23,10 @@ if TYPE_CHECKING:
     from sampan.lib.text.flags import Flags
 
 PULL_POLICIES = frozenset({"always", "missing", "never", "build", "policy", ""})
-RECORDED = {"compose up": "up", "compose scale": "scale"}  # names in the project's history
-REMOVE_ORPHANS = "COMPOSE_REMOVE_ORPHANS"
-IGNORE_ORPHANS = "COMPOSE_IGNORE_ORPHANS"
+# Names in the project's history.
+HISTORY_COMMAND_NAMES = {"compose up": "up", "compose scale": "scale"}
+REMOVE_ORPHANS_VARIABLE = "COMPOSE_REMOVE_ORPHANS"
+IGNORE_ORPHANS_VARIABLE = "COMPOSE_IGNORE_ORPHANS"
 
 SHARED_FLAGS = (
     Flag("--build", "Build images before starting containers"),
@@ -45,7 +46,7 @@ SHARED_FLAGS = (
 )
 
 
-def parse_counts(items: Sequence[str]) -> dict[str, int]:
+def parse_scale_args(items: Sequence[str]) -> dict[str, int]:
     """Parse SERVICE=NUM items. Raises Exit."""
     counts = {}
     for item in items:
@@ -60,16 +61,18 @@ def parse_counts(items: Sequence[str]) -> dict[str, int]:
 
 def should_remove_orphans(context: ComposeContext, flags: Flags) -> bool:
     """Return `--remove-orphans` if it is given, else COMPOSE_REMOVE_ORPHANS."""
-    given = flags.given("remove-orphans")
-    return flags.on("remove-orphans") if given else context.is_set(REMOVE_ORPHANS)
+    is_explicit = flags.given("remove-orphans")
+    return (
+        flags.on("remove-orphans") if is_explicit else context.is_env_true(REMOVE_ORPHANS_VARIABLE)
+    )
 
 
 def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str]) -> UpOptions:
     """Convert the flags to UpOptions. Raises Exit for conflicting or invalid flags."""
     if flags.on("force-recreate") and flags.on("no-recreate"):
         raise Exit(1, "--force-recreate and --no-recreate are incompatible")
-    renewed = flags.on("renew-anon-volumes")
-    if renewed and flags.on("no-recreate"):
+    renew_volumes = flags.on("renew-anon-volumes")
+    if renew_volumes and flags.on("no-recreate"):
         raise Exit(1, "--no-recreate and --renew-anon-volumes are incompatible")
     if flags.on("build") and flags.on("no-build"):
         raise Exit(1, "--build and --no-build are incompatible")
@@ -77,13 +80,13 @@ def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str])
     if pull not in PULL_POLICIES:
         raise Exit(1, f'invalid --pull option "{pull}"')
     policy = Recreate.DIVERGED
-    if flags.on("force-recreate") or renewed:
+    if flags.on("force-recreate") or renew_volumes:
         policy = Recreate.FORCE
     elif flags.on("no-recreate"):
         policy = Recreate.NEVER
-    needed = Recreate.NEVER if policy is Recreate.NEVER else Recreate.DIVERGED
+    dependency_policy = Recreate.NEVER if policy is Recreate.NEVER else Recreate.DIVERGED
     if flags.on("always-recreate-deps"):
-        needed = Recreate.FORCE
+        dependency_policy = Recreate.FORCE
     return UpOptions(
         images=ImageChoice(
             pull="" if pull == "policy" else pull,
@@ -93,7 +96,7 @@ def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str])
         plan=PlanOptions(
             selected=frozenset(names),
             recreate=policy,
-            recreate_dependencies=needed,
+            recreate_dependencies=dependency_policy,
             remove_orphans=should_remove_orphans(context, flags),
             recreate_volumes=flags.on("yes"),
             start=not flags.on("no-start"),
@@ -103,67 +106,80 @@ def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str])
         apply=ApplyOptions(
             stop_timeout_s=flags.number("timeout") if flags.given("timeout") else None,
             wait_timeout_s=flags.number("wait-timeout"),
-            renew_volumes=renewed,
+            renew_volumes=renew_volumes,
             parallel=context.parallel,
-            command=RECORDED.get(context.cli.words, ""),
+            command=HISTORY_COMMAND_NAMES.get(context.cli.command_name, ""),
         ),
     )
 
 
 def load_scaled_project(
-    context: ComposeContext, flags: Flags, names: Sequence[str], *, needed: bool = True
+    context: ComposeContext, flags: Flags, names: Sequence[str], *, with_dependencies: bool = True
 ) -> Project:
     """Load the project with the replica counts of `--scale` applied."""
-    return scale_services(context.project(names, needed=needed), parse_counts(flags.items("scale")))
+    return scale_services(
+        context.get_project(names, with_dependencies=with_dependencies),
+        parse_scale_args(flags.items("scale")),
+    )
 
 
 def make_convergence(
-    context: ComposeContext, project: Project, display: StepDisplay, wanted: UpOptions, flags: Flags
+    context: ComposeContext,
+    project: Project,
+    display: StepDisplay,
+    options: UpOptions,
+    flags: Flags,
 ) -> Convergence:
     """Create the object that brings a project's containers to their desired state."""
     from sampan.cli.commands.compose.image_provider import CliImages
 
     check_names(project)
-    quiet, quiet_build = (flags.on("quiet") or flags.on(f"quiet-{of}") for of in ("pull", "build"))
+    quiet, quiet_build = (
+        flags.on("quiet") or flags.on(f"quiet-{step}") for step in ("pull", "build")
+    )
     images = CliImages(context, project, display, quiet=quiet, quiet_build=quiet_build)
-    return Convergence(context.api, project, display, images, wanted)
+    return Convergence(context.api, project, display, images, options)
 
 
 def converge(
-    context: ComposeContext, project: Project, display: StepDisplay, wanted: UpOptions, flags: Flags
+    context: ComposeContext,
+    project: Project,
+    display: StepDisplay,
+    options: UpOptions,
+    flags: Flags,
 ) -> Apply:
     """Plan and apply the desired state, and return the Apply, which tracks the containers."""
-    apply, plan = make_convergence(context, project, display, wanted, flags).plan()
+    apply, plan = make_convergence(context, project, display, options, flags).plan()
     print_warnings(context, plan)
     apply.run(plan)
     return apply
 
 
-def print_dry_run(context: ComposeContext, project: Project, choices: UpOptions) -> int:
+def print_dry_run(context: ComposeContext, project: Project, options: UpOptions) -> int:
     """Print the plan without changing anything; return 0 if there is nothing to do, else 2."""
-    with context.display() as display:
-        foreseen = make_convergence(context, project, display, choices, Flags(())).foresee()
-    for action in (*foreseen.images, *foreseen.plan.actions):
-        context.say(str(action))
-    for line in foreseen.plan.forecast:
-        context.say(line)
+    with context.open_display() as display:
+        preview = make_convergence(context, project, display, options, Flags(())).foresee()
+    for action in (*preview.images, *preview.plan.actions):
+        context.println(str(action))
+    for line in preview.plan.forecast:
+        context.println(line)
     missing = [job.name for job in project.jobs.values() if job.schedule]
     if missing:
         from sampan.cli.commands.compose.jobs import ProjectJobs
 
-        there = ProjectJobs(context, project.name).list_keys(needed=True)
-        missing = [key for key in missing if key not in there]
+        existing = ProjectJobs(context, project.name).list_keys(required=True)
+        missing = [key for key in missing if key not in existing]
     for key in missing:
-        context.say(f"create   job       {project.name}.{key}: it doesn't exist")
-    print_warnings(context, foreseen.plan)
-    return CHANGES_STATUS if foreseen.images or foreseen.plan.changes or missing else 0
+        context.println(f"create   job       {project.name}.{key}: it doesn't exist")
+    print_warnings(context, preview.plan)
+    return CHANGES_STATUS if preview.images or preview.plan.changes or missing else 0
 
 
 def print_warnings(context: ComposeContext, plan: ProjectPlan) -> None:
     """Print the plan's warnings, and warn about orphans unless COMPOSE_IGNORE_ORPHANS is set."""
     for warning in plan.warnings:
         context.warn(warning)
-    if plan.orphans and not context.is_set(IGNORE_ORPHANS):
+    if plan.orphans and not context.is_env_true(IGNORE_ORPHANS_VARIABLE):
         names = " ".join(container.name for container in plan.orphans)
         context.warn(
             f"Found orphan containers ([{names}]) for this project. If you removed or renamed "

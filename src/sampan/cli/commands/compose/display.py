@@ -18,14 +18,14 @@ from sampan.compose.apply.progress import StepEvent, StepPhase
 from sampan.lib.jsontext import encode
 from sampan.lib.records import LightRecord
 
-REDRAW_S = 0.1
+REDRAW_INTERVAL_S = 0.1
 SPINNER = "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏"
 GREEN = "\033[32m"
 RED = "\033[31m"
 YELLOW = "\033[33m"
 BLUE = "\033[34m"
 RESET = "\033[0m"
-MARKS = {
+PHASE_SYMBOLS = {
     StepPhase.DONE: ("✔", GREEN),
     StepPhase.WARNING: ("!", YELLOW),
     StepPhase.ERROR: ("✘", RED),
@@ -76,7 +76,7 @@ class PlainProgress(StepDisplay):
         return f" {event.subject} {event.text} {detail}"
 
 
-class Json(PlainProgress):
+class JsonProgress(PlainProgress):
     """One JSON object for each event."""
 
     def _format(self, event: StepEvent) -> str:
@@ -101,13 +101,13 @@ class TerminalProgress(StepDisplay):
         self._out = out
         self._title = title
         self._columns = columns
-        self._most = max(rows - 2, 3)
+        self._max_rows = max(rows - 2, 3)
         self._rows: dict[str, _Row] = {}
         self._lock = Lock()
-        self._drawn = 0
+        self._drawn_lines = 0
         self._paused = False
         self._frame = 0
-        self._ended = Flag()
+        self._closed = Flag()
         self._thread = Thread(target=self._draw_until_closed, daemon=True)
 
     def __enter__(self) -> Self:
@@ -123,7 +123,7 @@ class TerminalProgress(StepDisplay):
             row.ended_s = 0.0 if event.phase is StepPhase.WORKING else now_s
 
     def __exit__(self, *_failure: object) -> None:
-        self._ended.set()
+        self._closed.set()
         self._thread.join()
         self._draw()
 
@@ -138,10 +138,10 @@ class TerminalProgress(StepDisplay):
         finally:
             with self._lock:
                 self._paused = False
-                self._drawn = 0
+                self._drawn_lines = 0
 
     def _draw_until_closed(self) -> None:
-        while not self._ended.wait(REDRAW_S):
+        while not self._closed.wait(REDRAW_INTERVAL_S):
             self._draw()
 
     def _draw(self) -> None:
@@ -149,55 +149,57 @@ class TerminalProgress(StepDisplay):
             if self._paused or not self._rows:
                 return
             lines = self._format_lines()
-            up = f"\033[{self._drawn}A" if self._drawn else ""
+            up = f"\033[{self._drawn_lines}A" if self._drawn_lines else ""
             body = "".join(f"\033[2K{line}\n" for line in lines)
             self._out.write(f"{up}\r\033[?25l{body}\033[J\033[?25h")
             self._out.flush()
-            self._drawn = len(lines)
+            self._drawn_lines = len(lines)
             self._frame += 1
 
     def _format_lines(self) -> list[str]:
         done = sum(row.event.phase is not StepPhase.WORKING for row in self._rows.values())
-        head = f"[+] {self._title} {done}/{len(self._rows)}"
+        header = f"[+] {self._title} {done}/{len(self._rows)}"
         if done == len(self._rows):
-            head = f"{BLUE}{head}{RESET}"
+            header = f"{BLUE}{header}{RESET}"
         width = max(len(subject) for subject in self._rows)
-        shown = list(self._rows.items())
-        if len(shown) > self._most:
-            busy = [item for item in shown if item[1].event.phase is StepPhase.WORKING]
-            rest = [item for item in shown if item[1].event.phase is not StepPhase.WORKING]
-            shown = (busy + rest[::-1])[: self._most]
-        return [head, *(self._format_line(subject, row, width) for subject, row in shown)]
+        visible = list(self._rows.items())
+        if len(visible) > self._max_rows:
+            busy = [item for item in visible if item[1].event.phase is StepPhase.WORKING]
+            finished = [item for item in visible if item[1].event.phase is not StepPhase.WORKING]
+            visible = (busy + finished[::-1])[: self._max_rows]
+        return [header, *(self._format_line(subject, row, width) for subject, row in visible)]
 
     def _format_line(self, subject: str, row: _Row, width: int) -> str:
         event = row.event
-        mark, colour = MARKS.get(event.phase, (SPINNER[self._frame % len(SPINNER)], YELLOW))
-        passed_s = (row.ended_s or time.monotonic()) - row.began_s
+        symbol, colour = PHASE_SYMBOLS.get(
+            event.phase, (SPINNER[self._frame % len(SPINNER)], YELLOW)
+        )
+        elapsed_s = (row.ended_s or time.monotonic()) - row.began_s
         text = f" {format_event(event)}"
-        time_text = f" {passed_s:.1f}s "
-        room = max(self._columns - width - len(time_text) - 5, 8)
-        if len(text) > room:
-            text = text[: room - 3] + "..."
-        shade = colour if event.phase is not StepPhase.WORKING else GREEN
+        time_text = f" {elapsed_s:.1f}s "
+        text_width = max(self._columns - width - len(time_text) - 5, 8)
+        if len(text) > text_width:
+            text = text[: text_width - 3] + "..."
+        text_colour = colour if event.phase is not StepPhase.WORKING else GREEN
         return (
-            f" {colour}{mark}{RESET} {subject.ljust(width)} {shade}{text}{RESET}"
+            f" {colour}{symbol}{RESET} {subject.ljust(width)} {text_colour}{text}{RESET}"
             f" {BLUE}{time_text}{RESET}"
         )
 
 
-def make_display(kind: str, title: str, out: TextIO, *, coloured: bool) -> StepDisplay:
+def make_display(mode: str, title: str, out: TextIO, *, coloured: bool) -> StepDisplay:
     """Return the display for a `--progress` value. Raises Exit for an unknown one."""
-    if kind in {"auto", ""}:
-        kind = "tty" if coloured and out.isatty() else "plain"
-    if kind == "tty" and coloured:
+    if mode in {"auto", ""}:
+        mode = "tty" if coloured and out.isatty() else "plain"
+    if mode == "tty" and coloured:
         from sampan.cli.terminal import get_size
 
         rows, columns = get_size(out.fileno())
         return TerminalProgress(out, title, columns=columns or 80, rows=rows or 25)
-    if kind in {"plain", "tty"}:
+    if mode in {"plain", "tty"}:
         return PlainProgress(out)
-    if kind in {"json", "rawjson"}:
-        return Json(out)
-    if kind in {"quiet", "none"}:
+    if mode in {"json", "rawjson"}:
+        return JsonProgress(out)
+    if mode in {"quiet", "none"}:
         return StepDisplay()
-    raise Exit(1, f'unsupported --progress value "{kind}"')
+    raise Exit(1, f'unsupported --progress value "{mode}"')

@@ -3,7 +3,7 @@
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import should_remove_orphans
-from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
+from sampan.cli.commands.compose.main import CHANGES_STATUS, ComposeSubcommand
 from sampan.cli.commands.compose.selection import check_services
 from sampan.compose.apply.lifecycle import ProjectContainerVerbs
 from sampan.compose.model.model import Project
@@ -29,8 +29,8 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
     if images not in {"", ALL, LOCAL}:
         raise Exit(1, f'invalid value for --rmi: "{images}"')
     check_services(context, names)
-    project = context.project_if_any()
-    name = context.project_name()
+    project = context.find_project()
+    name = context.get_project_name()
     options = DownOptions(
         services=frozenset(names),
         volumes=flags.on("volumes"),
@@ -41,38 +41,38 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
     )
     if not context.dry_run:
         _remove_jobs(context, project, options)
-    selection = context.project_if_any(names, needed=False) if names else project
+    selection = context.find_project(names, with_dependencies=False) if names else project
     plan = plan_down(selection, find_present(context.api, name, selection, options), options)
     if context.dry_run:
         for action in plan.actions:
-            context.say(str(action))
+            context.println(str(action))
         return CHANGES_STATUS if plan.changes else 0
     if not plan.actions and not names and project is None:
         context.warn(f'Warning: No resource found to remove for project "{name}".')
-    with context.display() as display:
-        verbs = ProjectContainerVerbs(context.api, display, project, options.timeout_s)
-        Down(verbs, options).run(plan)
+    with context.open_display() as display:
+        operations = ProjectContainerVerbs(context.api, display, project, options.timeout_s)
+        Down(operations, options).run(plan)
     return 0
 
 
 def _remove_jobs(context: ComposeContext, project: Project | None, options: DownOptions) -> None:
     """Remove the scheduled jobs that `down` covers, first, so that they start nothing new."""
-    has_some = project is None or any(
+    may_have_jobs = project is None or any(
         service.schedule for service in project.all_services().values()
     )
-    if not (has_some or options.remove_orphans):
+    if not (may_have_jobs or options.remove_orphans):
         return
     from sampan.cli.commands.compose.jobs import ProjectJobs
 
-    jobs = ProjectJobs(context, context.project_name())
-    for key in jobs.list_keys(needed=False):
+    jobs = ProjectJobs(context, context.get_project_name())
+    for key in jobs.list_keys(required=False):
         is_orphan = project is not None and key not in project.all_services()
         if is_selected(project, key, options) or (is_orphan and options.remove_orphans):
-            with context.display() as display:
+            with context.open_display() as display:
                 jobs.remove(key, display)
 
 
-DOWN = Verb(
+DOWN = ComposeSubcommand(
     run_compose_down,
     "[OPTIONS] [SERVICES]",
     flags=(

@@ -4,7 +4,7 @@ import time
 from typing import Any
 
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.cli.commands.compose.selection import check_services
 from sampan.client.api import encode_filters
 from sampan.compose.model.labels import ONEOFF, PROJECT, SERVICE
@@ -14,20 +14,24 @@ from sampan.lib.units import NANOS
 
 Event = dict[str, Any]
 
-HIDDEN = "com.docker.compose."
+COMPOSE_LABEL_PREFIX = "com.docker.compose."
 
 
 def _list_public_attributes(event: Event) -> dict[str, str]:
     """Return the event's attributes, sorted, without Compose's own labels."""
     attributes = (event.get("Actor") or {}).get("Attributes") or {}
-    return {key: value for key, value in sorted(attributes.items()) if not key.startswith(HIDDEN)}
+    return {
+        key: value
+        for key, value in sorted(attributes.items())
+        if not key.startswith(COMPOSE_LABEL_PREFIX)
+    }
 
 
 def _format_json(event: Event) -> str:
     actor = event.get("Actor") or {}
     attributes = actor.get("Attributes") or {}
     nanos = int(event.get("timeNano") or 0)
-    moment = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(nanos // NANOS))
+    timestamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(nanos // NANOS))
     fraction = f".{nanos % NANOS:09d}".rstrip("0").rstrip(".")
     return encode(
         {
@@ -35,7 +39,7 @@ def _format_json(event: Event) -> str:
             "attributes": _list_public_attributes(event),
             "id": actor.get("ID", ""),
             "service": attributes.get(SERVICE, ""),
-            "time": f"{moment}{fraction}Z",
+            "time": f"{timestamp}{fraction}Z",
             "type": "container",
         }
     )
@@ -43,14 +47,14 @@ def _format_json(event: Event) -> str:
 
 def _format_line(event: Event) -> str:
     nanos = int(event.get("timeNano") or 0)
-    moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(nanos // NANOS))
-    identity = (event.get("Actor") or {}).get("ID", "")
+    timestamp = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(nanos // NANOS))
+    container_id = (event.get("Actor") or {}).get("ID", "")
     pairs = ", ".join(f"{key}={value}" for key, value in _list_public_attributes(event).items())
     micros = nanos % NANOS // 1000
-    return f"{moment}.{micros:06d} container {event.get('Action', '')} {identity} ({pairs})"
+    return f"{timestamp}.{micros:06d} container {event.get('Action', '')} {container_id} ({pairs})"
 
 
-def _is_wanted(event: Event, names: list[str]) -> bool:
+def _is_selected(event: Event, names: list[str]) -> bool:
     """Return whether the event belongs to a selected service (default: all), excluding one-offs."""
     attributes = (event.get("Actor") or {}).get("Attributes") or {}
     if attributes.get(ONEOFF) == "True":
@@ -59,17 +63,17 @@ def _is_wanted(event: Event, names: list[str]) -> bool:
 
 
 def run_compose_events(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    from sampan.cli.commands.system.events import read_times
+    from sampan.cli.commands.system.events import read_time_query
 
     check_services(context, names)
-    filters = {"label": [f"{PROJECT}={context.project_name()}"], "type": ["container"]}
-    response = context.api.events(encode_filters(filters) + read_times(flags))
+    filters = {"label": [f"{PROJECT}={context.get_project_name()}"], "type": ["container"]}
+    response = context.api.events(encode_filters(filters) + read_time_query(flags))
     for event in context.cli.client.objects(response):
-        if _is_wanted(event, names):
-            context.say(_format_json(event) if flags.on("json") else _format_line(event))
+        if _is_selected(event, names):
+            context.println(_format_json(event) if flags.on("json") else _format_line(event))
 
 
-EVENTS = Verb(
+EVENTS = ComposeSubcommand(
     run_compose_events,
     flags=(
         Flag("--json", "Output events as a stream of json objects"),

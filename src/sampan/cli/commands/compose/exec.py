@@ -2,23 +2,25 @@
 
 import sys
 
-from sampan.cli.attachment import Detached, ExitWait, stay_attached
+from sampan.cli.attachment import Detached, ExitWait, attach_and_wait
 from sampan.cli.command import check_terminal
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.main import INDEX, Verb
-from sampan.cli.commands.compose.selection import find_running_container
+from sampan.cli.commands.compose.main import INDEX_FLAG, ComposeSubcommand
+from sampan.cli.commands.compose.selection import get_running_container
 from sampan.cli.commands.containers.exec import run_process
 from sampan.lib.text.flags import Flag, Flags
 
 
-def run_compose_exec(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_exec(context: ComposeContext, flags: Flags, args: list[str]) -> int:
     """Run a command in a service's container, and return its exit status, or 0 on detach."""
-    service, *command = words
-    container = find_running_container(context, service, flags.number("index"))
+    service, *command = args
+    container = get_running_container(context, service, flags.number("index"))
     detach = flags.on("detach")
     tty = sys.stdout.isatty() and sys.stdin.isatty() and not flags.on("no-tty") and not detach
-    known = context.variables
-    env = [f"{item}={known[item]}" if item in known else item for item in flags.items("env")]
+    variables = context.variables
+    env = [
+        f"{item}={variables[item]}" if item in variables else item for item in flags.items("env")
+    ]
     request: dict[str, object] = {"Cmd": command, "Env": env, "Tty": tty}
     try:
         return run_process(context.cli.client, container.id, flags, request)
@@ -26,24 +28,24 @@ def run_compose_exec(context: ComposeContext, flags: Flags, words: list[str]) ->
         return 0
 
 
-def run_compose_attach(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_attach(context: ComposeContext, flags: Flags, args: list[str]) -> int:
     """Attach to a service's container, and return its exit status, or 0 on detach."""
 
-    container = find_running_container(context, words[0], flags.number("index"))
+    container = get_running_container(context, args[0], flags.number("index"))
     client = context.cli.client
     config = client.get(f"/containers/{container.id}/json")["Config"]
     tty = bool(config["Tty"])
     stdin = bool(config["OpenStdin"]) and not flags.on("no-stdin")
     check_terminal(stdin and tty)
     try:
-        return stay_attached(
+        return attach_and_wait(
             client,
             container.id,
             ("stderr", "stdin", "stdout") if stdin else ("stderr", "stdout"),
             lambda _waiting: None,
             tty=tty,
             signals=flags.on("sig-proxy") and not tty,
-            waiting=ExitWait(client, container.id, condition=""),
+            exit_wait=ExitWait(client, container.id, condition=""),
             detach_keys=flags.text("detach-keys"),
             redraw=True,
         )
@@ -51,13 +53,13 @@ def run_compose_attach(context: ComposeContext, flags: Flags, words: list[str]) 
         return 0
 
 
-EXEC = Verb(
+EXEC = ComposeSubcommand(
     run_compose_exec,
     "[OPTIONS] SERVICE COMMAND [ARGS...]",
     flags=(
         Flag("-d, --detach", "Detached mode: Run command in the background"),
         Flag("-e, --env stringArray", "Set environment variables"),
-        INDEX,
+        INDEX_FLAG,
         Flag("-i, --interactive", "Keep STDIN open", default=True, hidden=True),
         Flag("-T, --no-tty", "Disable pseudo-TTY allocation"),
         Flag("--no-TTY", "Same as -T", hidden=True, stands_for="no-tty"),
@@ -66,18 +68,18 @@ EXEC = Verb(
         Flag("-u, --user string", "Run the command as this user"),
         Flag("-w, --workdir string", "Path to workdir directory for this command"),
     ),
-    least=2,
+    min_args=2,
     interspersed=False,
 )
-ATTACH = Verb(
+ATTACH = ComposeSubcommand(
     run_compose_attach,
     "[OPTIONS] SERVICE",
     flags=(
         Flag("--detach-keys string", "Override the key sequence for detaching"),
-        INDEX,
+        INDEX_FLAG,
         Flag("--no-stdin", "Do not attach STDIN"),
         Flag("--sig-proxy", "Proxy all received signals to the process", default=True),
     ),
-    least=1,
-    most=1,
+    min_args=1,
+    max_args=1,
 )

@@ -16,7 +16,7 @@ from threading import Thread
 from types import FrameType
 
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.main import INTERRUPTED
+from sampan.cli.commands.compose.main import INTERRUPTED_STATUS
 from sampan.cli.commands.compose.releases.deploy import Deployment
 from sampan.client.api import Hijacked
 from sampan.compose.api import Query
@@ -40,12 +40,12 @@ from sampan.compose.plan.observe import ObservedContainer, list_containers, stri
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flags
 
-GRACE_S = 0.7  # in a manual restart, the start event immediately follows the exit
-JOIN_S = 2.0
-CHUNK = 65536
+RESTART_GRACE_S = 0.7  # in a manual restart, the start event immediately follows the exit
+JOIN_TIMEOUT_S = 2.0
+CHUNK_BYTES = 65536
 
 
-class Foreground:
+class AttachedUp:
     """One attached `compose up` invocation."""
 
     def __init__(
@@ -53,41 +53,44 @@ class Foreground:
         context: ComposeContext,
         flags: Flags,
         project: Project,
-        choices: UpOptions,
+        options: UpOptions,
         names: Sequence[str],
     ) -> None:
         self._context = context
         self._flags = flags
         self._project = project
-        self._choices = choices
-        self._names = {
+        self._options = options
+        self._named_services = {
             name for name in project.services if any(fnmatchcase(name, n) for n in names)
         }
-        self._shown = self._list_attached_services()
-        self._watched = self._names or self._shown or frozenset(project.services)
-        coloured = context.colours(1) and not flags.on("no-color")
+        self._attached_services = self._list_attached_services()
+        self._watched_services = (
+            self._named_services or self._attached_services or frozenset(project.services)
+        )
+        coloured = context.should_use_colour(1) and not flags.on("no-color")
         prefixed = not flags.on("no-log-prefix")
         self._printer = LogPrinter(sys.stdout, sys.stderr, coloured=coloured, prefixed=prefixed)
         self._monitor = ProjectMonitor(context.api, project.name)
-        self._live: dict[str, str] = {}  # running watched containers: ID -> service
+        self._running: dict[str, str] = {}  # running watched containers: ID -> service
         self._readers: dict[str, OutputThread] = {}
-        self._awaited: set[str] = set()  # attached to, and about to be started
-        self._ends: dict[str, str] = {}  # container ID -> last exit time, where its log resumes
+        self._pending_starts: set[str] = set()  # attached to, and about to be started
+        # Container ID -> last exit time, where its log resumes.
+        self._exit_times: dict[str, str] = {}
         self._short_names: dict[str, str] = {}
         self._diagnosed: set[str] = set()  # services whose failure was already diagnosed
         self._status = 0
-        self._chosen_status: int | None = None  # None until that service exits
+        self._exit_code_from_status: int | None = None  # None until that service exits
 
     def _list_attached_services(self) -> set[str]:
         """Return the services whose output is shown."""
         services = self._project.services
-        chosen = set(self._flags.items("attach")) or self._names or set(services)
+        selected = set(self._flags.items("attach")) or self._named_services or set(services)
         if self._flags.on("attach-dependencies"):
-            chosen = set(services)
-        chosen -= set(self._flags.items("no-attach"))
+            selected = set(services)
+        selected -= set(self._flags.items("no-attach"))
         return {
             name
-            for name in chosen
+            for name in selected
             if name in services
             and (services[name].attach is not False or name in self._flags.items("attach"))
         }
@@ -97,10 +100,10 @@ class Foreground:
 
         Ctrl-C or SIGTERM stops the containers and returns 130.
         """
-        deployment = Deployment(self._context, self._project, self._choices, self._flags)
-        previous = signal.signal(signal.SIGTERM, _interrupt)
+        deployment = Deployment(self._context, self._project, self._options, self._flags)
+        previous = signal.signal(signal.SIGTERM, _raise_interrupt)
         try:
-            with self._context.display() as display:
+            with self._context.open_display() as display:
                 apply, plan = deployment.run(display, _select_before_attach)
             if _is_rolling(plan):  # everything is already started: updates wait for dependencies
                 plan = ProjectPlan()
@@ -108,16 +111,16 @@ class Foreground:
                 apply.containers = ProjectContainers(
                     container for container in containers if container.alive
                 )
-            self._follow(apply, plan)
+            self._attach_and_start(apply, plan)
         except KeyboardInterrupt:
             self._stop_gracefully("Gracefully Stopping... press Ctrl+C again to force")
-            return INTERRUPTED
+            return INTERRUPTED_STATUS
         finally:
             signal.signal(signal.SIGTERM, previous)
             self._monitor.close()
-        return self._status if self._chosen_status is None else self._chosen_status
+        return self._status if self._exit_code_from_status is None else self._exit_code_from_status
 
-    def _follow(self, apply: Apply, plan: ProjectPlan) -> None:
+    def _attach_and_start(self, apply: Apply, plan: ProjectPlan) -> None:
         """Attach to the containers, start them, and wait until they exit."""
         members = [m for replicas in apply.containers.members().values() for m in replicas]
         members = [member for member in members if member.service in self._project.services]
@@ -125,42 +128,44 @@ class Foreground:
             member.id: strip_project(member.name, self._project.name) for member in members
         }
         self._monitor.listen()
-        watch = self._begin_watch()
+        start_watcher = self._prepare_watcher()
         self._attach(members)
-        self._live = {m.id: m.service for m in members if m.service in self._watched}
+        self._running = {m.id: m.service for m in members if m.service in self._watched_services}
         starts = _keep_actions(plan, ActionKind.START)
-        self._awaited = {
+        self._pending_starts = {
             apply.containers.find(action.key, action.name) for action in starts.actions
         }
         apply.heard = self._print_hook_line
-        with self._context.display() as display:
+        with self._context.open_display() as display:
             apply.progress_to(display)
             apply.run(_keep_actions(plan, ActionKind.START, ActionKind.RESUME))
-        watch()
-        self._wait()
-        self._join()
+        start_watcher()
+        self._handle_events()
+        self._join_readers()
 
     def _attach(self, members: Iterable[AwaitedContainer]) -> None:
         """Start printing the output of those containers whose services are shown."""
-        shown = [member for member in members if member.service in self._shown]
+        attached = [member for member in members if member.service in self._attached_services]
         names = self._short_names
-        self._printer.register(names[member.id] for member in shown)
-        if shown:
-            text = ", ".join(sorted(names[member.id] for member in shown))
-            self._context.say(f"Attaching to {text}")
-        for member in shown:
+        self._printer.register(names[member.id] for member in attached)
+        if attached:
+            text = ", ".join(sorted(names[member.id] for member in attached))
+            self._context.println(f"Attaching to {text}")
+        for member in attached:
             tty = self._project.services[member.service].tty
             if self._flags.on("timestamps"):
                 self._follow_log(member.id, names[member.id], since="")
                 continue
             hijacked = self._context.api.attach(member.id)
             lines = read_streams(_receive_chunks(hijacked), framed=not tty)
-            self._read(member.id, names[member.id], lines)
+            self._start_output_thread(member.id, names[member.id], lines)
 
     def _print_hook_line(self, container: str, line: str) -> None:
         self._printer.line(f"{self._short_names.get(container, container[:12])} ->", line)
 
-    def _read(self, container: str, name: str, lines: Iterable[tuple[int, str]]) -> None:
+    def _start_output_thread(
+        self, container: str, name: str, lines: Iterable[tuple[int, str]]
+    ) -> None:
         """Start a thread that prints a container's output lines, prefixed with `name`."""
 
         def copy() -> None:
@@ -171,11 +176,11 @@ class Foreground:
 
     def _follow_log(self, container: str, name: str, *, since: str) -> None:
         query = make_logs_query(follow=True, since=since, timestamps=self._flags.on("timestamps"))
-        self._readers[container] = start_reader(
+        self._readers[container] = start_log_reader(
             self._context, self._printer, container, name, query
         )
 
-    def _begin_watch(self) -> Callable[[], object]:
+    def _prepare_watcher(self) -> Callable[[], object]:
         """Start recording file changes for `--watch`; return a function that starts the watcher."""
         if not self._flags.on("watch"):
             return lambda: None
@@ -183,105 +188,107 @@ class Foreground:
         from sampan.cli.commands.compose.watch import Watcher
 
         watcher = Watcher(self._context, self._project)
-        watcher.begin()
-        return Thread(target=watcher.run_beside, daemon=True).start
+        watcher.start_recording()
+        return Thread(target=watcher.run_logging_errors, daemon=True).start
 
     # Event handling
 
-    def _wait(self) -> None:
+    def _handle_events(self) -> None:
         """Handle events until no watched container runs, or an exit aborts the command."""
         while True:
-            if self._live:
-                happening = self._monitor.take_next(None)
+            if self._running:
+                event = self._monitor.take_next(None)
             else:
-                happening = self._monitor.take_after_ends(self._ends, GRACE_S)
-            if happening is None:
+                event = self._monitor.take_after_ends(self._exit_times, RESTART_GRACE_S)
+            if event is None:
                 return
-            if happening.kind == STARTED:
-                self._handle_start(happening)
-            elif self._handle_exit(happening):
+            if event.kind == STARTED:
+                self._handle_start(event)
+            elif self._handle_exit(event):
                 return
 
-    def _handle_start(self, happening: ContainerChange) -> None:
+    def _handle_start(self, event: ContainerChange) -> None:
         """Track a container that has started, and follow its log if no thread does yet."""
-        if happening.service not in self._project.services:
+        if event.service not in self._project.services:
             return
-        if happening.container in self._awaited:
-            self._awaited.discard(happening.container)
+        if event.container in self._pending_starts:
+            self._pending_starts.discard(event.container)
             return  # attached before its start
-        again = happening.container not in self._live
-        if happening.service in self._watched:
-            self._live[happening.container] = happening.service
-        reader = self._readers.get(happening.container)
-        if happening.service in self._shown and (reader is None or again or reader.ended):
-            name = strip_project(happening.name, self._project.name)
-            since = self._ends.get(happening.container, "")
-            self._follow_log(happening.container, name, since=since)
+        is_restart = event.container not in self._running
+        if event.service in self._watched_services:
+            self._running[event.container] = event.service
+        reader = self._readers.get(event.container)
+        if event.service in self._attached_services and (
+            reader is None or is_restart or reader.is_done
+        ):
+            name = strip_project(event.name, self._project.name)
+            since = self._exit_times.get(event.container, "")
+            self._follow_log(event.container, name, since=since)
 
-    def _handle_exit(self, happening: ContainerChange) -> bool:
+    def _handle_exit(self, event: ContainerChange) -> bool:
         """Report a container's exit, and return whether it aborts the command."""
-        self._ends[happening.container] = happening.moment
-        if happening.container not in self._live:
+        self._exit_times[event.container] = event.moment
+        if event.container not in self._running:
             return False
-        reader = self._readers.get(happening.container)
+        reader = self._readers.get(event.container)
         if reader is not None:
-            reader.join(JOIN_S)
-        name = strip_project(happening.name, self._project.name)
-        for_good = has_ended_for_good(self._context.api, happening.container)
-        restarting = "" if for_good else " (restarting)"
-        if happening.service in self._shown:
-            self._printer.note(name, f"exited with code {happening.status}{restarting}")
-            self._print_diagnosis(happening)
-        if not for_good:
-            self._readers.pop(happening.container, None)
+            reader.join(JOIN_TIMEOUT_S)
+        name = strip_project(event.name, self._project.name)
+        is_final = has_ended_for_good(self._context.api, event.container)
+        restarting = "" if is_final else " (restarting)"
+        if event.service in self._attached_services:
+            self._printer.note(name, f"exited with code {event.status}{restarting}")
+            self._print_diagnosis(event)
+        if not is_final:
+            self._readers.pop(event.container, None)
             return False
-        del self._live[happening.container]
-        return self._abort_if_asked(happening)
+        del self._running[event.container]
+        return self._abort_if_requested(event)
 
-    def _print_diagnosis(self, change: ContainerChange) -> None:
+    def _print_diagnosis(self, event: ContainerChange) -> None:
         """Print the cause of a service's first failure, if the engine knows it."""
-        if change.status and change.service not in self._diagnosed:
-            self._diagnosed.add(change.service)
-            if diagnosis := self._context.api.fetch_diagnosis(change.container):
+        if event.status and event.service not in self._diagnosed:
+            self._diagnosed.add(event.service)
+            if diagnosis := self._context.api.fetch_diagnosis(event.container):
                 self._context.err(f"{diagnosis}\n")
 
-    def _abort_if_asked(self, happening: ContainerChange) -> bool:
+    def _abort_if_requested(self, event: ContainerChange) -> bool:
         """Stop the project if an `--abort-on` flag applies to this exit; return whether it did."""
-        chosen = self._flags.text("exit-code-from")
-        failure = self._flags.on("abort-on-container-failure")
-        if not (chosen or failure or self._flags.on("abort-on-container-exit")):
+        exit_code_service = self._flags.text("exit-code-from")
+        only_on_failure = self._flags.on("abort-on-container-failure")
+        if not (exit_code_service or only_on_failure or self._flags.on("abort-on-container-exit")):
             return False
-        if happening.service == chosen and self._chosen_status is None:
-            self._chosen_status = happening.status
-        if failure and not happening.status:
+        if event.service == exit_code_service and self._exit_code_from_status is None:
+            self._exit_code_from_status = event.status
+        if only_on_failure and not event.status:
             return False
-        self._status = happening.status
+        self._status = event.status
         self._stop_gracefully("Aborting on container exit...")
-        if chosen and self._chosen_status is None:
-            self._chosen_status = self._find_exit_status(chosen)
+        if exit_code_service and self._exit_code_from_status is None:
+            self._exit_code_from_status = self._find_exit_status(exit_code_service)
         return True
 
     def _find_exit_status(self, service: str) -> int:
         """Return the exit code of the service's first container, or 0 if it has none."""
-        every = list_containers(self._context.api, self._project.name)
-        containers = [container for container in every if container.service == service]
+        all_containers = list_containers(self._context.api, self._project.name)
+        containers = [container for container in all_containers if container.service == service]
         if not containers:
             return 0
         state = self._context.api.inspect_container(containers[0].id)["State"]
         return int(state["ExitCode"])
 
-    def _list_containers(self) -> list[ObservedContainer]:
+    def _list_containers_to_stop(self) -> list[ObservedContainer]:
         """Return the containers of the named services, or of all services if none is named."""
         containers = list_containers(self._context.api, self._project.name)
-        meant = self._names or self._project.services
-        return [container for container in containers if container.service in meant]
+        services = self._named_services or self._project.services
+        return [container for container in containers if container.service in services]
 
     # Stopping
 
-    def _join(self) -> None:
+    def _join_readers(self) -> None:
         """Wait up to `JOIN_TIMEOUT_S` for each thread that prints a container's output."""
         for reader in list(self._readers.values()):
-            reader.join(JOIN_S)
+            reader.join(JOIN_TIMEOUT_S)
 
     def _stop_gracefully(self, text: str) -> None:
         """Print `text` and stop the project's containers; kill them on Ctrl-C."""
@@ -294,32 +301,32 @@ class Foreground:
 
     def _report_stopped(self) -> None:
         """Print the last lines and exit codes of the containers that were just stopped."""
-        self._join()
-        while self._live:
+        self._join_readers()
+        while self._running:
             try:
-                happening = self._monitor.queue.get(timeout=GRACE_S)
+                event = self._monitor.queue.get(timeout=RESTART_GRACE_S)
             except Empty:
                 return
-            if happening.kind != ENDED:
+            if event.kind != ENDED:
                 continue
-            if self._live.pop(happening.container, "") in self._shown:
-                name = strip_project(happening.name, self._project.name)
-                self._printer.note(name, f"exited with code {happening.status}")
+            if self._running.pop(event.container, "") in self._attached_services:
+                name = strip_project(event.name, self._project.name)
+                self._printer.note(name, f"exited with code {event.status}")
 
     def _stop_all(self) -> None:
-        containers = self._list_containers()
-        timeout_s = self._choices.apply.stop_timeout_s
-        with self._context.display("Stopping") as display:
-            verbs = ProjectContainerVerbs(
+        containers = self._list_containers_to_stop()
+        timeout_s = self._options.apply.stop_timeout_s
+        with self._context.open_display("Stopping") as display:
+            operations = ProjectContainerVerbs(
                 self._context.api, display, self._project, timeout_s, self._print_hook_line
             )
-            verbs.act_in_order(containers, verbs.stop, reverse=True)
+            operations.act_in_order(containers, operations.stop, reverse=True)
 
     def _kill_all(self) -> None:
-        with self._context.display("Killing") as display:
-            verbs = ProjectContainerVerbs(self._context.api, display, self._project)
-            alive = [container for container in self._list_containers() if container.alive]
-            gather([partial(verbs.kill, container, "SIGKILL") for container in alive])
+        with self._context.open_display("Killing") as display:
+            operations = ProjectContainerVerbs(self._context.api, display, self._project)
+            alive = [container for container in self._list_containers_to_stop() if container.alive]
+            gather([partial(operations.kill, container, "SIGKILL") for container in alive])
 
 
 class OutputThread:
@@ -330,7 +337,7 @@ class OutputThread:
 
     def __init__(self, copy: Callable[[], None]) -> None:
 
-        self.ended = False
+        self.is_done = False
         self.failure: SampanError | None = None
         self._copy = copy
         self._thread = Thread(target=self._run, daemon=True)
@@ -344,13 +351,13 @@ class OutputThread:
         except OSError:
             return  # the CLI closed the stream
         finally:
-            self.ended = True
+            self.is_done = True
 
     def join(self, timeout_s: float | None) -> None:
         self._thread.join(timeout_s)
 
 
-def start_reader(
+def start_log_reader(
     context: ComposeContext, printer: LogPrinter, container: str, name: str, query: Query
 ) -> OutputThread:
     """Start a thread that prints the container's log, prefixing each line with `name`."""
@@ -362,12 +369,12 @@ def start_reader(
 def _receive_chunks(hijacked: Hijacked) -> Iterator[bytes]:
     if hijacked.early:
         yield hijacked.early
-    while data := hijacked.stream.recv(CHUNK):
+    while data := hijacked.stream.recv(CHUNK_BYTES):
         yield data
     hijacked.stream.close()
 
 
-def _interrupt(_number: int, _frame: FrameType | None) -> None:
+def _raise_interrupt(_signum: int, _frame: FrameType | None) -> None:
     """Raise KeyboardInterrupt, as a signal handler."""
     raise KeyboardInterrupt
 

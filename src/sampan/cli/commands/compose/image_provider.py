@@ -41,7 +41,7 @@ class CliImages(LightRecord, frozen=True):
         reporter = StepReporter(self.display, service.name, near=True)
         reporter.working("Pulling")
         try:
-            self._pull(service, reference)
+            self._stream_pull(service, reference)
         except SampanError as error:
             if service.build is not None:
                 reporter.warning("Warning", error.message)
@@ -50,13 +50,13 @@ class CliImages(LightRecord, frozen=True):
             raise
         reporter.done("Pulled")
 
-    def _pull(self, service: ComposeService, reference: str) -> None:
+    def _stream_pull(self, service: ComposeService, reference: str) -> None:
         from sampan.cli.commands.images.transfer import request_pull
         from sampan.cli.references import split_reference
 
-        name, label = split_reference(reference)
+        name, tag = split_reference(reference)
         platform = choose_platform(self.project, service)
-        response = request_pull(self.context.cli, name, label or "latest", platform)
+        response = request_pull(self.context.cli, name, tag or "latest", platform)
         for message in read_progress(self.context, response):
             if message.get("id") and not (self.quiet or message.get("progressDetail")):
                 reporter = StepReporter(self.display, str(message["id"]), near=True)
@@ -66,5 +66,5 @@ class CliImages(LightRecord, frozen=True):
         """Build the services' images. Raises SampanError."""
         from sampan.cli.commands.compose.builds.runner import build_services
 
-        more = ["--quiet"] if self.quiet_build else []
-        build_services(self.context, self.project, services, self.display, more)
+        extra_args = ["--quiet"] if self.quiet_build else []
+        build_services(self.context, self.project, services, self.display, extra_args)

@@ -28,7 +28,7 @@ from sampan.wire.buildkit import protobuf
 from sampan.wire.buildkit.common import Code, Empty
 from sampan.wire.versions import parse_version
 
-KEPT_RUNS = 5
+RUN_HISTORY_LIMIT = 5
 
 
 class ProjectJobs:
@@ -37,59 +37,63 @@ class ProjectJobs:
         self._project = project
         self._call = partial(call_jobs, context.cli.client)
 
-    def list_keys(self, *, needed: bool) -> list[str]:
+    def list_keys(self, *, required: bool) -> list[str]:
         """Return the names of the project's jobs on the engine, without the project prefix.
 
-        If `needed`, errors propagate, including Unsupported for an engine without jobs. Otherwise
+        If `required`, errors propagate, including Unsupported for an engine without jobs. Otherwise
         an error results in an empty list.
         """
-        return [job.name.removeprefix(f"{self._project}.") for job in self._list(needed=needed)]
+        return [
+            job.name.removeprefix(f"{self._project}.") for job in self._list_jobs(required=required)
+        ]
 
-    def _list(self, *, needed: bool) -> Sequence[jobs.JobInfo]:
+    def _list_jobs(self, *, required: bool) -> Sequence[jobs.JobInfo]:
         try:
             if parse_version(self._context.cli.client.get("/version")["ApiVersion"]) < (1, 57):
                 raise Unsupported("this engine is too old for scheduled jobs: they need API 1.57")
-            wanted = jobs.JobFilter(labels=[f"{labels.PROJECT}={self._project}"])
-            listed_jobs = self._call("List", wanted, jobs.JobList).jobs
+            job_filter = jobs.JobFilter(labels=[f"{labels.PROJECT}={self._project}"])
+            job_infos = self._call("List", job_filter, jobs.JobList).jobs
         except (SampanError, OSError):
-            if needed:
+            if required:
                 raise
             return []
-        return listed_jobs
+        return job_infos
 
-    def warn_of_other_versions(self, withdrawn: Collection[str] = ()) -> None:
+    def warn_of_other_versions(self, rolled_back_images: Collection[str] = ()) -> None:
         """Warn about jobs whose image is older or newer than the image that the services run.
 
-        `withdrawn` are the IDs of images that were rolled back. Engine errors are suppressed,
-        because they would hide the result of the update or rollback.
+        `rolled_back_images` are the IDs of images that were rolled back. Engine errors are
+        suppressed, because they would hide the result of the update or rollback.
         """
         with suppress(SampanError, OSError):
-            for job in self._list(needed=False):
+            for job in self._list_jobs(required=False):
                 if job.paused or job.spec is None:
                     continue
                 reference = decode(job.spec.container_spec)["Image"]
-                if self._is_other_version(reference, withdrawn):
+                if self._is_other_version(reference, rolled_back_images):
                     self._context.warn(
                         f"job {job.name} runs the current image {reference}, a different version "
                         "from the services: "
                         f"`sampan job pause {job.name}` suspends it until `job unpause`"
                     )
 
-    def _is_other_version(self, reference: str, withdrawn: Collection[str]) -> bool:
+    def _is_other_version(self, reference: str, rolled_back_images: Collection[str]) -> bool:
         """Return whether the image was rolled back, or a service runs another version of it."""
         api = self._context.api
-        content = self._find_content(reference)
+        content = self._find_image_content(reference)
         if content is None:
             return False
         running = list_containers(api, self._project, all_states=False)
         replicas = [container for container in running if not container.is_job_run]
-        others = [replica for replica in replicas if self._find_content(replica.image) != content]
-        if others == replicas and content in map(self._find_content, withdrawn):
+        others = [
+            replica for replica in replicas if self._find_image_content(replica.image) != content
+        ]
+        if others == replicas and content in map(self._find_image_content, rolled_back_images):
             return True
         names = {api.inspect_container(replica.id)["Config"]["Image"] for replica in others}
-        return content in map(self._find_content, names)
+        return content in map(self._find_image_content, names)
 
-    def _find_content(self, reference: str) -> tuple[object, object] | None:
+    def _find_image_content(self, reference: str) -> tuple[object, object] | None:
         """Return an image's layers and config without its labels, or None if it is missing.
 
         IDs can't be compared: the same `build` gives each service and job its own label.
@@ -111,29 +115,29 @@ class ProjectJobs:
         Replacing a job removes its runs and their containers. `containers` maps services to
         container names. Raises CallFailed if a job outside this project has the same name.
         """
-        request = jobs.NewJob(self._name(job.name), _make_spec(project, job, containers))
+        request = jobs.NewJob(self._format_job_name(job.name), _make_spec(project, job, containers))
         with report_step(progress, f"Job {request.name}", "Scheduling", "Scheduled"):
             try:
                 self._call("Create", request, jobs.JobCreated)
             except CallFailed as error:
                 if error.status.code != Code.ALREADY_EXISTS:
                     raise
-                if job.name not in self.list_keys(needed=True):  # not this project's job
+                if job.name not in self.list_keys(required=True):  # not this project's job
                     raise
                 self.remove(job.name, progress)
                 self._call("Create", request, jobs.JobCreated)
 
     def remove(self, key: str, progress: Progress) -> None:
         """Remove a job with its runs and their containers."""
-        with report_step(progress, f"Job {self._name(key)}", "Removing", "Removed"):
-            self._call("Remove", jobs.JobRemoval(self._name(key), "remove"), Empty)
+        with report_step(progress, f"Job {self._format_job_name(key)}", "Removing", "Removed"):
+            self._call("Remove", jobs.JobRemoval(self._format_job_name(key), "remove"), Empty)
 
     def run(self, key: str) -> int:
         """Run a job now, print its output, and return its exit status.
 
         Ctrl-C cancels the run. Raises NotFound if the job is not scheduled yet.
         """
-        name = self._name(key)
+        name = self._format_job_name(key)
         try:
             run = self._call("Run", jobs.JobStart(name), jobs.RunReply).run
         except CallFailed as error:
@@ -142,9 +146,9 @@ class ProjectJobs:
             raise NotFound(f'job "{key}" is not scheduled yet', hint="run `up` first") from error
         assert run is not None
         try:
-            if container := self._wait(name, run.id, jobs.RUNNING).container_id:
+            if container := self._wait_for_run(name, run.id, jobs.RUNNING).container_id:
                 self._print_output(container)
-            run = self._wait(name, run.id, "")
+            run = self._wait_for_run(name, run.id, "")
         except KeyboardInterrupt:
             self._call("Cancel", jobs.JobChoice(name), jobs.RunCancelled)
             raise
@@ -152,7 +156,7 @@ class ProjectJobs:
             self._context.err(f"{run.error}\n")
         return jobs.choose_exit_status(run)
 
-    def _wait(self, name: str, run_id: str, condition: str) -> jobs.JobRun:
+    def _wait_for_run(self, name: str, run_id: str, condition: str) -> jobs.JobRun:
         run = self._call("Wait", jobs.RunChoice(name, run_id, condition), jobs.RunReply).run
         assert run is not None
         return run
@@ -167,7 +171,7 @@ class ProjectJobs:
             for stream, line in read_streams(chunks, framed=framed):
                 (cli.err if stream == STDERR else cli.out)(f"{line}\n")
 
-    def _name(self, key: str) -> str:
+    def _format_job_name(self, key: str) -> str:
         return f"{self._project}.{key}"
 
 
@@ -178,20 +182,22 @@ class JobChanges(ProjectJobs):
         super().__init__(context, project.name)
         self._scheduled = [job for job in project.jobs.values() if job.schedule]
         for job in self._scheduled:
-            check_scheduled(project, job)
-        known = project.all_services()
-        keys = self.list_keys(needed=bool(self._scheduled))
-        orphans = [key for key in keys if key not in known or not known[key].schedule]
+            check_scheduled_job(project, job)
+        services = project.all_services()
+        keys = self.list_keys(required=bool(self._scheduled))
+        orphans = [key for key in keys if key not in services or not services[key].schedule]
         self._removed = orphans if remove_orphans else []
         for key in () if remove_orphans else orphans:
             context.warn(f'job "{key}" is no longer in the file: use --remove-orphans to remove it')
 
-    def describe(self, project: Project, containers: Mapping[str, Sequence[str]]) -> list[Json]:
+    def make_target_entries(
+        self, project: Project, containers: Mapping[str, Sequence[str]]
+    ) -> list[Json]:
         """Return the `Jobs` entries of a deploy target. An entry without `Spec` removes the job."""
-        target = [{"Name": self._name(key)} for key in self._removed]
+        target = [{"Name": self._format_job_name(key)} for key in self._removed]
         for job in self._scheduled:
             spec = protobuf.encode(_make_spec(project, job, containers))
-            target.append({"Name": self._name(job.name), "Spec": encode_bytes(spec)})
+            target.append({"Name": self._format_job_name(job.name), "Spec": encode_bytes(spec)})
         return target
 
     def apply(
@@ -204,7 +210,7 @@ class JobChanges(ProjectJobs):
             self.schedule(project, job, containers, progress)
 
 
-def check_scheduled(project: Project, job: ComposeService) -> None:
+def check_scheduled_job(project: Project, job: ComposeService) -> None:
     """Validate the schedule, and raise NotHonoured for settings that the engine cannot apply."""
     if len(job.schedule) > 1:
         raise NotHonoured(job.name, "triggers.schedule", "can have one entry only")
@@ -220,11 +226,11 @@ def _make_spec(
     body = make_create_body(project, resolved, CreateInputs(links=containers))
     for key in (labels.NUMBER, labels.CONFIG_HASH):
         del body["Labels"][key]
-    when = job.schedule[0]
-    schedule = jobs.JobSchedule(when.cron, when.timezone, when.concurrency, when.missed_fires)
+    entry = job.schedule[0]
+    schedule = jobs.JobSchedule(entry.cron, entry.timezone, entry.concurrency, entry.missed_fires)
     return jobs.JobSpec(
         container_spec=encode(body).encode(),
         trigger=jobs.JobTrigger(schedule=schedule),
         labels={labels.PROJECT: project.name, labels.JOB: job.name},
-        run_history_limit=KEPT_RUNS,
+        run_history_limit=RUN_HISTORY_LIMIT,
     )

@@ -7,8 +7,8 @@ from functools import partial
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
-from sampan.cli.commands.compose.selection import list_service_containers, load_known_project
+from sampan.cli.commands.compose.main import CHANGES_STATUS, ComposeSubcommand
+from sampan.cli.commands.compose.selection import list_service_containers, load_project_or_labels
 from sampan.compose.apply.apply import Apply, ApplyOptions
 from sampan.compose.apply.conditions import ConditionWaiter
 from sampan.compose.apply.containers import ProjectContainers
@@ -21,33 +21,37 @@ from sampan.compose.plan.ordering import order_services
 from sampan.compose.plan.plan import plan_starts
 from sampan.lib.text.flags import Flag, Flags
 
-TIMEOUT = Flag("-t, --timeout int", "Specify a shutdown timeout in seconds")
+TIMEOUT_FLAG = Flag("-t, --timeout int", "Specify a shutdown timeout in seconds")
 
 
 def _print_dry_run(
-    context: ComposeContext, verb: str, containers: Sequence[ObservedContainer]
+    context: ComposeContext, action: str, containers: Sequence[ObservedContainer]
 ) -> int:
-    """Print the containers that `verb` would affect, and return the exit status."""
+    """Print the containers that `action` would affect, and return the exit status."""
     for container in containers:
-        context.say(f"{verb:<8} container {container.name}: it is {container.state}")
+        context.println(f"{action:<8} container {container.name}: it is {container.state}")
     return CHANGES_STATUS if containers else 0
 
 
 @contextmanager
-def _show(context: ComposeContext, flags: Flags, title: str) -> Iterator[ProjectContainerVerbs]:
+def _open_operations(
+    context: ComposeContext, flags: Flags, title: str
+) -> Iterator[ProjectContainerVerbs]:
     """Yield the operations on containers, with their progress shown under `title`."""
     timeout_s = flags.number("timeout") if flags.given("timeout") else None
-    with context.display(title) as display:
-        yield ProjectContainerVerbs(context.api, display, context.project_if_any(), timeout_s)
+    with context.open_display(title) as display:
+        yield ProjectContainerVerbs(context.api, display, context.find_project(), timeout_s)
 
 
-def _pause(context: ComposeContext, flags: Flags, names: list[str], *, verb: str) -> int:
-    """Pause or unpause the services' containers. `verb` is "pause" or "unpause"."""
+def _run_pause_or_unpause(
+    context: ComposeContext, flags: Flags, names: list[str], *, action: str
+) -> int:
+    """Pause or unpause the services' containers. `action` is "pause" or "unpause"."""
     containers = list_service_containers(context, names, all_states=False)
     if context.dry_run:
-        return _print_dry_run(context, verb, containers)
-    with _show(context, flags, f"{verb.capitalize()[:-1]}ing") as verbs:
-        verbs.act_in_order(containers, getattr(verbs, verb), limit=context.parallel)
+        return _print_dry_run(context, action, containers)
+    with _open_operations(context, flags, f"{action.capitalize()[:-1]}ing") as operations:
+        operations.act_in_order(containers, getattr(operations, action), limit=context.parallel)
     return 0
 
 
@@ -57,8 +61,8 @@ def run_compose_stop(context: ComposeContext, flags: Flags, names: list[str]) ->
         return _print_dry_run(
             context, "stop", [container for container in containers if container.running]
         )
-    with _show(context, flags, "Stopping") as verbs:
-        verbs.act_in_order(containers, verbs.stop, reverse=True, limit=context.parallel)
+    with _open_operations(context, flags, "Stopping") as operations:
+        operations.act_in_order(containers, operations.stop, reverse=True, limit=context.parallel)
     return 0
 
 
@@ -68,7 +72,7 @@ def _drop_job_runs(
     """Return the containers that are not job runs. Raises Exit if `names` includes a job."""
     for container in containers:
         if container.is_job_run and container.service in names:
-            job = f"{context.project_name()}.{container.service}"
+            job = f"{context.get_project_name()}.{container.service}"
             raise Exit(1, f'"{container.service}" is a job: `sampan job run {job}` runs it')
     return [container for container in containers if not container.is_job_run]
 
@@ -78,33 +82,37 @@ def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -
 
     Raises Exit if the project has no containers to start.
     """
-    project = load_known_project(context, names)
+    project = load_project_or_labels(context, names)
     if not project.services:
         raise Exit(1, f'no container found for project "{project.name}": not found')
-    every = list_containers(context.api, project.name)
-    containers = [container for container in every if container.service in project.services]
-    for service in project.services.values() if not every else ():
+    all_containers = list_containers(context.api, project.name)
+    containers = [
+        container for container in all_containers if container.service in project.services
+    ]
+    for service in project.services.values() if not all_containers else ():
         if service.replicas:
             raise Exit(1, f'service "{service.name}" has no container to start')
     startable = _drop_job_runs(context, containers, names)
-    idle = [container for container in startable if not container.running]
+    stopped = [container for container in startable if not container.running]
     if context.dry_run:
-        return _print_dry_run(context, "start", idle)
-    with context.display("Starting") as display:
+        return _print_dry_run(context, "start", stopped)
+    with context.open_display("Starting") as display:
         options = ApplyOptions(parallel=context.parallel)
-        apply = Apply(context.api, project, ObservedProject(containers=every), display, options)
-        apply.run(plan_starts(project, idle))
+        apply = Apply(
+            context.api, project, ObservedProject(containers=all_containers), display, options
+        )
+        apply.run(plan_starts(project, stopped))
         if flags.on("wait"):
             timeout_s = flags.number("wait-timeout")
-            chosen = select_services(project, names, dependencies=False)
-            wait_running(context.api, chosen, display, apply.containers.members(), timeout_s)
+            selected = select_services(project, names, dependencies=False)
+            wait_running(context.api, selected, display, apply.containers.members(), timeout_s)
     return 0
 
 
 def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     """Restart the services and, unless --no-deps is set, their dependents with `restart: true`."""
     containers = list_service_containers(context, names)
-    project = enable_services(load_known_project(context), names)
+    project = enable_services(load_project_or_labels(context), names)
     if names:
         select_services(project, names)  # raises for an unknown name
         if not flags.on("no-deps"):
@@ -114,18 +122,22 @@ def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str])
     containers = _drop_job_runs(context, containers, names)
     if context.dry_run:
         return _print_dry_run(context, "restart", containers)
-    with _show(context, flags, "Restarting") as verbs:
-        waiting = ConditionWaiter(context.api, verbs.progress)
+    with _open_operations(context, flags, "Restarting") as operations:
+        waiter = ConditionWaiter(context.api, operations.progress)
         members = ProjectContainers(list_containers(context.api, project.name)).members()
 
-        def act(container: ObservedContainer) -> None:
+        def restart(container: ObservedContainer) -> None:
             service = project.all_services().get(container.service)
             if service is not None:
-                linked = {name: how for name, how in service.depends_on.items() if how.restart}
-                waiting.dependencies(service.name, linked, members)
-            verbs.restart(container)
+                linked = {
+                    name: dependency
+                    for name, dependency in service.depends_on.items()
+                    if dependency.restart
+                }
+                waiter.dependencies(service.name, linked, members)
+            operations.restart(container)
 
-        verbs.act_in_order(containers, act, limit=context.parallel)
+        operations.act_in_order(containers, restart, limit=context.parallel)
     return 0
 
 
@@ -136,7 +148,9 @@ def _list_dependents(
     restarted = set(services)
     for name in order_services(project.services):
         dependencies = project.services[name].depends_on
-        if any(how.restart and other in restarted for other, how in dependencies.items()):
+        if any(
+            dependency.restart and other in restarted for other, dependency in dependencies.items()
+        ):
             restarted.add(name)
     names = sorted(restarted - services)
     return list_service_containers(context, names, all_states=False) if names else []
@@ -145,7 +159,7 @@ def _list_dependents(
 def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     containers: Sequence[ObservedContainer]
     if flags.on("remove-orphans") and not names:
-        project_name = context.project_name()
+        project_name = context.get_project_name()
         containers = list_containers(context.api, project_name, oneoff=True, all_states=False)
     else:
         containers = list_service_containers(context, names, all_states=False, oneoff=True)
@@ -155,8 +169,10 @@ def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) ->
     if context.dry_run:
         return _print_dry_run(context, "kill", containers)
     signal = flags.text("signal")
-    with _show(context, flags, "Killing") as verbs:
-        verbs.act_in_order(containers, partial(verbs.kill, signal=signal), limit=context.parallel)
+    with _open_operations(context, flags, "Killing") as operations:
+        operations.act_in_order(
+            containers, partial(operations.kill, signal=signal), limit=context.parallel
+        )
     return 0
 
 
@@ -172,33 +188,33 @@ def run_compose_rm(context: ComposeContext, flags: Flags, names: list[str]) -> i
         return _print_dry_run(context, "remove", containers)
     message = f"Going to remove {', '.join(container.name for container in containers)}"
     if flags.on("force"):
-        context.say(message)
+        context.println(message)
     else:
-        context.say(f"? {message} [y/N]")
+        context.println(f"? {message} [y/N]")
         if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
             return 0
-    with _show(context, flags, "Removing") as verbs:
+    with _open_operations(context, flags, "Removing") as operations:
         if flags.on("stop"):
             alive = [container for container in containers if container.alive]
-            verbs.act_in_order(alive, verbs.stop, reverse=True, limit=context.parallel)
-        remove = partial(verbs.remove, volumes=flags.on("volumes"))
-        verbs.act_in_order(containers, remove, limit=context.parallel)
+            operations.act_in_order(alive, operations.stop, reverse=True, limit=context.parallel)
+        remove = partial(operations.remove, volumes=flags.on("volumes"))
+        operations.act_in_order(containers, remove, limit=context.parallel)
     return 0
 
 
-STOP = Verb(run_compose_stop, flags=(TIMEOUT,))
-START = Verb(
+STOP = ComposeSubcommand(run_compose_stop, flags=(TIMEOUT_FLAG,))
+START = ComposeSubcommand(
     run_compose_start,
     flags=(
         Flag("--wait", "Wait for services to be running|healthy."),
         Flag("--wait-timeout int", "Maximum duration in seconds to wait"),
     ),
 )
-RESTART = Verb(
+RESTART = ComposeSubcommand(
     run_compose_restart,
-    flags=(Flag("--no-deps", "Don't restart dependent services"), TIMEOUT),
+    flags=(Flag("--no-deps", "Don't restart dependent services"), TIMEOUT_FLAG),
 )
-KILL = Verb(
+KILL = ComposeSubcommand(
     run_compose_kill,
     flags=(
         Flag(
@@ -208,9 +224,9 @@ KILL = Verb(
         Flag("-s, --signal string", "SIGNAL to send to the container", default="SIGKILL"),
     ),
 )
-PAUSE = Verb(partial(_pause, verb="pause"), "[SERVICE...]")
-UNPAUSE = Verb(partial(_pause, verb="unpause"), "[SERVICE...]")
-RM = Verb(
+PAUSE = ComposeSubcommand(partial(_run_pause_or_unpause, action="pause"), "[SERVICE...]")
+UNPAUSE = ComposeSubcommand(partial(_run_pause_or_unpause, action="unpause"), "[SERVICE...]")
+RM = ComposeSubcommand(
     run_compose_rm,
     flags=(
         Flag("-a, --all", "Deprecated - no effect", hidden=True),

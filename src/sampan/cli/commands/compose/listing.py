@@ -6,11 +6,11 @@ from typing import Any
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.volumes.listing import make_listing as make_volume_listing
 from sampan.cli.human import format_age, format_size, parse_seconds, shorten_id
-from sampan.cli.output import align
+from sampan.cli.output import align_columns
 from sampan.cli.references import shorten_name, split_reference
 from sampan.compose.apply.parallel import gather
 from sampan.compose.model.labels import CONFIG_FILES, PROJECT, VOLUME
@@ -18,8 +18,8 @@ from sampan.compose.plan.observe import ObservedContainer, read_container, read_
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
 
-WIDTH = 20
-GAP = 3
+MIN_COLUMN_WIDTH = 20
+COLUMN_GAP = 3
 NONE = "<none>"
 
 
@@ -27,8 +27,8 @@ def _make_image_row(context: ComposeContext, container: ObservedContainer) -> di
     """Describe a container's image as a row of `compose images`."""
     details = context.api.find_image(container.image) or {}
     tags = details.get("RepoTags") or []
-    asked = context.api.inspect_container(container.id)["Config"]["Image"]
-    repository, tag = _split_image_name(asked, tags)
+    reference = context.api.inspect_container(container.id)["Config"]["Image"]
+    repository, tag = _split_image_name(reference, tags)
     image = read_image({"Id": container.image, **details})
     return {
         "ID": container.image,
@@ -42,21 +42,21 @@ def _make_image_row(context: ComposeContext, container: ObservedContainer) -> di
     }
 
 
-def _split_image_name(asked: str, tags: list[str]) -> tuple[str, str]:
+def _split_image_name(reference: str, tags: list[str]) -> tuple[str, str]:
     """Return the repository and tag of `reference`, or of `tags[0]` if `reference` is an ID."""
-    if asked.startswith("sha256:"):
-        asked = tags[0] if tags else ""
-    if not asked:
+    if reference.startswith("sha256:"):
+        reference = tags[0] if tags else ""
+    if not reference:
         return NONE, NONE
-    name, label = split_reference(asked)
-    return shorten_name(name), label or "latest"
+    name, tag = split_reference(reference)
+    return shorten_name(name), tag or "latest"
 
 
 def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     containers = list_service_containers(context, names, oneoff=True)
     if flags.on("quiet"):
-        for identity in dict.fromkeys(container.image for container in containers):
-            context.say(identity.removeprefix("sha256:"))
+        for image_id in dict.fromkeys(container.image for container in containers):
+            context.println(image_id.removeprefix("sha256:"))
         return
     rows = gather(
         [partial(_make_image_row, context, container) for container in containers], context.parallel
@@ -66,15 +66,15 @@ def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) 
         return
     lines = [["CONTAINER", "REPOSITORY", "TAG", "PLATFORM", "IMAGE ID", "SIZE", "CREATED"]]
     for row in sorted(rows, key=lambda row: str(row["ContainerName"])):
-        made = parse_seconds(row["Created"])
+        created_s = parse_seconds(row["Created"])
         cells = [row["ContainerName"], row["Repository"], row["Tag"], row["Platform"]]
         cells += [
             shorten_id(row["ID"]),
             format_size(row["Size"]),
-            format_age(made) if made else "N/A",
+            format_age(created_s) if created_s else "N/A",
         ]
         lines.append(cells)
-    context.cli.out(align(lines, least=WIDTH, gap=GAP))
+    context.cli.out(align_columns(lines, min_width=MIN_COLUMN_WIDTH, gap=COLUMN_GAP))
 
 
 def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, str]]:
@@ -85,7 +85,7 @@ def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, st
     return [
         {
             "Name": name,
-            "Status": _count_states(members),
+            "Status": _format_state_counts(members),
             "ConfigFiles": ",".join(
                 dict.fromkeys(member.labels.get(CONFIG_FILES, "") or "N/A" for member in members)
             ),
@@ -94,7 +94,7 @@ def _list_projects(containers: Iterable[ObservedContainer]) -> list[dict[str, st
     ]
 
 
-def _count_states(members: list[ObservedContainer]) -> str:
+def _format_state_counts(members: list[ObservedContainer]) -> str:
     """Return a summary such as "exited(1), running(2)"."""
     states = sorted(member.state for member in members)
     return ", ".join(f"{state}({states.count(state)})" for state in dict.fromkeys(states))
@@ -109,45 +109,45 @@ def run_compose_ls(context: ComposeContext, flags: Flags, _names: list[str]) -> 
         rows = [row for row in rows if any(value in row["Name"] for value in values)]
     if flags.on("quiet"):
         for row in rows:
-            context.say(row["Name"])
+            context.println(row["Name"])
         return
     if flags.text("format") == "json":
-        context.say(encode(rows))
+        context.println(encode(rows))
         return
     lines = [["NAME", "STATUS", "CONFIG FILES"]]
     lines += [[row["Name"], row["Status"], row["ConfigFiles"]] for row in rows]
-    context.cli.out(align(lines, least=WIDTH, gap=GAP))
+    context.cli.out(align_columns(lines, min_width=MIN_COLUMN_WIDTH, gap=COLUMN_GAP))
 
 
 def run_compose_volumes(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    project = context.project_if_any()
-    volumes = context.api.list_volumes([f"{PROJECT}={context.project_name()}"])
+    project = context.find_project()
+    volumes = context.api.list_volumes([f"{PROJECT}={context.get_project_name()}"])
     if names:
         containers = list_service_containers(context, names)
         used = {name for container in containers for name in container.volumes}
         volumes = [item for item in volumes if item["Name"] in used]
     elif project is not None:
-        known = {volume.name for volume in project.volumes.values()}
+        declared = {volume.name for volume in project.volumes.values()}
         volumes = [
             item
             for item in volumes
-            if item["Name"] in known or (item.get("Labels") or {}).get(VOLUME)
+            if item["Name"] in declared or (item.get("Labels") or {}).get(VOLUME)
         ]
     if flags.on("quiet"):
         for item in volumes:
-            context.say(item["Name"])
+            context.println(item["Name"])
         return
-    context.cli.out(make_volume_listing().text(volumes, flags.text("format")))
+    context.cli.out(make_volume_listing().render(volumes, flags.text("format")))
 
 
-IMAGES = Verb(
+IMAGES = ComposeSubcommand(
     run_compose_images,
     flags=(
         Flag("--format string", "Format the output: table or json", default="table"),
         Flag("-q, --quiet", "Only display IDs"),
     ),
 )
-LS = Verb(
+LS = ComposeSubcommand(
     run_compose_ls,
     "[OPTIONS]",
     flags=(
@@ -156,9 +156,9 @@ LS = Verb(
         Flag("--format string", "Format the output: table or json", default="table"),
         Flag("-q, --quiet", "Only display project names"),
     ),
-    most=0,
+    max_args=0,
 )
-VOLUMES = Verb(
+VOLUMES = ComposeSubcommand(
     run_compose_volumes,
     flags=(
         Flag("--format string", "Format output: table, json, or a template", default="table"),
@@ -173,15 +173,15 @@ def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) ->
         [partial(context.api.top, container.id) for container in containers], context.parallel
     )
     titles: list[str] = []
-    for answer in process_lists:
-        titles += [title for title in answer["Titles"] if title not in titles]
+    for process_list in process_lists:
+        titles += [title for title in process_list["Titles"] if title not in titles]
     lines = [["SERVICE", "#", *titles]] if process_lists else []
-    for container, answer in zip(containers, process_lists, strict=True):
-        for process in answer["Processes"] or ():
-            cells = dict(zip(answer["Titles"], process, strict=False))
+    for container, process_list in zip(containers, process_lists, strict=True):
+        for process in process_list["Processes"] or ():
+            cells = dict(zip(process_list["Titles"], process, strict=False))
             row = [container.service, str(container.number or "")]
             lines.append([*row, *(cells.get(title, "-") for title in titles)])
-    context.cli.out(align(lines, least=0, gap=2) if lines else "\n")
+    context.cli.out(align_columns(lines, min_width=0, gap=2) if lines else "\n")
 
 
 def run_compose_wait(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -191,10 +191,10 @@ def run_compose_wait(context: ComposeContext, flags: Flags, names: list[str]) ->
     """
     containers = list_service_containers(context, names)
     if not containers:
-        raise Exit(1, f'no containers for project "{context.project_name()}"')
+        raise Exit(1, f'no containers for project "{context.get_project_name()}"')
     codes = gather([partial(context.api.wait_container, container.id) for container in containers])
     for container, code in zip(containers, codes, strict=True):
-        context.say(f'container "{container.id}" exited with status code {code}')
+        context.println(f'container "{container.id}" exited with status code {code}')
     status = codes[-1]
     if flags.on("down-project"):
         from sampan.cli.commands.compose.down import DOWN
@@ -203,10 +203,10 @@ def run_compose_wait(context: ComposeContext, flags: Flags, names: list[str]) ->
     return status
 
 
-TOP = Verb(run_compose_top, "[SERVICES...]")
-WAIT = Verb(
+TOP = ComposeSubcommand(run_compose_top, "[SERVICES...]")
+WAIT = ComposeSubcommand(
     run_compose_wait,
     "SERVICE [SERVICE...] [OPTIONS]",
     flags=(Flag("--down-project", "Drops project when the first container stops"),),
-    least=1,
+    min_args=1,
 )

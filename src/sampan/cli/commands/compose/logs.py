@@ -3,8 +3,8 @@
 import sys
 
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.foreground import GRACE_S, OutputThread, start_reader
-from sampan.cli.commands.compose.main import INDEX, Verb
+from sampan.cli.commands.compose.foreground import RESTART_GRACE_S, OutputThread, start_log_reader
+from sampan.cli.commands.compose.main import INDEX_FLAG, ComposeSubcommand
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.client.errors import EngineError
 from sampan.compose.api import Query
@@ -21,87 +21,92 @@ from sampan.lib.text.flags import Flag, Flags
 NOT_IMPLEMENTED = 501  # the log driver does not support reading
 
 
-class Follower:
+class ProjectLogFollower:
     """Follows service logs across restarts until no container is running."""
 
     def __init__(self, context: ComposeContext, printer: LogPrinter, query: Query) -> None:
         self._context = context
         self._printer = printer
         self._query = query
-        self._monitor = ProjectMonitor(context.api, context.project_name())
-        self._live: set[str] = set()
+        self._monitor = ProjectMonitor(context.api, context.get_project_name())
+        self._running: set[str] = set()
         self._readers: dict[str, OutputThread] = {}
-        self._ends: dict[str, str] = {}  # container ID -> last exit time, where its log resumes
+        # Container ID -> last exit time, where its log resumes.
+        self._exit_times: dict[str, str] = {}
 
     def run(self, containers: list[ObservedContainer], services: set[str]) -> None:
         """Print the containers' logs, across restarts, until no container runs any more."""
         self._monitor.listen()
         for container in containers:
-            self._read(container.id, container.short_name, self._query)
+            self._start_reader(container.id, container.short_name, self._query)
             if container.running:
-                self._live.add(container.id)
-        self._watch(services)
+                self._running.add(container.id)
+        self._handle_events(services)
         for reader in self._readers.values():
-            reader.join(GRACE_S)
+            reader.join(RESTART_GRACE_S)
 
-    def _read(self, container: str, name: str, query: Query) -> None:
+    def _start_reader(self, container: str, name: str, query: Query) -> None:
         """Start a thread that prints a container's log, prefixed with `name`."""
-        self._readers[container] = start_reader(
+        self._readers[container] = start_log_reader(
             self._context, self._printer, container, name, query
         )
 
-    def _watch(self, services: set[str]) -> None:
+    def _handle_events(self, services: set[str]) -> None:
         """Handle the starts and exits of the services' containers until none runs."""
         while True:
-            if self._live:
-                happening = self._monitor.take_next(None)
+            if self._running:
+                event = self._monitor.take_next(None)
             else:
-                happening = self._monitor.take_after_ends(self._ends, GRACE_S)
-            if happening is None:
+                event = self._monitor.take_after_ends(self._exit_times, RESTART_GRACE_S)
+            if event is None:
                 return
-            if services and happening.service not in services:
+            if services and event.service not in services:
                 continue
-            if happening.kind == STARTED:
-                self._handle_start(happening)
+            if event.kind == STARTED:
+                self._handle_start(event)
                 continue
-            self._ends[happening.container] = happening.moment
-            if has_ended_for_good(self._context.api, happening.container):
-                self._live.discard(happening.container)
+            self._exit_times[event.container] = event.moment
+            if has_ended_for_good(self._context.api, event.container):
+                self._running.discard(event.container)
 
-    def _handle_start(self, happening: ContainerChange) -> None:
+    def _handle_start(self, event: ContainerChange) -> None:
         """Follow a started container's log from its last exit, unless already following."""
-        container = happening.container
-        self._live.add(container)
+        container = event.container
+        self._running.add(container)
         reader = self._readers.get(container)
         if reader is not None:
-            reader.join(GRACE_S)
-            if not reader.ended:
+            reader.join(RESTART_GRACE_S)
+            if not reader.is_done:
                 return  # it was seen starting while its log was already being followed
-        short = happening.name.removeprefix(f"{self._context.project_name()}-")
-        kept = [(key, value) for key, value in self._query if key not in {"tail", "since"}]
-        ended = self._ends.get(container)
-        self._read(container, short, [*kept, ("since", ended)] if ended else kept)
+        short_name = event.name.removeprefix(f"{self._context.get_project_name()}-")
+        query = [(key, value) for key, value in self._query if key not in {"tail", "since"}]
+        exit_time = self._exit_times.get(container)
+        self._start_reader(
+            container, short_name, [*query, ("since", exit_time)] if exit_time else query
+        )
 
 
 def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    from sampan.cli.commands.system.events import read_times
+    from sampan.cli.commands.system.events import read_time_query
 
     containers = list_service_containers(context, names)
     if index := flags.number("index"):
         containers = [container for container in containers if container.number == index]
-    coloured = context.colours(1) and not flags.on("no-color")
+    coloured = context.should_use_colour(1) and not flags.on("no-color")
     prefixed = not flags.on("no-log-prefix")
     printer = LogPrinter(sys.stdout, coloured=coloured, prefixed=prefixed)
     printer.register(container.short_name for container in containers)
     query = make_logs_query(
         follow=flags.on("follow"), tail=flags.text("tail"), timestamps=flags.on("timestamps")
     )
-    query = [*query, *read_times(flags)]
+    query = [*query, *read_time_query(flags)]
     if flags.on("follow"):
-        Follower(context, printer, query).run(containers, set(names))
+        ProjectLogFollower(context, printer, query).run(containers, set(names))
         return
     readers = {
-        container.name: start_reader(context, printer, container.id, container.short_name, query)
+        container.name: start_log_reader(
+            context, printer, container.id, container.short_name, query
+        )
         for container in containers
     }
     for name, reader in readers.items():
@@ -112,11 +117,11 @@ def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) ->
             raise reader.failure
 
 
-LOGS = Verb(
+LOGS = ComposeSubcommand(
     run_compose_logs,
     flags=(
         Flag("-f, --follow", "Follow log output"),
-        INDEX,
+        INDEX_FLAG,
         Flag("--no-color", "Produce monochrome output"),
         Flag("--no-log-prefix", "Don't print prefix in logs"),
         Flag("--since string", "Show logs since a timestamp or a duration ago (42m)"),

@@ -2,7 +2,7 @@
 
     sampan compose [-f FILE] [-p NAME] [--profile NAME] ... COMMAND ...
 
-`VERBS` names the subcommands' modules, which are imported on demand. Exit statuses are Docker
+`SUBCOMMANDS` names the subcommands' modules, which are imported on demand. Exit statuses are Docker
 Compose's: 1 for failures and wrong usage, the program's own status for `run`, `exec` and `up
 --exit-code-from`, 130 after an interrupt.
 """
@@ -25,10 +25,10 @@ if TYPE_CHECKING:
     from sampan.lib.text.flags import Flags
 
 CHANGES_STATUS = 2  # exit status of a dry run that found changes
-INTERRUPTED = 130
-COLLECT_AFTER = 100_000  # GC threshold: loading modules and files creates little garbage
+INTERRUPTED_STATUS = 130
+GC_THRESHOLD = 100_000  # GC threshold: loading modules and files creates little garbage
 
-VERBS = {
+SUBCOMMANDS = {
     "attach": ("exec:ATTACH", "Attach local streams to a service's running container"),
     "build": ("builds.verb:BUILD", "Build or rebuild services"),
     "commit": ("archives:COMMIT", "Create a new image from a service container's changes"),
@@ -96,11 +96,11 @@ GLOBAL_FLAGS = (
 )
 
 
-INDEX = Flag("--index int", "Index of the container if service has multiple replicas")
-DRY_RUN = Flag("--dry-run", "Same as compose --dry-run", hidden=True)
+INDEX_FLAG = Flag("--index int", "Index of the container if service has multiple replicas")
+DRY_RUN_FLAG = Flag("--dry-run", "Same as compose --dry-run", hidden=True)
 
 
-class Verb:
+class ComposeSubcommand:
     """A `compose` subcommand. `run` receives the ComposeContext, the flags and the arguments."""
 
     def __init__(
@@ -109,103 +109,112 @@ class Verb:
         usage: str = "[OPTIONS] [SERVICE...]",
         *,
         flags: Sequence[Flag] = (),
-        least: int = 0,
-        most: int | None = None,
+        min_args: int = 0,
+        max_args: int | None = None,
         interspersed: bool = True,
     ) -> None:
         self.run = run
         self.usage = usage
         self.flags = flags
-        self.least = least
-        self.most = most
+        self.min_args = min_args
+        self.max_args = max_args
         self.interspersed = interspersed
 
-    def count_complaint(self, count: int) -> str:
+    def find_arg_count_error(self, count: int) -> str:
         """Return the message for a wrong number of arguments, or "" if `count` is right."""
-        if count < self.least:
-            return f"requires at least {self.least} arg(s), only received {count}"
-        if self.most is not None and count > self.most:
-            return f"accepts at most {self.most} arg(s), received {count}"
+        if count < self.min_args:
+            return f"requires at least {self.min_args} arg(s), only received {count}"
+        if self.max_args is not None and count > self.max_args:
+            return f"accepts at most {self.max_args} arg(s), received {count}"
         return ""
 
 
-def load(name: str) -> Verb:
+def load_subcommand(name: str) -> ComposeSubcommand:
     """Import a subcommand's module and return the subcommand."""
-    module, _, attribute = VERBS[name][0].partition(":")
+    module, _, attribute = SUBCOMMANDS[name][0].partition(":")
     path = f"sampan.cli.commands.compose.{module}"
     __import__(path)
-    verb: Verb = getattr(sys.modules[path], attribute)
-    return verb
+    subcommand: ComposeSubcommand = getattr(sys.modules[path], attribute)
+    return subcommand
 
 
-def run_compose(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_compose(context: Context, _flags: Flags, args: list[str]) -> int:
     """Run a `compose` command line, and return its exit status, or 130 on Ctrl-C.
 
     Also increases the garbage collection threshold and re-enables an ignored SIGINT.
     """
-    gc.set_threshold(COLLECT_AFTER)
+    gc.set_threshold(GC_THRESHOLD)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as in a script's background jobs
         signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        given, rest = parse(GLOBAL_FLAGS, words, interspersed=False)
-        return _dispatch(context, given, rest)
+        global_flags, rest = parse(GLOBAL_FLAGS, args, interspersed=False)
+        return _dispatch(context, global_flags, rest)
     except KeyboardInterrupt:
-        return INTERRUPTED
+        return INTERRUPTED_STATUS
 
 
 def _format_help() -> str:
-    from sampan.cli.commands.help.lessons import list_lessons
-    from sampan.cli.usage import format_commands, format_flags, format_help, format_more
+    from sampan.cli.commands.help.lessons import list_help_sections
+    from sampan.cli.usage import format_commands, format_flags, format_footer, format_help
 
-    verbs = format_commands(((name, summary) for name, (_, summary) in VERBS.items()), least=0)
+    commands = format_commands(
+        ((name, summary) for name, (_, summary) in SUBCOMMANDS.items()), min_width=0
+    )
     sections = (
         ("Options", format_flags(GLOBAL_FLAGS)),
-        ("Commands", verbs),
-        *list_lessons("compose"),
+        ("Commands", commands),
+        *list_help_sections("compose"),
     )
     page = format_help(f"compose {COMPOSE.usage}", COMPOSE.description, *sections)
-    return page + format_more("compose ")
+    return page + format_footer("compose ")
 
 
-def _dispatch(context: Context, given: Flags, rest: list[str]) -> int:
-    """Run the subcommand that `rest` names, or print help, and return the exit status.
+def _dispatch(context: Context, global_flags: Flags, args: list[str]) -> int:
+    """Run the subcommand that `args` names, or print help, and return the exit status.
 
     Raises FlagError for invalid usage, and Exit for an unsupported subcommand.
     """
-    if given.on("version"):
-        rest = ["version"]
-    if rest[:1] == ["help"]:
-        rest = [*rest[1:2], "--help"] if rest[1:] else []
-    if not rest or given.on("help") or rest[0] == "--help":
+    if global_flags.on("version"):
+        args = ["version"]
+    if args[:1] == ["help"]:
+        args = [*args[1:2], "--help"] if args[1:] else []
+    if not args or global_flags.on("help") or args[0] == "--help":
         context.out(_format_help())
         return 0
-    name = ALIASES.get(rest[0], rest[0])
-    if name not in VERBS:
-        from sampan.cli.usage import NOT_BUILT, suggest
+    name = ALIASES.get(args[0], args[0])
+    if name not in SUBCOMMANDS:
+        from sampan.cli.usage import UNSUPPORTED_COMMANDS, format_suggestion
 
-        if reason := NOT_BUILT.get(f"compose {name}"):
+        if reason := UNSUPPORTED_COMMANDS.get(f"compose {name}"):
             raise Exit(1, f"{PROGRAM} compose {name}: {reason}")
-        nearest = suggest(f"{PROGRAM} compose", rest[0], VERBS)
-        raise FlagError(f'unknown docker command: "compose {rest[0]}"\n{nearest}'.rstrip())
-    verb = load(name)
-    flags, arguments = parse((*verb.flags, DRY_RUN), rest[1:], interspersed=verb.interspersed)
-    if flags.on(DRY_RUN.name):
-        given.store(DRY_RUN, "true")
+        suggestion = format_suggestion(f"{PROGRAM} compose", args[0], SUBCOMMANDS)
+        raise FlagError(f'unknown docker command: "compose {args[0]}"\n{suggestion}'.rstrip())
+    subcommand = load_subcommand(name)
+    flags, arguments = parse(
+        (*subcommand.flags, DRY_RUN_FLAG), args[1:], interspersed=subcommand.interspersed
+    )
+    if flags.on(DRY_RUN_FLAG.name):
+        global_flags.store(DRY_RUN_FLAG, "true")
     if flags.on("help"):
-        from sampan.cli.commands.help.lessons import list_lessons
+        from sampan.cli.commands.help.lessons import list_help_sections
         from sampan.cli.usage import format_flags, format_help
 
-        sections = ("Options", format_flags(verb.flags)), *list_lessons(f"compose {name}")
-        context.out(format_help(f"compose {name} {verb.usage}", VERBS[name][1], *sections))
+        sections = (
+            ("Options", format_flags(subcommand.flags)),
+            *list_help_sections(f"compose {name}"),
+        )
+        context.out(
+            format_help(f"compose {name} {subcommand.usage}", SUBCOMMANDS[name][1], *sections)
+        )
         return 0
-    if given.on(DRY_RUN.name) and name in WITHOUT_DRY_RUN:
+    if global_flags.on(DRY_RUN_FLAG.name) and name in WITHOUT_DRY_RUN:
         raise Exit(1, f"{PROGRAM} compose {name} does not support --dry-run; nothing was done")
-    if complaint := verb.count_complaint(len(arguments)):
-        raise FlagError(complaint)
+    if message := subcommand.find_arg_count_error(len(arguments)):
+        raise FlagError(message)
     from sampan.cli.commands.compose.context import ComposeContext
 
-    context.words = f"compose {name}"
-    return verb.run(ComposeContext(context, given), flags, arguments) or 0
+    context.command_name = f"compose {name}"
+    return subcommand.run(ComposeContext(context, global_flags), flags, arguments) or 0
 
 
 COMPOSE = Command(

@@ -4,8 +4,8 @@ from typing import Any
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.main import INDEX, Verb
-from sampan.cli.commands.compose.selection import check_services, find_running_container
+from sampan.cli.commands.compose.main import INDEX_FLAG, ComposeSubcommand
+from sampan.cli.commands.compose.selection import check_services, get_running_container
 from sampan.cli.commands.containers.listing import (
     count_local_volumes,
     format_binding,
@@ -21,21 +21,21 @@ from sampan.compose.plan.observe import read_container
 from sampan.errors import InvalidArgument
 from sampan.lib.text.flags import Flag, Flags
 
-Item = dict[str, Any]
+ContainerJson = dict[str, Any]
 
-FIELDS = ("Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports")
+DEFAULT_COLUMNS = ("Name", "Image", "Command", "Service", "RunningFor", "Status", "Ports")
 STATES = ("paused", "restarting", "removing", "running", "dead", "created", "exited")
 
 
-def _get_label(item: Item, name: str) -> str:
+def _get_label(item: ContainerJson, name: str) -> str:
     return str((item.get("Labels") or {}).get(name, ""))
 
 
-def _get_container_name(item: Item) -> str:
+def _get_container_name(item: ContainerJson) -> str:
     return read_container(item).name
 
 
-def list_publishers(item: Item) -> list[dict[str, object]]:
+def list_publishers(item: ContainerJson) -> list[dict[str, object]]:
     """Return a container's ports in Compose's JSON form, sorted by target port."""
     return [
         {
@@ -51,7 +51,7 @@ def list_publishers(item: Item) -> list[dict[str, object]]:
     ]
 
 
-def parse_exit_code(item: Item) -> int:
+def parse_exit_code(item: ContainerJson) -> int:
     """Return the code in a status text such as "Exited (137) 2 seconds ago", else 0."""
     text = str(item.get("Status", ""))
     if not text.startswith("Exited ("):
@@ -60,25 +60,25 @@ def parse_exit_code(item: Item) -> int:
     return int(number) if number.lstrip("-").isdecimal() else 0
 
 
-def parse_health(item: Item) -> str:
+def parse_health(item: ContainerJson) -> str:
     """Extract "healthy", "unhealthy", "starting" or "" from a container's status text."""
     text = str(item.get("Status", ""))
-    words = {"(healthy)": "healthy", "(unhealthy)": "unhealthy", "(health: starting)": "starting"}
-    return next((name for word, name in words.items() if word in text), "")
+    markers = {"(healthy)": "healthy", "(unhealthy)": "unhealthy", "(health: starting)": "starting"}
+    return next((name for marker, name in markers.items() if marker in text), "")
 
 
-def make_listing(*, full: bool, engines: bool = False) -> Listing:
+def make_listing(*, no_trunc: bool, show_engine: bool = False) -> Listing:
     """Return the listing of containers, with its columns in the order of their JSON."""
     columns: dict[str, Any] = {
-        "Command": ("COMMAND", lambda item: format_command(item, full=full)),
+        "Command": ("COMMAND", lambda item: format_command(item, no_trunc=no_trunc)),
         "CreatedAt": ("CREATED AT", lambda item: format_local_time(item["Created"])),
         "ExitCode": ("EXIT CODE", parse_exit_code),
         "Health": ("HEALTH", parse_health),
-        "ID": ("CONTAINER ID", lambda item: item["Id"] if full else shorten_id(item["Id"])),
+        "ID": ("CONTAINER ID", lambda item: item["Id"] if no_trunc else shorten_id(item["Id"])),
         "Image": ("IMAGE", lambda item: item.get("Image", "")),
         "Labels": ("LABELS", lambda item: format_labels(item.get("Labels"))),
         "LocalVolumes": ("LOCAL VOLUMES", count_local_volumes),
-        "Mounts": ("MOUNTS", lambda item: format_mounts(item, full=full)),
+        "Mounts": ("MOUNTS", lambda item: format_mounts(item, no_trunc=no_trunc)),
         "Name": ("NAME", _get_container_name),
         "Names": ("NAMES", _get_container_name),
         "Networks": ("NETWORKS", format_networks),
@@ -91,9 +91,11 @@ def make_listing(*, full: bool, engines: bool = False) -> Listing:
         "State": ("STATE", lambda item: item.get("State", "")),
         "Status": ("STATUS", lambda item: item.get("Status", "")),
     }
-    if engines:
+    if show_engine:
         columns["Engine"] = ("ENGINE", lambda item: _get_label(item, ENGINE))
-    return Listing("*formatter.ContainerContext", columns, FIELDS + ("Engine",) * engines)
+    return Listing(
+        "*formatter.ContainerContext", columns, DEFAULT_COLUMNS + ("Engine",) * show_engine
+    )
 
 
 def _read_statuses(flags: Flags) -> list[str]:
@@ -101,58 +103,62 @@ def _read_statuses(flags: Flags) -> list[str]:
 
     Raises InvalidArgument for an unknown filter or state.
     """
-    wanted = flags.items("status")
+    statuses = flags.items("status")
     if text := flags.text("filter"):
         key, equals, value = text.partition("=")
         if key == "source":
             raise InvalidArgument("filter source is not supported")
         if key != "status" or not equals:
             raise InvalidArgument(f"unknown filter {key}")
-        wanted = [*wanted, value]
-    for state in wanted:
+        statuses = [*statuses, value]
+    for state in statuses:
         if state not in STATES:
             raise InvalidArgument(f"unknown status {state}")
-    return wanted
+    return statuses
 
 
-def _list_items(context: ComposeContext, flags: Flags, names: list[str]) -> list[Item]:
+def _list_containers(
+    context: ComposeContext, flags: Flags, names: list[str]
+) -> list[ContainerJson]:
     """Fetch the containers that `compose ps` shows, sorted by name."""
-    wanted = _read_statuses(flags)
+    statuses = _read_statuses(flags)
     check_services(context, names)
-    project = context.project_if_any()
-    every = flags.on("all") or bool(wanted)
-    labels = [f"{PROJECT}={context.project_name()}"]
-    if not every:
+    project = context.find_project()
+    all_states = flags.on("all") or bool(statuses)
+    labels = [f"{PROJECT}={context.get_project_name()}"]
+    if not all_states:
         labels.append(f"{ONEOFF}=False")
-    items = context.api.list_containers(labels, all_states=every)
+    items = context.api.list_containers(labels, all_states=all_states)
     items = [item for item in items if not _get_label(item, HOOK)]
     if names:
         items = [item for item in items if _get_label(item, SERVICE) in names]
     elif project is not None and not flags.on("orphans"):
         items = [item for item in items if _get_label(item, SERVICE) in project.services]
-    if wanted:
-        items = [item for item in items if item.get("State") in wanted]
+    if statuses:
+        items = [item for item in items if item.get("State") in statuses]
     return sorted(items, key=_get_container_name)
 
 
 def run_compose_ps(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    items = _list_items(context, flags, names)
+    items = _list_containers(context, flags, names)
     if flags.on("quiet"):
         for item in items:
-            context.say(item["Id"])
+            context.println(item["Id"])
         return
     if flags.on("services"):
         for service in dict.fromkeys(_get_label(item, SERVICE) for item in items):
-            context.say(service)
+            context.println(service)
         return
-    format_text = flags.text("format") or context.cli.config.text("psFormat")
-    engines = any(_get_label(item, ENGINE) for item in items)
+    format_text = flags.text("format") or context.cli.config.get_string("psFormat")
+    show_engine = any(_get_label(item, ENGINE) for item in items)
     context.cli.out(
-        make_listing(full=flags.on("no-trunc"), engines=engines).text(items, format_text)
+        make_listing(no_trunc=flags.on("no-trunc"), show_engine=show_engine).render(
+            items, format_text
+        )
     )
 
 
-PS = Verb(
+PS = ComposeSubcommand(
     run_compose_ps,
     flags=(
         Flag("-a, --all", "Show all stopped containers (including run command's)"),
@@ -167,16 +173,16 @@ PS = Verb(
 )
 
 
-def run_compose_port(context: ComposeContext, flags: Flags, words: list[str]) -> None:
+def run_compose_port(context: ComposeContext, flags: Flags, args: list[str]) -> None:
     """Print the host address of a service's private port, or all its port bindings.
 
     Raises Exit if the service is not running or the port is not published.
     """
-    service, text = (*words, "")[:2]
-    if words[1:] and (not text.isdecimal() or int(text) > 65535):
+    service, text = (*args, "")[:2]
+    if args[1:] and (not text.isdecimal() or int(text) > 65535):
         raise Exit(1, f'strconv.ParseUint: parsing "{text}": invalid syntax')
     protocol = flags.text("protocol").lower()
-    container = find_running_container(context, service, flags.number("index"))
+    container = get_running_container(context, service, flags.number("index"))
     ports = context.api.inspect_container(container.id)["NetworkSettings"]["Ports"] or {}
     if not text:
         for key, bound in sorted(ports.items(), key=lambda item: (len(item[0]), item[0])):
@@ -187,18 +193,18 @@ def run_compose_port(context: ComposeContext, flags: Flags, words: list[str]) ->
         return
     bindings = ports.get(f"{text}/{protocol}")
     if not bindings:
-        known = ", ".join(sorted(key for key, value in ports.items() if value)) or "<none>"
-        raise Exit(1, f"no port {text}/{protocol} for container {container.name}: {known}")
-    context.say(format_binding(bindings[0]))
+        published = ", ".join(sorted(key for key, value in ports.items() if value)) or "<none>"
+        raise Exit(1, f"no port {text}/{protocol} for container {container.name}: {published}")
+    context.println(format_binding(bindings[0]))
 
 
-PORT = Verb(
+PORT = ComposeSubcommand(
     run_compose_port,
     "[OPTIONS] SERVICE [PRIVATE_PORT]",
     flags=(
-        INDEX,
+        INDEX_FLAG,
         Flag("--protocol string", "tcp or udp", default="tcp"),
     ),
-    least=1,
-    most=2,
+    min_args=1,
+    max_args=2,
 )

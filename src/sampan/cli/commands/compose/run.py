@@ -3,12 +3,12 @@
 import os
 import sys
 
-from sampan.cli.attachment import Detached, stay_attached
+from sampan.cli.attachment import Detached, attach_and_wait
 from sampan.cli.command import Exit, check_terminal
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import converge, read_up_options
 from sampan.cli.commands.compose.display import StepDisplay
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.compose.apply.apply import Apply
 from sampan.compose.apply.conditions import ConditionWaiter
 from sampan.compose.apply.hooks import run_hooks
@@ -30,7 +30,7 @@ from sampan.errors import SampanError
 from sampan.lib.records import replace
 from sampan.lib.text.flags import Flag, Flags
 
-CHANGES = (  # flags that override container settings, which a scheduled job does not allow
+OVERRIDE_FLAGS = (  # flags that override container settings, which a scheduled job does not allow
     *("cap-add", "cap-drop", "entrypoint", "env", "env-from-file", "label", "name", "publish"),
     *("user", "volume", "workdir"),
 )
@@ -44,17 +44,17 @@ def _read_environment(context: ComposeContext, flags: Flags) -> dict[str, str | 
         from sampan.compose.load.environment import read_env_files
 
         environment.update(read_env_files(files, context.environment))
-    known = context.variables
+    variables = context.variables
     for item in flags.items("env"):
         name, equals, value = item.partition("=")
         if equals:
             environment[name] = value
-        elif name in known:
-            environment[name] = known[name]
+        elif name in variables:
+            environment[name] = variables[name]
     return environment
 
 
-def _wants_terminal(flags: Flags) -> bool:
+def _should_allocate_tty(flags: Flags) -> bool:
     """Return whether to allocate a TTY. The default is true if stdin and stdout are terminals.
 
     Raises Exit for conflicting flags, or if an interactive TTY is requested without a terminal.
@@ -63,16 +63,16 @@ def _wants_terminal(flags: Flags) -> bool:
         raise Exit(1, "--tty and --no-TTY can't be used together")
     if not (flags.given("tty") or flags.given("no-tty")):
         return sys.stdout.isatty() and sys.stdin.isatty()
-    wanted = flags.on("tty") and not flags.on("no-tty")
-    check_terminal(wanted and flags.on("interactive"))
-    return wanted
+    use_tty = flags.on("tty") and not flags.on("no-tty")
+    check_terminal(use_tty and flags.on("interactive"))
+    return use_tty
 
 
-def _read_choices(context: ComposeContext, flags: Flags, words: list[str]) -> OneOff:
+def _read_oneoff_options(context: ComposeContext, flags: Flags, args: list[str]) -> OneOff:
     """Convert the flags and command of `compose run` to a one-off container's settings."""
     detached = flags.on("detach")
     return OneOff(
-        command=words,
+        command=args,
         entrypoint=flags.text("entrypoint") if flags.given("entrypoint") else None,
         environment=_read_environment(context, flags),
         labels=flags.mapping("label"),
@@ -83,7 +83,7 @@ def _read_choices(context: ComposeContext, flags: Flags, words: list[str]) -> On
         workdir=flags.text("workdir"),
         cap_add=flags.items("cap-add"),
         cap_drop=flags.items("cap-drop"),
-        tty=not detached and _wants_terminal(flags),
+        tty=not detached and _should_allocate_tty(flags),
         stdin=flags.on("interactive"),
         remove=flags.on("rm"),
         name=flags.text("name"),
@@ -94,58 +94,62 @@ def _read_choices(context: ComposeContext, flags: Flags, words: list[str]) -> On
 class OneOffRun:
     """The steps of one `compose run` invocation."""
 
-    def __init__(self, context: ComposeContext, flags: Flags, name: str, choices: OneOff) -> None:
+    def __init__(self, context: ComposeContext, flags: Flags, name: str, options: OneOff) -> None:
         self._context = context
         self._flags = flags
-        self._choices = choices
-        self._project = context.project([name], needed=not flags.on("no-deps"))
+        self._options = options
+        self._project = context.get_project([name], with_dependencies=not flags.on("no-deps"))
         service = self._project.services.get(name) or self._project.jobs.get(name)
         if service is None:
             raise NoSuchService(name)
-        needs = {
-            key: how for key, how in service.depends_on.items() if key not in self._project.jobs
+        dependencies = {
+            key: dependency
+            for key, dependency in service.depends_on.items()
+            if key not in self._project.jobs
         }
-        service = replace(service, depends_on=needs)
+        service = replace(service, depends_on=dependencies)
         base = str(self._project.working_dir)
-        self._service = apply_choices(service, choices, base)
+        self._service = apply_choices(service, options, base)
 
     def prepare(self) -> Apply:
         """Bring up images, networks, volumes and dependencies, and wait for their conditions."""
         name = self._service.name
-        choices = read_up_options(self._context, self._flags, [])
-        choices = replace(choices, plan=replace(choices.plan, untouched=frozenset({name})))
+        up_options = read_up_options(self._context, self._flags, [])
+        up_options = replace(up_options, plan=replace(up_options.plan, untouched=frozenset({name})))
         services = {**self._project.services, name: self._service}
         project = replace(self._project, services=services, jobs={})
-        shown = StepDisplay() if self._flags.on("quiet") else self._context.display("Creating")
-        with shown as display:
-            apply = converge(self._context, project, display, choices, self._flags)
+        progress = (
+            StepDisplay() if self._flags.on("quiet") else self._context.open_display("Creating")
+        )
+        with progress as display:
+            apply = converge(self._context, project, display, up_options, self._flags)
             if not self._flags.on("no-deps"):
-                waiting = ConditionWaiter(self._context.api, display)
-                waiting.dependencies(name, self._service.depends_on, apply.containers.members())
+                waiter = ConditionWaiter(self._context.api, display)
+                waiter.dependencies(name, self._service.depends_on, apply.containers.members())
         return apply
 
     def create(self) -> str:
         """Bring up the service's dependencies, create the container, and return its id."""
         apply = self.prepare()
         slug = os.urandom(SLUG_BYTES).hex()
-        name = self._choices.name or name_oneoff_container(self._project, self._service, slug)
+        name = self._options.name or name_oneoff_container(self._project, self._service, slug)
         reference = name_image(self._project, self._service)
         image = observe_images(self._context.api, [reference]).get(reference)
         service = resolve_references(self._service, apply.containers.ids())
-        around = CreateInputs(
+        inputs = CreateInputs(
             slug=slug,
             name=name,
             config_hash=hash_resolved_service(service),
             image=image.id if image else "",
             links=apply.containers.names(),
-            aliases=self._choices.use_aliases,
+            aliases=self._options.use_aliases,
         )
-        body = make_oneoff_body(apply.project, service, self._choices, around)
+        body = make_oneoff_body(apply.project, service, self._options, inputs)
         platform = choose_platform(self._project, service)
-        answer = self._context.api.create_container(name, platform, body)
-        for warning in answer.get("Warnings") or ():
+        response = self._context.api.create_container(name, platform, body)
+        for warning in response.get("Warnings") or ():
             self._context.warn(warning)
-        container = str(answer["Id"])
+        container = str(response["Id"])
         inject(self._context.api, apply.project, service, container)
         return container
 
@@ -160,46 +164,46 @@ class OneOffRun:
         except SampanError as error:
             self._context.warn(error.message)
 
-    def attached(self, container: str) -> int:
+    def run_attached(self, container: str) -> int:
         """Start the container with stdio attached, and return its exit status, or 0 on detach."""
         client = self._context.cli.client
         try:
-            return stay_attached(
+            return attach_and_wait(
                 client,
                 container,
-                ("stderr", "stdin", "stdout") if self._choices.stdin else ("stderr", "stdout"),
+                ("stderr", "stdin", "stdout") if self._options.stdin else ("stderr", "stdout"),
                 lambda _waiting: self.start(container),
-                tty=self._choices.tty,
-                signals=not self._choices.tty,
-                removed=self._choices.remove,
+                tty=self._options.tty,
+                signals=not self._options.tty,
+                auto_remove=self._options.remove,
             )
         except Detached:
             return 0
 
 
-def run_compose_run(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_run(context: ComposeContext, flags: Flags, args: list[str]) -> int:
     """Run a one-off container or a job, and return its exit status. A dry run returns 2."""
-    name, *command = words
+    name, *command = args
     if flags.on("service-ports") and flags.items("publish"):
         raise Exit(1, "--service-ports and --publish are incompatible")
     if context.dry_run:
-        context.say(f"create   container {name}: a one-off container was requested")
+        context.println(f"create   container {name}: a one-off container was requested")
         return 2
-    choices = _read_choices(context, flags, command)
-    project = context.project([name], needed=not flags.on("no-deps"))
+    options = _read_oneoff_options(context, flags, command)
+    project = context.get_project([name], with_dependencies=not flags.on("no-deps"))
     if name in project.jobs:
-        return _run_jobs(context, flags, project, name, choices)
-    one_off = OneOffRun(context, flags, name, choices)
+        return _run_jobs(context, flags, project, name, options)
+    one_off = OneOffRun(context, flags, name, options)
     container = one_off.create()
     if flags.on("detach"):
         one_off.start(container)
-        context.say(container)
+        context.println(container)
         return 0
-    return one_off.attached(container)
+    return one_off.run_attached(container)
 
 
 def _run_jobs(
-    context: ComposeContext, flags: Flags, project: Project, name: str, choices: OneOff
+    context: ComposeContext, flags: Flags, project: Project, name: str, options: OneOff
 ) -> int:
     """Run a job after the jobs that it depends on, and stop at the first nonzero exit status.
 
@@ -208,13 +212,13 @@ def _run_jobs(
     """
     if flags.on("detach"):
         raise Exit(1, "a job can't be run with --detach")
-    if project.jobs[name].schedule and (choices.command or any(map(flags.given, CHANGES))):
+    if project.jobs[name].schedule and (options.command or any(map(flags.given, OVERRIDE_FLAGS))):
         raise Exit(1, f'job "{name}" has a schedule: it runs as defined, without other options')
     for key, job in project.jobs.items():
         if job.triggers and job.triggers.manual is False:
             raise Exit(1, f'job "{key}" has `manual: false`: only its schedule runs it')
     for key in order_services(project.jobs):
-        one_off = OneOffRun(context, flags, key, choices if key == name else OneOff(stdin=False))
+        one_off = OneOffRun(context, flags, key, options if key == name else OneOff(stdin=False))
         if project.jobs[key].schedule:
             from sampan.cli.commands.compose.jobs import ProjectJobs
 
@@ -222,15 +226,15 @@ def _run_jobs(
             status = ProjectJobs(context, project.name).run(key)
         else:
             container = one_off.create()
-            status = one_off.attached(container)
-            if not status and not (key == name and choices.remove):
+            status = one_off.run_attached(container)
+            if not status and not (key == name and options.remove):
                 context.api.remove_container(container, volumes=True)
         if status:
             return status
     return 0
 
 
-RUN = Verb(
+RUN = ComposeSubcommand(
     run_compose_run,
     "[OPTIONS] SERVICE [COMMAND] [ARGS...]",
     flags=(
@@ -264,6 +268,6 @@ RUN = Verb(
         Flag("--volumes stringArray", "Same as --volume", hidden=True, stands_for="volume"),
         Flag("-w, --workdir string", "Working directory inside the container"),
     ),
-    least=1,
+    min_args=1,
     interspersed=False,
 )

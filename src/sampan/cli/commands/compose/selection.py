@@ -12,24 +12,24 @@ from sampan.compose.plan.observe import ObservedContainer, list_containers
 
 def check_services(context: ComposeContext, names: Sequence[str]) -> None:
     """Raise NoSuchService for a name that isn't in the project's files."""
-    project = context.project_if_any()
+    project = context.find_project()
     if project is None:
         return
-    known = project.all_services()
+    services = project.all_services()
     for name in names:
-        if name not in known:
+        if name not in services:
             raise NoSuchService(name)
 
 
-def load_known_project(context: ComposeContext, names: Sequence[str] = ()) -> Project:
+def load_project_or_labels(context: ComposeContext, names: Sequence[str] = ()) -> Project:
     """Return the project from its files, else from its containers' labels.
 
     The project includes the named services and their dependencies. Raises NoSuchService.
     """
-    project = context.project_if_any(names)
+    project = context.find_project(names)
     if project is not None:
         return project
-    name = context.project_name()
+    name = context.get_project_name()
     project = read_project_from_labels(name, list_containers(context.api, name))
     return select_services(project, names)
 
@@ -43,9 +43,9 @@ def list_service_containers(
 ) -> list[ObservedContainer]:
     """Return the project's containers, or those of the named services. Raises NoSuchService."""
     check_services(context, names)
-    project = context.project_if_any()
+    project = context.find_project()
     containers = list_containers(
-        context.api, context.project_name(), oneoff=oneoff, all_states=all_states
+        context.api, context.get_project_name(), oneoff=oneoff, all_states=all_states
     )
     if names:
         return [container for container in containers if container.service in names]
@@ -54,17 +54,19 @@ def list_service_containers(
     return [container for container in containers if container.service in project.services]
 
 
-def find_running_container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
+def get_running_container(context: ComposeContext, service: str, index: int) -> ObservedContainer:
     """Return the service's running container number `index`. Raises Exit if there is none.
 
     Index 0 selects the lowest number, preferring replicas to one-off containers.
     """
-    containers = list_containers(context.api, context.project_name(), all_states=False, oneoff=True)
-    mine = [container for container in containers if container.service == service]
+    containers = list_containers(
+        context.api, context.get_project_name(), all_states=False, oneoff=True
+    )
+    matching = [container for container in containers if container.service == service]
     if index:
-        mine = [container for container in mine if container.number == index]
-        if not mine:
+        matching = [container for container in matching if container.number == index]
+        if not matching:
             raise Exit(1, f'service "{service}" is not running container #{index}')
-    if not mine:
+    if not matching:
         raise Exit(1, f'service "{service}" is not running')
-    return min(mine, key=lambda container: (container.oneoff, container.number))
+    return min(matching, key=lambda container: (container.oneoff, container.number))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.cli.commands.compose.selection import list_service_containers
 from sampan.cli.commands.containers import stats
 from sampan.cli.output import Listing
@@ -20,24 +20,26 @@ if TYPE_CHECKING:
     from sampan.lib.text.flags import Flags
 
 
-class ProjectSums(Listing):
+class ProjectStatsListing(Listing):
     """The `stats` table with one row per project. `projects` maps container IDs to projects."""
 
     def __init__(self, projects: Mapping[str, str]) -> None:
-        super().__init__(stats.TYPE_NAME, stats.make_listing(full=False).columns, stats.FIELDS[1:])
+        super().__init__(
+            stats.TYPE_NAME, stats.make_listing(no_trunc=False).columns, stats.DEFAULT_COLUMNS[1:]
+        )
         self._projects = projects
 
-    def text(self, items: Iterable[Any], format_text: str = "", *, strict: bool = False) -> str:
+    def render(self, items: Iterable[Any], format_text: str = "", *, strict: bool = False) -> str:
         samples: dict[str, list[stats.Sample]] = {}
         for reading in filter(lambda row: row.sample, items):
             samples.setdefault(self._projects[reading.asked], []).append(reading.sample)
-        rows = [stats.Reading(name) for name in sorted(samples)]
+        rows = [stats.StatsReading(name) for name in sorted(samples)]
         for row in rows:
-            row.sample = add_samples(samples[row.asked]) | {"name": row.asked, "id": ""}
-        return super().text(rows, format_text, strict=strict)
+            row.sample = sum_samples(samples[row.container]) | {"name": row.container, "id": ""}
+        return super().render(rows, format_text, strict=strict)
 
 
-def add_samples(samples: list[stats.Sample]) -> stats.Sample:
+def sum_samples(samples: list[stats.Sample]) -> stats.Sample:
     """Return one sample with the summed usage and the highest memory limit."""
     limits = [(sample.get("memory_stats") or {}).get("limit") or 0 for sample in samples]
     usage = sum(map(stats.compute_memory_bytes, samples))
@@ -68,17 +70,17 @@ def run_compose_stats(context: ComposeContext, flags: Flags, names: list[str]) -
         summaries = context.api.list_containers([PROJECT], all_states=flags.on("all"))
         containers = sorted(map(read_container, summaries), key=lambda container: container.name)
     projects = {container.id: container.labels[PROJECT] for container in containers}
-    shown = stats.make_listing(full=flags.on("no-trunc"))
-    shown = ProjectSums(projects) if flags.on("aggregate") else shown
+    listing = stats.make_listing(no_trunc=flags.on("no-trunc"))
+    listing = ProjectStatsListing(projects) if flags.on("aggregate") else listing
     if containers:
-        return stats.print_stats(context.cli, flags, list(projects), shown)
+        return stats.print_stats(context.cli, flags, list(projects), listing)
     if names:
         raise Exit(1, f'no containers for service "{names[0]}"')
-    context.cli.out(shown.text([], flags.text("format")))
+    context.cli.out(listing.render([], flags.text("format")))
     return 0
 
 
-STATS = Verb(
+STATS = ComposeSubcommand(
     run_compose_stats,
     "[OPTIONS] [SERVICE]",
     flags=(

@@ -6,7 +6,7 @@ from functools import partial
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.image_provider import CliImages, read_progress
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.cli.commands.images.transfer import request_push
 from sampan.cli.references import split_reference
 from sampan.compose.apply.parallel import gather
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.display import StepDisplay
     from sampan.lib.text.flags import Flags
 
-MUST_BUILD = "WARNING: Some service image(s) must be built from source by running:"
-POLICIES = frozenset({"", "missing", "always"})
+MUST_BUILD_WARNING = "WARNING: Some service image(s) must be built from source by running:"
+PULL_POLICIES = frozenset({"", "missing", "always"})
 
 
 def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -32,34 +32,39 @@ def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) ->
     image would be pulled.
     """
     policy = flags.text("policy")
-    if policy not in POLICIES:
+    if policy not in PULL_POLICIES:
         raise Exit(1, f'invalid --policy "{policy}": must be "missing" or "always"')
-    project = context.project(names, needed=flags.on("include-deps"), complete=False)
-    with context.display("Pulling") as display:
+    project = context.get_project(
+        names, with_dependencies=flags.on("include-deps"), read_env_files=False
+    )
+    with context.open_display("Pulling") as display:
         images = CliImages(context, project, display, quiet=flags.on("quiet"))
-        wanted: dict[str, ComposeService] = {}
-        own = {service.image for service in project.list_enabled()}
+        to_pull: dict[str, ComposeService] = {}
+        service_images = {service.image for service in project.list_enabled()}
         for service in project.list_enabled():
             reporter = StepReporter(display, service.name, near=True)
-            if why := _explain_skip(context, flags, service):
-                reporter.done(f"Skipped {why}".strip())
-            elif service.image in wanted:
-                other = wanted[service.image].name
-                reporter.done(f"Skipped - Image is already being pulled by {other}")
+            if reason := _explain_skip(context, flags, service):
+                reporter.done(f"Skipped {reason}".strip())
+            elif service.image in to_pull:
+                other_service = to_pull[service.image].name
+                reporter.done(f"Skipped - Image is already being pulled by {other_service}")
             else:
-                wanted[service.image] = service
+                to_pull[service.image] = service
             for index, hook in enumerate(service.pre_start):
-                if hook.image and hook.image not in own:
+                if hook.image and hook.image not in service_images:
                     name = f"{service.name} pre_start[{index}]"
-                    wanted.setdefault(hook.image, ComposeService(name=name, image=hook.image))
+                    to_pull.setdefault(hook.image, ComposeService(name=name, image=hook.image))
         if context.dry_run:
-            return 2 if wanted else 0
+            return 2 if to_pull else 0
         failures: dict[str, SampanError] = {}
-        calls = [partial(_pull, images, service, flags, failures) for service in wanted.values()]
+        calls = [
+            partial(_pull_service_image, images, service, flags, failures)
+            for service in to_pull.values()
+        ]
         if calls:
             gather(calls, context.parallel)
     if failures:
-        context.err(f"{MUST_BUILD}\n    docker compose build {' '.join(failures)}\n")
+        context.err(f"{MUST_BUILD_WARNING}\n    docker compose build {' '.join(failures)}\n")
     if failures and not flags.on("ignore-pull-failures"):
         raise Exit(1, "\n".join(error.message for error in failures.values()))
     return 0
@@ -73,11 +78,11 @@ def _explain_skip(context: ComposeContext, flags: Flags, service: ComposeService
         return f"- Pull policy is {service.pull_policy}"
     if service.build is not None and flags.on("ignore-buildable"):
         return "- Image can be built"
-    missing = (flags.text("policy") or service.pull_policy) in {"missing", "if_not_present"}
-    moves = (
+    only_if_missing = (flags.text("policy") or service.pull_policy) in {"missing", "if_not_present"}
+    is_latest = (
         get_image_tag(service.image) == "latest"
     )  # `latest` changes, so it is pulled even if present
-    if missing and not moves and context.api.find_image(service.image):
+    if only_if_missing and not is_latest and context.api.find_image(service.image):
         return "- Image is already present locally"
     return ""
 
@@ -89,7 +94,7 @@ def get_image_tag(image: str) -> str:
     return image.rpartition("/")[2].partition(":")[2] or "latest"
 
 
-def _pull(
+def _pull_service_image(
     images: CliImages, service: ComposeService, flags: Flags, failures: dict[str, SampanError]
 ) -> None:
     """Pull the service's image. If the service can be built, record a failure in `failures`.
@@ -107,8 +112,10 @@ def _pull(
 
 def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     """Push the images of the services that have both `build` and `image`."""
-    project = context.project(names, needed=flags.on("include-deps"), complete=False)
-    with context.display("Pushing") as display:
+    project = context.get_project(
+        names, with_dependencies=flags.on("include-deps"), read_env_files=False
+    )
+    with context.open_display("Pushing") as display:
         calls = []
         for service in project.list_enabled():
             if service.build is None or not service.image:
@@ -130,8 +137,8 @@ def _push_service_image(
     reporter = StepReporter(display, service.name, near=True)
     reporter.working("Pushing")
     try:
-        name, label = split_reference(service.image)
-        list(read_progress(context, request_push(context.cli, name, label or "latest")))
+        name, tag = split_reference(service.image)
+        list(read_progress(context, request_push(context.cli, name, tag or "latest")))
     except SampanError as error:
         reporter.failed(detail=error.message)
         if not flags.on("ignore-push-failures"):
@@ -140,7 +147,7 @@ def _push_service_image(
         reporter.done("Pushed")
 
 
-PULL = Verb(
+PULL = ComposeSubcommand(
     run_compose_pull,
     flags=(
         Flag("--ignore-buildable", "Ignore images that can be built"),
@@ -152,7 +159,7 @@ PULL = Verb(
         Flag("-q, --quiet", "Pull without printing progress information"),
     ),
 )
-PUSH = Verb(
+PUSH = ComposeSubcommand(
     run_compose_push,
     flags=(
         Flag("--ignore-missing", "Skip images that don't exist locally"),

@@ -5,11 +5,11 @@ from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import (
     SHARED_FLAGS,
     load_scaled_project,
-    parse_counts,
+    parse_scale_args,
     print_dry_run,
     read_up_options,
 )
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.cli.commands.compose.releases.deploy import Deployment, plan_jobs
 from sampan.compose.model.model import Project
 from sampan.compose.plan.convergence import UpOptions
@@ -18,7 +18,7 @@ from sampan.errors import Unsupported
 from sampan.lib.records import replace
 from sampan.lib.text.flags import Flag, Flags
 
-ABORTS = ("abort-on-container-exit", "abort-on-container-failure", "exit-code-from")
+ABORT_FLAGS = ("abort-on-container-exit", "abort-on-container-failure", "exit-code-from")
 
 
 def _check_flags(flags: Flags) -> None:
@@ -30,7 +30,9 @@ def _check_flags(flags: Flags) -> None:
     detached = flags.on("detach") or flags.on("wait")
     if flags.on("abort-on-container-exit") and flags.on("abort-on-container-failure"):
         raise Exit(1, "cannot combine --abort-on-container-exit and --abort-on-container-failure")
-    if detached and any(flags.given(name) for name in (*ABORTS, "attach", "attach-dependencies")):
+    if detached and any(
+        flags.given(name) for name in (*ABORT_FLAGS, "attach", "attach-dependencies")
+    ):
         raise Exit(
             1,
             "--wait and --detach cannot be combined with --abort-on-container-exit, "
@@ -53,34 +55,34 @@ def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> i
     Returns the exit status. A dry run prints the plan and returns 2 if anything would change.
     """
     _check_flags(flags)
-    choices = read_up_options(context, flags, names)
+    options = read_up_options(context, flags, names)
     if flags.on("always-recreate-deps") and flags.on("no-recreate"):
         raise Exit(1, "--always-recreate-deps and --no-recreate are incompatible")
-    needed = not flags.on("no-deps")
-    project = load_scaled_project(context, flags, names, needed=needed)
-    chosen = flags.text("exit-code-from")
-    if chosen and chosen not in project.services:
-        raise Exit(1, f"no such service: {chosen}")
+    with_dependencies = not flags.on("no-deps")
+    project = load_scaled_project(context, flags, names, with_dependencies=with_dependencies)
+    exit_code_service = flags.text("exit-code-from")
+    if exit_code_service and exit_code_service not in project.services:
+        raise Exit(1, f"no such service: {exit_code_service}")
     if unknown := sorted(set(flags.items("attach")) - set(project.services)):
         raise Exit(1, f"cannot attach to services not included in up: {', '.join(unknown)}")
     if not project.list_enabled() and not context.flags.on("all-resources"):
         raise Exit(1, "no service selected")
     if context.dry_run:
-        plan_jobs(context, project, choices)  # rejects the same jobs as a real `up`
-        return print_dry_run(context, project, choices)
+        plan_jobs(context, project, options)  # rejects the same jobs as a real `up`
+        return print_dry_run(context, project, options)
     if flags.on("detach") or flags.on("wait") or flags.on("no-start"):
-        return _converge_detached(context, flags, project, choices)
-    from sampan.cli.commands.compose.foreground import Foreground
+        return _converge_detached(context, flags, project, options)
+    from sampan.cli.commands.compose.foreground import AttachedUp
 
-    return Foreground(context, flags, project, replace(choices, is_attached=True), names).run()
+    return AttachedUp(context, flags, project, replace(options, is_attached=True), names).run()
 
 
 def _converge_detached(
-    context: ComposeContext, flags: Flags, project: Project, choices: UpOptions
+    context: ComposeContext, flags: Flags, project: Project, options: UpOptions
 ) -> int:
     """Bring the project to its desired state without attaching, honouring `--wait`."""
-    deployment = Deployment(context, project, choices, flags)
-    with context.display() as display:
+    deployment = Deployment(context, project, options, flags)
+    with context.open_display() as display:
         apply, _ = deployment.run(display)
     for warning in apply.warnings:
         context.warn(warning)
@@ -88,15 +90,15 @@ def _converge_detached(
 
 
 def run_compose_create(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    choices = read_up_options(context, flags, names)
-    choices = replace(choices, plan=replace(choices.plan, start=False))
+    options = read_up_options(context, flags, names)
+    options = replace(options, plan=replace(options.plan, start=False))
     project = load_scaled_project(context, flags, names)
     if context.dry_run:
-        return print_dry_run(context, project, choices)
-    return _converge_detached(context, flags, project, choices)
+        return print_dry_run(context, project, options)
+    return _converge_detached(context, flags, project, options)
 
 
-UP = Verb(
+UP = ComposeSubcommand(
     run_compose_up,
     flags=(
         *SHARED_FLAGS,
@@ -141,29 +143,29 @@ UP = Verb(
     ),
 )
 
-CREATE = Verb(run_compose_create, flags=SHARED_FLAGS)
+CREATE = ComposeSubcommand(run_compose_create, flags=SHARED_FLAGS)
 
 
-def run_compose_scale(context: ComposeContext, flags: Flags, words: list[str]) -> int:
+def run_compose_scale(context: ComposeContext, flags: Flags, args: list[str]) -> int:
     try:
-        numbers = parse_counts(words)
+        counts = parse_scale_args(args)
     except Exit as error:
-        wrong = next(word for word in words if not word.partition("=")[2].isdecimal())
-        raise Exit(1, f"invalid scale specifier: {wrong}") from error
-    names = list(numbers)
-    project = context.project(names, needed=not flags.on("no-deps"))
-    project = scale_services(project, numbers)
-    choices = read_up_options(context, flags, names)
+        invalid_arg = next(arg for arg in args if not arg.partition("=")[2].isdecimal())
+        raise Exit(1, f"invalid scale specifier: {invalid_arg}") from error
+    names = list(counts)
+    project = context.get_project(names, with_dependencies=not flags.on("no-deps"))
+    project = scale_services(project, counts)
+    options = read_up_options(context, flags, names)
     if context.dry_run:
-        return print_dry_run(context, project, choices)
-    with context.display("Scaling") as display:
-        Deployment(context, project, choices, flags).run(display)
+        return print_dry_run(context, project, options)
+    with context.open_display("Scaling") as display:
+        Deployment(context, project, options, flags).run(display)
     return 0
 
 
-SCALE = Verb(
+SCALE = ComposeSubcommand(
     run_compose_scale,
     "[SERVICE=REPLICAS...]",
     flags=(Flag("--no-deps", "Don't start linked services"),),
-    least=1,
+    min_args=1,
 )

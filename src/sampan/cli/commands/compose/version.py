@@ -3,25 +3,25 @@
 import sys
 
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.compose.model.labels import COMPOSE_VERSION
 from sampan.lib.jsontext import encode
 from sampan.lib.release import RELEASE
 from sampan.lib.text.flags import Flag, Flags
 
 
-def run_compose_version(context: ComposeContext, flags: Flags, _words: list[str]) -> None:
+def run_compose_version(context: ComposeContext, flags: Flags, _args: list[str]) -> None:
     if flags.on("short"):
-        context.say(COMPOSE_VERSION)
+        context.println(COMPOSE_VERSION)
     elif flags.text("format") == "json":
-        context.say(encode({"version": f"v{COMPOSE_VERSION}"}))
+        context.println(encode({"version": f"v{COMPOSE_VERSION}"}))
     else:
-        context.say(f"Docker Compose version v{COMPOSE_VERSION}")
+        context.println(f"Docker Compose version v{COMPOSE_VERSION}")
         if sys.stdout.isatty():  # scripts parse the line above, and some take the last word
-            context.say(f"(Sampan {RELEASE}, compatible with that version)")
+            context.println(f"(Sampan {RELEASE}, compatible with that version)")
 
 
-VERSION = Verb(
+VERSION = ComposeSubcommand(
     run_compose_version,
     "[OPTIONS]",
     flags=(

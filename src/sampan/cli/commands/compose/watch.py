@@ -12,7 +12,7 @@ from sampan.cli.commands.compose.convergence import (
     read_up_options,
 )
 from sampan.cli.commands.compose.display import StepDisplay
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks
 from sampan.compose.apply.lifecycle import ProjectContainerVerbs
@@ -32,9 +32,9 @@ from sampan.lib.records import replace
 from sampan.lib.text.flags import Flag, Flags
 from sampan.linux.treewatch import TreeWatch
 
-QUIET_S = 0.3  # react once per burst of changes
-OLDER_SYNC = "x-initialSync"
-REMOVE = ("rm", "-rf", "--")
+DEBOUNCE_S = 0.3  # react once per burst of changes
+LEGACY_INITIAL_SYNC_KEY = "x-initialSync"
+REMOVE_COMMAND = ("rm", "-rf", "--")
 
 
 def read_ignore_files(project: Project) -> dict[str, str]:
@@ -62,7 +62,7 @@ class Watcher:
         self._rules = list_rules(project, read_ignore_files(project))
         self._tree: TreeWatch | None = None
 
-    def begin(self) -> None:
+    def start_recording(self) -> None:
         """Start recording file changes, for `run` to react to.
 
         Raises Unsupported on a system other than Linux, and SampanError if a path cannot be
@@ -83,18 +83,18 @@ class Watcher:
         assert self._tree is not None
         try:
             with self._tree as tree:
-                self._say("Watch enabled")
-                self._sync_at_first()
+                self._print("Watch enabled")
+                self._run_initial_sync()
                 while True:
                     changed = tree.read(None)
-                    while more := tree.read(QUIET_S):
-                        changed |= more
-                    self._react(plan_reactions(self._rules, changed))
+                    while batch := tree.read(DEBOUNCE_S):
+                        changed |= batch
+                    self._apply_reactions(plan_reactions(self._rules, changed))
                     self._context.debug(f"batch complete: count[{len(changed)}]")
         except OSError as error:
             raise SampanError(f"watch {error.filename}: {error.strerror}") from error
 
-    def run_beside(self) -> None:
+    def run_logging_errors(self) -> None:
         """Call `run` and print its failure instead of raising it, for `up --watch`'s thread."""
         try:
             self.run()
@@ -104,46 +104,46 @@ class Watcher:
     def _is_ignored(self, path: Path) -> bool:
         return all(rule.ignored(path) for rule in self._rules)
 
-    def _say(self, text: str) -> None:
+    def _print(self, text: str) -> None:
         """Print a line, unless the watcher is quiet."""
         if not self._quiet:
-            self._context.say(text)
+            self._context.println(text)
 
-    def _sync_at_first(self) -> None:
+    def _run_initial_sync(self) -> None:
         """Copy the files of the rules with `initial_sync` into the running containers."""
         for rule in self._rules:
-            older = bool(rule.rule.extensions.get(OLDER_SYNC))
-            if older:
+            is_legacy = bool(rule.rule.extensions.get(LEGACY_INITIAL_SYNC_KEY))
+            if is_legacy:
                 self._context.warn(
-                    f"{OLDER_SYNC} is DEPRECATED, please use the official `initial_sync` attribute"
+                    f"{LEGACY_INITIAL_SYNC_KEY} is DEPRECATED, please use the official `initial_sync` attribute"
                 )
-            if (rule.rule.initial_sync or older) and rule.rule.action in SYNCS:
+            if (rule.rule.initial_sync or is_legacy) and rule.rule.action in SYNCS:
                 files = {path: rule.target(path) for path in _list_files(rule)}
-                self._sync(rule.service, self._list_containers(rule.service), files)
+                self._sync(rule.service, self._list_running_containers(rule.service), files)
 
-    def _list_containers(self, service: str) -> list[ObservedContainer]:
+    def _list_running_containers(self, service: str) -> list[ObservedContainer]:
         containers = list_containers(self._context.api, self._project.name, all_states=False)
         return [container for container in containers if container.service == service]
 
-    def _react(self, reactions: Mapping[str, WatchReaction]) -> None:
+    def _apply_reactions(self, reactions: Mapping[str, WatchReaction]) -> None:
         """Apply each service's reaction. Print a failure and continue with the next service."""
         for service, reaction in reactions.items():
             try:
-                self._react_for(service, reaction)
+                self._apply_reaction(service, reaction)
             except SampanError as error:
                 self._context.err(f"{error.message}\n")
 
-    def _react_for(self, service: str, reaction: WatchReaction) -> None:
+    def _apply_reaction(self, service: str, reaction: WatchReaction) -> None:
         """Rebuild a service, or sync files, run hooks and restart, according to the reaction."""
         if reaction.rebuild:
-            self._say(f'Rebuilding service(s) ["{service}"] after changes were detected...')
+            self._print(f'Rebuilding service(s) ["{service}"] after changes were detected...')
             self._rebuild(service)
-            self._say(f'service(s) ["{service}"] successfully built')
+            self._print(f'service(s) ["{service}"] successfully built')
             return
-        containers = self._list_containers(service)
+        containers = self._list_running_containers(service)
         if reaction.sync:
             count = len(reaction.sync)
-            self._say(f'Syncing service "{service}" after {count} changes were detected')
+            self._print(f'Syncing service "{service}" after {count} changes were detected')
             self._sync(service, containers, reaction.sync)
         names = {container.id: container.short_name for container in containers}
         for container in containers:
@@ -152,29 +152,35 @@ class Watcher:
                 service,
                 container.id,
                 reaction.execs,
-                lambda hook_args, line: self._context.say(f"{names[hook_args]} ->  | {line}"),
+                lambda container_id, line: self._context.println(
+                    f"{names[container_id]} ->  | {line}"
+                ),
             )
         if reaction.restart:
-            verbs = ProjectContainerVerbs(self._context.api, StepDisplay(), self._project)
+            operations = ProjectContainerVerbs(self._context.api, StepDisplay(), self._project)
             for container in containers:
-                verbs.restart(container)
-            self._say(f'service(s) ["{service}"] restarted')
+                operations.restart(container)
+            self._print(f'service(s) ["{service}"] restarted')
 
     def _sync(
         self, service: str, containers: list[ObservedContainer], files: Mapping[Path, str]
     ) -> None:
         """Copy the files into the containers, and delete the files that no longer exist locally."""
-        there = {path: target for path, target in files.items() if os.path.lexists(path)}
-        gone = [target for path, target in files.items() if path not in there]
-        archive = b"".join(_pack_files(there)) if there else b""
+        existing = {path: target for path, target in files.items() if os.path.lexists(path)}
+        deleted = [target for path, target in files.items() if path not in existing]
+        archive = b"".join(_pack_files(existing)) if existing else b""
         for container in containers:
-            if gone:
-                body = {"Cmd": [*REMOVE, *gone], "AttachStdout": True, "AttachStderr": True}
+            if deleted:
+                body = {
+                    "Cmd": [*REMOVE_COMMAND, *deleted],
+                    "AttachStdout": True,
+                    "AttachStderr": True,
+                }
                 self._context.api.exec(container.id, body, list)
             if archive:
-                self._copy(container, there, archive)
+                self._upload_archive(container, existing, archive)
 
-    def _copy(
+    def _upload_archive(
         self, container: ObservedContainer, files: Mapping[Path, str], archive: bytes
     ) -> None:
         """Extract the archive in the container. On failure, retry without the parent directories.
@@ -185,20 +191,20 @@ class Watcher:
         try:
             self._context.api.put_archive(container.id, "/", archive)
         except SampanError:
-            folders = {folder for path in files for folder in path.parents}
-            leaves = {path: target for path, target in files.items() if path not in folders}
+            directories = {directory for path in files for directory in path.parents}
+            leaves = {path: target for path, target in files.items() if path not in directories}
             if leaves == files:
                 raise
             self._context.api.put_archive(container.id, "/", b"".join(_pack_files(leaves)))
 
     def _rebuild(self, service: str) -> None:
         """Rebuild and start the service, then prune dangling images if pruning is enabled."""
-        project = self._context.project([service], needed=False)
+        project = self._context.get_project([service], with_dependencies=False)
         _build_and_start(self._context, project, [service], "Rebuilding")
         if self._prune:
-            self._remove_dangling()
+            self._prune_dangling_images()
 
-    def _remove_dangling(self) -> None:
+    def _prune_dangling_images(self) -> None:
         """Prune the project's dangling images."""
         filters = {"dangling": ["true"], "label": [f"{PROJECT}={self._project.name}"]}
         self._context.cli.client.post("/images/prune", encode_filters(filters))
@@ -207,10 +213,10 @@ class Watcher:
 def _build_and_start(
     context: ComposeContext, project: Project, names: list[str], title: str
 ) -> None:
-    choices = read_up_options(context, Flags(SHARED_FLAGS), names)
-    choices = replace(choices, images=ImageChoice(build=True))
-    with context.display(title) as display:
-        converge(context, project, display, choices, Flags(()))
+    options = read_up_options(context, Flags(SHARED_FLAGS), names)
+    options = replace(options, images=ImageChoice(build=True))
+    with context.open_display(title) as display:
+        converge(context, project, display, options, Flags(()))
 
 
 def _list_files(rule: ServiceWatchRule) -> list[Path]:
@@ -223,25 +229,25 @@ def _list_files(rule: ServiceWatchRule) -> list[Path]:
 
 def _pack_files(files: Mapping[Path, str]) -> Iterator[bytes]:
     """Yield a tar archive with each local file under its mapped container path."""
-    from sampan.cli.tarwriter import END, Packer
+    from sampan.cli.tarwriter import END_OF_ARCHIVE, Packer
 
     packer = Packer(owner=(0, 0))
     for path, target in sorted(files.items()):
         name = target.lstrip("/")
-        yield from packer.file(str(path), f"{name}/" if path.is_dir() else name)
-    yield END
+        yield from packer.pack_file(str(path), f"{name}/" if path.is_dir() else name)
+    yield END_OF_ARCHIVE
 
 
 def run_compose_watch(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    project = context.project(names)
+    project = context.get_project(names)
     watcher = Watcher(context, project, quiet=flags.on("quiet"), prune=flags.on("prune"))
     if not flags.on("no-up"):
         _build_and_start(context, project, names, "Running")
-    watcher.begin()
+    watcher.start_recording()
     watcher.run()
 
 
-WATCH = Verb(
+WATCH = ComposeSubcommand(
     run_compose_watch,
     "[SERVICE...]",
     flags=(

@@ -1,6 +1,6 @@
 """`attach`: attach the standard streams to a running container."""
 
-from sampan.cli.attachment import Detached, ExitWait, stay_attached
+from sampan.cli.attachment import Detached, ExitWait, attach_and_wait
 from sampan.cli.command import Command, Exit, check_terminal
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
@@ -24,24 +24,24 @@ def run_attach(context: Context, flags: Flags, names: list[str]) -> int:
     """Attach to the container, and return its exit status, or 1 if the user detaches."""
     client = context.client
     name = names[0]
-    waiting = ExitWait(client, name, condition="")
+    exit_wait = ExitWait(client, name, condition="")
     inspected = client.get(container_path(name, "/json"))
     _check_running(inspected)
     tty = bool(inspected["Config"]["Tty"])
     stdin = bool(inspected["Config"]["OpenStdin"]) and not flags.on("no-stdin")
     check_terminal(stdin and tty)
     try:
-        return stay_attached(
+        return attach_and_wait(
             client,
             quote(name.removeprefix("/")),
             ("stderr", "stdin", "stdout") if stdin else ("stderr", "stdout"),
             # Check again: if the container exited before the attach, the stream would block
             # forever.
-            lambda _waiting: _check_running(client.get(container_path(name, "/json"))),
+            lambda _exit_wait: _check_running(client.get(container_path(name, "/json"))),
             tty=tty,
             signals=flags.on("sig-proxy") and not tty,
-            waiting=waiting,
-            detach_keys=flags.text("detach-keys") or context.config.text("detachKeys"),
+            exit_wait=exit_wait,
+            detach_keys=flags.text("detach-keys") or context.config.get_string("detachKeys"),
             redraw=True,
         )
     except Detached:

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 
     from sampan.client.api import Client
 
-NEWS = 4  # stream ID of the engine's JSON messages
-CHUNK = 65536
+MESSAGE_STREAM = 4  # stream ID of the engine's JSON messages
+CHUNK_BYTES = 65536
 
 
-class _Frames(FrameWriter):
+class _RunFrameWriter(FrameWriter):
     """A demultiplexer that keeps the engine's last message apart from the output."""
 
     __slots__ = ("last",)
@@ -35,12 +35,12 @@ class _Frames(FrameWriter):
         super().__init__()
         self.last = b""
 
-    def _deliver(self, part: bytes) -> None:
+    def _write_payload(self, chunk: bytes) -> None:
         """Collect the engine's JSON message in `last`; write other frame parts as output."""
-        if self._stream == NEWS:
-            self.last += part
+        if self._stream == MESSAGE_STREAM:
+            self.last += chunk
         else:
-            super()._deliver(part)
+            super()._write_payload(chunk)
 
 
 class SingleRequestRun:
@@ -49,35 +49,35 @@ class SingleRequestRun:
     def __init__(self, client: Client, hijacked: Hijacked) -> None:
         self._client = client
         self._stream = hijacked.stream
-        self._data = hijacked.early
+        self._buffer = hijacked.early
 
-    def hear(self) -> dict[str, Any]:
+    def read_message(self) -> dict[str, Any]:
         """Return the engine's next message. Raises EngineError if the container can't start."""
         self._fill_buffer(HEADER_SIZE)
-        size = HEADER_SIZE + int.from_bytes(self._data[4:HEADER_SIZE], "big")
+        size = HEADER_SIZE + int.from_bytes(self._buffer[4:HEADER_SIZE], "big")
         self._fill_buffer(size)
-        news = self._data[HEADER_SIZE:size]
-        self._data = self._data[size:]
-        told: dict[str, Any] = decode(news)
-        if error := told.get("Error"):
+        payload = self._buffer[HEADER_SIZE:size]
+        self._buffer = self._buffer[size:]
+        message: dict[str, Any] = decode(payload)
+        if error := message.get("Error"):
             raise EngineError(error["Status"], error["Message"])
-        return told
+        return message
 
     def _fill_buffer(self, size: int) -> None:
         """Receive until the buffer has at least `size` bytes; raise ConnectFailed on EOF."""
-        while len(self._data) < size:
+        while len(self._buffer) < size:
             try:
-                more = self._stream.recv(CHUNK)
+                chunk = self._stream.recv(CHUNK_BYTES)
             except OSError as error:
                 raise ConnectFailed("reading the response", error) from error
-            if not more:
+            if not chunk:
                 raise _make_eof_error()
-            self._data += more
+            self._buffer += chunk
 
     def forward_signals(self, container: str) -> None:
-        signals.forward_to(self._client, container)
+        signals.forward_signals(self._client, container)
 
-    def stay(
+    def stream_until_exit(
         self,
         container: str,
         *,
@@ -91,25 +91,25 @@ class SingleRequestRun:
         Prints the engine's diagnosis, if any, to stderr. Raises Detached if the user detaches,
         ConnectFailed if the stream ends without a status, and SampanError if the wait fails.
         """
-        frames = _Frames()
+        frames = _RunFrameWriter()
         session = AttachSession(
-            Hijacked(self._stream, self._data, ""),
+            Hijacked(self._stream, self._buffer, ""),
             tty=tty,
             stdin=stdin,
             detach_keys=detach_keys,
             frames=frames,
         )
         if tty and sys.stdout.isatty():
-            signals.follow_window(self._client, f"/{resource}/{container}/resize")
+            signals.monitor_tty_size(self._client, f"/{resource}/{container}/resize")
         session.run()
         if not frames.last:
             raise _make_eof_error()
-        told = decode(frames.last)
-        if failure := (told.get("Error") or {}).get("Message"):
+        result = decode(frames.last)
+        if failure := (result.get("Error") or {}).get("Message"):
             raise SampanError(f"Error waiting for container: {failure}")
-        if diagnosis := told.get("Diagnosis"):
+        if diagnosis := result.get("Diagnosis"):
             sys.stderr.write(f"{diagnosis}\n")
-        return int(told["StatusCode"])
+        return int(result["StatusCode"])
 
     def close(self) -> None:
         self._stream.close()

@@ -6,21 +6,21 @@ from sampan.cli.references import split_reference
 from sampan.lib.text.flags import Flag, Flags
 
 
-def run_commit(context: Context, flags: Flags, words: list[str]) -> None:
+def run_commit(context: Context, flags: Flags, args: list[str]) -> None:
     query = [
         ("author", flags.text("author")),
         ("comment", flags.text("message")),
-        ("container", words[0]),
+        ("container", args[0]),
     ]
     query += [("changes", change) for change in flags.items("change")]
     if flags.on("no-pause") or not flags.on("pause"):
         query.append(("pause", "0"))
-    if len(words) > 1:
-        name, label = split_reference(words[1])
-        if ":" in label:
+    if len(args) > 1:
+        name, tag = split_reference(args[1])
+        if ":" in tag:
             raise Exit(1, "cannot use digest reference")
-        query += [("repo", name), ("tag", label or "latest")]
-    context.say(context.client.post("/commit", query)["Id"])
+        query += [("repo", name), ("tag", tag or "latest")]
+    context.println(context.client.post("/commit", query)["Id"])
 
 
 COMMIT = Command(

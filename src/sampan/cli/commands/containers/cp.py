@@ -4,7 +4,7 @@ import os
 import posixpath
 import sys
 
-from sampan.cli.archive import pieces, save_body
+from sampan.cli.archive import read_chunks, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.cp_paths import (
     ContainerPath,
@@ -24,22 +24,22 @@ from sampan.client.exchange import Response
 from sampan.lib.text.flags import Flag, Flags
 
 
-class _Reading:
+class _ResponseReader:
     """A file-like reader for a response body."""
 
     def __init__(self, response: Response) -> None:
         self._chunks = response.chunks()
-        self._held = b""
+        self._buffer = b""
 
     def read(self, size: int, /) -> bytes:
-        if not self._held:
-            self._held = next(self._chunks, b"")
-        part = self._held[:size]
-        self._held = self._held[size:]
+        if not self._buffer:
+            self._buffer = next(self._chunks, b"")
+        part = self._buffer[:size]
+        self._buffer = self._buffer[size:]
         return part
 
 
-def _stat(context: Context, container: str, path: str) -> ContainerPath | None:
+def _stat_container_path(context: Context, container: str, path: str) -> ContainerPath | None:
     """Return the engine's description of a path in a container, or None if it fails."""
     try:
         response = context.client.call(
@@ -58,17 +58,17 @@ def _resolve_link(path: str, link_target: str) -> str:
 
 
 def _copy_from_container(
-    context: Context, flags: Flags, container: str, inside: str, local: str
+    context: Context, flags: Flags, container: str, container_path: str, local_path: str
 ) -> int:
     """Copy a container path to a local path, or as a tar archive to stdout for "-"."""
-    path = inside
+    path = container_path
     rename = ""
     if flags.on("follow-link"):
-        path_stat = _stat(context, container, path)
+        path_stat = _stat_container_path(context, container, path)
         if path_stat is not None and path_stat.link_target:
             rename = posixpath.basename(path.rstrip("/"))
             path = _resolve_link(path, path_stat.link_target)
-    target = None if local == "-" else stat_local_target(local)
+    target = None if local_path == "-" else stat_local_target(local_path)
     query = [("path", path)]
     response = context.client.call("GET", api_path(container, "/archive"), query=query)
     if target is None:
@@ -78,7 +78,7 @@ def _copy_from_container(
     if rename and target.is_directory:
         target = CopyTarget(f"{target.path.rstrip('/')}/{rename}", exists=False, is_directory=False)
     _unpack(response, source, target, keep_owner=flags.on("archive"))
-    _report(context, flags, local)
+    _print_success(context, flags, local_path)
     return 0
 
 
@@ -93,10 +93,10 @@ def _unpack(
     from sampan.lib.tar.reader import TarKind, TarReader
     from sampan.store.trees.extractor import Extractor
 
-    folder, name = plan_copy(source, target)
+    directory, name = plan_copy(source, target)
     owner = None if keep_owner else (os.getuid(), os.getgid())
-    reader = TarReader(_Reading(response))
-    with Extractor(Path(folder), layer=False, owner=owner, keep_directories=True) as extractor:
+    reader = TarReader(_ResponseReader(response))
+    with Extractor(Path(directory), layer=False, owner=owner, keep_directories=True) as extractor:
         for entry in reader:
             if name:
                 link = entry.link
@@ -112,25 +112,25 @@ def _unpack(
 
 def _pack(source: CopySource, name: str, *, follow: bool) -> Iterator[bytes]:
     """Yield the local source as a tar archive whose root is `name` ("" keeps the name)."""
-    from sampan.cli.tarwriter import END, Packer
+    from sampan.cli.tarwriter import END_OF_ARCHIVE, Packer
 
     packer = Packer()
     root = name or source.base
     if source.is_directory:
         real = os.path.realpath(source.path) if follow else source.path.rstrip("/") or "/"
-        yield from packer.file(real, f"{root}/")
-        yield from packer.tree(real, f"{root}/")
+        yield from packer.pack_file(real, f"{root}/")
+        yield from packer.pack_tree(real, f"{root}/")
     else:
-        yield from packer.file(source.path, root, follow=follow)
-    yield END
+        yield from packer.pack_file(source.path, root, follow=follow)
+    yield END_OF_ARCHIVE
 
 
-def _find_container_target(context: Context, container: str, path: str) -> CopyTarget:
+def _stat_container_target(context: Context, container: str, path: str) -> CopyTarget:
     """Stat a copy's destination in the container, following one symbolic link."""
-    path_stat = _stat(context, container, path)
+    path_stat = _stat_container_path(context, container, path)
     if path_stat is not None and path_stat.link_target:
         path = _resolve_link(path.rstrip("/"), path_stat.link_target)
-        path_stat = _stat(context, container, path)
+        path_stat = _stat_container_path(context, container, path)
     return CopyTarget(
         path,
         exists=path_stat is not None,
@@ -139,24 +139,26 @@ def _find_container_target(context: Context, container: str, path: str) -> CopyT
 
 
 def _copy_to_container(
-    context: Context, flags: Flags, local: str, container: str, inside: str
+    context: Context, flags: Flags, local_path: str, container: str, container_path: str
 ) -> int:
     """Copy a local path, or for "-" a tar archive from stdin, into the container.
 
     Raises Exit if the source is missing or the destination has the wrong type.
     """
-    source = None if local == "-" else stat_local_source(local, follow=flags.on("follow-link"))
-    target = _find_container_target(context, container, inside)
+    source = (
+        None if local_path == "-" else stat_local_source(local_path, follow=flags.on("follow-link"))
+    )
+    target = _stat_container_target(context, container, container_path)
     if source is None:
         if not target.is_directory:
-            raise Exit(1, f'destination "{container}:{inside}" must be a directory')
+            raise Exit(1, f'destination "{container}:{container_path}" must be a directory')
 
-        folder = target.path
-        body = pieces(sys.stdin.buffer)
+        directory = target.path
+        body = read_chunks(sys.stdin.buffer)
     else:
-        folder, name = plan_copy(source, target)
+        directory, name = plan_copy(source, target)
         body = _pack(source, name, follow=flags.on("follow-link"))
-    query = [("noOverwriteDirNonDir", "true"), ("path", folder)]
+    query = [("noOverwriteDirNonDir", "true"), ("path", directory)]
     if flags.on("archive"):
         query.insert(0, ("copyUIDGID", "true"))
     context.client.call(
@@ -167,18 +169,18 @@ def _copy_to_container(
         body=body,
     ).read()
     if source is not None:
-        _report(context, flags, f"{container}:{inside}")
+        _print_success(context, flags, f"{container}:{container_path}")
     return 0
 
 
-def _report(context: Context, flags: Flags, target: str) -> None:
+def _print_success(context: Context, flags: Flags, target: str) -> None:
     """Print "Successfully copied to ..." on a terminal, unless `--quiet` is set."""
     if not flags.on("quiet") and sys.stderr.isatty():
         context.err(f"Successfully copied to {target}\n")
 
 
-def run_cp(context: Context, flags: Flags, words: list[str]) -> int:
-    source, target = words
+def run_cp(context: Context, flags: Flags, args: list[str]) -> int:
+    source, target = args
     if not source or not target:
         raise Exit(1, "source or destination can not be empty")
     from_container, from_path = split_spec(source)
@@ -201,8 +203,8 @@ CP = Command(
         Flag("-L, --follow-link", "Always follow symbol link in SRC_PATH"),
         Flag("-q, --quiet", "Suppress progress output during copy"),
     ),
-    least=2,
-    most=2,
+    min_args=2,
+    max_args=2,
     description="Copy files/directories between a container and the local filesystem\n\n"
     "Use '-' as the source to read a tar archive from stdin\n"
     "and extract it to a directory destination in a container.\n"

@@ -9,14 +9,14 @@ import os
 import posixpath
 import stat
 
-from sampan.cli.archive import reason
+from sampan.cli.archive import format_os_error
 from sampan.cli.command import Exit
 from sampan.client.exchange import Response
 from sampan.lib.jsontext import decode
 
 # Go's os.FileMode bits, which the engine reports paths with.
-GO_DIR = 1 << 31
-GO_SYMLINK = 1 << 27
+GO_MODE_DIR = 1 << 31
+GO_MODE_SYMLINK = 1 << 27
 
 
 def split_spec(text: str) -> tuple[str, str]:
@@ -78,16 +78,16 @@ def plan_copy(source: CopySource, target: CopyTarget) -> tuple[str, str]:
     )
 
 
-def rename_root(name: str, base: str, new: str) -> str:
-    """Return a member's name with the root `base` replaced by `new`."""
+def rename_root(name: str, base: str, new_root: str) -> str:
+    """Return a member's name with the root `base` replaced by `new_root`."""
     name = name.rstrip("/")
     if base == ".":
         inner = name.removeprefix("./")
-        return new if inner in {"", "."} else f"{new}/{inner}"
+        return new_root if inner in {"", "."} else f"{new_root}/{inner}"
     if name == base:
-        return new
+        return new_root
     if name.startswith(base + "/"):
-        return new + name[len(base) :]
+        return new_root + name[len(base) :]
     return name
 
 
@@ -102,7 +102,7 @@ def stat_local_target(path: str) -> CopyTarget:
             raise Exit(1, f'invalid output path: directory "{parent}" does not exist') from None
         return CopyTarget(absolute, exists=False, is_directory=False)
     except OSError as error:
-        raise Exit(1, f"stat {absolute}: {reason(error)}") from error
+        raise Exit(1, f"stat {absolute}: {format_os_error(error)}") from error
     return CopyTarget(absolute, exists=True, is_directory=stat.S_ISDIR(path_stat.st_mode))
 
 
@@ -117,7 +117,7 @@ def stat_local_source(path: str, *, follow: bool) -> CopySource:
         raise Exit(1, "not a directory") from None
     except OSError as error:
         absolute = os.path.join(os.getcwd(), path)
-        raise Exit(1, f"lstat {absolute}: {reason(error)}") from error
+        raise Exit(1, f"lstat {absolute}: {format_os_error(error)}") from error
     is_directory = stat.S_ISDIR(path_stat.st_mode)
     if is_written_as_directory(path) and not is_directory:
         raise Exit(1, "not a directory")
@@ -134,5 +134,5 @@ class ContainerPath:
         document = decode(binascii.a2b_base64(text.encode()))
         mode = int(document["mode"])
         self.name = str(document["name"])
-        self.is_directory = bool(mode & GO_DIR)
-        self.link_target = str(document.get("linkTarget") or "") if mode & GO_SYMLINK else ""
+        self.is_directory = bool(mode & GO_MODE_DIR)
+        self.link_target = str(document.get("linkTarget") or "") if mode & GO_MODE_SYMLINK else ""

@@ -23,24 +23,24 @@ ALWAYS = "always"
 MISSING = "missing"
 NEVER = "never"
 BAD_FLAGS_STATUS = 125
-SOCKET = "/var/run/docker.sock"
-_FOLDER = "run/secrets/docker"
+DOCKER_SOCKET = "/var/run/docker.sock"
+_DOCKER_CONFIG_DIR = "run/secrets/docker"
 
 
 def make_usage_error(context: Context, error: SampanError, status: int = BAD_FLAGS_STATUS) -> Exit:
     """Return an Exit for the error that refers to the subcommand's --help."""
-    more = f"Run '{PROGRAM} {context.words} --help' for more information"
-    return Exit(status, f"{PROGRAM}: {error.message}\n\n{more}")
+    hint = f"Run '{PROGRAM} {context.command_name} --help' for more information"
+    return Exit(status, f"{PROGRAM}: {error.message}\n\n{hint}")
 
 
-def make_create_body(context: Context, flags: Flags, words: list[str]) -> dict[str, object]:
+def make_create_body(context: Context, flags: Flags, args: list[str]) -> dict[str, object]:
     """Return the create request for the flags, image and command. Raises Exit(125)."""
     from sampan.cli.runflags.body import make_body
 
     try:
         _check_pull_policy(flags.text("pull"))
-        proxies = context.config.proxy_variables(context.client.endpoint.address)
-        return make_body(flags, words, proxies)
+        proxies = context.config.get_proxy_variables(context.client.endpoint.address)
+        return make_body(flags, args, proxies)
     except InvalidArgument as error:
         raise make_usage_error(context, error) from error
 
@@ -88,17 +88,17 @@ class CidFile:
             os.unlink(self._path)
 
 
-def _pull(context: Context, flags: Flags, image: str, *, is_missing: bool) -> None:
+def _pull_image(context: Context, flags: Flags, image: str, *, is_missing: bool) -> None:
     """Pull the image, printing progress to stderr unless --quiet is set."""
     from sampan.cli.commands.images.transfer import request_pull
     from sampan.cli.progress import show_progress
 
-    name, label = split_reference(image)
-    label = label or "latest"
+    name, tag = split_reference(image)
+    tag = tag or "latest"
     quiet = flags.on("quiet")
     if is_missing and not quiet:
-        context.err(f"Unable to find image '{join_reference(shorten_name(name), label)}' locally\n")
-    response = request_pull(context, name, label, context.choose_platform(flags.text("platform")))
+        context.err(f"Unable to find image '{join_reference(shorten_name(name), tag)}' locally\n")
+    response = request_pull(context, name, tag, context.choose_platform(flags.text("platform")))
     show_progress(context.client.objects(response), None if quiet else sys.stderr)
 
 
@@ -133,40 +133,40 @@ def create_container(
 
         require_guards(context.client, labels)
     cidfile = CidFile(flags.text("cidfile"))
-    logins = lend_socket(context, body) if flags.on("use-api-socket") else b""
+    config_json = mount_api_socket(context, body) if flags.on("use-api-socket") else b""
     post = post or (lambda query: context.client.post("/containers/create", query, body))
     policy = flags.text("pull") if reference else NEVER
     platform = context.choose_platform(flags.text("platform"))
     query = [pair for pair in (("name", flags.text("name")), ("platform", platform)) if pair[1]]
     try:
         if policy == ALWAYS:
-            _pull(context, flags, image, is_missing=False)
+            _pull_image(context, flags, image, is_missing=False)
         try:
-            answer = post(query)
+            response = post(query)
         except EngineError as error:
             if error.status != 404 or policy not in {MISSING, ""}:
                 raise
-            _pull(context, flags, image, is_missing=True)
-            answer = post(query)
-        for warning in answer.get("Warnings") or ():
+            _pull_image(context, flags, image, is_missing=True)
+            response = post(query)
+        for warning in response.get("Warnings") or ():
             context.err(f"WARNING: {warning}\n")
-        if logins:
-            copy_logins(context, answer["Id"], logins)
-        cidfile.write(answer["Id"])
+        if config_json:
+            copy_credentials(context, response["Id"], config_json)
+        cidfile.write(response["Id"])
     finally:
         cidfile.discard()
-    return str(answer["Id"])
+    return str(response["Id"])
 
 
-def lend_socket(context: Context, body: dict[str, Any]) -> bytes:
+def mount_api_socket(context: Context, body: dict[str, Any]) -> bytes:
     """Add a bind mount of the engine's socket to `body`, and return a config.json with logins.
 
     Also sets DOCKER_CONFIG in `body`. If the user has no logins or already sets DOCKER_CONFIG for
     the container, only the mount is added and b"" is returned.
     """
-    host = body["HostConfig"]
-    mount = {"Type": "bind", "Source": SOCKET, "Target": SOCKET}
-    host["Mounts"] = [*(host.get("Mounts") or ()), mount]
+    host_config = body["HostConfig"]
+    mount = {"Type": "bind", "Source": DOCKER_SOCKET, "Target": DOCKER_SOCKET}
+    host_config["Mounts"] = [*(host_config.get("Mounts") or ()), mount]
     variables = body.get("Env") or []
     if any(variable.startswith("DOCKER_CONFIG=") for variable in variables):
         return b""
@@ -175,7 +175,7 @@ def lend_socket(context: Context, body: dict[str, Any]) -> bytes:
     auths = list_auths(context.config)
     if not auths:
         return b""
-    body["Env"] = [*variables, f"DOCKER_CONFIG=/{_FOLDER}"]
+    body["Env"] = [*variables, f"DOCKER_CONFIG=/{_DOCKER_CONFIG_DIR}"]
     return encode({"auths": {key: _encode_login(auth) for key, auth in auths.items()}}).encode()
 
 
@@ -190,11 +190,11 @@ def _encode_login(auth: dict[str, str]) -> dict[str, str]:
     return login
 
 
-def copy_logins(context: Context, container: str, file: bytes) -> None:
+def copy_credentials(context: Context, container: str, config_json: bytes) -> None:
     """Copy a Docker config.json with registry credentials into the container."""
-    from sampan.cli.tarwriter import END, pack_bytes
+    from sampan.cli.tarwriter import END_OF_ARCHIVE, pack_bytes
 
-    data = b"".join([*pack_bytes(f"{_FOLDER}/config.json", file), END])
+    data = b"".join([*pack_bytes(f"{_DOCKER_CONFIG_DIR}/config.json", config_json), END_OF_ARCHIVE])
     context.client.call(
         "PUT",
         f"/containers/{container}/archive",

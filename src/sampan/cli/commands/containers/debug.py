@@ -11,29 +11,31 @@ from sampan.lib import features
 from sampan.lib.text.flags import Flag, Flags
 
 
-def run_debug(context: Context, flags: Flags, words: list[str]) -> int:
+def run_debug(context: Context, flags: Flags, args: list[str]) -> int:
     """Run a debug shell or command, and return its exit status, or 1 if the user detaches."""
-    name, *command = words
+    name, *command = args
     client = context.client
     client.require(features.DEBUG, "debug")
     tty = os.isatty(0) and os.isatty(1)
-    keys = context.config.text("detachKeys")
+    detach_keys = context.config.get_string("detachKeys")
     request = {
         "Cmd": command,
         "User": flags.text("user"),
         "Tty": tty,
         "ConsoleSize": list(get_size(1)) if tty else None,
-        "DetachKeys": keys,
+        "DetachKeys": detach_keys,
         "AttachStdin": True,
         "AttachStdout": True,
         "AttachStderr": True,
     }
     run = SingleRequestRun(client, client.hijack("/sampan/debug", [("name", name)], request))
     try:
-        process = run.hear()
+        process = run.read_message()
         for notice in process["Warnings"]:
             context.err(f"{notice}\n")
-        return run.stay(process["Id"], tty=tty, stdin=True, detach_keys=keys, resource="exec")
+        return run.stream_until_exit(
+            process["Id"], tty=tty, stdin=True, detach_keys=detach_keys, resource="exec"
+        )
     except Detached:
         return 1
     finally:

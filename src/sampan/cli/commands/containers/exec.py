@@ -35,32 +35,32 @@ def run_process(client: Client, container: str, flags: Flags, request: dict[str,
 
         size["ConsoleSize"] = list(get_size(1))
     streams = {"AttachStdin": stdin, "AttachStderr": not detach, "AttachStdout": not detach}
-    who = {"User": flags.text("user"), "Privileged": flags.on("privileged")}
-    body = request | start | size | streams | who | {"WorkingDir": flags.text("workdir")}
-    process = client.post(container_path(container, "/exec"), body=body)["Id"]
+    identity = {"User": flags.text("user"), "Privileged": flags.on("privileged")}
+    body = request | start | size | streams | identity | {"WorkingDir": flags.text("workdir")}
+    exec_id = client.post(container_path(container, "/exec"), body=body)["Id"]
     if detach:
-        client.post(f"/exec/{process}/start", body=start)
+        client.post(f"/exec/{exec_id}/start", body=start)
         return 0
-    keys = str(request.get("DetachKeys", ""))
-    hijacked = client.hijack(f"/exec/{process}/start", body=start | size)
+    detach_keys = str(request.get("DetachKeys", ""))
+    hijacked = client.hijack(f"/exec/{exec_id}/start", body=start | size)
     if tty and sys.stdout.isatty():
-        from sampan.cli.signals import follow_window
+        from sampan.cli.signals import monitor_tty_size
 
-        follow_window(client, f"/exec/{process}/resize")
-    AttachSession(hijacked, tty=tty, stdin=stdin, detach_keys=keys).run()
-    return int(client.get(f"/exec/{process}/json")["ExitCode"] or 0)
+        monitor_tty_size(client, f"/exec/{exec_id}/resize")
+    AttachSession(hijacked, tty=tty, stdin=stdin, detach_keys=detach_keys).run()
+    return int(client.get(f"/exec/{exec_id}/json")["ExitCode"] or 0)
 
 
-def run_exec(context: Context, flags: Flags, words: list[str]) -> int:
+def run_exec(context: Context, flags: Flags, args: list[str]) -> int:
     """Run a command in a container, and return its exit status, or 1 if the user detaches."""
-    name, *command = words
-    keys = flags.text("detach-keys") or context.config.text("detachKeys")
+    name, *command = args
+    detach_keys = flags.text("detach-keys") or context.config.get_string("detachKeys")
     env = _read_environment(flags)
     request: dict[str, object] = {
         "Cmd": command,
         "Env": env,
         "Tty": flags.on("tty"),
-        "DetachKeys": keys,
+        "DetachKeys": detach_keys,
     }
     # Inspect first, so that a missing container is reported before a missing terminal.
     context.client.get(container_path(name, "/json"))

@@ -9,16 +9,18 @@ from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
 
-NAMES = "[OPTIONS] CONTAINER [CONTAINER...]"
+CONTAINERS_USAGE = "[OPTIONS] CONTAINER [CONTAINER...]"
 
 
-def container_path(name: str, act: str = "") -> str:
-    """Return the API path of a container, followed by `act`, such as "/stop"."""
-    return f"/containers/{quote(name.strip().strip('/'))}{act}"
+def container_path(name: str, suffix: str = "") -> str:
+    """Return the API path of a container, followed by `suffix`, such as "/stop"."""
+    return f"/containers/{quote(name.strip().strip('/'))}{suffix}"
 
 
-def _make_poster(act: str, *, together: bool = False) -> Callable[[Context, Flags, list[str]], int]:
-    """Return a handler that POSTs `act` for each container, passing --signal and --timeout."""
+def _make_post_handler(
+    suffix: str, *, parallel: bool = False
+) -> Callable[[Context, Flags, list[str]], int]:
+    """Return a handler that POSTs `suffix` for each container, passing --signal and --timeout."""
 
     def run(context: Context, flags: Flags, names: list[str]) -> int:
         if flags.given("timeout") and flags.given("time"):
@@ -31,9 +33,9 @@ def _make_poster(act: str, *, together: bool = False) -> Callable[[Context, Flag
         ]
 
         def post(name: str) -> object:
-            return context.client.post(container_path(name, act), query)
+            return context.client.post(container_path(name, suffix), query)
 
-        return for_each(context, names, post, together=together)
+        return for_each(context, names, post, parallel=parallel)
 
     return run
 
@@ -55,7 +57,7 @@ def run_rm(context: Context, flags: Flags, names: list[str]) -> int:
                 context.err(error.message + "\n")
                 status = 1
         else:
-            context.say(name)
+            context.println(name)
     return status
 
 
@@ -72,27 +74,29 @@ def run_rename(context: Context, _flags: Flags, names: list[str]) -> int:
 def run_wait(context: Context, _flags: Flags, names: list[str]) -> int:
     """Wait for each container to stop and print its exit code; return 1 if any wait fails."""
 
-    def until_stopped(name: str) -> str:
+    def wait(name: str) -> str:
         return str(context.client.post(container_path(name, "/wait"))["StatusCode"])
 
-    return for_each(context, names, until_stopped)
+    return for_each(context, names, wait)
 
 
-_SIGNAL = Flag("-s, --signal string", "Signal to send to the container")
-_TIMEOUT = (
-    _SIGNAL,
+_SIGNAL_FLAG = Flag("-s, --signal string", "Signal to send to the container")
+_STOP_FLAGS = (
+    _SIGNAL_FLAG,
     Flag("-t, --timeout int", "Seconds to wait before killing the container"),
     Flag("--time int", "Deprecated alias of --timeout", hidden=True),
 )
 
-STOP = Command(_make_poster("/stop", together=True), NAMES, flags=_TIMEOUT)
-RESTART = Command(_make_poster("/restart", together=True), NAMES, flags=_TIMEOUT)
-KILL = Command(_make_poster("/kill"), NAMES, flags=(_SIGNAL,))
-PAUSE = Command(_make_poster("/pause"), "CONTAINER [CONTAINER...]")
-UNPAUSE = Command(_make_poster("/unpause"), "CONTAINER [CONTAINER...]")
+STOP = Command(_make_post_handler("/stop", parallel=True), CONTAINERS_USAGE, flags=_STOP_FLAGS)
+RESTART = Command(
+    _make_post_handler("/restart", parallel=True), CONTAINERS_USAGE, flags=_STOP_FLAGS
+)
+KILL = Command(_make_post_handler("/kill"), CONTAINERS_USAGE, flags=(_SIGNAL_FLAG,))
+PAUSE = Command(_make_post_handler("/pause"), "CONTAINER [CONTAINER...]")
+UNPAUSE = Command(_make_post_handler("/unpause"), "CONTAINER [CONTAINER...]")
 RM = Command(
     run_rm,
-    NAMES,
+    CONTAINERS_USAGE,
     flags=(
         Flag("-f, --force", "Force the removal of a running container (uses SIGKILL)"),
         Flag("-l, --link", "Remove the specified link"),

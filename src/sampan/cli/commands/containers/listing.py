@@ -29,23 +29,23 @@ if TYPE_CHECKING:
 TYPE_NAME = "*formatter.ContainerContext"
 COMMAND_WIDTH = 20
 MOUNT_WIDTH = 15
-FIELDS = ("ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names")
+DEFAULT_COLUMNS = ("ID", "Image", "Command", "RunningFor", "Status", "Ports", "Names")
 
 
-def _format_names(item: Item, *, full: bool) -> str:
-    """Join a container's names with commas; leave out link aliases unless `full`."""
+def _format_names(item: Item, *, no_trunc: bool) -> str:
+    """Join a container's names with commas; leave out link aliases unless `no_trunc`."""
     names = [str(name).removeprefix("/") for name in item.get("Names") or ()]
-    if not full:
+    if not no_trunc:
         names = [name for name in names if "/" not in name][:1] or names
     return ",".join(names)
 
 
-def _format_image(item: Item, *, full: bool) -> str:
-    """Format a container's image for `ps`, shortened unless `full`."""
+def _format_image(item: Item, *, no_trunc: bool) -> str:
+    """Format a container's image for `ps`, shortened unless `no_trunc`."""
     image = str(item.get("Image") or "")
     if not image:
         return "<no image>"
-    if full:
+    if no_trunc:
         return image
     short = shorten_id(str(item.get("ImageID") or ""))
     if short and short == shorten_id(image):
@@ -53,16 +53,16 @@ def _format_image(item: Item, *, full: bool) -> str:
     return image.partition("@")[0].removeprefix("docker.io/").removeprefix("library/")
 
 
-def format_command(item: Item, *, full: bool) -> str:
+def format_command(item: Item, *, no_trunc: bool) -> str:
     command = str(item.get("Command") or "")
-    return encode(command if full else shorten(command, COMMAND_WIDTH))
+    return encode(command if no_trunc else shorten(command, COMMAND_WIDTH))
 
 
 def _format_size(item: Item) -> str:
     """Format a container's writable size, followed by its virtual size if known."""
     text = format_size(item.get("SizeRw") or 0)
-    whole = item.get("SizeRootFs") or 0
-    return f"{text} (virtual {format_size(whole)})" if whole else text
+    virtual_size = item.get("SizeRootFs") or 0
+    return f"{text} (virtual {format_size(virtual_size)})" if virtual_size else text
 
 
 def _get_health_status(item: Item) -> str:
@@ -74,11 +74,11 @@ def _get_health_status(item: Item) -> str:
     return next((status for status in statuses if text.endswith(f"{status})")), "")
 
 
-def format_mounts(item: Item, *, full: bool) -> str:
+def format_mounts(item: Item, *, no_trunc: bool) -> str:
     names = [
         str(mount.get("Name") or mount.get("Source") or "") for mount in item.get("Mounts") or ()
     ]
-    return ",".join(name if full else shorten(name, MOUNT_WIDTH) for name in names)
+    return ",".join(name if no_trunc else shorten(name, MOUNT_WIDTH) for name in names)
 
 
 def count_local_volumes(item: Item) -> str:
@@ -96,10 +96,10 @@ def format_ports(ports: list[Item]) -> str:
     A range requires equal host and container ports. Other mappings are listed individually.
     """
     ranges: dict[tuple[str, str], list[int]] = {}
-    done: list[str] = []
+    formatted: list[str] = []
     mapped: list[str] = []
 
-    def order(port: Item) -> tuple[Any, ...]:
+    def sort_key(port: Item) -> tuple[Any, ...]:
         return (
             port.get("PrivatePort", 0),
             port.get("IP", ""),
@@ -107,23 +107,26 @@ def format_ports(ports: list[Item]) -> str:
             port.get("Type", ""),
         )
 
-    for port in sorted(ports, key=order):
-        inside = port.get("PrivatePort", 0)
-        outside = port.get("PublicPort", 0)
+    for port in sorted(ports, key=sort_key):
+        private_port = port.get("PrivatePort", 0)
+        public_port = port.get("PublicPort", 0)
         address = port.get("IP", "")
-        kind = port.get("Type", "")
-        if address and outside != inside:
-            mapped.append(f"{_format_host(address)}:{outside}->{inside}/{kind}")
+        protocol = port.get("Type", "")
+        if address and public_port != private_port:
+            mapped.append(f"{_format_host(address)}:{public_port}->{private_port}/{protocol}")
             continue
-        held = ranges.get((address, kind))
-        if held is not None and inside == held[1] + 1:
-            held[1] = inside
+        port_range = ranges.get((address, protocol))
+        if port_range is not None and private_port == port_range[1] + 1:
+            port_range[1] = private_port
             continue
-        if held is not None:
-            done.append(_format_range(address, kind, held))
-        ranges[address, kind] = [inside, inside]
-    done += [_format_range(address, kind, held) for (address, kind), held in ranges.items()]
-    return ", ".join(done + mapped)
+        if port_range is not None:
+            formatted.append(_format_range(address, protocol, port_range))
+        ranges[address, protocol] = [private_port, private_port]
+    formatted += [
+        _format_range(address, protocol, port_range)
+        for (address, protocol), port_range in ranges.items()
+    ]
+    return ", ".join(formatted + mapped)
 
 
 def _get_platform(item: Item, *, as_json: bool) -> object:
@@ -144,20 +147,20 @@ def format_binding(binding: Item) -> str:
     return f"{_format_host(binding.get('HostIp') or '')}:{binding['HostPort']}"
 
 
-def _format_range(address: str, kind: str, held: list[int]) -> str:
+def _format_range(address: str, protocol: str, port_range: list[int]) -> str:
     """Format a range of ports, given as (first, last), as `ps` shows it."""
-    first, last = held
+    first, last = port_range
     text = str(first) if first == last else f"{first}-{last}"
-    return f"{_format_host(address)}:{text}->{text}/{kind}" if address else f"{text}/{kind}"
+    return f"{_format_host(address)}:{text}->{text}/{protocol}" if address else f"{text}/{protocol}"
 
 
-def make_listing(*, full: bool, with_size: bool = False, as_json: bool = False) -> Listing:
-    """Return the container listing. `full` disables truncation of IDs, commands and mounts."""
+def make_listing(*, no_trunc: bool, with_size: bool = False, as_json: bool = False) -> Listing:
+    """Return the container listing. `no_trunc` disables truncation of IDs, commands and mounts."""
     columns: dict[str, Any] = {
-        "ID": ("CONTAINER ID", lambda item: item["Id"] if full else shorten_id(item["Id"])),
-        "Names": ("NAMES", lambda item: _format_names(item, full=full)),
-        "Image": ("IMAGE", lambda item: _format_image(item, full=full)),
-        "Command": ("COMMAND", lambda item: format_command(item, full=full)),
+        "ID": ("CONTAINER ID", lambda item: item["Id"] if no_trunc else shorten_id(item["Id"])),
+        "Names": ("NAMES", lambda item: _format_names(item, no_trunc=no_trunc)),
+        "Image": ("IMAGE", lambda item: _format_image(item, no_trunc=no_trunc)),
+        "Command": ("COMMAND", lambda item: format_command(item, no_trunc=no_trunc)),
         "CreatedAt": ("CREATED AT", lambda item: format_local_time(item["Created"])),
         "RunningFor": ("CREATED", lambda item: format_age(item["Created"])),
         "Ports": ("PORTS", lambda item: format_ports(item.get("Ports") or [])),
@@ -167,12 +170,12 @@ def make_listing(*, full: bool, with_size: bool = False, as_json: bool = False) 
         "Size": ("SIZE", _format_size),
         "Labels": ("LABELS", lambda item: format_labels(item.get("Labels"))),
         "Label": (make_label_heading, lambda item: make_label_getter(item.get("Labels"))),
-        "Mounts": ("MOUNTS", lambda item: format_mounts(item, full=full)),
+        "Mounts": ("MOUNTS", lambda item: format_mounts(item, no_trunc=no_trunc)),
         "LocalVolumes": ("LOCAL VOLUMES", count_local_volumes),
         "Networks": ("NETWORKS", format_networks),
         "Platform": ("PLATFORM", lambda item: _get_platform(item, as_json=as_json)),
     }
-    return Listing(TYPE_NAME, columns, (*FIELDS, "Size") if with_size else FIELDS)
+    return Listing(TYPE_NAME, columns, (*DEFAULT_COLUMNS, "Size") if with_size else DEFAULT_COLUMNS)
 
 
 def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -180,7 +183,7 @@ def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> None:
     quiet = flags.on("quiet")
     with_size = flags.on("size")
     if not format_text and not quiet:
-        format_text = context.config.text("psFormat")
+        format_text = context.config.get_string("psFormat")
     query: list[tuple[str, str]] = []
     if flags.on("all"):
         query.append(("all", "1"))
@@ -195,10 +198,10 @@ def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> None:
         format_text = "{{.ID}}"
     elif with_size and format_text.startswith("table "):
         format_text += "\t{{.Size}}"
-    shown = make_listing(
-        full=flags.on("no-trunc"), with_size=with_size, as_json="json" in format_text
+    listing = make_listing(
+        no_trunc=flags.on("no-trunc"), with_size=with_size, as_json="json" in format_text
     )
-    context.out(shown.text(items, format_text, strict=not quiet))
+    context.out(listing.render(items, format_text, strict=not quiet))
 
 
 LS = Command(

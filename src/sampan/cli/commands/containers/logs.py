@@ -10,9 +10,9 @@ from sampan.lib.text.flags import Flag, Flags
 
 def run_logs(context: Context, flags: Flags, names: list[str]) -> None:
     if flags.on("previous"):
-        from sampan.cli.commands.recorder.history import print_previous
+        from sampan.cli.commands.recorder.history import print_previous_logs
 
-        print_previous(context, flags, names[0])
+        print_previous_logs(context, flags, names[0])
         return
     inspected = context.client.get(container_path(names[0], "/json"))
     query = [(name, "1") for name in ("details", "follow", "timestamps") if flags.on(name)]

@@ -9,21 +9,21 @@ from sampan.lib.text.flags import Flags
 
 def _make_sort_key(port: str) -> tuple[int, str]:
     """Split a port such as "80/tcp" into its number and protocol, for sorting."""
-    number, _, kind = port.partition("/")
-    return int(number), kind
+    number, _, protocol = port.partition("/")
+    return int(number), protocol
 
 
-def run_port(context: Context, _flags: Flags, words: list[str]) -> None:
-    inspected = context.client.get(container_path(words[0], "/json"))
+def run_port(context: Context, _flags: Flags, args: list[str]) -> None:
+    inspected = context.client.get(container_path(args[0], "/json"))
     ports = inspected["NetworkSettings"].get("Ports") or {}
-    if len(words) > 1:
-        number, _, kind = words[1].partition("/")
-        wanted = f"{number}/{kind or 'tcp'}"
+    if len(args) > 1:
+        number, _, protocol = args[1].partition("/")
+        key = f"{number}/{protocol or 'tcp'}"
         if not number.isdecimal():
-            raise Exit(1, f"Error: invalid port ({words[1]})")
-        if not ports.get(wanted):
-            raise Exit(1, f"Error: No public port '{words[1]}' published for {words[0]}")
-        for binding in ports[wanted]:
+            raise Exit(1, f"Error: invalid port ({args[1]})")
+        if not ports.get(key):
+            raise Exit(1, f"Error: No public port '{args[1]}' published for {args[0]}")
+        for binding in ports[key]:
             context.out(format_binding(binding) + "\n")
         return
     for port in sorted(ports, key=_make_sort_key):

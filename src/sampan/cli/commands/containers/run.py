@@ -14,7 +14,7 @@ from sampan.cli.commands.containers.creation import (
     make_create_body,
     make_usage_error,
 )
-from sampan.cli.runflags.table import SHARED
+from sampan.cli.runflags.table import CONTAINER_FLAGS
 from sampan.client.errors import EngineError
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag
@@ -31,24 +31,24 @@ if TYPE_CHECKING:
 FAILURE_STATUS = 125
 NOT_FOUND_STATUS = 127
 NOT_EXECUTABLE_STATUS = 126
-_NOT_FOUND = (
+_NOT_FOUND_MESSAGES = (
     "executable file not found",
     "no such file or directory",
     "system cannot find the file specified",
 )
-_NOT_EXECUTABLE = ("permission denied", "is a directory")
+_NOT_EXECUTABLE_MESSAGES = ("permission denied", "is a directory")
 
 
 def choose_start_status(message: str) -> int:
     """Return the exit status that a shell would give for this failure to start."""
-    if any(text in message for text in _NOT_FOUND):
+    if any(text in message for text in _NOT_FOUND_MESSAGES):
         return NOT_FOUND_STATUS
-    if any(text in message for text in _NOT_EXECUTABLE):
+    if any(text in message for text in _NOT_EXECUTABLE_MESSAGES):
         return NOT_EXECUTABLE_STATUS
     return FAILURE_STATUS
 
 
-def _prepare(flags: Flags, body: dict[str, Any]) -> None:
+def _prepare_terminal(flags: Flags, body: dict[str, Any]) -> None:
     """Raise Exit for invalid attach or TTY flags, and store the terminal size in `body`."""
     if flags.on("detach") and flags.items("attach"):
         raise Exit(1, "conflicting options: cannot specify both --attach and --detach")
@@ -66,14 +66,14 @@ def _make_start_error(context: Context, error: SampanError) -> Exit:
 def _print_id(context: Context, container: str, body: dict[str, Any]) -> None:
     """Print the container's id, unless stdout or stderr is attached."""
     if not (body["AttachStdout"] or body["AttachStderr"]):
-        context.say(container)
+        context.println(container)
 
 
 class _FirstRequest:
     """The create request. `single_request` is set if the request also runs the container."""
 
     def __init__(self, context: Context, flags: Flags, body: dict[str, Any]) -> None:
-        self.attended: SingleRequestRun | None = None
+        self.single_request: SingleRequestRun | None = None
         self._client = context.client
         self._body = body
         self._query = [(name, "1") for name in _list_attached_streams(body)]
@@ -82,85 +82,91 @@ class _FirstRequest:
         if flags.on("detach"):
             self._query.append(("detach", "1"))
         # These flags require client-side work between create and start.
-        self._by_steps = bool(flags.text("cidfile") or flags.on("use-api-socket"))
+        self._use_separate_requests = bool(flags.text("cidfile") or flags.on("use-api-socket"))
 
     def post(self, query: list[tuple[str, str]]) -> Any:
         """Create the container, by `/sampan/run` if possible, and return the response."""
-        if not self._by_steps:
+        if not self._use_separate_requests:
             try:
-                return self._attend(query)
+                return self._post_single_request(query)
             except EngineError as error:
                 if "+sampan" in self._client.engine and error.detail != "page not found":
                     raise
-                self._by_steps = True
+                self._use_separate_requests = True
         return self._client.post("/containers/create", query, self._body)
 
-    def _attend(self, query: list[tuple[str, str]]) -> Any:
+    def _post_single_request(self, query: list[tuple[str, str]]) -> Any:
         """Create and run the container over one connection; return the first message."""
         query = [*query, *self._query]
-        hijacked = self._client.hijack("/sampan/run", query, self._body, _load_the_rest)
+        hijacked = self._client.hijack("/sampan/run", query, self._body, _preload_response_reader)
         from sampan.cli.commands.containers.attended import SingleRequestRun
 
-        self.attended = SingleRequestRun(self._client, hijacked)
-        return self.attended.hear()
+        self.single_request = SingleRequestRun(self._client, hijacked)
+        return self.single_request.read_message()
 
 
-def _load_the_rest() -> None:
+def _preload_response_reader() -> None:
     """Import the module that reads the response while the engine handles the request."""
     import sampan.cli.commands.containers.attended  # noqa: F401 - loads it
 
 
 def _list_attached_streams(body: dict[str, Any]) -> list[str]:
-    members = {"stderr": "AttachStderr", "stdin": "AttachStdin", "stdout": "AttachStdout"}
-    return [name for name, member in members.items() if body[member]]
+    fields = {"stderr": "AttachStderr", "stdin": "AttachStdin", "stdout": "AttachStdout"}
+    return [name for name, field in fields.items() if body[field]]
 
 
 def _get_detach_keys(context: Context, flags: Flags) -> str:
-    return flags.text("detach-keys") or context.config.text("detachKeys")
+    return flags.text("detach-keys") or context.config.get_string("detachKeys")
 
 
-def run_run(context: Context, flags: Flags, words: list[str]) -> int:
+def run_run(context: Context, flags: Flags, args: list[str]) -> int:
     """Create and start a container, and return its exit status, or 0 if detached.
 
     If the start fails, raises Exit with status 125, 126 or 127.
     """
-    body = make_create_body(context, flags, words)
-    _prepare(flags, body)
-    asking = _FirstRequest(context, flags, body)
-    container = create_container(context, flags, body, words[0], asking.post)
+    body = make_create_body(context, flags, args)
+    _prepare_terminal(flags, body)
+    first_request = _FirstRequest(context, flags, body)
+    container = create_container(context, flags, body, args[0], first_request.post)
     from sampan.cli.attachment import Detached
 
     try:
-        if asking.attended is not None:
-            return _follow_single_request(context, flags, body, container, asking.attended)
+        if first_request.single_request is not None:
+            return _follow_single_request(
+                context, flags, body, container, first_request.single_request
+            )
         return _attach_and_start(context, flags, body, container)
     except Detached:
         return 0
 
 
 def _follow_single_request(
-    context: Context, flags: Flags, body: dict[str, Any], container: str, attended: SingleRequestRun
+    context: Context,
+    flags: Flags,
+    body: dict[str, Any],
+    container: str,
+    single_request: SingleRequestRun,
 ) -> int:
     """Await a container's start, stay attached unless `--detach`; return the status."""
     try:
         if flags.on("sig-proxy") and not flags.on("detach"):
-            attended.forward_signals(container)
+            single_request.forward_signals(container)
         try:
-            attended.hear()
+            single_request.read_message()
         except SampanError as error:
             _print_id(context, container, body)
             raise _make_start_error(context, error) from error
         _print_id(context, container, body)
         if flags.on("detach"):
             return 0
-        return attended.stay(
+        return single_request.stream_until_exit(
             container,
             tty=bool(body["Tty"]),
             stdin=bool(body["AttachStdin"]),
             detach_keys=_get_detach_keys(context, flags),
         )
     finally:
-        attended.close()
+        single_request.close()
 
 
 def _attach_and_start(context: Context, flags: Flags, body: dict[str, Any], container: str) -> int:
@@ -168,30 +174,30 @@ def _attach_and_start(context: Context, flags: Flags, body: dict[str, Any], cont
 
     Returns its exit status. Raises Detached after the start if --detach is set.
     """
-    from sampan.cli.attachment import Detached, stay_attached
+    from sampan.cli.attachment import Detached, attach_and_wait
 
     client = context.client
 
-    def begin(waiting: ExitWait) -> None:
+    def begin(exit_wait: ExitWait) -> None:
         try:
             client.post(f"/containers/{container}/start")
         except SampanError as error:
             _print_id(context, container, body)
             if flags.on("rm"):
-                waiting.result()
+                exit_wait.wait()
             raise _make_start_error(context, error) from error
         _print_id(context, container, body)
         if flags.on("detach"):
             raise Detached
 
-    return stay_attached(
+    return attach_and_wait(
         client,
         container,
         _list_attached_streams(body),
         begin,
         tty=bool(body["Tty"]),
         signals=flags.on("sig-proxy") and not flags.on("detach"),
-        removed=flags.on("rm"),
+        auto_remove=flags.on("rm"),
         detach_keys=_get_detach_keys(context, flags),
     )
 
@@ -200,7 +206,7 @@ RUN = Command(
     run_run,
     "[OPTIONS] IMAGE [COMMAND] [ARG...]",
     flags=(
-        *SHARED,
+        *CONTAINER_FLAGS,
         Flag("-d, --detach", "Run container in background and print container ID"),
         Flag("--detach-keys string", "Override the key sequence for detaching a container"),
         Flag("--help", "Print usage"),
@@ -211,15 +217,15 @@ RUN = Command(
 )
 
 
-def run_create(context: Context, flags: Flags, words: list[str]) -> None:
+def run_create(context: Context, flags: Flags, args: list[str]) -> None:
     """Create a container without starting it, and print its id."""
-    body = make_create_body(context, flags, words)
-    context.say(create_container(context, flags, body, words[0]))
+    body = make_create_body(context, flags, args)
+    context.println(create_container(context, flags, body, args[0]))
 
 
 CREATE = Command(
     run_create,
     "[OPTIONS] IMAGE [COMMAND] [ARG...]",
-    flags=(*SHARED, Flag("--help", "Print usage")),
+    flags=(*CONTAINER_FLAGS, Flag("--help", "Print usage")),
     interspersed=False,
 )

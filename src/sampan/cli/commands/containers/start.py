@@ -1,6 +1,6 @@
 """`start`: start stopped containers, or with -a or -i start one container and attach to it."""
 
-from sampan.cli.attachment import Detached, stay_attached
+from sampan.cli.attachment import Detached, attach_and_wait
 from sampan.cli.command import Command, Exit, check_terminal
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
@@ -18,7 +18,7 @@ def _start_all(context: Context, names: list[str]) -> int:
             context.err(error.message + "\n")
             failed.append(name)
         else:
-            context.say(name)
+            context.println(name)
     if failed:
         context.err(f"Error: failed to start containers: {', '.join(failed)}\n")
         return 1
@@ -35,15 +35,15 @@ def _start_attached(context: Context, flags: Flags, name: str) -> int:
     stdin = flags.on("interactive") and bool(config["OpenStdin"])
     check_terminal(stdin and tty)
     try:
-        return stay_attached(
+        return attach_and_wait(
             client,
             container,
             ("stderr", "stdin", "stdout") if stdin else ("stderr", "stdout"),
-            lambda _waiting: client.post(container_path(container, "/start")),
+            lambda _exit_wait: client.post(container_path(container, "/start")),
             tty=tty,
             signals=flags.on("sig-proxy") and not tty,
-            removed=bool(inspected["HostConfig"].get("AutoRemove")),
-            detach_keys=flags.text("detach-keys") or context.config.text("detachKeys"),
+            auto_remove=bool(inspected["HostConfig"].get("AutoRemove")),
+            detach_keys=flags.text("detach-keys") or context.config.get_string("detachKeys"),
         )
     except Detached:
         return 0

@@ -23,23 +23,25 @@ if TYPE_CHECKING:
     Sample = dict[str, Any]
 
 TYPE_NAME = "*container.statsContext"
-FIELDS = ("ID", "Name", "CPUPerc", "MemUsage", "MemPerc", "NetIO", "BlockIO", "PIDs")
-NOTHING = "--"
-INTERVAL_S = 0.5
-FIRST_WAIT_S = 3.0
-CLEAR = "\033[H\033[J"
+DEFAULT_COLUMNS = ("ID", "Name", "CPUPerc", "MemUsage", "MemPerc", "NetIO", "BlockIO", "PIDs")
+PLACEHOLDER = "--"
+REDRAW_INTERVAL_S = 0.5
+FIRST_SAMPLE_TIMEOUT_S = 3.0
+CLEAR_SCREEN = "\033[H\033[J"
 
 
 def compute_cpu_percent(sample: Sample) -> float:
     """Return the CPU usage in percent of one CPU: two busy CPUs are 200."""
-    now = sample["cpu_stats"]
-    before = sample.get("precpu_stats") or {}
-    used = now["cpu_usage"]["total_usage"] - before.get("cpu_usage", {}).get("total_usage", 0)
-    passed = now.get("system_cpu_usage", 0) - before.get("system_cpu_usage", 0)
-    if used <= 0 or passed <= 0:
+    current = sample["cpu_stats"]
+    previous = sample.get("precpu_stats") or {}
+    cpu_delta = current["cpu_usage"]["total_usage"] - previous.get("cpu_usage", {}).get(
+        "total_usage", 0
+    )
+    system_delta = current.get("system_cpu_usage", 0) - previous.get("system_cpu_usage", 0)
+    if cpu_delta <= 0 or system_delta <= 0:
         return 0.0
-    cpus = now.get("online_cpus") or len(now["cpu_usage"].get("percpu_usage") or ())
-    return float(used / passed * cpus * 100)
+    cpus = current.get("online_cpus") or len(current["cpu_usage"].get("percpu_usage") or ())
+    return float(cpu_delta / system_delta * cpus * 100)
 
 
 def compute_memory_bytes(sample: Sample) -> int:
@@ -83,62 +85,64 @@ def _format_pids(sample: Sample) -> str:
     return str((sample.get("pids_stats") or {}).get("current") or 0)
 
 
-class Reading:
+class StatsReading:
     """A container's latest sample, written by its reader thread and read by the display loop."""
 
-    def __init__(self, asked: str) -> None:
-        self.asked = asked
+    def __init__(self, container: str) -> None:
+        self.container = container
         self.sample: Sample | None = None
         self.failure: SampanError | None = None
-        self.ended = False
+        self.is_done = False
 
     def follow(self, context: Context, *, stream: bool) -> None:
         """Read the container's stats, keeping the newest sample or the failure."""
         query = [("stream", "1" if stream else "0")]
         try:
-            response = context.client.call("GET", container_path(self.asked, "/stats"), query=query)
+            response = context.client.call(
+                "GET", container_path(self.container, "/stats"), query=query
+            )
             for sample in context.client.objects(response):
                 self.sample = sample
         except SampanError as error:
             self.failure = error
-        self.ended = True
+        self.is_done = True
 
 
-def _make_cell(part: Any, placeholder: str = NOTHING) -> Any:
+def _make_cell(extract: Any, placeholder: str = PLACEHOLDER) -> Any:
     """Return a cell function that applies `extract` to the latest sample, if there is one."""
 
-    def text(reading: Reading) -> str:
-        return placeholder if reading.sample is None else str(part(reading.sample))
+    def text(reading: StatsReading) -> str:
+        return placeholder if reading.sample is None else str(extract(reading.sample))
 
     return text
 
 
-def make_listing(*, full: bool) -> Listing:
+def make_listing(*, no_trunc: bool) -> Listing:
     """Define the table of `stats`; `no_trunc` shows full container IDs."""
     columns: dict[str, Any] = {
         "Container": ("CONTAINER", lambda reading: reading.asked),
         "Name": ("NAME", _make_cell(lambda sample: sample["name"].removeprefix("/"))),
-        "ID": ("CONTAINER ID", _make_cell(lambda s: s["id"] if full else shorten_id(s["id"]))),
+        "ID": ("CONTAINER ID", _make_cell(lambda s: s["id"] if no_trunc else shorten_id(s["id"]))),
         "CPUPerc": ("CPU %", _make_cell(lambda sample: f"{compute_cpu_percent(sample):.2f}%")),
         "MemUsage": (
             "MEM USAGE / LIMIT",
-            _make_cell(_format_memory_usage, f"{NOTHING} / {NOTHING}"),
+            _make_cell(_format_memory_usage, f"{PLACEHOLDER} / {PLACEHOLDER}"),
         ),
         "MemPerc": ("MEM %", _make_cell(_format_memory_percent)),
         "NetIO": ("NET I/O", _make_cell(_format_network_io)),
         "BlockIO": ("BLOCK I/O", _make_cell(_format_block_io)),
         "PIDs": ("PIDS", _make_cell(_format_pids)),
     }
-    return Listing(TYPE_NAME, columns, FIELDS)
+    return Listing(TYPE_NAME, columns, DEFAULT_COLUMNS)
 
 
 def _start_readers(
     context: Context, names: list[str], *, stream: bool
-) -> list[tuple[Reading, Any]]:
+) -> list[tuple[StatsReading, Any]]:
     """Start a stats thread for each container; return (reading, thread) pairs."""
     from threading import Thread
 
-    readings = [Reading(name) for name in names]
+    readings = [StatsReading(name) for name in names]
     threads = [
         Thread(target=reading.follow, args=(context,), kwargs={"stream": stream}, daemon=True)
         for reading in readings
@@ -148,12 +152,12 @@ def _start_readers(
     return list(zip(readings, threads, strict=True))
 
 
-def _list_container_ids(context: Context, *, stopped_too: bool) -> list[str]:
-    query = [("all", "1")] if stopped_too else []
+def _list_container_ids(context: Context, *, include_stopped: bool) -> list[str]:
+    query = [("all", "1")] if include_stopped else []
     return [shorten_id(item["Id"]) for item in context.client.get("/containers/json", query)]
 
 
-def _print_once(context: Context, names: list[str], shown: Listing, format_text: str) -> int:
+def _print_once(context: Context, names: list[str], listing: Listing, format_text: str) -> int:
     """Fetch one stats sample of each container and print a table. Raises the first failure."""
     started = _start_readers(context, names, stream=False)
     for _, thread in started:
@@ -161,30 +165,30 @@ def _print_once(context: Context, names: list[str], shown: Listing, format_text:
     for reading, _ in started:
         if reading.failure is not None:
             raise reading.failure
-    context.out(shown.text([reading for reading, _ in started], format_text))
+    context.out(listing.render([reading for reading, _ in started], format_text))
     return 0
 
 
-def _print_live(context: Context, names: list[str], shown: Listing, flags: Flags) -> int:
+def _print_live(context: Context, names: list[str], listing: Listing, flags: Flags) -> int:
     """Redraw the containers' stats until interrupted or all named containers' streams close."""
-    format_text = flags.text("format") or context.config.text("statsFormat")
-    readings: dict[str, Reading] = {}
-    deadline = time.monotonic() + FIRST_WAIT_S
+    format_text = flags.text("format") or context.config.get_string("statsFormat")
+    readings: dict[str, StatsReading] = {}
+    deadline = time.monotonic() + FIRST_SAMPLE_TIMEOUT_S
     while True:
-        current = names or _list_container_ids(context, stopped_too=flags.on("all"))
+        current = names or _list_container_ids(context, include_stopped=flags.on("all"))
         for name in [name for name in current if name not in readings]:
             readings[name] = _start_readers(context, [name], stream=True)[0][0]
         rows = [readings[name] for name in current]
         for reading in rows:
             if names and reading.failure is not None:
                 raise reading.failure
-        waiting = any(row.sample is None and not row.ended for row in rows)
+        waiting = any(row.sample is None and not row.is_done for row in rows)
         if not (waiting and time.monotonic() < deadline):
-            context.out(CLEAR + shown.text(rows, format_text))
+            context.out(CLEAR_SCREEN + listing.render(rows, format_text))
             sys.stdout.flush()
-        if names and all(row.ended for row in rows):
+        if names and all(row.is_done for row in rows):
             return 0
-        time.sleep(INTERVAL_S)
+        time.sleep(REDRAW_INTERVAL_S)
 
 
 def run_stats(context: Context, flags: Flags, names: list[str]) -> int:
@@ -192,15 +196,15 @@ def run_stats(context: Context, flags: Flags, names: list[str]) -> int:
         from sampan.cli.commands.recorder.history import print_charts
 
         return print_charts(context, flags, names)
-    return print_stats(context, flags, names, make_listing(full=flags.on("no-trunc")))
+    return print_stats(context, flags, names, make_listing(no_trunc=flags.on("no-trunc")))
 
 
-def print_stats(context: Context, flags: Flags, names: list[str], shown: Listing) -> int:
-    format_text = flags.text("format") or context.config.text("statsFormat")
+def print_stats(context: Context, flags: Flags, names: list[str], listing: Listing) -> int:
+    format_text = flags.text("format") or context.config.get_string("statsFormat")
     if flags.on("no-stream"):
-        chosen = names or _list_container_ids(context, stopped_too=flags.on("all"))
-        return _print_once(context, chosen, shown, format_text)
-    return _print_live(context, names, shown, flags)
+        containers = names or _list_container_ids(context, include_stopped=flags.on("all"))
+        return _print_once(context, containers, listing, format_text)
+    return _print_live(context, names, listing, flags)
 
 
 STATS = Command(
@@ -219,5 +223,5 @@ STATS = Command(
             "--until string", "Chart recorded resource usage before a timestamp or a duration ago"
         ),
     ),
-    most=None,
+    max_args=None,
 )

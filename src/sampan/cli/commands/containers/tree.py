@@ -5,24 +5,24 @@ import sys
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.containers.lifecycle import container_path
 from sampan.cli.context import Context
-from sampan.cli.output import align
+from sampan.cli.output import align_columns
 from sampan.lib.text.flags import Flag, Flags
 
-_KINDS = ("C", "A", "D")
+_CHANGE_KINDS = ("C", "A", "D")
 TOP_MIN_WIDTH = 20
 
 
 def run_diff(context: Context, _flags: Flags, names: list[str]) -> None:
     for change in context.client.get(container_path(names[0], "/changes")) or ():
-        context.out(f"{_KINDS[change['Kind']]} {change['Path']}\n")
+        context.out(f"{_CHANGE_KINDS[change['Kind']]} {change['Path']}\n")
 
 
-def run_top(context: Context, _flags: Flags, words: list[str]) -> None:
-    name, *options = words
+def run_top(context: Context, _flags: Flags, args: list[str]) -> None:
+    name, *options = args
     query = [("ps_args", " ".join(options))] if options else []
-    listed = context.client.get(container_path(name, "/top"), query)
-    lines = [listed["Titles"], *(listed["Processes"] or ())]
-    context.out(align(lines, least=TOP_MIN_WIDTH))
+    process_list = context.client.get(container_path(name, "/top"), query)
+    lines = [process_list["Titles"], *(process_list["Processes"] or ())]
+    context.out(align_columns(lines, min_width=TOP_MIN_WIDTH))
 
 
 def run_export(context: Context, flags: Flags, names: list[str]) -> None:
@@ -35,7 +35,7 @@ def run_export(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 DIFF = Command(run_diff, "CONTAINER")
-TOP = Command(run_top, "CONTAINER [ps OPTIONS]", least=1, most=None, interspersed=False)
+TOP = Command(run_top, "CONTAINER [ps OPTIONS]", min_args=1, max_args=None, interspersed=False)
 EXPORT = Command(
     run_export,
     "[OPTIONS] CONTAINER",

@@ -7,7 +7,7 @@ from sampan.cli.each import for_each
 from sampan.cli.runflags.checks import parse_restart_policy
 from sampan.lib.text.flags import Flag, Flags
 
-NUMBERS = {
+NUMERIC_FIELDS = {
     "blkio-weight": "BlkioWeight",
     "cpu-period": "CpuPeriod",
     "cpu-quota": "CpuQuota",
@@ -20,7 +20,7 @@ NUMBERS = {
     "memory-swap": "MemorySwap",
 }
 # Fields that `update` cannot change, with the values that mean "unchanged".
-UNTOUCHED: dict[str, object] = {
+UNCHANGED_FIELDS: dict[str, object] = {
     "CgroupParent": "",
     "BlkioWeightDevice": None,
     "BlkioDeviceReadBps": None,
@@ -38,7 +38,7 @@ UNTOUCHED: dict[str, object] = {
     "IOMaximumIOps": 0,
     "IOMaximumBandwidth": 0,
 }
-TEXTS = {"cpuset-cpus": "CpusetCpus", "cpuset-mems": "CpusetMems"}
+STRING_FIELDS = {"cpuset-cpus": "CpusetCpus", "cpuset-mems": "CpusetMems"}
 
 
 def run_update(context: Context, flags: Flags, names: list[str]) -> int:
@@ -46,17 +46,17 @@ def run_update(context: Context, flags: Flags, names: list[str]) -> int:
     declared = [flag.name for flag in UPDATE.flags]
     if not any(flags.given(name) for name in declared):
         raise Exit(1, "you must provide one or more flags when using this command")
-    body = UNTOUCHED | {key: flags.number(name) for name, key in NUMBERS.items()}
-    body.update({key: flags.text(name) for name, key in TEXTS.items()})
+    body = UNCHANGED_FIELDS | {key: flags.number(name) for name, key in NUMERIC_FIELDS.items()}
+    body.update({key: flags.text(name) for name, key in STRING_FIELDS.items()})
     body["PidsLimit"] = flags.number("pids-limit") if flags.given("pids-limit") else None
     body["RestartPolicy"] = parse_restart_policy(flags.text("restart"))
     warnings: list[str] = []
 
-    def act(name: str) -> None:
-        answer = context.client.post(container_path(name, "/update"), body=body) or {}
-        warnings.extend(answer.get("Warnings") or ())
+    def update(name: str) -> None:
+        response = context.client.post(container_path(name, "/update"), body=body) or {}
+        warnings.extend(response.get("Warnings") or ())
 
-    status = for_each(context, names, act)
+    status = for_each(context, names, update)
     if warnings:
         context.out("\n".join(warnings) + "\n")
     return status

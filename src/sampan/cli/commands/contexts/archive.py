@@ -12,24 +12,25 @@ from pathlib import Path
 from sampan.cli.command import Command, Exit
 from sampan.cli.config import DEFAULT_CONTEXT
 from sampan.cli.context import Context
-from sampan.cli.contexts import StoredContext, check_name, decode_values, read_context
+from sampan.cli.contexts import StoredContext, check_name, decode_metadata, read_context
 from sampan.lib.jsontext import NotJson, encode
 from sampan.lib.text.flags import Flags
 
-META = "meta.json"
-TLS = "tls/"
-MOST_BYTES = 10 << 20  # archive size limit; it holds only a small JSON file and three TLS files
+META_FILE = "meta.json"
+TLS_PREFIX = "tls/"
+# Archive size limit; it holds only a small JSON file and three TLS files.
+MAX_ARCHIVE_BYTES = 10 << 20
 
 
 def _pack(stored: StoredContext) -> bytes:
     """Pack a context's metadata and TLS files into a tar archive."""
-    files = {META: encode(stored.values).encode()}
-    files |= {f"{TLS}{name}": content for name, content in stored.read_tls().items()}
+    files = {META_FILE: encode(stored.values).encode()}
+    files |= {f"{TLS_PREFIX}{name}": content for name, content in stored.read_tls().items()}
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w", format=tarfile.USTAR_FORMAT) as archive:
         for name, content in files.items():
             member = tarfile.TarInfo(name)
-            member.mode = 0o644 if name == META else 0o600
+            member.mode = 0o644 if name == META_FILE else 0o600
             member.size = len(content)
             archive.addfile(member, io.BytesIO(content))
     return packed.getvalue()
@@ -43,16 +44,18 @@ def _unpack(packed: bytes) -> dict[str, bytes]:
             for member in archive:
                 file = archive.extractfile(member) if member.isreg() else None
                 if file is not None:
-                    files[member.name.removeprefix("./")] = file.read(MOST_BYTES)
+                    files[member.name.removeprefix("./")] = file.read(MAX_ARCHIVE_BYTES)
     except tarfile.TarError as error:
         raise Exit(1, "invalid context: not a tar archive, or truncated") from error
     for name in files:
-        if name != META and (not name.startswith(TLS) or not _is_plain(name.removeprefix(TLS))):
+        if name != META_FILE and (
+            not name.startswith(TLS_PREFIX) or not _is_safe_tls_path(name.removeprefix(TLS_PREFIX))
+        ):
             raise Exit(1, f"invalid context: unexpected file {name}")
     return files
 
 
-def _is_plain(name: str) -> bool:
+def _is_safe_tls_path(name: str) -> bool:
     """Return whether the name is ENDPOINT/FILE and cannot escape the context's directory."""
     parts = name.split("/")
     return len(parts) == 2 and not {"", ".", ".."} & set(parts)
@@ -89,23 +92,23 @@ def run_context_import(context: Context, _flags: Flags, arguments: list[str]) ->
     """
     name, path = arguments
     check_name(name)
-    made = StoredContext(context.directory, name)
-    if (made.meta / META).exists():
+    imported = StoredContext(context.directory, name)
+    if (imported.meta_dir / META_FILE).exists():
         raise Exit(1, f'context "{name}" already exists')
     try:
         with open(0 if path == "-" else path, "rb", closefd=path != "-") as file:
-            files = _unpack(file.read(MOST_BYTES))
+            files = _unpack(file.read(MAX_ARCHIVE_BYTES))
     except OSError as error:
         raise Exit(1, f"open {path}: {str(error.strerror).lower()}") from error
     try:
-        values = decode_values(files.pop(META))
+        values = decode_metadata(files.pop(META_FILE))
     except KeyError as error:
         raise Exit(1, "invalid context: no metadata found") from error
     except NotJson as error:
-        raise Exit(1, f"invalid context: {META}: {error}") from error
-    made.values = {**values, "Name": name}
-    made.write({key.removeprefix(TLS): content for key, content in files.items()})
-    context.say(name)
+        raise Exit(1, f"invalid context: {META_FILE}: {error}") from error
+    imported.values = {**values, "Name": name}
+    imported.write({key.removeprefix(TLS_PREFIX): content for key, content in files.items()})
+    context.println(name)
     context.err(f'Successfully imported context "{name}"\n')
 
 

@@ -21,7 +21,7 @@ def _list_rows(context: Context) -> list[dict[str, Any]]:
         (stored.name, stored.description, stored.host, "")
         for stored in list_contexts(context.directory)
     ]
-    current = context.engine_name
+    current = context.context_name
     if current not in {name for name, *_ in rows}:
         try:
             read_context(context.directory, current)
@@ -58,7 +58,9 @@ def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> Non
     if format_text in {"", "table"}:
         columns |= {"Name": ("NAME", _mark_current), "Error": ("ERROR", _shorten_error)}
     fields = ("Name", "Description", "DockerEndpoint", "Error")
-    context.out(Listing("*formatter.clientContextContext", columns, fields).text(rows, format_text))
+    context.out(
+        Listing("*formatter.clientContextContext", columns, fields).render(rows, format_text)
+    )
 
 
 LS = Command(

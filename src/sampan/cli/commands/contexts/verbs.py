@@ -5,7 +5,13 @@ from pathlib import Path
 from sampan.cli.command import Command, Exit
 from sampan.cli.config import DEFAULT_CONTEXT
 from sampan.cli.context import Context
-from sampan.cli.contexts import ENGINE, TLS_NAMES, StoredContext, check_name, read_context
+from sampan.cli.contexts import (
+    DOCKER_ENDPOINT,
+    TLS_FILE_NAMES,
+    StoredContext,
+    check_name,
+    read_context,
+)
 from sampan.cli.each import for_each
 from sampan.cli.hints import Any
 from sampan.client.transport import EngineAddress
@@ -14,20 +20,20 @@ from sampan.lib.text.flags import Flag, Flags
 DEFAULT_DESCRIPTION = "Current DOCKER_HOST based configuration"
 IN_MEMORY = "<IN MEMORY>"
 _TLS_KEYS = ("ca", "cert", "key")
-_KEYS = ("from", "host", *_TLS_KEYS, "skip-tls-verify")
-_TRUE = frozenset({"1", "t", "true"})
+_ENDPOINT_KEYS = ("from", "host", *_TLS_KEYS, "skip-tls-verify")
+_TRUE_VALUES = frozenset({"1", "t", "true"})
 
 
-def describe_default(context: Context) -> dict[str, Any]:
+def describe_default_context(context: Context) -> dict[str, Any]:
     """Return the context `default` in the form in which the others are stored."""
     engine = {"Host": context.default_address, "SkipTLSVerify": False}
-    return {"Name": DEFAULT_CONTEXT, "Metadata": {}, "Endpoints": {ENGINE: engine}}
+    return {"Name": DEFAULT_CONTEXT, "Metadata": {}, "Endpoints": {DOCKER_ENDPOINT: engine}}
 
 
-def _read(context: Context, name: str) -> StoredContext:
+def _load_context(context: Context, name: str) -> StoredContext:
     """Load the named Docker context. "default" is derived from the environment."""
     if name == DEFAULT_CONTEXT:
-        return StoredContext(context.directory, name, describe_default(context))
+        return StoredContext(context.directory, name, describe_default_context(context))
     return read_context(context.directory, name)
 
 
@@ -42,7 +48,7 @@ def _parse_endpoint(text: str) -> dict[str, str]:
                 f'invalid argument "{text}" for "--docker" flag: '
                 f"{field} must be formatted as key=value",
             )
-        if key not in _KEYS:
+        if key not in _ENDPOINT_KEYS:
             raise Exit(
                 1, f"unable to create docker endpoint config: unrecognized config key: {key}"
             )
@@ -50,13 +56,13 @@ def _parse_endpoint(text: str) -> dict[str, str]:
     return endpoint
 
 
-def _read_material(given: dict[str, str]) -> dict[str, bytes] | None:
+def _read_tls_material(options: dict[str, str]) -> dict[str, bytes] | None:
     """Read the named TLS files; return None if none is named. Raises Exit if one is unreadable."""
     material = {}
-    for key, name in zip(_TLS_KEYS, TLS_NAMES, strict=True):
-        if path := given.get(key, ""):
+    for key, name in zip(_TLS_KEYS, TLS_FILE_NAMES, strict=True):
+        if path := options.get(key, ""):
             try:
-                material[f"{ENGINE}/{name}"] = Path(path).expanduser().read_bytes()
+                material[f"{DOCKER_ENDPOINT}/{name}"] = Path(path).expanduser().read_bytes()
             except OSError as error:
                 reason = str(error.strerror).lower()
                 raise Exit(
@@ -67,21 +73,21 @@ def _read_material(given: dict[str, str]) -> dict[str, bytes] | None:
 
 def _set_endpoint(context: Context, target: StoredContext, text: str) -> dict[str, bytes] | None:
     """Write the endpoint of `--docker` into `target`; return its TLS files, or None."""
-    given = _parse_endpoint(text)
-    if source := given.get("from", ""):
-        return _copy(_read(context, source), target)
-    host = given.get("host", "")
+    options = _parse_endpoint(text)
+    if source := options.get("from", ""):
+        return _copy_endpoints(_load_context(context, source), target)
+    host = options.get("host", "")
     if host:
         EngineAddress(host)  # validate now instead of at first use
-    skip = given.get("skip-tls-verify", "").lower() in _TRUE
+    skip = options.get("skip-tls-verify", "").lower() in _TRUE_VALUES
     target.values["Endpoints"] = {
         **(target.values.get("Endpoints") or {}),
-        ENGINE: {"Host": host or context.default_address, "SkipTLSVerify": skip},
+        DOCKER_ENDPOINT: {"Host": host or context.default_address, "SkipTLSVerify": skip},
     }
-    return _read_material(given)
+    return _read_tls_material(options)
 
 
-def _copy(source: StoredContext, target: StoredContext) -> dict[str, bytes]:
+def _copy_endpoints(source: StoredContext, target: StoredContext) -> dict[str, bytes]:
     """Copy the source's endpoints into `target`, and return the source's TLS files."""
     target.values["Endpoints"] = dict(source.values.get("Endpoints") or {})
     return source.read_tls()
@@ -94,24 +100,24 @@ def run_context_create(context: Context, flags: Flags, names: list[str]) -> None
     """
     name = names[0]
     check_name(name)
-    made = StoredContext(context.directory, name)
-    if (made.meta / "meta.json").exists():
+    new_context = StoredContext(context.directory, name)
+    if (new_context.meta_dir / "meta.json").exists():
         raise Exit(1, f'context "{name}" already exists')
     material: dict[str, bytes] | None = None
     if flags.text("docker"):
         if flags.text("from"):
             raise Exit(1, "cannot use --docker flag when --from is set")
-        material = _set_endpoint(context, made, flags.text("docker"))
+        material = _set_endpoint(context, new_context, flags.text("docker"))
     else:
-        source = _read(context, flags.text("from") or context.engine_name)
-        material = _copy(source, made)
-        made.values["Metadata"] = dict(source.values.get("Metadata") or {})
+        source = _load_context(context, flags.text("from") or context.context_name)
+        material = _copy_endpoints(source, new_context)
+        new_context.values["Metadata"] = dict(source.values.get("Metadata") or {})
         if source.name == DEFAULT_CONTEXT:
-            made.values["Metadata"]["Description"] = DEFAULT_DESCRIPTION
+            new_context.values["Metadata"]["Description"] = DEFAULT_DESCRIPTION
     if flags.given("description"):
-        made.values["Metadata"]["Description"] = flags.text("description")
-    made.write(material)
-    context.say(name)
+        new_context.values["Metadata"]["Description"] = flags.text("description")
+    new_context.write(material)
+    context.println(name)
     context.err(f'Successfully created context "{name}"\n')
 
 
@@ -129,7 +135,7 @@ def run_context_update(context: Context, flags: Flags, names: list[str]) -> None
     if flags.text("docker"):
         material = _set_endpoint(context, stored, flags.text("docker")) or {}
     stored.write(material)
-    context.say(name)
+    context.println(name)
     context.err(f'Successfully updated context "{name}"\n')
 
 
@@ -139,27 +145,27 @@ def run_context_rm(context: Context, flags: Flags, names: list[str]) -> int:
     Removing the current context requires --force, and switches to the default context.
     """
 
-    def act(name: str) -> None:
+    def remove(name: str) -> None:
         if name == DEFAULT_CONTEXT:
             raise Exit(1, 'context "default" cannot be removed')
         stored = StoredContext(context.directory, name)
-        if not stored.meta.exists():
+        if not stored.meta_dir.exists():
             if flags.on("force"):
                 return
             raise Exit(1, f'context "{name}" does not exist')
-        if name == context.engine_name:
+        if name == context.context_name:
             if not flags.on("force"):
                 raise Exit(1, f'context "{name}" is in use, set -f flag to force remove')
-            _select(context, DEFAULT_CONTEXT)
+            _set_current_context(context, DEFAULT_CONTEXT)
         stored.remove()
 
-    return for_each(context, names, act)
+    return for_each(context, names, remove)
 
 
-def _select(context: Context, name: str) -> None:
+def _set_current_context(context: Context, name: str) -> None:
     """Save `name` as the current context in the configuration file."""
-    context.config.require("currentContext")
-    if context.config.text("currentContext") == ("" if name == DEFAULT_CONTEXT else name):
+    context.config.check_readable("currentContext")
+    if context.config.get_string("currentContext") == ("" if name == DEFAULT_CONTEXT else name):
         return
     context.config.values.pop("currentContext", None)
     if name != DEFAULT_CONTEXT:
@@ -169,9 +175,9 @@ def _select(context: Context, name: str) -> None:
 
 def run_context_use(context: Context, _flags: Flags, names: list[str]) -> None:
     name = names[0]
-    _read(context, name)
-    _select(context, name)
-    context.say(name)
+    _load_context(context, name)
+    _set_current_context(context, name)
+    context.println(name)
     context.err(f'Current context is now "{name}"\n')
     if context.environment.get("DOCKER_HOST") and name != DEFAULT_CONTEXT:
         context.err(
@@ -182,42 +188,42 @@ def run_context_use(context: Context, _flags: Flags, names: list[str]) -> None:
 
 
 def run_context_show(context: Context, _flags: Flags, _names: list[str]) -> None:
-    context.say(context.engine_name)
+    context.println(context.context_name)
 
 
 def run_context_inspect(context: Context, flags: Flags, names: list[str]) -> int:
-    from sampan.cli.commands.inspect import show as show_objects
+    from sampan.cli.commands.inspect import print_objects as show_objects
 
     def get(name: str) -> dict[str, Any]:
-        stored_context = _read(context, name)
-        stored = name != DEFAULT_CONTEXT
-        places = (
-            (str(stored_context.meta), str(stored_context.tls))
-            if stored
+        stored_context = _load_context(context, name)
+        is_stored = name != DEFAULT_CONTEXT
+        paths = (
+            (str(stored_context.meta_dir), str(stored_context.tls_dir))
+            if is_stored
             else (IN_MEMORY, IN_MEMORY)
         )
-        storage = {"MetadataPath": places[0], "TLSPath": places[1]}
+        storage = {"MetadataPath": paths[0], "TLSPath": paths[1]}
         return {
             **stored_context.values,
             "TLSMaterial": stored_context.list_tls(),
             "Storage": storage,
         }
 
-    return show_objects(context, flags.text("format"), get, names or [context.engine_name])
+    return show_objects(context, flags.text("format"), get, names or [context.context_name])
 
 
-_DOCKER = Flag(
+_DOCKER_FLAG = Flag(
     "--docker stringToString",
     "The engine's endpoint: host=URL, ca=, cert= and key=FILE, skip-tls-verify=true, from=CONTEXT",
 )
-_DESCRIPTION = Flag("--description string", "Description of the context")
+_DESCRIPTION_FLAG = Flag("--description string", "Description of the context")
 
 CREATE = Command(
     run_context_create,
     "[OPTIONS] CONTEXT",
-    flags=(_DESCRIPTION, _DOCKER, Flag("--from string", "Copy the context of this name")),
+    flags=(_DESCRIPTION_FLAG, _DOCKER_FLAG, Flag("--from string", "Copy the context of this name")),
 )
-UPDATE = Command(run_context_update, "[OPTIONS] CONTEXT", flags=(_DESCRIPTION, _DOCKER))
+UPDATE = Command(run_context_update, "[OPTIONS] CONTEXT", flags=(_DESCRIPTION_FLAG, _DOCKER_FLAG))
 RM = Command(
     run_context_rm,
     "CONTEXT [CONTEXT...]",

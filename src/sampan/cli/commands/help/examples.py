@@ -7,7 +7,7 @@ command line.
 from sampan.cli.commands.help.hub_examples import HUB_EXAMPLES
 from sampan.wire.recorder.wording import MAIL_FORM
 
-_EVERYDAY = """
+_GENERAL_EXAMPLES = """
 [status]
 # Show current problems, each with a command that gives details
 sampan status
@@ -187,7 +187,7 @@ sampan socket ls
 sampan socket rm traefik
 """
 
-_DATA = """
+_DATA_EXAMPLES = """
 [backup]
 # Back up to another disk, now and then every night
 sampan backup --to /mnt/backups
@@ -275,7 +275,7 @@ sampan volume export --pause -o db.tar db
 sampan -H ssh://root@server.example.com volume import db db.tar
 """
 
-_MACHINES = """
+_HOST_AND_SWARM_EXAMPLES = """
 [setup]
 # Install missing packages, and run the engine as a system service
 sampan setup --install --service
@@ -328,10 +328,15 @@ sampan node update --label-add org.sampan.send-volumes=true node1
 
 def read_examples() -> dict[str, list[str]]:
     """Map each command name to its example lines."""
-    text = _EVERYDAY.replace("MAIL_FORM", MAIL_FORM) + _DATA + _MACHINES + HUB_EXAMPLES
+    text = (
+        _GENERAL_EXAMPLES.replace("MAIL_FORM", MAIL_FORM)
+        + _DATA_EXAMPLES
+        + _HOST_AND_SWARM_EXAMPLES
+        + HUB_EXAMPLES
+    )
     examples = {}
     for block in text.strip().split("\n\n"):
-        head, *lines = block.splitlines()
-        for words in head.strip("[]").split(", "):
-            examples[words] = lines
+        header, *lines = block.splitlines()
+        for command in header.strip("[]").split(", "):
+            examples[command] = lines
     return examples

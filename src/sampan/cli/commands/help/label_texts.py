@@ -174,7 +174,7 @@ SWARM = {
         "false",
     ),
 }
-OWN_MARKS = {
+INTERNAL_LABELS = {
     "backup.trial": LabelText("", "Marks objects created by a restore test."),
     "misplaced": LabelText(
         "", "Tells the engine that a socket label is in the wrong section of a file."
@@ -190,4 +190,4 @@ TOPICS: Mapping[str, Mapping[str, LabelText]] = {
     "Alerts, the trash and sockets": SAFETY,
     "Swarm": SWARM,
 }
-TEXTS = DOMAINS | BACKUPS | AUTOMATIC_UPDATES | REPLACEMENTS | SAFETY | SWARM
+LABEL_TEXTS = DOMAINS | BACKUPS | AUTOMATIC_UPDATES | REPLACEMENTS | SAFETY | SWARM

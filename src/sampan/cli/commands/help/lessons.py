@@ -9,30 +9,30 @@ from sampan.lib.labels import KNOWN, PREFIX
 from sampan.lib.text.optionlines import WIDTH
 
 _INDENT = " " * 8
-_DUMP = ("backup.dump",)
-_OF_CONTAINERS = ("domain", "update", "backup.dump", "health-on-failure", "socket")
-_OF_SERVICES = [name for name in texts.SWARM if name not in {"on-update", "send-volumes"}]
+_DUMP_LABELS = ("backup.dump",)
+_CONTAINER_LABELS = ("domain", "update", "backup.dump", "health-on-failure", "socket")
+_SERVICE_LABELS = [name for name in texts.SWARM if name not in {"on-update", "send-volumes"}]
 
 # The labels that configure each command or select the objects that it operates on.
-LABELS: Mapping[str, Iterable[str]] = {
+LABELS_BY_COMMAND: Mapping[str, Iterable[str]] = {
     "alerts": ("alerts", "domain.check"),
     "alerts add": ("alerts", "domain.check"),
     "backup": texts.BACKUPS,
-    "backup test": ("backup.test", *_DUMP),
+    "backup test": ("backup.test", *_DUMP_LABELS),
     "compose rollback": ("update.snapshot",),
     "compose up": texts.REPLACEMENTS,
     "config update": ("on-update",),
-    "create": _OF_CONTAINERS,
+    "create": _CONTAINER_LABELS,
     "domains": texts.DOMAINS,
     "domains password": ("domain.login",),
     "domains release": ("domain.login",),
     "job create": ("alerts",),
-    "restore": _DUMP,
-    "run": _OF_CONTAINERS,
+    "restore": _DUMP_LABELS,
+    "run": _CONTAINER_LABELS,
     "secret update": ("on-update",),
-    "service create": _OF_SERVICES,
+    "service create": _SERVICE_LABELS,
     "service rebalance": ("rebalance",),
-    "service update": _OF_SERVICES,
+    "service update": _SERVICE_LABELS,
     "socket": ("socket",),
     "socket create": ("socket",),
     "status": ("alerts", "domain.check"),
@@ -50,22 +50,24 @@ LABELS: Mapping[str, Iterable[str]] = {
 
 def _format_label(name: str) -> str:
     """Format a label with an example value, followed by its description, values and default."""
-    text = texts.TEXTS[name]
-    known = KNOWN[PREFIX + name]
-    values = ", ".join(filter(None, [*known.words, known.form]))
+    text = texts.LABEL_TEXTS[name]
+    definition = KNOWN[PREFIX + name]
+    values = ", ".join(filter(None, [*definition.words, definition.form]))
     explanation = f"{text.meaning} Values: {values}"
     explanation += f" (default {text.default})." if text.default else "."
     lines = textwrap.wrap(explanation, WIDTH - len(_INDENT), break_on_hyphens=False)
     return "\n".join([f"  {PREFIX}{name}={text.example}", *(_INDENT + line for line in lines)])
 
 
-def list_lessons(words: str) -> list[tuple[str, str]]:
+def list_help_sections(command: str) -> list[tuple[str, str]]:
     """Return the (title, text) of a command's Labels and Examples sections; text may be ""."""
-    labels = "\n".join(map(_format_label, LABELS.get(words, ())))
-    examples = "\n".join(f"  {line}" for line in read_examples().get(words, ()))
+    labels = "\n".join(map(_format_label, LABELS_BY_COMMAND.get(command, ())))
+    examples = "\n".join(f"  {line}" for line in read_examples().get(command, ()))
     return [("Labels", labels), ("Examples", examples)]
 
 
-def format_lessons(words: str) -> str:
+def format_help_sections(command: str) -> str:
     """Format the sections for appending to a help page printed by the daemon or the hub."""
-    return "".join(f"\n{title}:\n{lines}\n" for title, lines in list_lessons(words) if lines)
+    return "".join(
+        f"\n{title}:\n{lines}\n" for title, lines in list_help_sections(command) if lines
+    )

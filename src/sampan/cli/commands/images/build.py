@@ -4,14 +4,14 @@ import os
 
 from sampan.cli.building.limits import LIMIT_FLAGS
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.buildx.common import BUILDER, DEBUG, check_builder
+from sampan.cli.commands.buildx.common import BUILDER_FLAG, DEBUG_FLAG, check_builder
 from sampan.cli.context import Context
 from sampan.cli.references import BadReference, split_reference
 from sampan.cli.runflags import checks
 from sampan.lib.text.flags import Flag, Flags
 
 
-def _refuse_unbuilt(flags: Flags) -> None:
+def _reject_unsupported_flags(flags: Flags) -> None:
     """Raise Exit for flags that ask for features which this engine doesn't have."""
     if not flags.on("disable-content-trust"):
         raise Exit(1, "ERROR: --disable-content-trust=false: content trust is not supported")
@@ -32,30 +32,30 @@ def _check_tag(text: str) -> str:
     return text
 
 
-def _read_call(text: str) -> object:
+def _parse_call(text: str) -> object:
     """Parse the value of `--call`, importing its parser only when needed."""
-    from sampan.cli.building.calls import read_call
+    from sampan.cli.building.calls import parse_call
 
-    return read_call(text)
+    return parse_call(text)
 
 
-def _read_check(text: str) -> object:
+def _parse_check(text: str) -> object:
     """Parse the value of `--check`, importing its parser only when needed."""
-    from sampan.cli.building.calls import read_check
+    from sampan.cli.building.calls import parse_check
 
-    return read_check(text)
+    return parse_check(text)
 
 
 def run_build(context: Context, flags: Flags, arguments: list[str]) -> int:
     from sampan.cli.building.run import run as run_buildkit
 
     check_builder(context, flags)
-    _warn_of_policy(context, flags, arguments[0])
-    _refuse_unbuilt(flags)
+    _warn_of_ignored_policy(context, flags, arguments[0])
+    _reject_unsupported_flags(flags)
     return run_buildkit(context, flags, arguments[0])
 
 
-def _warn_of_policy(context: Context, flags: Flags, source: str) -> None:
+def _warn_of_ignored_policy(context: Context, flags: Flags, source: str) -> None:
     """Warn that a policy beside the Dockerfile, which buildx would apply, is ignored."""
     path = f"{flags.text('file') or f'{source}/Dockerfile'}.rego"
     if os.path.isfile(path) and not flags.items("policy"):
@@ -76,20 +76,20 @@ BUILD = Command(
         Flag("--attest list", "Attestations (type=sbom or type=provenance,mode=max)"),
         Flag("--build-arg list", "Set build-time variables"),
         Flag("--build-context list", "Additional build contexts (name=path)"),
-        BUILDER,
+        BUILDER_FLAG,
         Flag(
             "--call string",
             "What to do: build, check, outline or targets",
-            check=_read_call,
+            check=_parse_call,
             shown='"build"',
         ),
         Flag("--cache-from list", "External cache sources (images or caches)"),
         Flag("--cache-to list", "Where to write the build cache (type=registry,ref=NAME)"),
         Flag("--cgroup-parent string", "Parent cgroup for the RUN instructions"),
-        Flag("--check", "The same as --call=check", check=_read_check, stands_for="call"),
+        Flag("--check", "The same as --call=check", check=_parse_check, stands_for="call"),
         Flag("--compress", "No effect: only what is needed is sent"),
         *LIMIT_FLAGS,
-        DEBUG,
+        DEBUG_FLAG,
         Flag("--disable-content-trust", "Skip image verification", default=True),
         Flag("--explain", "Explain why each step was not cached"),
         Flag("-f, --file string", 'Name of the Dockerfile (default "PATH/Dockerfile")'),
@@ -122,6 +122,6 @@ BUILD = Command(
         Flag("--target string", "Set the target build stage to build."),
         Flag("--ulimit ulimit", "Ulimit options", check=checks.parse_ulimit),
     ),
-    least=1,
-    most=1,
+    min_args=1,
+    max_args=1,
 )

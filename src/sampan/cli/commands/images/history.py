@@ -13,7 +13,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 TYPE_NAME = "*image.historyContext"
 COMMAND_WIDTH = 45
-FIELDS = ("ID", "CreatedSince", "CreatedBy", "Size", "Comment")
+DEFAULT_COLUMNS = ("ID", "CreatedSince", "CreatedBy", "Size", "Comment")
 
 
 def _format_created_at(step: dict[str, Any]) -> str:
@@ -25,15 +25,15 @@ def _format_created_at(step: dict[str, Any]) -> str:
     )
 
 
-def _format_created_by(step: dict[str, Any], *, full: bool) -> str:
+def _format_created_by(step: dict[str, Any], *, no_trunc: bool) -> str:
     text = str(step["CreatedBy"]).replace("\t", " ")
-    return text if full else shorten(text, COMMAND_WIDTH)
+    return text if no_trunc else shorten(text, COMMAND_WIDTH)
 
 
-def make_listing(*, full: bool, human: bool) -> Listing:
+def make_listing(*, no_trunc: bool, human: bool) -> Listing:
     """Define the `history` table. With `human`, it shows ages and sizes with units."""
     columns: dict[str, Any] = {
-        "ID": ("IMAGE", lambda step: step["Id"] if full else shorten_id(step["Id"])),
+        "ID": ("IMAGE", lambda step: step["Id"] if no_trunc else shorten_id(step["Id"])),
         "CreatedAt": ("CREATED AT", _format_created_at),
         "CreatedSince": (
             "CREATED" if human else "CREATED AT",
@@ -43,17 +43,19 @@ def make_listing(*, full: bool, human: bool) -> Listing:
                 else _format_created_at(step)
             ),
         ),
-        "CreatedBy": ("CREATED BY", lambda step: _format_created_by(step, full=full)),
+        "CreatedBy": ("CREATED BY", lambda step: _format_created_by(step, no_trunc=no_trunc)),
         "Size": ("SIZE", lambda step: format_size(step["Size"]) if human else str(step["Size"])),
         "Comment": ("COMMENT", lambda step: step["Comment"]),
     }
-    return Listing(TYPE_NAME, columns, FIELDS)
+    return Listing(TYPE_NAME, columns, DEFAULT_COLUMNS)
 
 
 def run_history(context: Context, flags: Flags, names: list[str]) -> None:
     query = make_platform_query(flags.text("platform"))
     steps = context.client.get(image_path(names[0], "/history"), query)
-    make_listing(full=flags.on("no-trunc"), human=flags.on("human")).show(context, flags, steps, "")
+    make_listing(no_trunc=flags.on("no-trunc"), human=flags.on("human")).print_items(
+        context, flags, steps, ""
+    )
 
 
 HISTORY = Command(

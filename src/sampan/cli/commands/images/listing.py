@@ -32,19 +32,23 @@ def list_rows(images: list[Item], *, with_digests: bool = False) -> list[Item]:
             if "@" in digest
         ]
         digests = [digest for digest in digests if digest[0] != NONE]
-        of_name: dict[str, list[str]] = {}
+        digests_by_name: dict[str, list[str]] = {}
         for name, digest in digests:
-            of_name.setdefault(name, []).append(digest)
+            digests_by_name.setdefault(name, []).append(digest)
         if not tags and not digests:
             rows.append({**image, "_name": (NONE, NONE, NONE)})
         for name, tag in tags:
-            shown = of_name.get(name, [NONE]) if with_digests else of_name.get(name, [NONE])[:1]
-            rows += [{**image, "_name": (name, tag, digest)} for digest in shown]
+            row_digests = (
+                digests_by_name.get(name, [NONE])
+                if with_digests
+                else digests_by_name.get(name, [NONE])[:1]
+            )
+            rows += [{**image, "_name": (name, tag, digest)} for digest in row_digests]
         tagged = {name for name, _ in tags}
-        for name, known in of_name.items():
+        for name, name_digests in digests_by_name.items():
             if name not in tagged:
-                shown = known if with_digests else known[:1]
-                rows += [{**image, "_name": (name, NONE, digest)} for digest in shown]
+                row_digests = name_digests if with_digests else name_digests[:1]
+                rows += [{**image, "_name": (name, NONE, digest)} for digest in row_digests]
     return rows
 
 
@@ -52,10 +56,10 @@ def _format_optional_size(value: Any) -> str:
     return "N/A" if value is None or value < 0 else human_size(value)
 
 
-def make_listing(*, full: bool, digests: bool = False) -> Listing:
+def make_listing(*, no_trunc: bool, digests: bool = False) -> Listing:
     """Define the `images` table. `digests` adds the DIGEST column."""
     columns: dict[str, Any] = {
-        "ID": ("IMAGE ID", lambda row: row["Id"] if full else shorten_id(row["Id"])),
+        "ID": ("IMAGE ID", lambda row: row["Id"] if no_trunc else shorten_id(row["Id"])),
         "Repository": ("REPOSITORY", lambda row: row["_name"][0]),
         "Tag": ("TAG", lambda row: row["_name"][1]),
         "Digest": ("DIGEST", lambda row: row["_name"][2]),
@@ -94,19 +98,19 @@ def run_images(context: Context, flags: Flags, arguments: list[str]) -> None:
     query = [("all", "1")] if flags.on("all") else []
     query += encode_filters(filters)
     if flags.on("tree"):
-        from sampan.cli.commands.images.tree import check_flags, render
+        from sampan.cli.commands.images.tree import check_flags, render_tree
 
         check_flags(flags)
         images = context.client.get("/images/json", [*query, ("manifests", "1")])
         if not flags.on("all") and "dangling" not in filters:
             images = [image for image in images if image.get("RepoTags")]
-        context.out(render(images, context.environment))
+        context.out(render_tree(images, context.environment))
         return
     images = context.client.get("/images/json", query)
     images.sort(key=lambda image: image["Created"], reverse=True)
     digests = flags.on("digests")
-    listing = make_listing(full=flags.on("no-trunc"), digests=digests)
-    listing.show(context, flags, list_rows(images, with_digests=digests), "imagesFormat")
+    listing = make_listing(no_trunc=flags.on("no-trunc"), digests=digests)
+    listing.print_items(context, flags, list_rows(images, with_digests=digests), "imagesFormat")
 
 
 LS = Command(

@@ -2,7 +2,7 @@
 
 import sys
 
-from sampan.cli.archive import open_input, pieces, save_body
+from sampan.cli.archive import open_input, read_chunks, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.progress import show_progress
@@ -23,7 +23,7 @@ def run_load(context: Context, flags: Flags, _arguments: list[str]) -> None:
             "/images/load",
             query=query,
             headers={"Content-Type": "application/x-tar"},
-            body=pieces(file),
+            body=read_chunks(file),
         )
     if response.headers.get("content-type", "").startswith("application/json"):
         show_progress(context.client.objects(response), sys.stdout)
@@ -40,16 +40,16 @@ def run_save(context: Context, flags: Flags, names: list[str]) -> None:
     save_body(context.client.call("GET", "/images/get", query=query), target)
 
 
-def run_import(context: Context, flags: Flags, words: list[str]) -> None:
+def run_import(context: Context, flags: Flags, args: list[str]) -> None:
     """Create an image from a file system tarball in a file, at a URL or on stdin."""
-    source = words[0]
+    source = args[0]
     query = [("changes", change) for change in flags.items("change")]
     if flags.text("message"):
         query.append(("message", flags.text("message")))
     if platform := context.choose_platform(flags.text("platform")):
         query.append(("platform", platform.lower()))
-    if len(words) > 1:
-        query.append(("repo", words[1]))
+    if len(args) > 1:
+        query.append(("repo", args[1]))
     if source.startswith(("http://", "https://")):
         response = context.client.call(
             "POST", "/images/create", query=[*query, ("fromSrc", source)]
@@ -61,7 +61,7 @@ def run_import(context: Context, flags: Flags, words: list[str]) -> None:
                 "/images/create",
                 query=[*query, ("fromSrc", "-")],
                 headers={"Content-Type": "text/plain"},
-                body=pieces(file),
+                body=read_chunks(file),
             )
     show_progress(context.client.objects(response), sys.stdout)
 

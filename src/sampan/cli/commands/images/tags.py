@@ -8,21 +8,21 @@ from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
 
 
-def image_path(name: str, act: str = "") -> str:
-    """Return the API path of an image, followed by `act`, such as "/tag"."""
-    return f"/images/{quote(name, '/:@')}{act}"
+def image_path(name: str, suffix: str = "") -> str:
+    """Return the API path of an image, followed by `suffix`, such as "/tag"."""
+    return f"/images/{quote(name, '/:@')}{suffix}"
 
 
 def run_tag(context: Context, _flags: Flags, names: list[str]) -> None:
     source, target = names
     try:
-        repository, label = split_reference(target)
+        repository, tag = split_reference(target)
     except BadReference as error:
         raise Exit(
             1, f'Error parsing reference: "{target}" is not a valid repository/tag: {error}'
         ) from error
     context.client.post(
-        image_path(source, "/tag"), [("repo", repository), ("tag", label or "latest")]
+        image_path(source, "/tag"), [("repo", repository), ("tag", tag or "latest")]
     )
 
 
@@ -43,9 +43,9 @@ def run_rmi(context: Context, flags: Flags, names: list[str]) -> int:
             continue
         for step in removed or ():
             if "Deleted" in step:
-                context.say(f"Deleted: {step['Deleted']}")
+                context.println(f"Deleted: {step['Deleted']}")
             else:
-                context.say(f"Untagged: {step['Untagged']}")
+                context.println(f"Untagged: {step['Untagged']}")
     return status
 
 

@@ -12,10 +12,10 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_pull(context: Context, flags: Flags, names: list[str]) -> None:
-    name, label = read_name(context, flags, names[0])
-    response = request_pull(context, name, label, context.choose_platform(flags.text("platform")))
+    name, tag = parse_transfer_reference(context, flags, names[0])
+    response = request_pull(context, name, tag, context.choose_platform(flags.text("platform")))
     show_progress(context.client.objects(response), None if flags.on("quiet") else sys.stdout)
-    context.say(join_reference(name, label))
+    context.println(join_reference(name, tag))
 
 
 PULL = Command(
@@ -30,46 +30,46 @@ PULL = Command(
 )
 
 
-def read_name(context: Context, flags: Flags, text: str) -> tuple[str, str]:
+def parse_transfer_reference(context: Context, flags: Flags, text: str) -> tuple[str, str]:
     """Return the canonical name and the tag or digest to pull or push; the tag is "" with -a.
 
     Prints a notice when defaulting to "latest". Raises BadReference, or Exit for a tag with -a.
     """
-    name, label = split_reference(text)
+    name, tag = split_reference(text)
     if flags.on("all-tags"):
-        if label:
+        if tag:
             raise Exit(1, "tag can't be used with --all-tags/-a")
         return name, ""
-    if not label:
-        label = "latest"
+    if not tag:
+        tag = "latest"
         if not flags.on("quiet"):
-            context.say(f"Using default tag: {label}")
-    return name, label
+            context.println(f"Using default tag: {tag}")
+    return name, tag
 
 
-def request_pull(context: Context, name: str, label: str, platform: str) -> Response:
-    """Ask the engine to pull a canonical name; `label` is a tag, a digest, or "" for all tags."""
-    query = [("fromImage", name), ("platform", platform.lower()), ("tag", label)]
+def request_pull(context: Context, name: str, tag: str, platform: str) -> Response:
+    """Ask the engine to pull a canonical name; `tag` is a tag, a digest, or "" for all tags."""
+    query = [("fromImage", name), ("platform", platform.lower()), ("tag", tag)]
     headers = {"X-Registry-Auth": make_auth_header(context, name)}
     query = [(key, value) for key, value in query if value]
     return context.client.call("POST", "/images/create", query=query, headers=headers)
 
 
-def request_push(context: Context, name: str, label: str, platform: str = "") -> Response:
-    """Ask the engine to push a canonical name; `label` is a tag, or "" for all tags."""
-    query = ([("tag", label)] if label else []) + make_platform_query(platform)
+def request_push(context: Context, name: str, tag: str, platform: str = "") -> Response:
+    """Ask the engine to push a canonical name; `tag` is a tag, or "" for all tags."""
+    query = ([("tag", tag)] if tag else []) + make_platform_query(platform)
     headers = {"X-Registry-Auth": make_auth_header(context, name)}
     path = f"/images/{quote(name, '/:')}/push"
     return context.client.call("POST", path, query=query, headers=headers)
 
 
 def run_push(context: Context, flags: Flags, names: list[str]) -> None:
-    name, label = read_name(context, flags, names[0])
+    name, tag = parse_transfer_reference(context, flags, names[0])
     quiet = flags.on("quiet")
-    response = request_push(context, name, label, flags.text("platform"))
+    response = request_push(context, name, tag, flags.text("platform"))
     show_progress(context.client.objects(response), None if quiet else sys.stdout)
     if quiet:
-        context.say(join_reference(name, label))
+        context.println(join_reference(name, tag))
 
 
 PUSH = Command(

@@ -26,20 +26,20 @@ LEGEND = "i Info →  U  In Use"
 _HEADINGS = ("IMAGE", "ID", "DISK USAGE", "CONTENT SIZE", "EXTRA")
 _WIDTHS = (12, 10, 12, 5)  # of all columns but the first
 _GAP = " " * 3
-_NAMELESS = ("quiet", "no-trunc", "digests", "format")
+_INCOMPATIBLE_FLAGS = ("quiet", "no-trunc", "digests", "format")
 _BOLD = "\x1b[1m"
 _BLUE = "\x1b[34m\x1b[1m"
-_PLAIN = "\x1b[0m"
+_RESET = "\x1b[0m"
 
 
 def check_flags(flags: Flags) -> None:
     """Raise Exit for flags that `--tree` can't be combined with."""
-    for name in _NAMELESS:
+    for name in _INCOMPATIBLE_FLAGS:
         if flags.given(name):
             raise Exit(1, f"--{name} is not yet supported with --tree")
 
 
-def render(images: list[Item], environment: Mapping[str, str]) -> str:
+def render_tree(images: list[Item], environment: Mapping[str, str]) -> str:
     """Render the image tree, with colours and a legend if stdout is a terminal."""
     columns = get_size(1)[1] if sys.stdout.isatty() else 0
     blocks = sorted(
@@ -62,25 +62,25 @@ def render(images: list[Item], environment: Mapping[str, str]) -> str:
 
 
 def _colour(text: str, colour: str) -> str:
-    return f"{colour}{text}{_PLAIN}" if colour else text
+    return f"{colour}{text}{_RESET}" if colour else text
 
 
 def _format_line(row: Row, width: int) -> str:
     name, *cells = row
     if not cells:
         return name.ljust(width)
-    identity, usage, content, extra = (
-        cell.rjust(room) if number in {1, 2} else cell.ljust(room)
-        for number, (cell, room) in enumerate(zip(cells, _WIDTHS, strict=True))
+    image_id, usage, content, extra = (
+        cell.rjust(cell_width) if number in {1, 2} else cell.ljust(cell_width)
+        for number, (cell, cell_width) in enumerate(zip(cells, _WIDTHS, strict=True))
     )
-    return _GAP.join([name.ljust(width), identity, usage, content, extra])
+    return _GAP.join([name.ljust(width), image_id, usage, content, extra])
 
 
 def _list_image_rows(image: Item) -> list[Row]:
     """Return an image's rows: its names, the last one with the sizes, then its platforms."""
     manifests = image.get("Manifests") or []
-    own = [manifest for manifest in manifests if manifest.get("Kind") == "image"]
-    used = image.get("Containers", 0) > 0 or any(map(_is_used, own))
+    image_manifests = [manifest for manifest in manifests if manifest.get("Kind") == "image"]
+    is_used = image.get("Containers", 0) > 0 or any(map(_is_used, image_manifests))
     content = sum(manifest["Size"]["Content"] for manifest in manifests)
     names = sorted(tag for tag in image.get("RepoTags") or () if tag != "<none>:<none>")
     *others, last = names or [UNTAGGED]
@@ -91,9 +91,9 @@ def _list_image_rows(image: Item) -> list[Row]:
             shorten_id(image["Id"]),
             format_size(image["Size"]),
             format_size(content),
-            "U" if used else "",
+            "U" if is_used else "",
         ),
-        *_list_platform_rows(own),
+        *_list_platform_rows(image_manifests),
     ]
 
 
@@ -117,5 +117,5 @@ def _is_used(manifest: Item) -> bool:
 
 
 def _format_platform(platform: Mapping[str, str]) -> str:
-    words = (platform.get(name, "") for name in ("os", "architecture", "variant"))
-    return "/".join(word for word in words if word)
+    parts = (platform.get(name, "") for name in ("os", "architecture", "variant"))
+    return "/".join(part for part in parts if part)

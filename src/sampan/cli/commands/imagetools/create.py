@@ -11,8 +11,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.buildx.common import COMMON
-from sampan.cli.commands.imagetools.index import Combined, Entry, combine, read_annotation
+from sampan.cli.commands.buildx.common import COMMON_FLAGS
+from sampan.cli.commands.imagetools.index import (
+    CombinedIndex,
+    DescriptorJson,
+    combine,
+    parse_annotation,
+)
 from sampan.cli.commands.imagetools.remote import RemoteImages, open_registries
 from sampan.cli.context import Context
 from sampan.lib.jsontext import NotJson, decode, encode_indented
@@ -26,25 +31,25 @@ class SourceArgument:
     """A parsed source argument. `reference` is None for a source in the target's repository."""
 
     reference: Reference | None
-    known: Entry
+    descriptor: DescriptorJson
 
 
-def read_source(text: str) -> SourceArgument:
+def parse_source(text: str) -> SourceArgument:
     """Parse a reference, a digest or a JSON descriptor. Raises Exit, InvalidReference."""
     if text.startswith("sha256:"):
         return SourceArgument(None, {"digest": parse_digest(text)})
     if not text.lstrip().startswith("{"):
         return SourceArgument(parse_reference(text).with_default_tag(), {})
     try:
-        known = decode(text)
+        descriptor = decode(text)
     except NotJson as error:
         raise Exit(1, f"ERROR: invalid descriptor: {error}") from error
-    if "schemaVersion" in known:
+    if "schemaVersion" in descriptor:
         raise Exit(1, "ERROR: expected an OCI content descriptor, got a manifest or index")
-    if "digest" not in known:
+    if "digest" not in descriptor:
         raise Exit(1, "ERROR: invalid descriptor: digest is required")
-    parse_digest(known["digest"])
-    return SourceArgument(None, known)
+    parse_digest(descriptor["digest"])
+    return SourceArgument(None, descriptor)
 
 
 def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list[SourceArgument]:
@@ -55,28 +60,32 @@ def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list
             texts.append(Path(name).read_text(encoding="utf-8-sig").strip())
         except (OSError, UnicodeDecodeError) as error:
             raise Exit(1, f"ERROR: {name}: {error}") from error
-    wishes = [read_source(text) for text in [*texts, *names]]
-    if not wishes:
+    source_args = [parse_source(text) for text in [*texts, *names]]
+    if not source_args:
         raise Exit(1, "ERROR: no sources specified")
     if flags.on("append") and tags:
-        wishes.insert(0, SourceArgument(tags[0], {}))
-    return wishes
+        source_args.insert(0, SourceArgument(tags[0], {}))
+    return source_args
 
 
-def _locate(wishes: list[SourceArgument], tags: list[Reference]) -> list[Reference]:
+def _resolve_references(
+    source_args: list[SourceArgument], tags: list[Reference]
+) -> list[Reference]:
     """Return a full reference for each source. Raises Exit if its repository is ambiguous."""
-    named = [wish.reference for wish in wishes if wish.reference is not None]
+    named = [source_arg.reference for source_arg in source_args if source_arg.reference is not None]
     repositories = {reference.name for reference in [*named, *tags]}
-    locations = []
-    for wish in wishes:
-        if wish.reference is not None:
-            locations.append(wish.reference)
+    references = []
+    for source_arg in source_args:
+        if source_arg.reference is not None:
+            references.append(source_arg.reference)
             continue
         if len(repositories) != 1:
             problem = "multiple repositories specified, cannot infer repository for"
-            raise Exit(1, f"ERROR: {problem} {wish.known['digest']}")
-        locations.append((named + tags)[0].without_tag().with_digest(wish.known["digest"]))
-    return locations
+            raise Exit(1, f"ERROR: {problem} {source_arg.descriptor['digest']}")
+        references.append(
+            (named + tags)[0].without_tag().with_digest(source_arg.descriptor["digest"])
+        )
+    return references
 
 
 def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str]) -> None:
@@ -84,25 +93,25 @@ def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str
     tags = [parse_reference(tag).with_default_tag() for tag in flags.items("tag")]
     if not tags and not flags.on("dry-run"):
         raise Exit(1, "ERROR: can't push with no tags specified, please set --tag or --dry-run")
-    wishes = _read_sources(flags, names, tags)
-    places = _locate(wishes, tags)
-    annotations = [read_annotation(text) for text in flags.items("annotation")]
+    source_args = _read_sources(flags, names, tags)
+    references = _resolve_references(source_args, tags)
+    annotations = [parse_annotation(text) for text in flags.items("annotation")]
     platforms = [platform for text in flags.items("platform") for platform in text.split(",")]
 
-    async def work() -> Combined:
+    async def create_index() -> CombinedIndex:
         async with open_registries(context) as images:
             sources = [
-                await images.source(place, wish.known)
-                for place, wish in zip(places, wishes, strict=True)
+                await images.fetch_source(reference, source_arg.descriptor)
+                for reference, source_arg in zip(references, source_args, strict=True)
             ]
             combined = combine(
                 sources, annotations, platforms, prefer_index=flags.on("prefer-index")
             )
             if not flags.on("dry-run"):
-                await _push(context, images, combined, places, tags)
+                await _push(context, images, combined, references, tags)
             return combined
 
-    combined = asyncio.run(work())
+    combined = asyncio.run(create_index())
     if flags.on("dry-run"):
         context.out(combined.data.decode() + "\n")
     elif flags.text("metadata-file"):
@@ -112,23 +121,23 @@ def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str
 async def _push(
     context: Context,
     images: RemoteImages,
-    combined: Combined,
-    places: list[Reference],
+    combined: CombinedIndex,
+    references: list[Reference],
     tags: list[Reference],
 ) -> None:
     """Copy the index's manifests to the tags' repositories, then push it to each tag."""
     for target in {tag.name: tag for tag in tags}.values():
         for entry, number in combined.parts:
-            if places[number].name != target.name:
+            if references[number].name != target.name:
                 digest = entry["digest"]
-                context.err(f"copying {digest} from {places[number]} to {target.name}\n")
-                await images.copy(digest, places[number], target)
+                context.err(f"copying {digest} from {references[number]} to {target.name}\n")
+                await images.copy(digest, references[number], target)
     for tag in tags:
         context.err(f"pushing {combined.entry['digest']} to {tag}\n")
-        await images.put(tag, combined.data, combined.entry["mediaType"])
+        await images.push_manifest(tag, combined.data, combined.entry["mediaType"])
 
 
-def _write_metadata(path: str, combined: Combined, tags: list[Reference]) -> None:
+def _write_metadata(path: str, combined: CombinedIndex, tags: list[Reference]) -> None:
     """Write the new image's descriptor and repository names to a JSON file."""
     document = {
         "containerimage.descriptor": combined.entry,
@@ -141,7 +150,7 @@ CREATE = Command(
     run_buildx_imagetools_create,
     "[OPTIONS] [SOURCE...]",
     flags=(
-        *COMMON,
+        *COMMON_FLAGS,
         Flag("--annotation list", "Add an annotation (index:NAME=VALUE)"),
         Flag("--append", "Append to the image that the first tag names"),
         Flag("--dry-run", "Show the new image instead of pushing it"),

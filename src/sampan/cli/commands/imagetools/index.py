@@ -20,7 +20,7 @@ from sampan.oci import mediatypes
 from sampan.oci.digest import sha256_of
 from sampan.oci.platform import Platform, parse_platform, serves
 
-Entry = dict[str, Any]
+DescriptorJson = dict[str, Any]
 
 REFERENCE_TYPE = "vnd.docker.reference.type"
 REFERENCE_DIGEST = "vnd.docker.reference.digest"
@@ -31,17 +31,17 @@ _ANNOTATION = re.compile(r"(?:([\w-]+)(?:\[([^\]]*)\])?:)?([^=]+)=(.*)", re.DOTA
 class IndexSource:
     """An image or index: its descriptor (with a platform if it is an image), and its bytes."""
 
-    entry: Entry
+    entry: DescriptorJson
     data: bytes
 
 
 @dataclass(frozen=True, slots=True)
-class Combined:
+class CombinedIndex:
     """The new index. `parts` are the entries to copy, each with the number of its source."""
 
-    entry: Entry
+    entry: DescriptorJson
     data: bytes
-    parts: Sequence[tuple[Entry, int]]
+    parts: Sequence[tuple[DescriptorJson, int]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,24 +54,24 @@ class Annotation:
     platform: str = ""
 
 
-def is_index(entry: Entry) -> bool:
+def is_index(entry: DescriptorJson) -> bool:
     return entry["mediaType"] in mediatypes.INDEXES
 
 
-def get_platform(entry: Entry) -> Platform | None:
+def get_platform(entry: DescriptorJson) -> Platform | None:
     platform = entry.get("platform")
     return None if platform is None else msgspec.convert(platform, Platform)
 
 
-def read_annotation(text: str) -> Annotation:
+def parse_annotation(text: str) -> Annotation:
     """Parse the value of `--annotation`. Raises InvalidArgument, Unsupported."""
     match = _ANNOTATION.fullmatch(text)
     if match is None:
         raise InvalidArgument(f'invalid annotation "{text}", expected key=value')
-    place, platform, name, value = match.groups()
-    if place not in {"index", "manifest-descriptor"}:
-        raise Unsupported(f'"{place or ""}" annotations are not supported yet')
-    return Annotation(name, value, place == "index", platform or "")
+    level, platform, name, value = match.groups()
+    if level not in {"index", "manifest-descriptor"}:
+        raise Unsupported(f'"{level or ""}" annotations are not supported yet')
+    return Annotation(name, value, level == "index", platform or "")
 
 
 def combine(
@@ -80,29 +80,31 @@ def combine(
     platforms: Sequence[str] = (),
     *,
     prefer_index: bool = True,
-) -> Combined:
+) -> CombinedIndex:
     """Combine the sources' images into one index. Raises NotFound if none is for `platforms`."""
     first = sources[0].entry
     keeps_bytes = len(sources) == 1 and not annotations and (is_index(first) or not prefer_index)
     entries_by_digest = dict(_list_entries(sources))
     entries = [entry for entry, _ in entries_by_digest.values()]
-    kept = _choose(entries, [parse_platform(text) for text in platforms])
-    if not kept:
+    selected = _filter_by_platform(entries, [parse_platform(text) for text in platforms])
+    if not selected:
         raise NotFound("none of the manifests match the provided platforms")
-    parts = [(entry, entries_by_digest[entry["digest"]][1]) for entry in kept]
-    if keeps_bytes and len(kept) == len(entries):
-        return Combined(first, sources[0].data, parts)
-    is_docker = all(entry["mediaType"].startswith("application/vnd.docker.") for entry in kept)
-    kind = mediatypes.DOCKER_INDEX if is_docker else mediatypes.OCI_INDEX
-    index: Entry = {"schemaVersion": 2, "mediaType": kind, "manifests": kept}
+    parts = [(entry, entries_by_digest[entry["digest"]][1]) for entry in selected]
+    if keeps_bytes and len(selected) == len(entries):
+        return CombinedIndex(first, sources[0].data, parts)
+    is_docker = all(entry["mediaType"].startswith("application/vnd.docker.") for entry in selected)
+    media_type = mediatypes.DOCKER_INDEX if is_docker else mediatypes.OCI_INDEX
+    index: DescriptorJson = {"schemaVersion": 2, "mediaType": media_type, "manifests": selected}
     if not is_docker:  # Docker manifest lists have no annotations
         _annotate(index, annotations)
     data = encode_indented(index, "  ").encode()
-    described = {"mediaType": kind, "digest": sha256_of(data), "size": len(data)}
-    return Combined(described, data, parts)
+    descriptor = {"mediaType": media_type, "digest": sha256_of(data), "size": len(data)}
+    return CombinedIndex(descriptor, data, parts)
 
 
-def _list_entries(sources: Sequence[IndexSource]) -> Iterator[tuple[str, tuple[Entry, int]]]:
+def _list_entries(
+    sources: Sequence[IndexSource],
+) -> Iterator[tuple[str, tuple[DescriptorJson, int]]]:
     """Yield the digest, descriptor and source number of each image in the sources."""
     for number, source in enumerate(sources):
         inner = decode(source.data)["manifests"] if is_index(source.entry) else [source.entry]
@@ -110,34 +112,38 @@ def _list_entries(sources: Sequence[IndexSource]) -> Iterator[tuple[str, tuple[E
             yield entry["digest"], (dict(entry), number)
 
 
-def _choose(entries: Sequence[Entry], wanted: Sequence[Platform]) -> list[Entry]:
+def _filter_by_platform(
+    entries: Sequence[DescriptorJson], platforms: Sequence[Platform]
+) -> list[DescriptorJson]:
     """Return the entries for the requested platforms, with their attestations."""
-    if not wanted:
+    if not platforms:
         return list(entries)
-    fitting = {entry["digest"] for entry in entries if _is_for_platform(entry, wanted)}
+    matching = {entry["digest"] for entry in entries if _is_for_platform(entry, platforms)}
     subjects = {
         entry["digest"]: _get_attested_digest(entry) or entry["digest"] for entry in entries
     }
-    return [entry for entry in entries if subjects[entry["digest"]] in fitting]
+    return [entry for entry in entries if subjects[entry["digest"]] in matching]
 
 
-def _is_for_platform(entry: Entry, wanted: Sequence[Platform]) -> bool:
+def _is_for_platform(entry: DescriptorJson, platforms: Sequence[Platform]) -> bool:
     """Return whether an index entry serves a requested platform or names no platform."""
-    offered = get_platform(entry)
-    return offered is None or any(serves(offered, platform) for platform in wanted)
+    entry_platform = get_platform(entry)
+    return entry_platform is None or any(serves(entry_platform, platform) for platform in platforms)
 
 
-def _get_attested_digest(entry: Entry) -> str:
+def _get_attested_digest(entry: DescriptorJson) -> str:
     """Return the digest that an attestation entry refers to, or "" for other entries."""
     annotations: Mapping[str, str] = entry.get("annotations") or {}
     return annotations.get(REFERENCE_DIGEST, "") if REFERENCE_TYPE in annotations else ""
 
 
-def _annotate(index: Entry, annotations: Sequence[Annotation]) -> None:
+def _annotate(index: DescriptorJson, annotations: Sequence[Annotation]) -> None:
     """Set the annotations on the index, or on its entries of the matching platform."""
-    own = {annotation.name: annotation.value for annotation in annotations if annotation.on_index}
-    if own:
-        index["annotations"] = own
+    index_annotations = {
+        annotation.name: annotation.value for annotation in annotations if annotation.on_index
+    }
+    if index_annotations:
+        index["annotations"] = index_annotations
     for entry in index["manifests"]:
         for annotation in annotations:
             if annotation.on_index or annotation.platform not in {

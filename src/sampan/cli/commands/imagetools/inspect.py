@@ -9,11 +9,11 @@ import re
 from typing import Any
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.buildx.common import COMMON
+from sampan.cli.commands.buildx.common import COMMON_FLAGS
 from sampan.cli.commands.imagetools.index import REFERENCE_DIGEST, get_platform, is_index
 from sampan.cli.commands.imagetools.remote import open_registries
 from sampan.cli.context import Context
-from sampan.cli.output import render, unescape
+from sampan.cli.output import render_template, unescape
 from sampan.lib.gotemplate.functions import FUNCTIONS
 from sampan.lib.gotemplate.nodes import TemplateError
 from sampan.lib.gotemplate.template import Template
@@ -28,9 +28,9 @@ from sampan.registry.resolver import ManifestBlob, fetch_manifest, fetch_small
 
 Document = dict[str, Any]
 
-_PREDICATE = "in-toto.io/predicate-type"
-_SPDX = "https://spdx.dev/Document"
-_SLSA = "https://slsa.dev/provenance/"
+_PREDICATE_TYPE_ANNOTATION = "in-toto.io/predicate-type"
+_SPDX_PREDICATE = "https://spdx.dev/Document"
+_SLSA_PREDICATE_PREFIX = "https://slsa.dev/provenance/"
 # Go field names that are not simply the capitalized JSON name.
 _GO_NAMES = {
     "os": "OS",
@@ -42,13 +42,13 @@ _GO_NAMES = {
     "empty_layer": "EmptyLayer",
     "urls": "URLs",
 }
-_TOP = re.compile(r"\.(Name|Manifest)\b")
-_PARTS = re.compile(r"\.(Image|SBOM|Provenance)\b")
-_IMAGE = (  # image config fields; older configs have more
+_MANIFEST_FIELD_PATTERN = re.compile(r"\.(Name|Manifest)\b")
+_DETAIL_FIELD_PATTERN = re.compile(r"\.(Image|SBOM|Provenance)\b")
+_IMAGE_CONFIG_FIELDS = (  # image config fields; older configs have more
     *("created", "author", "architecture", "os", "os.version", "os.features", "variant"),
     *("config", "rootfs", "history"),
 )
-_MAPS = frozenset({"annotations", "Labels", "ExposedPorts", "Volumes"})
+_MAP_FIELDS = frozenset({"annotations", "Labels", "ExposedPorts", "Volumes"})
 
 
 def run_buildx_imagetools_inspect(context: Context, flags: Flags, names: list[str]) -> None:
@@ -66,48 +66,52 @@ async def _describe_reference(
 ) -> str:
     """Fetch an image's manifest and return it raw, readable, or through a template."""
     async with open_registries(context) as images:
-        repository, blob = await images.find(reference)
+        repository, blob = await images.resolve(reference)
         if raw:
             return blob.data.decode()
         if format_text.replace(" ", "") in {"", "{{.Manifest}}"}:
             return _format_manifest(reference, blob)
-        shown = {"name": str(reference), "manifest": _describe_manifest(blob)}
-        named: Document = {"Name": shown["name"], "Manifest": shown["manifest"]}
-        if not _TOP.search(format_text) or _PARTS.search(format_text):
-            parts = await _Parts(repository, blob).load()
-            shown["image"] = parts["Image"]
-            named.update(parts)
-        return _render(format_text, GoStruct(shown, named))
+        json_fields = {"name": str(reference), "manifest": _describe_manifest(blob)}
+        go_fields: Document = {"Name": json_fields["name"], "Manifest": json_fields["manifest"]}
+        if not _MANIFEST_FIELD_PATTERN.search(format_text) or _DETAIL_FIELD_PATTERN.search(
+            format_text
+        ):
+            details = await _ImageDetailsLoader(repository, blob).load()
+            json_fields["image"] = details["Image"]
+            go_fields.update(details)
+        return _render(format_text, GoStruct(json_fields, go_fields))
 
 
 def _render(text: str, struct: GoStruct) -> str:
     """Render the Go template `text` with the image's data."""
-    functions = {**FUNCTIONS, "json": (1, 1, _indent)}
+    functions = {**FUNCTIONS, "json": (1, 1, _to_indented_json)}
     try:
         template = Template(unescape(text), functions=functions)
     except TemplateError as error:
         raise Exit(1, f"ERROR: {error}") from error
-    return render(template, struct)
+    return render_template(template, struct)
 
 
-def _indent(value: object) -> str:
+def _to_indented_json(value: object) -> str:
     """Encode a template value as indented JSON."""
     return encode_indented(decode(to_json(value)), "  ")
 
 
 def _format_manifest(reference: Reference, blob: ManifestBlob) -> str:
-    kind = blob.descriptor.mediaType
+    media_type = blob.descriptor.mediaType
     digest = blob.descriptor.digest
-    text = f"Name:      {reference}\nMediaType: {kind}\nDigest:    {digest}\n"
+    text = f"Name:      {reference}\nMediaType: {media_type}\nDigest:    {digest}\n"
     document = decode(blob.data)
     if "manifests" not in document:
         return text
     entries: list[Document] = document["manifests"]
     lines = [f"{text}           \nManifests: \n"]
     for number, entry in enumerate(entries):
-        longest = "Annotations:" if any(map(_get_annotations, entries[number:])) else "MediaType:"
-        lines.append(" " * (len(longest) + 3) + "\n" if number else "")
-        lines.append(_format_entry(reference, entry, len(longest)))
+        longest_label = (
+            "Annotations:" if any(map(_get_annotations, entries[number:])) else "MediaType:"
+        )
+        lines.append(" " * (len(longest_label) + 3) + "\n" if number else "")
+        lines.append(_format_entry(reference, entry, len(longest_label)))
     return "".join(lines)
 
 
@@ -117,17 +121,17 @@ def _get_annotations(entry: Document) -> dict[str, str]:
 
 def _format_entry(reference: Reference, entry: Document, width: int) -> str:
     """Format one manifest of an index as lines, with labels padded to `width`."""
-    facts = {
+    fields = {
         "Name": f"{reference}@{entry['digest']}",
         "MediaType": entry["mediaType"],
         "Platform": str(get_platform(entry) or ""),
         "OSVersion": (entry.get("platform") or {}).get("os.version", ""),
         "URLs": ", ".join(entry.get("urls") or ()),
     }
-    text = "".join(f"  {name + ':':<{width}} {value}\n" for name, value in facts.items() if value)
+    text = "".join(f"  {name + ':':<{width}} {value}\n" for name, value in fields.items() if value)
     if annotations := _get_annotations(entry):
-        longest = max(map(len, annotations)) + 1
-        lines = (f"    {name + ':':<{longest}} {value}\n" for name, value in annotations.items())
+        name_width = max(map(len, annotations)) + 1
+        lines = (f"    {name + ':':<{name_width}} {value}\n" for name, value in annotations.items())
         text += "  Annotations: \n" + "".join(lines)
     return text
 
@@ -136,7 +140,7 @@ def _to_go_struct(value: object, key: str = "") -> object:
     """Convert JSON objects to structs whose fields also have their Go names."""
     if isinstance(value, list):
         return [_to_go_struct(element) for element in value]
-    if not isinstance(value, dict) or key in _MAPS:
+    if not isinstance(value, dict) or key in _MAP_FIELDS:
         return value
     members = {name: _to_go_struct(member, name) for name, member in value.items()}
     names = {_GO_NAMES.get(name, name[:1].upper() + name[1:]): name for name in members}
@@ -145,16 +149,22 @@ def _to_go_struct(value: object, key: str = "") -> object:
 
 def _describe_manifest(blob: ManifestBlob) -> object:
     """Return a manifest's descriptor, with an index's entries, as a template value."""
-    described = blob.descriptor
-    facts = {"mediaType": described.mediaType, "digest": described.digest, "size": described.size}
+    descriptor = blob.descriptor
+    fields = {
+        "mediaType": descriptor.mediaType,
+        "digest": descriptor.digest,
+        "size": descriptor.size,
+    }
     document = decode(blob.data)
     if "manifests" not in document:
-        return _to_go_struct(facts)
-    rest = {name: document[name] for name in ("manifests", "annotations") if name in document}
-    return _to_go_struct({"schemaVersion": 2, **facts, **rest})
+        return _to_go_struct(fields)
+    index_fields = {
+        name: document[name] for name in ("manifests", "annotations") if name in document
+    }
+    return _to_go_struct({"schemaVersion": 2, **fields, **index_fields})
 
 
-class _Parts:
+class _ImageDetailsLoader:
     """A loader for the image configs and attestations of a manifest or index."""
 
     def __init__(self, repository: Repository, blob: ManifestBlob) -> None:
@@ -168,16 +178,18 @@ class _Parts:
         for entry in entries:
             if REFERENCE_DIGEST in _get_annotations(entry):
                 continue
-            blob = await self._fetch(entry["digest"])
+            blob = await self._fetch_manifest(entry["digest"])
             if is_index({"mediaType": blob.descriptor.mediaType}):
                 continue
-            whole = await self._read(decode(blob.data)["config"])
-            config = {name: whole[name] for name in _IMAGE if name in whole}
-            told = [candidate for candidate in entries if _is_about(candidate, entry["digest"])]
+            raw_config = await self._fetch_json(decode(blob.data)["config"])
+            config = {name: raw_config[name] for name in _IMAGE_CONFIG_FIELDS if name in raw_config}
+            attestations = [
+                candidate for candidate in entries if _is_attestation_of(candidate, entry["digest"])
+            ]
             platform = str(get_platform({"platform": _pick_platform(config)}) or "")
             by_platform[platform] = {
                 "Image": _to_go_struct(config),
-                **await self._load_attested(told),
+                **await self._load_attestations(attestations),
             }
         if len(by_platform) == 1:
             return next(iter(by_platform.values()))
@@ -186,35 +198,39 @@ class _Parts:
             kind: {name: document[kind] for name, document in by_platform.items()} for kind in kinds
         }
 
-    async def _load_attested(self, entries: list[Document]) -> Document:
+    async def _load_attestations(self, entries: list[Document]) -> Document:
         """Fetch the SBOM and the provenance from the attestation manifests in `entries`."""
         attested: Document = {"SBOM": GoStruct({}), "Provenance": GoStruct({})}
         for entry in entries:
-            for layer in decode((await self._fetch(entry["digest"])).data)["layers"]:
-                kind = (layer.get("annotations") or {}).get(_PREDICATE, "")
-                if kind == _SPDX:
-                    attested["SBOM"] = GoStruct({"SPDX": (await self._read(layer))["predicate"]})
-                elif kind.startswith(_SLSA):
-                    told = await self._read(layer)
-                    attested["Provenance"] = GoStruct({"SLSA": told["predicate"]})
+            for layer in decode((await self._fetch_manifest(entry["digest"])).data)["layers"]:
+                predicate_type = (layer.get("annotations") or {}).get(
+                    _PREDICATE_TYPE_ANNOTATION, ""
+                )
+                if predicate_type == _SPDX_PREDICATE:
+                    attested["SBOM"] = GoStruct(
+                        {"SPDX": (await self._fetch_json(layer))["predicate"]}
+                    )
+                elif predicate_type.startswith(_SLSA_PREDICATE_PREFIX):
+                    statement = await self._fetch_json(layer)
+                    attested["Provenance"] = GoStruct({"SLSA": statement["predicate"]})
         return attested
 
-    async def _fetch(self, digest: str) -> ManifestBlob:
+    async def _fetch_manifest(self, digest: str) -> ManifestBlob:
         """Fetch the manifest with this digest; "" stands for the top manifest."""
         return await fetch_manifest(self._repository, digest) if digest else self._blob
 
-    async def _read(self, descriptor: Document) -> Document:
+    async def _fetch_json(self, descriptor: Document) -> Document:
         """Fetch the blob that the descriptor names, and decode it as JSON."""
-        part = Descriptor(
+        blob_descriptor = Descriptor(
             mediaType=descriptor["mediaType"],
             digest=Digest(descriptor["digest"]),
             size=descriptor["size"],
         )
-        document: Document = decode(await fetch_small(self._repository, part))
+        document: Document = decode(await fetch_small(self._repository, blob_descriptor))
         return document
 
 
-def _is_about(entry: Document, digest: str) -> bool:
+def _is_attestation_of(entry: Document, digest: str) -> bool:
     """Return whether an index entry is an attestation of the manifest with this digest."""
     return bool(digest) and _get_annotations(entry).get(REFERENCE_DIGEST) == digest
 
@@ -228,7 +244,7 @@ INSPECT = Command(
     run_buildx_imagetools_inspect,
     "[OPTIONS] NAME",
     flags=(
-        *COMMON,
+        *COMMON_FLAGS,
         Flag("--format string", 'Format output by a Go template (default "{{.Manifest}}")'),
         Flag("--raw", "Show the original manifest"),
     ),

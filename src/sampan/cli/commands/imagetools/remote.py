@@ -10,7 +10,7 @@ from functools import partial
 
 import msgspec
 
-from sampan.cli.commands.imagetools.index import Entry, IndexSource
+from sampan.cli.commands.imagetools.index import DescriptorJson, IndexSource
 from sampan.cli.context import Context
 from sampan.cli.credentials import find_credentials
 from sampan.lib.concurrency.workers import Workers
@@ -36,26 +36,26 @@ class RemoteImages:
         self._context = context
         self._registries = registries
 
-    async def find(self, reference: Reference) -> tuple[Repository, ManifestBlob]:
+    async def resolve(self, reference: Reference) -> tuple[Repository, ManifestBlob]:
         """Fetch a reference's manifest or index. Raises NotFound or a registry error."""
         resolver = ManifestResolver(self._registries)
         return await resolver.top(
             reference, credentials=find_credentials(self._context.config, reference)
         )
 
-    async def source(self, reference: Reference, known: Entry) -> IndexSource:
+    async def fetch_source(self, reference: Reference, overrides: DescriptorJson) -> IndexSource:
         """Fetch a source for an index; `overrides` replaces fields of its descriptor."""
-        repository, blob = await self.find(reference)
-        entry: Entry = {**msgspec.to_builtins(blob.descriptor), **known}
+        repository, blob = await self.resolve(reference)
+        entry: DescriptorJson = {**msgspec.to_builtins(blob.descriptor), **overrides}
         if blob.descriptor.mediaType in MANIFESTS:
             entry["platform"] = {
-                **await self._read_platform(repository, blob),
+                **await self._fetch_platform(repository, blob),
                 **entry.get("platform", {}),
             }
         return IndexSource(entry, blob.data)
 
-    async def _read_platform(self, repository: Repository, blob: ManifestBlob) -> dict[str, str]:
-        config = await self.config(repository, blob.data)
+    async def _fetch_platform(self, repository: Repository, blob: ManifestBlob) -> dict[str, str]:
+        config = await self.fetch_config(repository, blob.data)
         try:
             platform = normalise(msgspec.convert(config, Platform))
         except msgspec.ValidationError:
@@ -63,7 +63,7 @@ class RemoteImages:
         return {name: value for name, value in msgspec.to_builtins(platform).items() if value}
 
     @staticmethod
-    async def config(repository: Repository, manifest: bytes) -> dict[str, object]:
+    async def fetch_config(repository: Repository, manifest: bytes) -> dict[str, object]:
         """Fetch an image's configuration; return {} for an index or an artifact without one."""
         parsed = parse_manifest(manifest)
         if isinstance(parsed, Index):
@@ -76,11 +76,13 @@ class RemoteImages:
 
     async def copy(self, digest: str, source: Reference, target: Reference) -> None:
         """Copy an image with its blobs, or an index with its images, to the target's repository."""
-        theirs, _ = await self.find(source.without_tag().with_digest(Digest(digest)))
-        mounts = source.path if source.domain == target.domain else ""
-        await _copy(theirs, await self._open_pusher(target), Digest(digest), mounts)
+        source_repo, _ = await self.resolve(source.without_tag().with_digest(Digest(digest)))
+        mount_from = source.path if source.domain == target.domain else ""
+        await _copy_manifest(
+            source_repo, await self._open_pusher(target), Digest(digest), mount_from
+        )
 
-    async def put(self, target: Reference, data: bytes, media_type: str) -> None:
+    async def push_manifest(self, target: Reference, data: bytes, media_type: str) -> None:
         """Push a manifest or index under the target's tag."""
         pusher = await self._open_pusher(target)
         await pusher.put_manifest(target.tag or "latest", data, media_type)
@@ -105,29 +107,31 @@ async def open_registries(
         await registries.close()
 
 
-async def _copy(theirs: Repository, ours: BlobPusher, digest: Digest, mounts: str) -> None:
+async def _copy_manifest(
+    source_repo: Repository, pusher: BlobPusher, digest: Digest, mount_from: str
+) -> None:
     """Copy a manifest and its content unless it exists; try to mount blobs from `mount_from`."""
-    if await ours.has_manifest(digest):
+    if await pusher.has_manifest(digest):
         return
-    blob = await fetch_manifest(theirs, digest)
+    blob = await fetch_manifest(source_repo, digest)
     parsed = parse_manifest(blob.data, blob.descriptor.mediaType)
     if isinstance(parsed, Index):
         for entry in parsed.manifests:
-            await _copy(theirs, ours, entry.digest, mounts)
+            await _copy_manifest(source_repo, pusher, entry.digest, mount_from)
     else:
-        await _copy_blobs(theirs, ours, (*parsed.layers, parsed.config), mounts)
-    await ours.put_manifest(digest, blob.data, blob.descriptor.mediaType)
+        await _copy_blobs(source_repo, pusher, (*parsed.layers, parsed.config), mount_from)
+    await pusher.put_manifest(digest, blob.data, blob.descriptor.mediaType)
 
 
 async def _copy_blobs(
-    theirs: Repository, ours: BlobPusher, parts: Sequence[Descriptor], mounts: str
+    source_repo: Repository, pusher: BlobPusher, blobs: Sequence[Descriptor], mount_from: str
 ) -> None:
-    """Copy missing blobs between repositories, first trying a mount from `mounts`."""
-    for part in parts:
-        digest = parse_digest(part.digest)
-        if part.urls or await ours.has_blob(digest):
+    """Copy missing blobs between repositories, first trying a mount from `mount_from`."""
+    for blob in blobs:
+        digest = parse_digest(blob.digest)
+        if blob.urls or await pusher.has_blob(digest):
             continue  # clients download a foreign layer from its `urls`
-        if mounts and await ours.mount(digest, mounts):
+        if mount_from and await pusher.mount(digest, mount_from):
             continue
-        chunks = partial(stream_blob, theirs, part)
-        await ours.upload_stream(digest, part.size, chunks, lambda _: None)
+        chunks = partial(stream_blob, source_repo, blob)
+        await pusher.upload_stream(digest, blob.size, chunks, lambda _: None)

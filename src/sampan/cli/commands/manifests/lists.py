@@ -22,7 +22,7 @@ from sampan.oci.manifest import Manifest
 from sampan.oci.reference import Reference
 
 # The operating systems and architectures that the docker CLI accepts.
-_PROCESSORS = {
+_ARCHITECTURES_BY_OS = {
     "darwin": "386 amd64 arm arm64",
     "dragonfly": "amd64",
     "freebsd": "386 amd64 arm",
@@ -41,8 +41,8 @@ class NoSuchManifest(NotFound):
 
 
 class NotInList(NotFound):
-    def __init__(self, image: Reference, chosen: Reference) -> None:
-        super().__init__(f"manifest for image {image} does not exist in {chosen}")
+    def __init__(self, image: Reference, list_ref: Reference) -> None:
+        super().__init__(f"manifest for image {image} does not exist in {list_ref}")
 
 
 class UnknownPlatform(InvalidArgument):
@@ -69,16 +69,16 @@ class ImageManifest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
 
 def make_image_manifest(
-    name: str, described: Descriptor, raw: bytes, parsed: Manifest
+    name: str, descriptor: Descriptor, raw: bytes, parsed: Manifest
 ) -> ImageManifest:
-    """Return a list's entry; `described` has the platform, and `parsed` is `raw` decoded."""
+    """Return a list's entry; `descriptor` has the platform, and `parsed` is `raw` decoded."""
     fields = msgspec.to_builtins(parsed)
-    is_oci = described.mediaType == mediatypes.OCI_MANIFEST
-    kept = ("schemaVersion", "mediaType", "config", "layers", *(("annotations",) if is_oci else ()))
-    fields = {key: fields[key] for key in kept if key in fields}
+    is_oci = descriptor.mediaType == mediatypes.OCI_MANIFEST
+    keys = ("schemaVersion", "mediaType", "config", "layers", *(("annotations",) if is_oci else ()))
+    fields = {key: fields[key] for key in keys if key in fields}
     return ImageManifest(
         Ref=name,
-        Descriptor=described,
+        Descriptor=descriptor,
         Raw=raw,
         SchemaV2Manifest=None if is_oci else fields,
         OCIManifest=fields if is_oci else None,
@@ -87,7 +87,7 @@ def make_image_manifest(
 
 def check_platform(platform: Platform) -> None:
     """Raise UnknownPlatform for an OS and architecture that the docker CLI rejects."""
-    if platform.architecture not in _PROCESSORS.get(platform.os, "").split():
+    if platform.architecture not in _ARCHITECTURES_BY_OS.get(platform.os, "").split():
         raise UnknownPlatform(platform)
 
 
@@ -100,7 +100,7 @@ class ListedManifest(msgspec.Struct, frozen=True, kw_only=True):
     platform: Platform | None = None
 
 
-class Listed(msgspec.Struct, frozen=True, kw_only=True):
+class RemoteManifestList(msgspec.Struct, frozen=True, kw_only=True):
     manifests: tuple[ListedManifest, ...]
 
 
@@ -109,7 +109,7 @@ def encode_list(entries: Iterable[Descriptor | ListedManifest]) -> tuple[str, by
     entry_list = list(entries)
     is_oci = bool(entry_list) and entry_list[0].mediaType == mediatypes.OCI_MANIFEST
     media_type = mediatypes.OCI_INDEX if is_oci else mediatypes.DOCKER_INDEX
-    listed = [
+    manifests = [
         {
             "mediaType": entry.mediaType,
             "size": entry.size,
@@ -118,60 +118,63 @@ def encode_list(entries: Iterable[Descriptor | ListedManifest]) -> tuple[str, by
         }
         for entry in entry_list
     ]
-    whole = {"schemaVersion": 2, "mediaType": media_type, "manifests": listed}
-    return media_type, json.dumps(whole, indent=3, ensure_ascii=False).encode()
+    document = {"schemaVersion": 2, "mediaType": media_type, "manifests": manifests}
+    return media_type, json.dumps(document, indent=3, ensure_ascii=False).encode()
 
 
 def _encode_platform(platform: Platform) -> dict[str, Any]:
     """Return a platform as JSON, with architecture and os even if they are empty."""
-    named: dict[str, Any] = msgspec.to_builtins(platform)
-    return {"architecture": platform.architecture, "os": platform.os, **named}
+    fields: dict[str, Any] = msgspec.to_builtins(platform)
+    return {"architecture": platform.architecture, "os": platform.os, **fields}
 
 
 class ManifestLists:
     """The client's local manifest list store."""
 
-    def __init__(self, configuration: Path) -> None:
-        self._root = configuration / "manifests"
+    def __init__(self, config_dir: Path) -> None:
+        self._root = config_dir / "manifests"
 
-    def names(self, chosen: Reference) -> list[str]:
+    def list_file_names(self, list_ref: Reference) -> list[str]:
         """Return the file names of a list's images; empty if the list does not exist."""
-        folder = self._get_folder(chosen)
-        if not folder.is_dir():
+        directory = self._get_directory(list_ref)
+        if not directory.is_dir():
             return []
-        return sorted(path.name for path in folder.iterdir() if not path.name.startswith("."))
+        return sorted(path.name for path in directory.iterdir() if not path.name.startswith("."))
 
-    def images(self, chosen: Reference) -> list[ImageManifest]:
+    def list_images(self, list_ref: Reference) -> list[ImageManifest]:
         """Return a list's images; empty if the list does not exist."""
-        return [_read(self._get_folder(chosen) / name) for name in self.names(chosen)]
+        return [
+            _read_image_manifest(self._get_directory(list_ref) / name)
+            for name in self.list_file_names(list_ref)
+        ]
 
-    def find(self, chosen: Reference, image: Reference) -> ImageManifest | None:
-        """Return an image's manifest from the list `chosen`, or None."""
-        path = self._get_folder(chosen) / _make_file_name(image)
-        return _read(path) if path.exists() else None
+    def find(self, list_ref: Reference, image: Reference) -> ImageManifest | None:
+        """Return an image's manifest from the list `list_ref`, or None."""
+        path = self._get_directory(list_ref) / _make_file_name(image)
+        return _read_image_manifest(path) if path.exists() else None
 
-    def put(self, chosen: Reference, image: Reference, manifest: ImageManifest) -> None:
-        """Store an image's manifest in the list `chosen`, creating the list if needed."""
-        folder = self._get_folder(chosen)
-        folder.mkdir(parents=True, exist_ok=True, mode=0o755)
-        write_atomic(folder / _make_file_name(image), msgspec.json.encode(manifest))
+    def put(self, list_ref: Reference, image: Reference, manifest: ImageManifest) -> None:
+        """Store an image's manifest in the list `list_ref`, creating the list if needed."""
+        directory = self._get_directory(list_ref)
+        directory.mkdir(parents=True, exist_ok=True, mode=0o755)
+        write_atomic(directory / _make_file_name(image), msgspec.json.encode(manifest))
 
-    def remove(self, chosen: Reference) -> None:
+    def remove(self, list_ref: Reference) -> None:
         """Remove a list. Raises NoSuchManifest."""
-        folder = self._get_folder(chosen)
-        if not folder.is_dir():
-            raise NoSuchManifest(chosen)
-        shutil.rmtree(folder)
+        directory = self._get_directory(list_ref)
+        if not directory.is_dir():
+            raise NoSuchManifest(list_ref)
+        shutil.rmtree(directory)
 
-    def _get_folder(self, chosen: Reference) -> Path:
-        return self._root / _make_file_name(chosen)
+    def _get_directory(self, list_ref: Reference) -> Path:
+        return self._root / _make_file_name(list_ref)
 
 
 def _make_file_name(reference: Reference) -> str:
     return str(reference).replace(":", "-").replace("/", "_")
 
 
-def _read(path: Path) -> ImageManifest:
+def _read_image_manifest(path: Path) -> ImageManifest:
     """Read a stored list entry. Raises InvalidArgument if it cannot be decoded."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=ImageManifest)

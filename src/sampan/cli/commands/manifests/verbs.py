@@ -17,10 +17,10 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.commands.imagetools.remote import RemoteImages, open_registries
 from sampan.cli.commands.manifests.lists import (
     ImageManifest,
-    Listed,
     ManifestLists,
     NoSuchManifest,
     NotInList,
+    RemoteManifestList,
     check_platform,
     encode_list,
     make_image_manifest,
@@ -35,7 +35,7 @@ from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.client import Repository
 from sampan.registry.resolver import ManifestBlob, fetch_manifest, fetch_small
 
-_INSECURE = "Allow communication with an insecure registry"
+_INSECURE_HELP = "Allow communication with an insecure registry"
 
 
 def _parse_name(text: str) -> Reference:
@@ -47,15 +47,17 @@ def _open_lists(context: Context) -> ManifestLists:
     return ManifestLists(Path(context.config.path).parent)
 
 
-async def _find(remote: RemoteImages, reference: Reference) -> tuple[Repository, ManifestBlob]:
+async def _resolve_manifest(
+    remote: RemoteImages, reference: Reference
+) -> tuple[Repository, ManifestBlob]:
     """Fetch an image's manifest from its registry; raise NotFound if there is none."""
     try:
-        return await remote.find(reference)
+        return await remote.resolve(reference)
     except NotFound as error:
         raise NotFound(f"no such manifest: {reference}") from error
 
 
-async def _describe(
+async def _make_list_entry(
     name: str, repository: Repository, blob: ManifestBlob, platform: Platform | None = None
 ) -> ImageManifest:
     """Return an image's list entry, with `platform` or else the platform in its config.
@@ -69,8 +71,8 @@ async def _describe(
         config = await fetch_small(repository, parsed.config)
         with suppress(msgspec.MsgspecError):  # an artifact's config has no platform
             platform = msgspec.json.decode(config, type=Platform)
-    described = msgspec.structs.replace(blob.descriptor, platform=platform or Platform())
-    return make_image_manifest(name, described, blob.data, parsed)
+    descriptor = msgspec.structs.replace(blob.descriptor, platform=platform or Platform())
+    return make_image_manifest(name, descriptor, blob.data, parsed)
 
 
 def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> None:
@@ -79,90 +81,95 @@ def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> Non
     Raises Exit if the list exists and --amend is not set.
     """
     lists = _open_lists(context)
-    chosen = _parse_name(names[0])
-    if lists.names(chosen) and not flags.on("amend"):
+    list_ref = _parse_name(names[0])
+    if lists.list_file_names(list_ref) and not flags.on("amend"):
         raise Exit(1, "refusing to amend an existing manifest list with no --amend flag")
     images = [_parse_name(name) for name in names[1:]]
-    unknown = [image for image in images if lists.find(chosen, image) is None]
+    new_images = [image for image in images if lists.find(list_ref, image) is None]
 
     async def fetch() -> list[ImageManifest]:
-        async with open_registries(context, unknown if flags.on("insecure") else ()) as remote:
-            return [await _describe(str(name), *await _find(remote, name)) for name in unknown]
+        async with open_registries(context, new_images if flags.on("insecure") else ()) as remote:
+            return [
+                await _make_list_entry(str(name), *await _resolve_manifest(remote, name))
+                for name in new_images
+            ]
 
-    for image, manifest in zip(unknown, asyncio.run(fetch()), strict=True):
-        lists.put(chosen, image, manifest)
-    context.say(f"Created manifest list {chosen}")
+    for image, manifest in zip(new_images, asyncio.run(fetch()), strict=True):
+        lists.put(list_ref, image, manifest)
+    context.println(f"Created manifest list {list_ref}")
 
 
 def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> None:
     lists = _open_lists(context)
-    chosen, image = map(_parse_name, names)
-    manifest = lists.find(chosen, image)
+    list_ref, image = map(_parse_name, names)
+    manifest = lists.find(list_ref, image)
     if manifest is None:
-        raise NotInList(image, chosen)
-    now = manifest.Descriptor.platform or Platform()
-    features = (*(now.os_features or ()), *flags.items("os-features"))
+        raise NotInList(image, list_ref)
+    current = manifest.Descriptor.platform or Platform()
+    features = (*(current.os_features or ()), *flags.items("os-features"))
     platform = msgspec.structs.replace(
-        now,
-        os=flags.text("os") or now.os,
-        architecture=flags.text("arch") or now.architecture,
-        variant=flags.text("variant") or now.variant,
-        os_version=flags.text("os-version") or now.os_version,
+        current,
+        os=flags.text("os") or current.os,
+        architecture=flags.text("arch") or current.architecture,
+        variant=flags.text("variant") or current.variant,
+        os_version=flags.text("os-version") or current.os_version,
         os_features=tuple(dict.fromkeys(features)) or None,
     )
     check_platform(platform)
-    described = msgspec.structs.replace(manifest.Descriptor, platform=platform)
-    lists.put(chosen, image, msgspec.structs.replace(manifest, Descriptor=described))
+    descriptor = msgspec.structs.replace(manifest.Descriptor, platform=platform)
+    lists.put(list_ref, image, msgspec.structs.replace(manifest, Descriptor=descriptor))
 
 
 def run_manifest_inspect(context: Context, flags: Flags, names: list[str]) -> None:
     lists = _open_lists(context)
     verbose = flags.on("verbose")
     if len(names) > 1:
-        chosen, image = map(_parse_name, names)
-        manifest = lists.find(chosen, image)
+        list_ref, image = map(_parse_name, names)
+        manifest = lists.find(list_ref, image)
         if manifest is None:
             raise NoSuchManifest(image)
-        _show_image(context, manifest, verbose=verbose)
+        _print_image(context, manifest, verbose=verbose)
         return
     reference = _parse_name(names[0])
-    images = lists.images(reference)
+    images = lists.list_images(reference)
     if images:
-        whole = encode_list(image.Descriptor for image in images)[1]
-        _show_list(context, whole, images, verbose=verbose)
+        data = encode_list(image.Descriptor for image in images)[1]
+        _print_list(context, data, images, verbose=verbose)
         return
 
-    asyncio.run(_show_remote(context, flags, reference))
+    asyncio.run(_print_remote(context, flags, reference))
 
 
-async def _show_remote(context: Context, flags: Flags, reference: Reference) -> None:
+async def _print_remote(context: Context, flags: Flags, reference: Reference) -> None:
     """Print an image or a list from its registry, without entries of unknown digest algorithms."""
     verbose = flags.on("verbose")
     async with open_registries(context, [reference] if flags.on("insecure") else ()) as remote:
-        repository, blob = await _find(remote, reference)
+        repository, blob = await _resolve_manifest(remote, reference)
         parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
         if not isinstance(parsed, Index):
-            _show_image(context, await _describe(str(reference), repository, blob), verbose=verbose)
+            _print_image(
+                context, await _make_list_entry(str(reference), repository, blob), verbose=verbose
+            )
             return
         images = []
         for entry in parsed.manifests if verbose else ():
             manifest = await fetch_manifest(repository, entry.digest, expected=entry)
             name = f"{reference.name}:{reference.tag}@{entry.digest}"
-            images.append(await _describe(name, repository, manifest, entry.platform))
-    whole = encode_list(msgspec.json.decode(blob.data, type=Listed).manifests)[1]
-    _show_list(context, whole, images, verbose=verbose)
+            images.append(await _make_list_entry(name, repository, manifest, entry.platform))
+    data = encode_list(msgspec.json.decode(blob.data, type=RemoteManifestList).manifests)[1]
+    _print_list(context, data, images, verbose=verbose)
 
 
-def _show_image(context: Context, manifest: ImageManifest, *, verbose: bool) -> None:
-    shown = msgspec.to_builtins(manifest) if verbose else manifest.fields
-    context.say(_format_json(shown))
+def _print_image(context: Context, manifest: ImageManifest, *, verbose: bool) -> None:
+    document = msgspec.to_builtins(manifest) if verbose else manifest.fields
+    context.println(_format_json(document))
 
 
-def _show_list(
-    context: Context, whole: bytes, images: Iterable[ImageManifest], *, verbose: bool
+def _print_list(
+    context: Context, data: bytes, images: Iterable[ImageManifest], *, verbose: bool
 ) -> None:
     """Print the encoded manifest list, or with `verbose` its images' details."""
-    context.say(_format_json(msgspec.to_builtins(list(images))) if verbose else whole.decode())
+    context.println(_format_json(msgspec.to_builtins(list(images))) if verbose else data.decode())
 
 
 def _format_json(value: Any) -> str:
@@ -176,29 +183,29 @@ def run_manifest_push(context: Context, flags: Flags, names: list[str]) -> None:
     image in another registry.
     """
     lists = _open_lists(context)
-    chosen = _parse_name(names[0])
-    images = [(_parse_name(entry.Ref), entry) for entry in lists.images(chosen)]
+    list_ref = _parse_name(names[0])
+    images = [(_parse_name(entry.Ref), entry) for entry in lists.list_images(list_ref)]
     if not images:
-        raise NoSuchManifest(chosen)
+        raise NoSuchManifest(list_ref)
     for source, _ in images:
-        if source.domain != chosen.domain:
+        if source.domain != list_ref.domain:
             problem = "cannot use source images from a different registry than the target image"
-            raise Exit(1, f"{problem}: {source.domain} != {chosen.domain}")
+            raise Exit(1, f"{problem}: {source.domain} != {list_ref.domain}")
 
-    async def send() -> None:
-        async with open_registries(context, [chosen] if flags.on("insecure") else ()) as remote:
+    async def push() -> None:
+        async with open_registries(context, [list_ref] if flags.on("insecure") else ()) as remote:
             for source, image in images:
-                if source.name != chosen.name:
+                if source.name != list_ref.name:
                     digest = image.Descriptor.digest
-                    await remote.copy(digest, source, chosen)
-                    context.say(f"Pushed ref {chosen.name}@{digest} with digest: {digest}")
+                    await remote.copy(digest, source, list_ref)
+                    context.println(f"Pushed ref {list_ref.name}@{digest} with digest: {digest}")
             media_type, data = encode_list(image.Descriptor for _, image in images)
-            await remote.put(chosen, data, media_type)
-            context.say(sha256_of(data))
+            await remote.push_manifest(list_ref, data, media_type)
+            context.println(sha256_of(data))
 
-    asyncio.run(send())
+    asyncio.run(push())
     if flags.on("purge"):
-        lists.remove(chosen)
+        lists.remove(list_ref)
 
 
 def run_manifest_rm(context: Context, flags: Flags, names: list[str]) -> None:
@@ -219,7 +226,7 @@ CREATE = Command(
     "MANIFEST_LIST MANIFEST [MANIFEST...]",
     flags=(
         Flag("-a, --amend", "Amend an existing manifest list"),
-        Flag("--insecure", _INSECURE),
+        Flag("--insecure", _INSECURE_HELP),
     ),
 )
 ANNOTATE = Command(
@@ -237,7 +244,7 @@ INSPECT = Command(
     run_manifest_inspect,
     "[OPTIONS] [MANIFEST_LIST] MANIFEST",
     flags=(
-        Flag("--insecure", _INSECURE),
+        Flag("--insecure", _INSECURE_HELP),
         Flag("-v, --verbose", "Output additional info including layers and platform"),
     ),
 )

@@ -18,8 +18,8 @@ def _read_driver_options(flags: Flags) -> dict[str, str]:
     return options
 
 
-def run_network_connect(context: Context, flags: Flags, words: list[str]) -> None:
-    network, container = words
+def run_network_connect(context: Context, flags: Flags, args: list[str]) -> None:
+    network, container = args
     ipam = {
         "IPv4Address": flags.text("ip"),
         "IPv6Address": flags.text("ip6"),
@@ -37,8 +37,8 @@ def run_network_connect(context: Context, flags: Flags, words: list[str]) -> Non
     )
 
 
-def run_network_disconnect(context: Context, flags: Flags, words: list[str]) -> None:
-    network, container = words
+def run_network_disconnect(context: Context, flags: Flags, args: list[str]) -> None:
+    network, container = args
     context.client.post(
         network_path(network, "/disconnect"),
         body={"Container": container, "Force": flags.on("force")},

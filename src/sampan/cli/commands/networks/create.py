@@ -25,7 +25,7 @@ def _check_subnets(subnets: list[str]) -> None:
             raise Exit(1, "multiple overlapping subnet configuration is not supported")
 
 
-def read_pools(flags: Flags) -> list[dict[str, object]]:
+def read_ipam_pools(flags: Flags) -> list[dict[str, object]]:
     """Return the subnets, each with the gateway, range and auxiliary addresses that lie in it.
 
     Raises Exit for an address that lies in no subnet, or for two gateways or ranges in one.
@@ -34,8 +34,8 @@ def read_pools(flags: Flags) -> list[dict[str, object]]:
     pools: dict[str, dict[str, object]] = {subnet: {"Subnet": subnet} for subnet in subnets}
     try:
         _check_subnets(subnets)
-        _place(pools, flags.items("ip-range"), "IPRange", "range")
-        _place(pools, flags.items("gateway"), "Gateway", "gateway")
+        _assign_to_pools(pools, flags.items("ip-range"), "IPRange", "range")
+        _assign_to_pools(pools, flags.items("gateway"), "Gateway", "gateway")
         for name, address in flags.mapping("aux-address").items():
             subnet = _find_subnet(pools, address)
             if subnet is None:
@@ -53,38 +53,40 @@ def _find_subnet(pools: dict[str, dict[str, object]], address: str) -> str | Non
     return next((subnet for subnet in pools if _contains(subnet, address)), None)
 
 
-def _place(pools: dict[str, dict[str, object]], addresses: list[str], key: str, word: str) -> None:
+def _assign_to_pools(
+    pools: dict[str, dict[str, object]], addresses: list[str], key: str, noun: str
+) -> None:
     """Store each address under `key` in the subnet that contains it. Raises Exit."""
     if addresses and not pools:
         raise Exit(1, "every ip-range or gateway must have a corresponding subnet")
     for address in addresses:
         subnet = _find_subnet(pools, address)
         if subnet is None:
-            raise Exit(1, f"no matching subnet for {word} {address}")
+            raise Exit(1, f"no matching subnet for {noun} {address}")
         if key in pools[subnet]:
             raise Exit(
                 1,
-                f"cannot configure multiple {word}s ({address}, {pools[subnet][key]}) on the "
+                f"cannot configure multiple {noun}s ({address}, {pools[subnet][key]}) on the "
                 f"same subnet ({subnet})",
             )
         pools[subnet][key] = address
 
 
 def run_network_create(context: Context, flags: Flags, names: list[str]) -> None:
-    source = {"Network": flags.text("config-from")} if flags.given("config-from") else None
+    config_from = {"Network": flags.text("config-from")} if flags.given("config-from") else None
     body: dict[str, object] = {
         "Driver": flags.text("driver"),
         "Scope": flags.text("scope"),
         "IPAM": {
             "Driver": flags.text("ipam-driver"),
             "Options": flags.mapping("ipam-opt"),
-            "Config": read_pools(flags),
+            "Config": read_ipam_pools(flags),
         },
         "Internal": flags.on("internal"),
         "Attachable": flags.on("attachable"),
         "Ingress": flags.on("ingress"),
         "ConfigOnly": flags.on("config-only"),
-        "ConfigFrom": source,
+        "ConfigFrom": config_from,
         "Options": flags.mapping("opt"),
         "Labels": flags.mapping("label"),
         "Name": names[0],
@@ -95,10 +97,10 @@ def run_network_create(context: Context, flags: Flags, names: list[str]) -> None
         if flags.given(f"ipv{version}"):
             body[f"EnableIPv{version}"] = flags.on(f"ipv{version}")
     context.warn_of_labels(flags.mapping("label"), "network")
-    answer = context.client.post("/networks/create", body=body)
-    if warning := answer.get("Warning"):
+    response = context.client.post("/networks/create", body=body)
+    if warning := response.get("Warning"):
         context.err(f"WARNING: {warning}\n")
-    context.out(f"{answer['Id']}\n")
+    context.out(f"{response['Id']}\n")
 
 
 CREATE = Command(

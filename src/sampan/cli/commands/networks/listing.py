@@ -19,24 +19,24 @@ from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
 
 TYPE_NAME = "*network.networkContext"
-FIELDS = ("ID", "Name", "Driver", "Scope")
+DEFAULT_COLUMNS = ("ID", "Name", "Driver", "Scope")
 
 
-def network_path(name: str, act: str = "") -> str:
-    """Return the API path of a network, followed by `act`, such as "/connect"."""
-    return f"/networks/{quote(name)}{act}"
+def network_path(name: str, suffix: str = "") -> str:
+    """Return the API path of a network, followed by `suffix`, such as "/connect"."""
+    return f"/networks/{quote(name)}{suffix}"
 
 
-def format_created(moment: str) -> str:
+def format_created(timestamp: str) -> str:
     """Format an RFC 3339 time as Go prints it: "2026-11-22 01:52:49.456 +0000 UTC"."""
-    text = moment.replace("T", " ", 1)
+    text = timestamp.replace("T", " ", 1)
     return f"{text[:-1]} +0000 UTC" if text.endswith("Z") else text
 
 
-def make_listing(*, full: bool) -> Listing:
+def make_listing(*, no_trunc: bool) -> Listing:
     """Define the `network ls` table."""
     columns: dict[str, Any] = {
-        "ID": ("NETWORK ID", lambda item: item["Id"] if full else shorten_id(item["Id"])),
+        "ID": ("NETWORK ID", lambda item: item["Id"] if no_trunc else shorten_id(item["Id"])),
         "Name": ("NAME", lambda item: item["Name"]),
         "Driver": ("DRIVER", lambda item: item["Driver"]),
         "Scope": ("SCOPE", lambda item: item["Scope"]),
@@ -47,17 +47,19 @@ def make_listing(*, full: bool) -> Listing:
         "Label": (make_label_heading, lambda item: make_label_getter(item.get("Labels"))),
         "CreatedAt": ("CREATED AT", lambda item: format_created(item["Created"])),
     }
-    return Listing(TYPE_NAME, columns, FIELDS)
+    return Listing(TYPE_NAME, columns, DEFAULT_COLUMNS)
 
 
 def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     networks = context.client.get("/networks", encode_filters(flags.filters()))
     networks.sort(key=lambda network: make_natural_key(network["Name"]))
-    make_listing(full=flags.on("no-trunc")).show(context, flags, networks, "networksFormat")
+    make_listing(no_trunc=flags.on("no-trunc")).print_items(
+        context, flags, networks, "networksFormat"
+    )
 
 
 def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:
-    def act(name: str) -> object:
+    def remove(name: str) -> object:
         try:
             return context.client.delete(network_path(name))
         except EngineError as error:
@@ -65,7 +67,7 @@ def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:
                 return None
             raise
 
-    return for_each(context, names, act)
+    return for_each(context, names, remove)
 
 
 LS = Command(

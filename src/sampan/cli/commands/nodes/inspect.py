@@ -1,7 +1,7 @@
 """`node inspect`."""
 
 from sampan.cli.command import Command
-from sampan.cli.commands.inspect import PRETTY_FLAGS, show_or_describe
+from sampan.cli.commands.inspect import PRETTY_FLAGS, print_objects_or_pretty
 from sampan.cli.commands.nodes.verbs import node_path, resolve_self
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
@@ -16,7 +16,7 @@ def run_node_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     def get(name: str) -> Any:
         return client.get(node_path(resolve_self(client, name)))
 
-    return show_or_describe(context, flags, get, names, format_node)
+    return print_objects_or_pretty(context, flags, get, names, format_node)
 
 
 def format_node(node: dict[str, Any]) -> str:
@@ -45,10 +45,10 @@ def format_node(node: dict[str, Any]) -> str:
             f" Raft Status:\t\t{str(manager.get('Reachability', '')).capitalize()}\n"
             f" Leader:\t\t{'Yes' if manager.get('Leader') else 'No'}\n"
         )
-    return text + _format_machine(description)
+    return text + _format_description(description)
 
 
-def _format_machine(description: dict[str, Any]) -> str:
+def _format_description(description: dict[str, Any]) -> str:
     """Format a node's platform, resources, plugins, engine and TLS details as text."""
     platform = description.get("Platform") or {}
     resources = description.get("Resources") or {}
@@ -61,12 +61,14 @@ def _format_machine(description: dict[str, Any]) -> str:
         f" CPUs:\t\t\t{resources.get('NanoCPUs', 0) // 10**9}\n"
         f" Memory:\t\t{binary_size(resources.get('MemoryBytes', 0))}\n"
     )
-    kinds: dict[str, list[str]] = {}
+    plugins_by_type: dict[str, list[str]] = {}
     for plugin in engine.get("Plugins") or ():
-        kinds.setdefault(plugin.get("Type", ""), []).append(plugin.get("Name", ""))
-    if kinds:
+        plugins_by_type.setdefault(plugin.get("Type", ""), []).append(plugin.get("Name", ""))
+    if plugins_by_type:
         text += "Plugins:\n"
-        text += "".join(f" {kind}:\t\t{', '.join(names)}\n" for kind, names in kinds.items())
+        text += "".join(
+            f" {kind}:\t\t{', '.join(names)}\n" for kind, names in plugins_by_type.items()
+        )
     text += f"Engine Version:\t\t{engine.get('EngineVersion', '')}\n"
     text += format_label_lines("Engine Labels", engine.get("Labels"))
     tls = description.get("TLSInfo") or {}

@@ -9,7 +9,7 @@ from sampan.client.api import encode_filters
 from sampan.lib.text.flags import Flag, Flags
 
 TYPE_NAME = "*node.nodeContext"
-FIELDS = ("Marked", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion")
+DEFAULT_COLUMNS = ("Marked", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion")
 
 
 def format_manager_status(node: dict[str, Any]) -> str:
@@ -19,14 +19,18 @@ def format_manager_status(node: dict[str, Any]) -> str:
     return "Leader" if manager.get("Leader") else str(manager.get("Reachability", "")).capitalize()
 
 
-def _format_tls_status(node: dict[str, Any], root: str) -> str:
+def _format_tls_status(node: dict[str, Any], trust_root: str) -> str:
     """Return "Ready" if the node trusts `trust_root`, "Needs Rotation" or "Unknown"."""
-    if not root:
+    if not trust_root:
         return "Unknown"
-    return "Ready" if node["Description"]["TLSInfo"].get("TrustRoot") == root else "Needs Rotation"
+    return (
+        "Ready"
+        if node["Description"]["TLSInfo"].get("TrustRoot") == trust_root
+        else "Needs Rotation"
+    )
 
 
-def make_listing(self_id: str, root: str, *, marks: bool) -> Listing:
+def make_listing(self_id: str, trust_root: str, *, mark_self: bool) -> Listing:
     """Return the listing of nodes; `mark_self` adds a star after this node's ID."""
     columns: dict[str, Any] = {
         "ID": ("ID", lambda node: node["ID"]),
@@ -43,14 +47,14 @@ def make_listing(self_id: str, root: str, *, marks: bool) -> Listing:
             "ENGINE VERSION",
             lambda node: node["Description"]["Engine"].get("EngineVersion", ""),
         ),
-        "TLSStatus": ("TLS STATUS", lambda node: _format_tls_status(node, root)),
+        "TLSStatus": ("TLS STATUS", lambda node: _format_tls_status(node, trust_root)),
     }
-    if not marks:
+    if not mark_self:
         del columns["Marked"]
-    return Listing(TYPE_NAME, columns, FIELDS)
+    return Listing(TYPE_NAME, columns, DEFAULT_COLUMNS)
 
 
-def run_node_ls(context: Context, flags: Flags, _words: list[str]) -> None:
+def run_node_ls(context: Context, flags: Flags, _args: list[str]) -> None:
     query = encode_filters(flags.filters())
     nodes = context.client.get("/nodes", query)
     if flags.on("quiet"):
@@ -59,10 +63,12 @@ def run_node_ls(context: Context, flags: Flags, _words: list[str]) -> None:
     nodes.sort(key=lambda node: make_natural_key(node["Description"].get("Hostname", "")))
     swarm = context.client.get("/info").get("Swarm") or {} if nodes else {}
     cluster = swarm.get("Cluster") or {}
-    root = (cluster.get("TLSInfo") or {}).get("TrustRoot", "")
-    format_text = flags.text("format") or context.config.text("nodesFormat")
-    table = make_listing(swarm.get("NodeID", ""), root, marks=format_text in {"", "table"})
-    context.out(table.text(nodes, format_text))
+    trust_root = (cluster.get("TLSInfo") or {}).get("TrustRoot", "")
+    format_text = flags.text("format") or context.config.get_string("nodesFormat")
+    table = make_listing(
+        swarm.get("NodeID", ""), trust_root, mark_self=format_text in {"", "table"}
+    )
+    context.out(table.render(nodes, format_text))
 
 
 LS = Command(

@@ -10,9 +10,9 @@ from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
 
 
-def node_path(name: str, act: str = "") -> str:
-    """Return the API path of a node, followed by `act`, such as "/update"."""
-    return f"/nodes/{quote(name)}{act}"
+def node_path(name: str, suffix: str = "") -> str:
+    """Return the API path of a node, followed by `suffix`, such as "/update"."""
+    return f"/nodes/{quote(name)}{suffix}"
 
 
 def resolve_self(client: Client, name: str) -> str:
@@ -38,21 +38,21 @@ def _set_role(client: Client, name: str, role: str) -> bool:
 
 
 def run_node_promote(context: Context, _flags: Flags, names: list[str]) -> int:
-    def act(name: str) -> str:
+    def promote(name: str) -> str:
         if _set_role(context.client, name, "manager"):
             return f"Node {name} promoted to a manager in the swarm."
         return f"Node {name} is already a manager."
 
-    return for_each(context, names, act)
+    return for_each(context, names, promote)
 
 
 def run_node_demote(context: Context, _flags: Flags, names: list[str]) -> int:
-    def act(name: str) -> str:
+    def demote(name: str) -> str:
         if _set_role(context.client, name, "worker"):
             return f"Manager {name} demoted in the swarm."
         return f"Node {name} is already a worker."
 
-    return for_each(context, names, act)
+    return for_each(context, names, demote)
 
 
 def run_node_update(context: Context, flags: Flags, names: list[str]) -> None:
@@ -68,7 +68,7 @@ def run_node_update(context: Context, flags: Flags, names: list[str]) -> None:
             raise Exit(1, f"key {key} doesn't exist in node's labels{advice}")
         del spec["Labels"][key]
     _post_spec(context.client, node)
-    context.say(names[0])
+    context.println(names[0])
 
 
 def run_node_rm(context: Context, flags: Flags, names: list[str]) -> int:

@@ -3,13 +3,13 @@
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.recorder.status import ask_recorder
+from sampan.cli.commands.recorder.status import call_recorder
 from sampan.cli.context import Context
 from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.recorder.wording import MAIL_FORM
 
-_FORMS = f"""An unrecognized URL receives Sampan's JSON format. For self-hosted services, use:
+_URL_FORMATS_HELP = f"""An unrecognized URL receives Sampan's JSON format. For self-hosted services, use:
   Mattermost   https://HOST/hooks/TOKEN
   Gotify       gotifys://HOST/TOKEN
   ntfy         ntfys://HOST/TOPIC
@@ -29,27 +29,27 @@ def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
     """Add an alert receiver, and print its ID and setup hints. "-" reads the URL from stdin."""
     url = sys.stdin.readline() if urls[0] == "-" else urls[0]
     body = {"URL": url, "Heartbeat": flags.on("heartbeat")}
-    added = ask_recorder(context, "POST", "alerts", [], body)
-    context.say(added["Id"])
-    if added["Kind"] == "webhook":
-        context.err(_FORMS)
-    if added.get("Warning"):
-        context.err(f"Warning: {added['Warning']}\n")
+    receiver = call_recorder(context, "POST", "alerts", [], body)
+    context.println(receiver["Id"])
+    if receiver["Kind"] == "webhook":
+        context.err(_URL_FORMATS_HELP)
+    if receiver.get("Warning"):
+        context.err(f"Warning: {receiver['Warning']}\n")
     if (context.client.get("/info").get("Swarm") or {}).get("NodeID"):
         context.err("Add it on the swarm's other nodes too: each reports its own tasks and disks\n")
-    context.err(f"Test it: sampan alerts test {added['Id']}\n")
+    context.err(f"Test it: sampan alerts test {receiver['Id']}\n")
 
 
 def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     listing = Listing("*formatter.alertContext", _COLUMNS, tuple(_COLUMNS))
     format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
-    context.out(listing.text(ask_recorder(context, "GET", "alerts", []), format_text))
+    context.out(listing.render(call_recorder(context, "GET", "alerts", []), format_text))
 
 
 def run_rm(context: Context, _flags: Flags, names: list[str]) -> None:
     for name in names:
-        ask_recorder(context, "DELETE", "alerts", [("id", name)])
-        context.say(name)
+        call_recorder(context, "DELETE", "alerts", [("id", name)])
+        context.println(name)
 
 
 def run_test(context: Context, _flags: Flags, names: list[str]) -> int:
@@ -57,20 +57,20 @@ def run_test(context: Context, _flags: Flags, names: list[str]) -> int:
 
     Raises Exit if no receiver is configured.
     """
-    tried = ask_recorder(context, "POST", "alerts/test", [("id", name) for name in names])
-    if not tried:
+    results = call_recorder(context, "POST", "alerts/test", [("id", name) for name in names])
+    if not results:
         raise Exit(1, "no receiver is configured: add one with `sampan alerts add URL`")
-    for receiver in tried:
+    for receiver in results:
         result = f"failed: {receiver['Error']}" if receiver["Error"] else "delivered"
-        context.say(f"{receiver['Id']}  {receiver['Address']}  {result}")
-    if any(receiver["Error"] and receiver["Kind"] == "webhook" for receiver in tried):
-        context.err(_FORMS)
-    return int(any(receiver["Error"] for receiver in tried))
+        context.println(f"{receiver['Id']}  {receiver['Address']}  {result}")
+    if any(receiver["Error"] and receiver["Kind"] == "webhook" for receiver in results):
+        context.err(_URL_FORMATS_HELP)
+    return int(any(receiver["Error"] for receiver in results))
 
 
-def run_dismiss(context: Context, _flags: Flags, words: list[str]) -> None:
-    fact = ask_recorder(context, "POST", "alerts/dismiss", [("name", " ".join(words))])
-    context.say(f"Dismissed the problem with {fact['Subject']} until it happens again.")
+def run_dismiss(context: Context, _flags: Flags, args: list[str]) -> None:
+    fact = call_recorder(context, "POST", "alerts/dismiss", [("name", " ".join(args))])
+    context.println(f"Dismissed the problem with {fact['Subject']} until it happens again.")
 
 
 ADD = Command(

@@ -5,12 +5,12 @@ from sampan.cli.context import Context
 from sampan.lib.text.flags import Flag, Flags
 
 
-def _name_engine(context: Context) -> list[str]:
+def _list_engine_options(context: Context) -> list[str]:
     """Return the options with which a copied command reaches this engine from another terminal."""
-    if context.host or (context.environment.get("DOCKER_HOST") and not context.chosen):
+    if context.host or (context.environment.get("DOCKER_HOST") and not context.context_flag):
         return ["-H", context.default_address]
-    is_chosen = context.chosen or context.environment.get("DOCKER_CONTEXT")
-    return ["--context", context.engine_name] if is_chosen else []
+    has_context = context.context_flag or context.environment.get("DOCKER_CONTEXT")
+    return ["--context", context.context_name] if has_context else []
 
 
 def run_dashboard(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -22,7 +22,7 @@ def run_dashboard(context: Context, flags: Flags, _arguments: list[str]) -> None
     except ModuleNotFoundError as error:
         advice = "reinstall Sampan with the [dashboard] extra"
         raise Exit(1, f"the dashboard needs Jinja2 ({error.name} is missing); {advice}") from error
-    serve(context.client, host.strip("[]"), int(port), _name_engine(context))
+    serve(context.client, host.strip("[]"), int(port), _list_engine_options(context))
 
 
 DASHBOARD = Command(

@@ -3,8 +3,8 @@
 import sys
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.recorder.status import ask_recorder, print_document
-from sampan.cli.commands.system.events import read_times
+from sampan.cli.commands.recorder.status import call_recorder, print_if_formatted
+from sampan.cli.commands.system.events import read_time_query
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.terminal import get_size
@@ -20,55 +20,64 @@ from sampan.wire.recorder.wording import (
 )
 
 _BARS = "▁▂▃▄▅▆▇█"
-_BESIDE_CHART = 52  # columns
+_CHART_MARGIN_COLUMNS = 52  # columns
 
 
-def _draw(report: dict[str, Any], values: dict[int, float], top: float) -> str:
+def _render_sparkline(report: dict[str, Any], values: dict[int, float], scale: float) -> str:
     """Return a bar for each step, from 0 to `scale`, and a space for a step without a value."""
     steps = range(report["Since"], report["Until"] + 1, report["Step"])
     return "".join(
-        _BARS[min(7, int(values[at] / top * 8))] if at in values else " " for at in steps
+        _BARS[min(7, int(values[timestamp] / scale * 8))] if timestamp in values else " "
+        for timestamp in steps
     )
 
 
-def _chart_series(report: dict[str, Any], series: dict[str, Any]) -> str:
-    text = f"{series['Subject']}\n{_chart_load(report, series)}"
+def _render_series(report: dict[str, Any], series: dict[str, Any]) -> str:
+    text = f"{series['Subject']}\n{_render_usage_charts(report, series)}"
     if deploys := series.get("Deploys"):
-        places = {int(moment_s - report["Since"]) // report["Step"] for moment_s in deploys}
+        positions = {
+            int(timestamp_s - report["Since"]) // report["Step"] for timestamp_s in deploys
+        }
         width = (report["Until"] - report["Since"]) // report["Step"] + 1
-        marks = "".join("↑" if place in places else " " for place in range(width))
+        marks = "".join("↑" if position in positions else " " for position in range(width))
         text += f"  {'Deploys':8}{marks}  the last {format_moment(deploys[-1])}\n"
-    return text + "".join(_chart_requests(report, domain) for domain in series.get("Requests", ()))
+    return text + "".join(
+        _render_request_charts(report, domain) for domain in series.get("Requests", ())
+    )
 
 
-def _chart_requests(report: dict[str, Any], domain: dict[str, Any]) -> str:
+def _render_request_charts(report: dict[str, Any], domain: dict[str, Any]) -> str:
     if not domain["Points"]:
         return f"  {domain['Domain']}: no requests\n"
-    counts = {moment: count for moment, count, _, _ in domain["Points"]}
-    shares = {moment: 100 * errors / count for moment, count, errors, _ in domain["Points"]}
-    spans_ms = {moment: mean_ms for moment, _, _, mean_ms in domain["Points"]}
+    counts = {timestamp: count for timestamp, count, _, _ in domain["Points"]}
+    error_percents = {
+        timestamp: 100 * errors / count for timestamp, count, errors, _ in domain["Points"]
+    }
+    latencies_ms = {timestamp: mean_ms for timestamp, _, _, mean_ms in domain["Points"]}
     total = sum(counts.values())
     errors = sum(errors for _, _, errors, _ in domain["Points"])
-    mean_ms = sum(counts[moment] * spans_ms[moment] for moment in counts) / total
+    mean_ms = sum(counts[timestamp] * latencies_ms[timestamp] for timestamp in counts) / total
     rate = max(counts.values()) * 60 / report["Step"]
     rows: list[Any] = [
         ("Count", counts, 10, f"{rate:,.{rate < 10:d}f} a minute"),
-        ("5xx", shares, 10, format_percent(max(shares.values()))),
-        ("Time", spans_ms, 100, format_milliseconds(max(spans_ms.values()))),
+        ("5xx", error_percents, 10, format_percent(max(error_percents.values()))),
+        ("Time", latencies_ms, 100, format_milliseconds(max(latencies_ms.values()))),
     ]
     text = f"  {domain['Domain']}: {tell_requests(total, errors, mean_ms)}\n"
-    for name, values, least, peak in rows:
-        text += f"  {name:8}{_draw(report, values, max(least, *values.values()))}  peak {peak}\n"
+    for name, values, min_scale, peak in rows:
+        text += f"  {name:8}{_render_sparkline(report, values, max(min_scale, *values.values()))}  peak {peak}\n"
     return text
 
 
-def _chart_load(report: dict[str, Any], series: dict[str, Any]) -> str:
+def _render_usage_charts(report: dict[str, Any], series: dict[str, Any]) -> str:
     if not series["Points"]:
         return "  no samples in that time\n"
     times, cpu, cpu_peak, memory, memory_peak, limits, received, sent = zip(
         *series["Points"], strict=True
     )
-    traffic = [received_rate + other for received_rate, other in zip(received, sent, strict=True)]
+    traffic = [
+        received_rate + sent_rate for received_rate, sent_rate in zip(received, sent, strict=True)
+    ]
     limit = f", limit {format_bytes(limits[-1])}" if limits[-1] else ""
     rows: list[Any] = [  # each chart has a minimum scale, so that small values look small
         ("CPU", cpu, cpu_peak, 10, format_percent, ""),
@@ -83,50 +92,54 @@ def _chart_load(report: dict[str, Any], series: dict[str, Any]) -> str:
         ("Network", traffic, traffic, 10240, lambda value: f"{format_bytes(value)}/s", ""),
     ]
     text = ""
-    for name, means, peaks, least, show, more in rows:
-        chart = _draw(report, dict(zip(times, peaks, strict=True)), max(least, *peaks))
-        figures = f"mean {show(sum(means) / len(means))}, peak {show(max(peaks))}{more}"
-        text += f"  {name:8}{chart}  {figures}\n"
+    for name, means, peaks, min_scale, format_value, suffix in rows:
+        chart = _render_sparkline(
+            report, dict(zip(times, peaks, strict=True)), max(min_scale, *peaks)
+        )
+        summary = (
+            f"mean {format_value(sum(means) / len(means))}, peak {format_value(max(peaks))}{suffix}"
+        )
+        text += f"  {name:8}{chart}  {summary}\n"
     return text
 
 
 def print_charts(context: Context, flags: Flags, names: list[str]) -> int:
-    points = min(120, max(30, (get_size(1)[1] or 100) - _BESIDE_CHART))
-    query = [*read_times(flags), ("points", str(points)), *(("name", name) for name in names)]
-    report = ask_recorder(context, "GET", "load", query)
-    if print_document(context, flags, report):
+    points = min(120, max(30, (get_size(1)[1] or 100) - _CHART_MARGIN_COLUMNS))
+    query = [*read_time_query(flags), ("points", str(points)), *(("name", name) for name in names)]
+    report = call_recorder(context, "GET", "load", query)
+    if print_if_formatted(context, flags, report):
         return 0
     if not report["Series"]:
-        context.say(
+        context.println(
             "No resource usage was recorded in that period. "
             "A container's first sample takes a minute."
         )
     else:
         since, until = (
-            format_moment(report[end]).removeprefix("on ") for end in ("Since", "Until")
+            format_moment(report[key]).removeprefix("on ") for key in ("Since", "Until")
         )
         width = (report["Until"] - report["Since"]) // report["Step"] + 1
         since = since.replace("at ", "")
         until = until.replace("at ", "")
         axis = f"{since} {f' {until}':·>{max(0, width - len(since) - 1)}}"
-        head = f"{'':10}{axis}  each bar is the peak over {format_span(report['Step'])}"
+        header = f"{'':10}{axis}  each bar is the peak over {format_span(report['Step'])}"
         context.out(
-            "\n".join([head, *(_chart_series(report, series) for series in report["Series"])])
+            "\n".join([header, *(_render_series(report, series) for series in report["Series"])])
         )
     return 0
 
 
-def print_previous(context: Context, flags: Flags, name: str) -> None:
+def print_previous_logs(context: Context, flags: Flags, name: str) -> None:
     """Print the recorded log lines of a container's previous run. Raises Exit with --follow."""
     if flags.on("follow"):
         raise Exit(1, "conflicting options: --previous and --follow")
-    lines = ask_recorder(context, "GET", "history/log", [("name", name)])
+    lines = call_recorder(context, "GET", "history/log", [("name", name)])
     tail = flags.text("tail")
-    times = {key: parse_moment_ns(text) for key, text in read_times(flags)}
+    times = {key: parse_moment_ns(text) for key, text in read_time_query(flags)}
     for line in lines[max(0, len(lines) - int(tail)) :] if tail.isdecimal() else lines:
         time_ns = parse_ns(line["Time"])
         if times.get("since", 0) <= time_ns <= (times.get("until") or time_ns):
-            stamp = f"{format_ns(time_ns, fixed=True)} " if flags.on("timestamps") else ""
+            timestamp = f"{format_ns(time_ns, fixed=True)} " if flags.on("timestamps") else ""
             stream = sys.stderr if line["Stream"] == "stderr" else sys.stdout
-            stream.write(stamp + line["Text"])
+            stream.write(timestamp + line["Text"])
             stream.flush()

@@ -4,19 +4,19 @@ import sys
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
-from sampan.cli.credentials import auth_of, erase, store
-from sampan.cli.references import INDEX_KEY
+from sampan.cli.credentials import erase_credentials, get_auth, store_credentials
+from sampan.cli.references import DOCKER_HUB_AUTH_KEY
 from sampan.client.errors import EngineError
 from sampan.lib.text.flags import Flag, Flags
 
-HUB_NAMES = frozenset({"", "docker.io", "index.docker.io", "registry-1.docker.io"})
+DOCKER_HUB_NAMES = frozenset({"", "docker.io", "index.docker.io", "registry-1.docker.io"})
 
 
 def _make_auth_key(server: str) -> str:
     """Return the key under which the config file stores a registry's credentials."""
-    bare = server.partition("://")[2] or server
-    bare = bare.partition("/")[0]
-    return INDEX_KEY if bare in HUB_NAMES else bare
+    host = server.partition("://")[2] or server
+    host = host.partition("/")[0]
+    return DOCKER_HUB_AUTH_KEY if host in DOCKER_HUB_NAMES else host
 
 
 def _read_password(flags: Flags) -> str:
@@ -30,7 +30,7 @@ def _read_password(flags: Flags) -> str:
     return flags.text("password")
 
 
-def _ask(flags: Flags, password: str) -> tuple[str, str]:
+def _prompt_for_credentials(flags: Flags, password: str) -> tuple[str, str]:
     """Return the username and password, prompting for those that are missing.
 
     Raises Exit without a terminal, or if the input is empty.
@@ -63,44 +63,50 @@ def run_login(context: Context, flags: Flags, servers: list[str]) -> None:
     password = _read_password(flags)
     if not flags.text("username") and not password and _try_stored_login(context, key):
         return
-    user, password = _ask(flags, password)
-    answer = _authenticate(context, {"username": user, "password": password, "serveraddress": key})
-    is_safe = store(context.config, key, user, password, answer.get("IdentityToken") or "")
-    if not is_safe:
+    user, password = _prompt_for_credentials(flags, password)
+    response = _authenticate(
+        context, {"username": user, "password": password, "serveraddress": key}
+    )
+    is_in_helper = store_credentials(
+        context.config, key, user, password, response.get("IdentityToken") or ""
+    )
+    if not is_in_helper:
         context.err(
             f"\nWARNING! Your credentials are stored unencrypted in '{context.config.path}'.\n"
             "Configure a credential helper to remove this warning.\n\n"
         )
-    context.say(answer.get("Status") or "Login Succeeded")
+    context.println(response.get("Status") or "Login Succeeded")
 
 
 def _try_stored_login(context: Context, key: str) -> bool:
     """Log in with the stored credentials, and return whether that worked."""
-    known = auth_of(context.config, key)
-    if not known:
+    stored_auth = get_auth(context.config, key)
+    if not stored_auth:
         return False
     context.err("Authenticating with existing credentials...\n")
     try:
-        answer = _authenticate(context, known)
+        response = _authenticate(context, stored_auth)
     except EngineError as error:
         context.err(f"Login did not succeed, error: {error.message}\n")
         return False
-    context.say(answer.get("Status") or "Login Succeeded")
+    context.println(response.get("Status") or "Login Succeeded")
     return True
 
 
 def _authenticate(context: Context, auth: dict[str, str]) -> dict[str, str]:
     """Have the engine check registry credentials, and return its response."""
-    answer = context.client.post("/auth", body=auth)
-    return answer if isinstance(answer, dict) else {}
+    response = context.client.post("/auth", body=auth)
+    return response if isinstance(response, dict) else {}
 
 
 def run_logout(context: Context, _flags: Flags, servers: list[str]) -> None:
-    context.config.require("auths")
+    context.config.check_readable("auths")
     key = _make_auth_key(servers[0] if servers else "")
-    known = [name for name in context.config.section("auths") if _make_auth_key(name) == key]
-    context.say(f"Removing login credentials for {key}")
-    erase(context.config, key, known)
+    matching_keys = [
+        name for name in context.config.get_section("auths") if _make_auth_key(name) == key
+    ]
+    context.println(f"Removing login credentials for {key}")
+    erase_credentials(context.config, key, matching_keys)
 
 
 LOGIN = Command(

@@ -14,27 +14,27 @@ Item = dict[str, Any]
 
 
 TYPE_NAME = "*formatter.SearchContext"
-DESCRIPTION_MOST = 45
+MAX_DESCRIPTION_WIDTH = 45
 
 
-def _format_description(item: Item, *, full: bool) -> str:
+def _format_description(item: Item, *, no_trunc: bool) -> str:
     text = " ".join(str(item.get("description", "")).split("\n")).strip()
-    return text if full else shorten(text, DESCRIPTION_MOST)
+    return text if no_trunc else shorten(text, MAX_DESCRIPTION_WIDTH)
 
 
-def _format_tick(item: Item, member: str) -> str:
+def _format_ok_marker(item: Item, field: str) -> str:
     """Return "[OK]" if the item's field is true, else ""."""
-    return "[OK]" if item.get(member) else ""
+    return "[OK]" if item.get(field) else ""
 
 
-def make_listing(*, full: bool) -> Listing:
+def make_listing(*, no_trunc: bool) -> Listing:
     """Define the `search` table."""
     columns: dict[str, Any] = {
         "Name": ("NAME", lambda item: item["name"]),
-        "Description": ("DESCRIPTION", lambda item: _format_description(item, full=full)),
+        "Description": ("DESCRIPTION", lambda item: _format_description(item, no_trunc=no_trunc)),
         "StarCount": ("STARS", lambda item: str(item.get("star_count", 0))),
-        "IsOfficial": ("OFFICIAL", lambda item: _format_tick(item, "is_official")),
-        "IsAutomated": ("AUTOMATED", lambda item: _format_tick(item, "is_automated")),
+        "IsOfficial": ("OFFICIAL", lambda item: _format_ok_marker(item, "is_official")),
+        "IsAutomated": ("AUTOMATED", lambda item: _format_ok_marker(item, "is_automated")),
     }
     return Listing(TYPE_NAME, columns, ("Name", "Description", "StarCount", "IsOfficial"))
 
@@ -50,7 +50,7 @@ def run_search(context: Context, flags: Flags, arguments: list[str]) -> None:
         context.client.call("GET", "/images/search", query=query, headers=headers).read()
     )
     results.sort(key=lambda item: -item.get("star_count", 0))
-    context.out(make_listing(full=flags.on("no-trunc")).text(results, flags.text("format")))
+    context.out(make_listing(no_trunc=flags.on("no-trunc")).render(results, flags.text("format")))
 
 
 SEARCH = Command(

@@ -3,7 +3,7 @@
 from sampan.cli.command import Command
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
-from sampan.cli.human import SHORT_ID, make_natural_key
+from sampan.cli.human import SHORT_ID_LENGTH, make_natural_key
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.lib.text.flags import Flag, Flags
@@ -12,8 +12,8 @@ Service = dict[str, Any]
 
 
 TYPE_NAME = "*service.serviceContext"
-FIELDS = ("ID", "Name", "Mode", "Replicas", "Image", "Ports")
-MODES = {
+DEFAULT_COLUMNS = ("ID", "Name", "Mode", "Replicas", "Image", "Ports")
+MODE_NAMES = {
     "Replicated": "replicated",
     "Global": "global",
     "ReplicatedJob": "replicated job",
@@ -23,7 +23,7 @@ MODES = {
 
 def format_mode(service: Service) -> str:
     mode = service["Spec"].get("Mode") or {}
-    return next((word for key, word in MODES.items() if mode.get(key) is not None), "")
+    return next((name for key, name in MODE_NAMES.items() if mode.get(key) is not None), "")
 
 
 def format_replicas(service: Service) -> str:
@@ -86,24 +86,24 @@ def _get_image(service: Service) -> str:
 def make_listing() -> Listing:
     """Define the table of `service ls`."""
     columns: dict[str, Any] = {
-        "ID": ("ID", lambda service: service["ID"][:SHORT_ID]),
+        "ID": ("ID", lambda service: service["ID"][:SHORT_ID_LENGTH]),
         "Name": ("NAME", lambda service: service["Spec"]["Name"]),
         "Mode": ("MODE", format_mode),
         "Replicas": ("REPLICAS", format_replicas),
         "Image": ("IMAGE", _get_image),
         "Ports": ("PORTS", format_ports),
     }
-    return Listing(TYPE_NAME, columns, FIELDS)
+    return Listing(TYPE_NAME, columns, DEFAULT_COLUMNS)
 
 
-def show_services(context: Context, flags: Flags, filters: dict[str, list[str]]) -> None:
+def print_services(context: Context, flags: Flags, filters: dict[str, list[str]]) -> None:
     services = context.client.get("/services", [*encode_filters(filters), ("status", "true")])
     services.sort(key=lambda service: make_natural_key(service["Spec"]["Name"]))
-    make_listing().show(context, flags, services, "servicesFormat")
+    make_listing().print_items(context, flags, services, "servicesFormat")
 
 
-def run_service_ls(context: Context, flags: Flags, _words: list[str]) -> None:
-    show_services(context, flags, flags.filters())
+def run_service_ls(context: Context, flags: Flags, _args: list[str]) -> None:
+    print_services(context, flags, flags.filters())
 
 
 LIST_FLAGS = (

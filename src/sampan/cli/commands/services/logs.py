@@ -3,18 +3,18 @@
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.services.ps import IdResolver, name_task
+from sampan.cli.commands.services.ps import IdResolver, format_task_name
 from sampan.cli.commands.services.verbs import service_path
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
-from sampan.cli.human import SHORT_ID
+from sampan.cli.human import SHORT_ID_LENGTH
 from sampan.cli.streams import STDERR, SYSTEM_ERROR
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.stdcopy import Demultiplexer
 
-LABEL = "com.docker.swarm"
+SWARM_LABEL_PREFIX = "com.docker.swarm"
 
 
 class TaskPrefixes:
@@ -23,29 +23,29 @@ class TaskPrefixes:
     def __init__(self, context: Context, flags: Flags) -> None:
         self._client = context.client
         self._flags = flags
-        self._resolver = IdResolver(context.client, resolves=not flags.on("no-resolve"))
-        self._tasks: dict[str, str] = {}
+        self._resolver = IdResolver(context.client, enabled=not flags.on("no-resolve"))
+        self._task_names: dict[str, str] = {}
         self.width = 0
 
-    def text(self, details: dict[str, str]) -> str:
+    def pop_prefix(self, details: dict[str, str]) -> str:
         """Remove the swarm's ids from `details`, and return the padded prefix for them."""
-        task = details.pop(f"{LABEL}.task.id")
-        details.pop(f"{LABEL}.service.id", None)
-        node = self._resolver.node(details.pop(f"{LABEL}.node.id"))
-        if task not in self._tasks:
-            self._tasks[task] = self._name_task(task)
-        text = f"{self._tasks[task]}@{node}"
+        task = details.pop(f"{SWARM_LABEL_PREFIX}.task.id")
+        details.pop(f"{SWARM_LABEL_PREFIX}.service.id", None)
+        node = self._resolver.resolve_node(details.pop(f"{SWARM_LABEL_PREFIX}.node.id"))
+        if task not in self._task_names:
+            self._task_names[task] = self._fetch_task_name(task)
+        text = f"{self._task_names[task]}@{node}"
         self.width = max(self.width, len(text))
         return text.ljust(self.width)
 
-    def _name_task(self, identifier: str) -> str:
+    def _fetch_task_name(self, identifier: str) -> str:
         """Look a task up by id and return its name for log prefixes, or else its id."""
-        short = identifier if self._flags.on("no-trunc") else identifier[:SHORT_ID]
+        short = identifier if self._flags.on("no-trunc") else identifier[:SHORT_ID_LENGTH]
         try:
             task = self._client.get(f"/tasks/{quote(identifier)}")
         except EngineError:
             return short
-        name = name_task(task, self._resolver)
+        name = format_task_name(task, self._resolver)
         return name if self._flags.on("no-task-ids") else f"{name}.{short}"
 
 
@@ -57,24 +57,24 @@ def _parse_details(text: str) -> dict[str, str]:
     return {unquote_plus(key): unquote_plus(value) for key, _, value in pairs}
 
 
-def _format_line(record: bytes, names: TaskPrefixes, flags: Flags) -> bytes:
+def _format_line(record: bytes, prefixes: TaskPrefixes, flags: Flags) -> bytes:
     """Return a record prefixed with its task's name, and its time and details if requested.
 
     Raises Exit if the record has no task ID.
     """
     parts = record.split(b" ", 2 if flags.on("timestamps") else 1)
     details = _parse_details(parts[-2].decode("utf-8", "replace"))
-    if f"{LABEL}.task.id" not in details:
+    if f"{SWARM_LABEL_PREFIX}.task.id" not in details:
         raise Exit(1, "invalid context in log message")
-    head = names.text(details) + "    | "
+    prefix = prefixes.pop_prefix(details) + "    | "
     if flags.on("timestamps"):
-        head = f"{parts[0].decode()} {head}"
+        prefix = f"{parts[0].decode()} {prefix}"
     if flags.on("details"):
-        head += ",".join(f"{key}={value}" for key, value in sorted(details.items())) + " "
-    return head.encode("utf-8", "surrogateescape") + parts[-1]
+        prefix += ",".join(f"{key}={value}" for key, value in sorted(details.items())) + " "
+    return prefix.encode("utf-8", "surrogateescape") + parts[-1]
 
 
-def _find_target(context: Context, name: str) -> tuple[str, dict[str, Any]]:
+def _resolve_target(context: Context, name: str) -> tuple[str, dict[str, Any]]:
     """Return the API path of a service's or task's logs, and its container spec. Raises Exit."""
     if service := context.client.find(service_path(name), [("insertDefaults", "false")]):
         template = service["Spec"]["TaskTemplate"]
@@ -84,28 +84,28 @@ def _find_target(context: Context, name: str) -> tuple[str, dict[str, Any]]:
     raise Exit(1, f"no such task or service: {name}")
 
 
-def run_service_logs(context: Context, flags: Flags, words: list[str]) -> None:
-    from sampan.cli.commands.system.events import read_times
+def run_service_logs(context: Context, flags: Flags, args: list[str]) -> None:
+    from sampan.cli.commands.system.events import read_time_query
 
-    target, container = _find_target(context, words[0])
+    target, container = _resolve_target(context, args[0])
     is_raw = flags.on("raw") or bool(container.get("TTY"))
     if container.get("TTY") and not flags.on("raw"):
         raise Exit(1, "tty service logs only supported with --raw")
     query = [(name, "1") for name in ("follow", "timestamps") if flags.on(name)]
     query += [("details", "1")] if not is_raw or flags.on("details") else []
     query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.text("tail"))]
-    query += read_times(flags)
+    query += read_time_query(flags)
     chunks = context.client.call("GET", target, query=query).chunks()
     if container.get("TTY"):
         for chunk in chunks:
             _write_and_flush(sys.stdout, chunk)
         return
-    names = TaskPrefixes(context, flags)
+    prefixes = TaskPrefixes(context, flags)
     frames = Demultiplexer()
     for stream, record in (frame for chunk in chunks for frame in frames.feed(chunk)):
         if stream == SYSTEM_ERROR:
             raise Exit(1, record.decode("utf-8", "replace").strip())
-        line = record if is_raw else _format_line(record, names, flags)
+        line = record if is_raw else _format_line(record, prefixes, flags)
         _write_and_flush(sys.stderr if stream == STDERR else sys.stdout, line)
 
 

@@ -1,7 +1,7 @@
 """`service inspect` and its human-readable format (`--pretty`)."""
 
 from sampan.cli.command import Command
-from sampan.cli.commands.inspect import PRETTY_FLAGS, show_or_describe
+from sampan.cli.commands.inspect import PRETTY_FLAGS, print_objects_or_pretty
 from sampan.cli.commands.services.verbs import service_path
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Document
@@ -47,8 +47,8 @@ def format_service(client: Client, service: Document) -> str:
 
 
 def _format_service_mode(mode: Document) -> str:
-    word = next((word for word in MODES if mode.get(word) is not None), "")
-    text = f"Service Mode:\t{word}\n"
+    name = next((name for name in MODES if mode.get(name) is not None), "")
+    text = f"Service Mode:\t{name}\n"
     if (replicated := mode.get("Replicated")) is not None:
         text += f" Replicas:\t{replicated.get('Replicas', 0)}\n"
     if (job := mode.get("ReplicatedJob")) is not None:
@@ -64,8 +64,8 @@ def _format_scaling(scaling: Document) -> str:
 
 def describe_scaling(scaling: Document) -> str:
     """Return the autoscaler's last change of a service, with its time and reason."""
-    moment = format_age(parse_seconds(scaling["ChangedAt"])).lower()
-    return f"{scaling['Before']} -> {scaling['After']} {moment}: {scaling['Reason']}"
+    age = format_age(parse_seconds(scaling["ChangedAt"])).lower()
+    return f"{scaling['Before']} -> {scaling['After']} {age}: {scaling['Reason']}"
 
 
 def _format_schedule(job: Document) -> str:
@@ -93,8 +93,8 @@ def _format_placement(placement: Document) -> str:
         text += f" Constraints:\t[{' '.join(constraints)}]\n"
     if preferences := placement.get("Preferences"):
         spread = (preference.get("Spread") or {} for preference in preferences)
-        words = (f"spread={preference.get('SpreadDescriptor', '')}" for preference in spread)
-        text += f" Preferences:   [{' '.join(words)}]\n"
+        entries = (f"spread={preference.get('SpreadDescriptor', '')}" for preference in spread)
+        text += f" Preferences:   [{' '.join(entries)}]\n"
     if placement.get("MaxReplicas"):
         text += f" Max Replicas Per Node:   {placement['MaxReplicas']}\n"
     return text
@@ -112,8 +112,8 @@ def _format_policy(title: str, policy: Document | None) -> str:
         text += f" Monitoring Period: {format_duration(policy['Monitor'])}\n"
     ratio = policy.get("MaxFailureRatio", 0)
     text += f" Max failure ratio: {ratio:g}\n"
-    word = "Update order:" if title == "UpdateConfig" else "Rollback order:"
-    return text + f" {word:18} {policy.get('Order', '')}\n"
+    label = "Update order:" if title == "UpdateConfig" else "Rollback order:"
+    return text + f" {label:18} {policy.get('Order', '')}\n"
 
 
 def _format_container(container: Document) -> str:
@@ -146,12 +146,14 @@ def _format_container(container: Document) -> str:
 
 def _format_privileges(container: Document) -> str:
     """Format the container's capabilities, sysctls and ulimits."""
-    capabilities = {word: container.get(f"Capability{word}") or () for word in ("Add", "Drop")}
+    capabilities = {
+        action: container.get(f"Capability{action}") or () for action in ("Add", "Drop")
+    }
     sysctls = container.get("Sysctls") or {}
     ulimits = container.get("Ulimits") or ()
     sections = {
         "Capabilities": [
-            f"{word}: {', '.join(names)}" for word, names in capabilities.items() if names
+            f"{action}: {', '.join(names)}" for action, names in capabilities.items() if names
         ],
         "SysCtls": [f"{key}: {value}" if value else key for key, value in sorted(sysctls.items())],
         "Ulimits": sorted(f"{limit['Name']}: {limit['Soft']}:{limit['Hard']}" for limit in ulimits),
@@ -176,14 +178,14 @@ def _format_log_driver(driver: Document | None) -> str:
 def _format_resources(resources: Document) -> str:
     text = ""
     for key in ("Reservations", "Limits"):
-        part = resources.get(key) or {}
+        amounts = resources.get(key) or {}
         lines = ""
-        if part.get("NanoCPUs"):
-            lines += f"  CPU:\t\t{part['NanoCPUs'] / 1e9:g}\n"
-        if part.get("MemoryBytes"):
-            lines += f"  Memory:\t{binary_size(part['MemoryBytes'])}\n"
-        if part.get("Pids"):
-            lines += f"  PIDs:\t\t{part['Pids']}\n"
+        if amounts.get("NanoCPUs"):
+            lines += f"  CPU:\t\t{amounts['NanoCPUs'] / 1e9:g}\n"
+        if amounts.get("MemoryBytes"):
+            lines += f"  Memory:\t{binary_size(amounts['MemoryBytes'])}\n"
+        if amounts.get("Pids"):
+            lines += f"  PIDs:\t\t{amounts['Pids']}\n"
         if lines:
             text += f" {key}:\n{lines}"
     return f"Resources:\n{text}"
@@ -226,7 +228,7 @@ def _format_health(health: Document | None) -> str:
         f"  StartPeriod =\t{start}\n  Timeout =\t{timeout}\n"
     )
     if test := health.get("Test"):
-        text += "  Tests:\n" + "\n".join(f"\t Test = {word}" for word in test) + " \n"
+        text += "  Tests:\n" + "\n".join(f"\t Test = {arg}" for arg in test) + " \n"
     return text
 
 
@@ -238,7 +240,7 @@ def run_service_inspect(context: Context, flags: Flags, names: list[str]) -> int
             raise SampanError(f"Error: no such service: {name}")
         return service
 
-    return show_or_describe(
+    return print_objects_or_pretty(
         context, flags, get, names, lambda service: format_service(context.client, service)
     )
 

@@ -5,7 +5,7 @@ import time
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Iterable
-from sampan.cli.human import SHORT_ID, make_natural_key, parse_seconds, shorten
+from sampan.cli.human import SHORT_ID_LENGTH, make_natural_key, parse_seconds, shorten
 from sampan.cli.output import Listing
 from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
@@ -17,34 +17,34 @@ Task = dict[str, Any]
 
 
 TYPE_NAME = "*task.taskContext"
-FIELDS = ("ID", "Name", "Image", "Node", "DesiredState", "CurrentState", "Error", "Ports")
+DEFAULT_COLUMNS = ("ID", "Name", "Image", "Node", "DesiredState", "CurrentState", "Error", "Ports")
 ERROR_WIDTH = 30
 
 
 class IdResolver:
     """A cache of service and node names by ID. An unknown ID is returned unchanged."""
 
-    def __init__(self, client: Client, *, resolves: bool) -> None:
+    def __init__(self, client: Client, *, enabled: bool) -> None:
         self._client = client
-        self._resolves = resolves
+        self._is_enabled = enabled
         self._names: dict[tuple[str, str], str] = {}
 
-    def service(self, identifier: str) -> str:
+    def resolve_service(self, identifier: str) -> str:
         return self._resolve("services", identifier)
 
-    def node(self, identifier: str) -> str:
+    def resolve_node(self, identifier: str) -> str:
         return self._resolve("nodes", identifier)
 
     def _resolve(self, kind: str, identifier: str) -> str:
         """Return the cached name of a service or node; its id if resolving is off."""
-        if not identifier or not self._resolves:
+        if not identifier or not self._is_enabled:
             return identifier
         key = (kind, identifier)
         if key not in self._names:
-            self._names[key] = self._ask(kind, identifier)
+            self._names[key] = self._fetch_name(kind, identifier)
         return self._names[key]
 
-    def _ask(self, kind: str, identifier: str) -> str:
+    def _fetch_name(self, kind: str, identifier: str) -> str:
         """Fetch a service's or node's name from the engine, falling back to its id."""
         query = [("insertDefaults", "false")] if kind == "services" else []
         try:
@@ -57,24 +57,24 @@ class IdResolver:
         return str(name or identifier)
 
 
-def name_task(task: Task, resolver: IdResolver) -> str:
+def format_task_name(task: Task, resolver: IdResolver) -> str:
     """Return a task's name: `service.slot`, or `service.node` if it has no slot."""
-    service = resolver.service(task.get("ServiceID", ""))
-    place = task.get("Slot") or task.get("NodeID", "")
-    return f"{service}.{place}" if service else str(task["ID"])
+    service = resolver.resolve_service(task.get("ServiceID", ""))
+    slot = task.get("Slot") or task.get("NodeID", "")
+    return f"{service}.{slot}" if service else str(task["ID"])
 
 
-def _format_error(task: Task, *, full: bool) -> str:
+def _format_error(task: Task, *, no_trunc: bool) -> str:
     error = task["Status"].get("Err", "")
     if not error:
         return ""
-    return f'"{error if full else shorten(error, ERROR_WIDTH)}"'
+    return f'"{error if no_trunc else shorten(error, ERROR_WIDTH)}"'
 
 
-def _format_image(task: Task, *, full: bool) -> str:
+def _format_image(task: Task, *, no_trunc: bool) -> str:
     image = str((task["Spec"].get("ContainerSpec") or {}).get("Image", ""))
     image = image.removeprefix("docker.io/").removeprefix("library/")
-    return image if full else image.partition("@")[0]
+    return image if no_trunc else image.partition("@")[0]
 
 
 def _format_state(task: Task) -> str:
@@ -91,52 +91,52 @@ def _format_ports(task: Task) -> str:
     )
 
 
-def make_listing(names: dict[str, str], nodes: dict[str, str], *, full: bool) -> Listing:
+def make_listing(names: dict[str, str], nodes: dict[str, str], *, no_trunc: bool) -> Listing:
     """Define the table of tasks; `names` and `nodes` map task IDs to those cells."""
     columns: dict[str, Any] = {
-        "ID": ("ID", lambda task: task["ID"] if full else task["ID"][:SHORT_ID]),
+        "ID": ("ID", lambda task: task["ID"] if no_trunc else task["ID"][:SHORT_ID_LENGTH]),
         "Name": ("NAME", lambda task: names[task["ID"]]),
-        "Image": ("IMAGE", lambda task: _format_image(task, full=full)),
+        "Image": ("IMAGE", lambda task: _format_image(task, no_trunc=no_trunc)),
         "Node": ("NODE", lambda task: nodes[task["ID"]]),
         "DesiredState": ("DESIRED STATE", lambda task: task["DesiredState"].capitalize()),
         "CurrentState": ("CURRENT STATE", _format_state),
-        "Error": ("ERROR", lambda task: _format_error(task, full=full)),
+        "Error": ("ERROR", lambda task: _format_error(task, no_trunc=no_trunc)),
         "Ports": ("PORTS", _format_ports),
     }
-    return Listing(TYPE_NAME, columns, FIELDS)
+    return Listing(TYPE_NAME, columns, DEFAULT_COLUMNS)
 
 
-def show_tasks(
+def print_tasks(
     context: Context, tasks: list[Task], flags: Flags, *, full_ids: bool = False
 ) -> None:
     """Sort `tasks` in place, and print them for `service ps`, `node ps` or `stack ps`."""
-    full = full_ids or flags.on("no-trunc")
+    no_trunc = full_ids or flags.on("no-trunc")
     format_text = flags.text("format")
-    resolver = IdResolver(context.client, resolves=not flags.on("no-resolve"))
-    plain = {task["ID"]: name_task(task, resolver) for task in tasks}
+    resolver = IdResolver(context.client, enabled=not flags.on("no-resolve"))
+    base_names = {task["ID"]: format_task_name(task, resolver) for task in tasks}
     # Sort twice, because names are ascending but tasks within a slot are newest first.
     tasks.sort(key=lambda task: str(task["CreatedAt"]), reverse=True)
-    tasks.sort(key=lambda task: make_natural_key(plain[task["ID"]]))
+    tasks.sort(key=lambda task: make_natural_key(base_names[task["ID"]]))
     if flags.on("quiet") and format_text in {"", "table"}:
-        ids = (task["ID"] if full else task["ID"][:SHORT_ID] for task in tasks)
+        ids = (task["ID"] if no_trunc else task["ID"][:SHORT_ID_LENGTH] for task in tasks)
         context.out("".join(f"{identifier}\n" for identifier in ids))
         return
-    format_text = format_text or context.config.text("tasksFormat")
-    names = _indent_older_tasks(tasks, plain, is_table=format_text in {"", "table"})
-    nodes = {task["ID"]: resolver.node(task.get("NodeID", "")) for task in tasks}
-    context.out(make_listing(names, nodes, full=full).text(tasks, format_text))
+    format_text = format_text or context.config.get_string("tasksFormat")
+    names = _indent_older_tasks(tasks, base_names, is_table=format_text in {"", "table"})
+    nodes = {task["ID"]: resolver.resolve_node(task.get("NodeID", "")) for task in tasks}
+    context.out(make_listing(names, nodes, no_trunc=no_trunc).render(tasks, format_text))
 
 
 def _indent_older_tasks(
-    tasks: Iterable[Task], plain: dict[str, str], *, is_table: bool
+    tasks: Iterable[Task], base_names: dict[str, str], *, is_table: bool
 ) -> dict[str, str]:
     """Return the tasks' names by id; in a table, a slot's older tasks are indented."""
     names = {}
-    before = ""
+    previous = ""
     for task in tasks:
-        name = plain[task["ID"]]
-        names[task["ID"]] = f" \\_ {name}" if is_table and name == before else name
-        before = name
+        name = base_names[task["ID"]]
+        names[task["ID"]] = f" \\_ {name}" if is_table and name == previous else name
+        previous = name
     return names
 
 
@@ -150,12 +150,12 @@ def run_service_ps(context: Context, flags: Flags, names: list[str]) -> None:
     client = context.client
     services = []
     missing = []
-    known: dict[str, dict[str, Any]] = {}
+    services_by_id: dict[str, dict[str, Any]] = {}
     for key in ("id", "name"):
         for service in client.get("/services", encode_filters({key: names})):
-            known[service["ID"]] = service
+            services_by_id[service["ID"]] = service
     for name in names:
-        identifier = _find_service_id(name, list(known.values()))
+        identifier = _find_service_id(name, list(services_by_id.values()))
         if identifier:
             services.append(identifier)
         else:
@@ -163,9 +163,9 @@ def run_service_ps(context: Context, flags: Flags, names: list[str]) -> None:
     if services:
         filters = {**_resolve_self_filter(context, flags.filters()), "service": services}
         tasks = list_tasks(context, filters)
-        show_tasks(context, tasks, flags, full_ids=flags.on("quiet"))
+        print_tasks(context, tasks, flags, full_ids=flags.on("quiet"))
         if not flags.on("quiet") and flags.text("format") in {"", "table"}:
-            _print_scaling(context, [known[identifier] for identifier in services])
+            _print_scaling(context, [services_by_id[identifier] for identifier in services])
     if missing:
         raise Exit(1, "\n".join(missing))
 
@@ -192,17 +192,17 @@ def _find_service_id(name: str, services: list[dict[str, Any]]) -> str:
     for service in services:
         if service["Spec"]["Name"] == name:
             return str(service["ID"])
-    begun = [service["ID"] for service in services if service["ID"].startswith(name)]
-    if len(begun) > 1:
-        raise Exit(1, f"ambiguous service: {name} ({len(begun)} matches found)")
-    return begun[0] if begun else ""
+    matches = [service["ID"] for service in services if service["ID"].startswith(name)]
+    if len(matches) > 1:
+        raise Exit(1, f"ambiguous service: {name} ({len(matches)} matches found)")
+    return matches[0] if matches else ""
 
 
 def _resolve_self_filter(context: Context, filters: dict[str, list[str]]) -> dict[str, list[str]]:
     """Replace "self" in the node filter with this node's id, in place."""
     if "self" in filters.get("node", ()):
-        own = context.client.get("/info")["Swarm"]["NodeID"]
-        filters["node"] = [own if name == "self" else name for name in filters["node"]]
+        node_id = context.client.get("/info")["Swarm"]["NodeID"]
+        filters["node"] = [node_id if name == "self" else name for name in filters["node"]]
     return filters
 
 
@@ -219,7 +219,7 @@ def run_node_ps(context: Context, flags: Flags, names: list[str]) -> None:
             continue
         tasks += list_tasks(context, {**flags.filters(), "node": [node["ID"]]})
     if tasks or not failures:
-        show_tasks(context, tasks, flags)
+        print_tasks(context, tasks, flags)
     if failures:
         raise Exit(1, "\n".join(failures))
 

@@ -8,13 +8,13 @@ from functools import partial
 
 from sampan.cli.command import Command, Exit
 from sampan.cli.commands.services.verbs import (
-    KEPT_LOGIN,
     REFRESH_IMAGE,
+    REUSE_REGISTRY_AUTH,
     post_spec,
     post_update,
     service_path,
 )
-from sampan.cli.commands.stacks.files import FILES, load_stack
+from sampan.cli.commands.stacks.files import COMPOSE_FILE_FLAG, load_stack
 from sampan.cli.context import Context
 from sampan.cli.serviceflags.references import make_auth_headers, pin_image
 from sampan.client.exchange import quote
@@ -29,7 +29,7 @@ from sampan.compose.stack.objects import (
 from sampan.compose.stack.plan import KEEP, plan_stack
 from sampan.lib.text.flags import Flag, Flags
 
-POLICIES = ("always", "changed", "never")
+RESOLVE_IMAGE_POLICIES = ("always", "changed", "never")
 CHANGES_STATUS = 2
 
 
@@ -38,16 +38,16 @@ def _check_stack_name(name: str) -> None:
         raise Exit(1, f"invalid stack name: {name!r}")
 
 
-def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
+def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
     """Deploy a stack. --prune first removes services that are no longer in its files.
 
     A dry run prints the plan and returns 2 if anything would change. Raises Exit unless this node
     is a swarm manager.
     """
-    name = words[0]
+    name = args[0]
     _check_stack_name(name)
     policy = flags.text("resolve-image")
-    if policy not in POLICIES:
+    if policy not in RESOLVE_IMAGE_POLICIES:
         raise Exit(1, f"Invalid option {policy} for flag --resolve-image")
     project = load_stack(context, flags, name)
     if not (context.client.get("/info").get("Swarm") or {}).get("ControlAvailable"):
@@ -60,15 +60,15 @@ def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
         pin = partial(pin_image, context)
         prune = flags.on("prune")
         lines = list(plan_stack(context.client, project, policy, pin, prune=prune))
-        for act, kind, subject, reason in lines:
-            context.say(f"{act:<8} {kind:<9} {subject}: {reason}")
+        for action, kind, subject, reason in lines:
+            context.println(f"{action:<8} {kind:<9} {subject}: {reason}")
         return CHANGES_STATUS if any(line[0] != KEEP for line in lines) else 0
     if flags.on("prune"):
-        _prune(context, project)
-    _make_networks(context, project)
+        _prune_services(context, project)
+    _create_networks(context, project)
     for kind in ("secret", "config"):
-        _make_files(context, project, kind)
-    changed = _make_services(context, flags, project, policy)
+        _deploy_files(context, project, kind)
+    changed = _deploy_services(context, flags, project, policy)
     if not flags.on("detach"):
         from sampan.cli.commands.services.convergence import wait_until_converged
 
@@ -77,64 +77,64 @@ def run_stack_deploy(context: Context, flags: Flags, words: list[str]) -> int:
     return 0
 
 
-def _prune(context: Context, project: Project) -> None:
+def _prune_services(context: Context, project: Project) -> None:
     """Remove the stack's services that its Compose files no longer define."""
     for service in list_unwanted_services(context.client, project):
-        context.say(f"Removing service {service['Spec']['Name']}")
+        context.println(f"Removing service {service['Spec']['Name']}")
         context.client.delete(service_path(service["ID"]))
 
 
-def _make_networks(context: Context, project: Project) -> None:
+def _create_networks(context: Context, project: Project) -> None:
     """Create the stack's networks that don't exist yet."""
     for name, network in list_missing_networks(context.client, project).items():
-        context.say(f"Creating network {name}")
+        context.println(f"Creating network {name}")
         context.client.post("/networks/create", body=make_network_body(project, network, name))
 
 
-def _make_files(context: Context, project: Project, kind: str) -> None:
+def _deploy_files(context: Context, project: Project, kind: str) -> None:
     """Create or update the stack's secrets or configs; `kind` is "secret" or "config"."""
     for body, existing in pair_files(context.client, project, kind):
         if existing is None:
-            context.say(f"Creating {kind} {body['Name']}")
+            context.println(f"Creating {kind} {body['Name']}")
             context.client.post(f"/{kind}s/create", body=body)
             continue
         version = str(existing["Version"]["Index"])
         context.client.post(f"/{kind}s/{existing['ID']}/update", [("version", version)], body)
 
 
-def _make_services(context: Context, flags: Flags, project: Project, policy: str) -> list[str]:
+def _deploy_services(context: Context, flags: Flags, project: Project, policy: str) -> list[str]:
     """Create or update the stack's services, and return their ids."""
     identifiers: dict[tuple[str, str], str] = {}
 
-    def identify(kind: str, name: str) -> str:
+    def get_file_id(kind: str, name: str) -> str:
         key = (kind, name)
         if key not in identifiers:
             identifiers[key] = str(context.client.get(f"/{kind}s/{quote(name)}")["ID"])
         return identifiers[key]
 
-    changed = []
-    for spec, held, note in pair_services(
-        context.client, project, policy, identify, partial(pin_image, context)
+    service_ids = []
+    for spec, existing, warning in pair_services(
+        context.client, project, policy, get_file_id, partial(pin_image, context)
     ):
         headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
-        if held is None:
-            context.say(f"Creating service {spec['Name']}")
-            context.err(note)
-            changed.append(post_spec(context, "/services/create", spec, headers)["ID"])
+        if existing is None:
+            context.println(f"Creating service {spec['Name']}")
+            context.err(warning)
+            service_ids.append(post_spec(context, "/services/create", spec, headers)["ID"])
         else:
-            context.say(f"Updating service {spec['Name']} (id: {held['ID']})")
-            context.err(note)
-            query = [REFRESH_IMAGE] if headers else [REFRESH_IMAGE, KEPT_LOGIN]
-            post_update(context, held | {"Spec": spec}, headers, *query)
-            changed.append(held["ID"])
-    return changed
+            context.println(f"Updating service {spec['Name']} (id: {existing['ID']})")
+            context.err(warning)
+            query = [REFRESH_IMAGE] if headers else [REFRESH_IMAGE, REUSE_REGISTRY_AUTH]
+            post_update(context, existing | {"Spec": spec}, headers, *query)
+            service_ids.append(existing["ID"])
+    return service_ids
 
 
 DEPLOY = Command(
     run_stack_deploy,
     "[OPTIONS] STACK",
     flags=(
-        FILES,
+        COMPOSE_FILE_FLAG,
         Flag(
             "-d, --detach",
             "Exit immediately instead of waiting for the services to converge",

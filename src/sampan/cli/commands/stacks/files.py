@@ -14,8 +14,10 @@ from sampan.compose.stack.spec import find_unsupported_key
 from sampan.lib.records import replace
 from sampan.lib.text.flags import Flag, Flags
 
-FILES = Flag("-c, --compose-file strings", 'Path to a Compose file, or "-" to read from stdin')
-NAME = "stack"  # placeholder: a stack file does not define a project name
+COMPOSE_FILE_FLAG = Flag(
+    "-c, --compose-file strings", 'Path to a Compose file, or "-" to read from stdin'
+)
+PLACEHOLDER_NAME = "stack"  # placeholder: a stack file does not define a project name
 
 
 def make_load_options(context: Context, flags: Flags, name: str) -> LoadOptions:
@@ -79,14 +81,14 @@ def _override_ports(service: ComposeService) -> ComposeService:
     return replace(service, ports=ports)
 
 
-def run_stack_config(context: Context, flags: Flags, _words: list[str]) -> None:
+def run_stack_config(context: Context, flags: Flags, _args: list[str]) -> None:
     if flags.on("skip-interpolation"):
         options = replace(
-            make_load_options(context, flags, NAME), interpolate=False, normalise=False
+            make_load_options(context, flags, PLACEHOLDER_NAME), interpolate=False, normalise=False
         )
         context.out(to_yaml(load_tree(options).tree))
         return
-    project = load_stack(context, flags, NAME, normalise=False)
+    project = load_stack(context, flags, PLACEHOLDER_NAME, normalise=False)
     context.out(to_yaml(render_stack(project, project.version)))
 
 
@@ -94,7 +96,7 @@ CONFIG = Command(
     run_stack_config,
     "[OPTIONS]",
     flags=(
-        FILES,
+        COMPOSE_FILE_FLAG,
         Flag("--skip-interpolation", "Skip interpolation and output only merged config"),
     ),
 )

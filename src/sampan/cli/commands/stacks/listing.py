@@ -1,8 +1,8 @@
 """`stack ls`, `stack ps` and `stack services`."""
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.services.listing import LIST_FLAGS, show_services
-from sampan.cli.commands.services.ps import TASK_FLAGS, list_tasks, show_tasks
+from sampan.cli.commands.services.listing import LIST_FLAGS, print_services
+from sampan.cli.commands.services.ps import TASK_FLAGS, list_tasks, print_tasks
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.human import make_natural_key
@@ -13,7 +13,7 @@ from sampan.compose.stack.objects import list_stack_objects
 from sampan.lib.text.flags import Flag, Flags
 
 
-def run_stack_ls(context: Context, flags: Flags, _words: list[str]) -> None:
+def run_stack_ls(context: Context, flags: Flags, _args: list[str]) -> None:
     query = encode_filters({"label": [NAMESPACE]})
     counts: dict[str, int] = {}
     for service in context.client.get("/services", query):
@@ -25,7 +25,7 @@ def run_stack_ls(context: Context, flags: Flags, _words: list[str]) -> None:
         "Services": ("SERVICES", lambda row: str(row[1])),
     }
     table = Listing("*stack.stackContext", columns, ("Name", "Services"))
-    context.out(table.text(rows, flags.text("format")))
+    context.out(table.render(rows, flags.text("format")))
 
 
 def _add_stack_filter(flags: Flags, name: str) -> dict[str, list[str]]:
@@ -34,18 +34,18 @@ def _add_stack_filter(flags: Flags, name: str) -> dict[str, list[str]]:
     return filters
 
 
-def run_stack_ps(context: Context, flags: Flags, words: list[str]) -> None:
-    tasks = list_tasks(context, _add_stack_filter(flags, words[0]))
+def run_stack_ps(context: Context, flags: Flags, args: list[str]) -> None:
+    tasks = list_tasks(context, _add_stack_filter(flags, args[0]))
     if not tasks:
-        raise Exit(1, f"nothing found in stack: {words[0]}")
-    show_tasks(context, tasks, flags)
+        raise Exit(1, f"nothing found in stack: {args[0]}")
+    print_tasks(context, tasks, flags)
 
 
-def run_stack_services(context: Context, flags: Flags, words: list[str]) -> None:
-    if list_stack_objects(context.client, "services", words[0]):
-        show_services(context, flags, _add_stack_filter(flags, words[0]))
+def run_stack_services(context: Context, flags: Flags, args: list[str]) -> None:
+    if list_stack_objects(context.client, "services", args[0]):
+        print_services(context, flags, _add_stack_filter(flags, args[0]))
     else:
-        context.err(f"Nothing found in stack: {words[0]}\n")
+        context.err(f"Nothing found in stack: {args[0]}\n")
 
 
 LS = Command(

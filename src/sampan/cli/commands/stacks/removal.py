@@ -12,10 +12,10 @@ from sampan.compose.stack.objects import list_stack_objects
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, Flags
 
-KINDS = ("services", "secrets", "configs", "networks")
-TRIES = 25
-PAUSE_S = 0.2
-ENDED = frozenset({"complete", "shutdown", "failed", "rejected", "remove", "orphaned"})
+REMOVAL_ORDER = ("services", "secrets", "configs", "networks")
+MAX_NETWORK_ATTEMPTS = 25
+POLL_INTERVAL_S = 0.2
+TERMINAL_STATES = frozenset({"complete", "shutdown", "failed", "rejected", "remove", "orphaned"})
 
 
 def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
@@ -25,35 +25,35 @@ def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
     """
     status = 0
     for name in names:
-        objects = {kind: list_stack_objects(context.client, kind, name) for kind in KINDS}
+        objects = {kind: list_stack_objects(context.client, kind, name) for kind in REMOVAL_ORDER}
         if not any(objects.values()):
             context.err(f"Nothing found in stack: {name}\n")
             continue
-        for kind in KINDS:
+        for kind in REMOVAL_ORDER:
             for item in objects[kind]:
-                if not _remove(context, kind, item):
+                if not _remove_object(context, kind, item):
                     status = 1
         if not flags.on("detach"):
             _wait_for_tasks(context, name)
     return status
 
 
-def _remove(context: Context, kind: str, item: dict[str, Any]) -> bool:
+def _remove_object(context: Context, kind: str, item: dict[str, Any]) -> bool:
     """Remove one object, print any error, and return whether the removal succeeded.
 
     A network is retried for about five seconds, because containers may still be disconnecting.
     """
     is_network = kind == "networks"
     identifier = item["Id"] if is_network else item["ID"]
-    label = item["Name"] if is_network else item["Spec"]["Name"]
-    context.say(f"Removing {kind[:-1]} {label}")
-    for attempt in range(TRIES if is_network else 1):
+    name = item["Name"] if is_network else item["Spec"]["Name"]
+    context.println(f"Removing {kind[:-1]} {name}")
+    for attempt in range(MAX_NETWORK_ATTEMPTS if is_network else 1):
         try:
             context.client.delete(f"/{kind}/{quote(identifier)}")
         except SampanError as error:
             failure = error
-            if is_network and attempt < TRIES - 1:
-                time.sleep(PAUSE_S)
+            if is_network and attempt < MAX_NETWORK_ATTEMPTS - 1:
+                time.sleep(POLL_INTERVAL_S)
         else:
             return True
     context.err(f"Failed to remove {kind[:-1]} {identifier}: {failure.message}\n")
@@ -64,9 +64,10 @@ def _wait_for_tasks(context: Context, name: str) -> None:
     """Poll until all tasks of the named stack have terminated; there is no timeout."""
     query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
     while any(
-        task["Status"].get("State") not in ENDED for task in context.client.get("/tasks", query)
+        task["Status"].get("State") not in TERMINAL_STATES
+        for task in context.client.get("/tasks", query)
     ):
-        time.sleep(PAUSE_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 RM = Command(

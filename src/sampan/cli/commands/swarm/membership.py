@@ -3,13 +3,13 @@
 import sys
 
 from sampan.cli.command import PROGRAM, Command, Exit
-from sampan.cli.commands.swarm.settings_flags import SETTINGS, apply_settings
+from sampan.cli.commands.swarm.settings_flags import SETTINGS_FLAGS, apply_settings
 from sampan.cli.commands.swarm.tokens import format_join_command, format_unlock_notice
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.lib.text.flags import Flag, Flags
 
-LISTEN = "0.0.0.0:2377"
+DEFAULT_LISTEN_ADDRESS = "0.0.0.0:2377"
 AVAILABILITIES = ("active", "pause", "drain")
 
 
@@ -33,7 +33,7 @@ def add_default_port(text: str) -> str:
     return text
 
 
-_COMMON = (
+_COMMON_FLAGS = (
     Flag("--advertise-addr string", 'Advertised address (format: "<ip|interface>[:port]")'),
     Flag(
         "--availability string",
@@ -45,13 +45,13 @@ _COMMON = (
     Flag(
         "--listen-addr node-addr",
         'Listen address (format: "<ip|interface>[:port]")',
-        default=LISTEN,
+        default=DEFAULT_LISTEN_ADDRESS,
         check=add_default_port,
     ),
 )
 
 
-def run_swarm_init(context: Context, flags: Flags, _words: list[str]) -> None:
+def run_swarm_init(context: Context, flags: Flags, _args: list[str]) -> None:
     spec: dict[str, Any] = {
         "Labels": None,
         "Orchestration": {},
@@ -76,7 +76,7 @@ def run_swarm_init(context: Context, flags: Flags, _words: list[str]) -> None:
     }
     client = context.client
     node = client.post("/swarm/init", body=body)
-    context.say(f"Swarm initialized: current node ({node}) is now a manager.\n")
+    context.println(f"Swarm initialized: current node ({node}) is now a manager.\n")
     context.out(format_join_command(client, node, "worker"))
     context.out(
         f"To add a manager to this swarm, run '{PROGRAM} swarm join-token manager' and follow "
@@ -86,27 +86,27 @@ def run_swarm_init(context: Context, flags: Flags, _words: list[str]) -> None:
         context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
 
 
-def run_swarm_join(context: Context, flags: Flags, words: list[str]) -> None:
+def run_swarm_join(context: Context, flags: Flags, args: list[str]) -> None:
     body = {
         "ListenAddr": flags.text("listen-addr"),
         "AdvertiseAddr": flags.text("advertise-addr"),
         "DataPathAddr": flags.text("data-path-addr"),
-        "RemoteAddrs": words,
+        "RemoteAddrs": args,
         "JoinToken": flags.text("token"),
         "Availability": flags.text("availability"),
     }
     context.client.post("/swarm/join", body=body)
     swarm = context.client.get("/info").get("Swarm") or {}
-    part = "manager" if swarm.get("ControlAvailable") else "worker"
-    context.say(f"This node joined a swarm as a {part}.")
+    role = "manager" if swarm.get("ControlAvailable") else "worker"
+    context.println(f"This node joined a swarm as a {role}.")
 
 
-def run_swarm_leave(context: Context, flags: Flags, _words: list[str]) -> None:
+def run_swarm_leave(context: Context, flags: Flags, _args: list[str]) -> None:
     context.client.post("/swarm/leave", [("force", "1")] if flags.on("force") else [])
-    context.say("Node left the swarm.")
+    context.println("Node left the swarm.")
 
 
-def run_swarm_unlock(context: Context, _flags: Flags, _words: list[str]) -> None:
+def run_swarm_unlock(context: Context, _flags: Flags, _args: list[str]) -> None:
     state = (context.client.get("/info").get("Swarm") or {}).get("LocalNodeState", "")
     if state == "inactive":
         raise Exit(1, "Error: This node is not part of a swarm")
@@ -125,8 +125,8 @@ INIT = Command(
     run_swarm_init,
     "[OPTIONS]",
     flags=(
-        *_COMMON,
-        *SETTINGS,
+        *_COMMON_FLAGS,
+        *SETTINGS_FLAGS,
         Flag("--autolock", "Enable manager autolocking"),
         Flag("--data-path-port uint32", "Port number to use for data path traffic"),
         Flag("--default-addr-pool ipNetSlice", "Default address pool in CIDR format"),
@@ -141,7 +141,7 @@ INIT = Command(
 JOIN = Command(
     run_swarm_join,
     "[OPTIONS] HOST:PORT",
-    flags=(*_COMMON, Flag("--token string", "Token for entry into the swarm")),
+    flags=(*_COMMON_FLAGS, Flag("--token string", "Token for entry into the swarm")),
 )
 LEAVE = Command(
     run_swarm_leave,

@@ -3,30 +3,34 @@
 import time
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.swarm.settings_flags import SETTINGS, apply_settings, parse_external_ca
+from sampan.cli.commands.swarm.settings_flags import (
+    SETTINGS_FLAGS,
+    apply_settings,
+    parse_external_ca,
+)
 from sampan.cli.commands.swarm.tokens import format_unlock_notice, update_swarm
 from sampan.cli.context import Context
 from sampan.client.api import Client
 from sampan.lib.text.flags import Flag, Flags
 
-PAUSE_S = 0.2
+POLL_INTERVAL_S = 0.2
 
 
-def run_swarm_update(context: Context, flags: Flags, _words: list[str]) -> None:
+def run_swarm_update(context: Context, flags: Flags, _args: list[str]) -> None:
     if not any(flags.given(flag.name) for flag in UPDATE.flags):
         raise Exit(1, "you must provide one or more flags when using this command")
     client = context.client
     swarm = client.get("/swarm")
     spec = swarm["Spec"]
-    locked = spec["EncryptionConfig"]["AutoLockManagers"]
+    was_locked = spec["EncryptionConfig"]["AutoLockManagers"]
     apply_settings(spec, flags)
     update_swarm(client, swarm)
-    context.say("Swarm updated.")
-    if flags.on("autolock") and not locked:
+    context.println("Swarm updated.")
+    if flags.on("autolock") and not was_locked:
         context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
 
 
-def run_swarm_ca(context: Context, flags: Flags, _words: list[str]) -> None:
+def run_swarm_ca(context: Context, flags: Flags, _args: list[str]) -> None:
     """Print the root CA certificate, after rotating it if --rotate is set.
 
     With --detach, start the rotation and return without printing.
@@ -62,7 +66,7 @@ def _wait_for_rotation(client: Client) -> str:
         swarm = client.get("/swarm")
         if not swarm.get("RootRotationInProgress"):
             return str(swarm["TLSInfo"]["TrustRoot"])
-        time.sleep(PAUSE_S)
+        time.sleep(POLL_INTERVAL_S)
 
 
 def _read_pem(path: str) -> str:
@@ -77,7 +81,7 @@ def _read_pem(path: str) -> str:
 UPDATE = Command(
     run_swarm_update,
     "[OPTIONS]",
-    flags=(*SETTINGS, Flag("--autolock", "Change manager autolocking setting")),
+    flags=(*SETTINGS_FLAGS, Flag("--autolock", "Change manager autolocking setting")),
 )
 CA = Command(
     run_swarm_ca,

@@ -3,7 +3,7 @@
 from sampan.cli.hints import Any
 from sampan.lib.text.flags import Flag, Flags
 
-_FORM = "invalid field '{}' must be a key=value pair"
+_INVALID_FIELD_MESSAGE = "invalid field '{}' must be a key=value pair"
 
 
 def parse_external_ca(text: str) -> dict[str, Any]:
@@ -12,32 +12,32 @@ def parse_external_ca(text: str) -> dict[str, Any]:
 
     from sampan.lib.text.csvfields import split_fields
 
-    authority: dict[str, Any] = {"Protocol": "", "URL": "", "Options": {}, "CACert": ""}
+    ca: dict[str, Any] = {"Protocol": "", "URL": "", "Options": {}, "CACert": ""}
     for field in split_fields(text):
         key, equals, value = field.partition("=")
         if not equals:
-            raise ValueError(_FORM.format(field))
+            raise ValueError(_INVALID_FIELD_MESSAGE.format(field))
         if key.lower() == "protocol":
             if value.lower() != "cfssl":
                 raise ValueError(f"unrecognized external CA protocol {value}")
-            authority["Protocol"] = value.lower()
+            ca["Protocol"] = value.lower()
         elif key.lower() == "url":
-            authority["URL"] = value
+            ca["URL"] = value
         elif key.lower() == "cacert":
             try:
-                authority["CACert"] = Path(value).read_text(encoding="ascii")
+                ca["CACert"] = Path(value).read_text(encoding="ascii")
             except OSError as error:
                 raise ValueError(f"unable to read CA cert for external CA: {error}") from error
         else:
-            authority["Options"][key] = value
-    if not authority["Protocol"]:
+            ca["Options"][key] = value
+    if not ca["Protocol"]:
         raise ValueError("the external-ca option needs a protocol= parameter")
-    if not authority["URL"]:
+    if not ca["URL"]:
         raise ValueError("the external-ca option needs a url= parameter")
-    return authority
+    return ca
 
 
-SETTINGS = (
+SETTINGS_FLAGS = (
     Flag("--cert-expiry duration", "Validity period for node certificates", shown="2160h0m0s"),
     Flag("--dispatcher-heartbeat duration", "Dispatcher heartbeat period", shown="5s"),
     Flag(
@@ -51,7 +51,7 @@ SETTINGS = (
 )
 
 
-_MEMBERS = {
+_SPEC_FIELD_BY_FLAG = {
     "task-history-limit": ("Orchestration", "TaskHistoryRetentionLimit"),
     "dispatcher-heartbeat": ("Dispatcher", "HeartbeatPeriod"),
     "cert-expiry": ("CAConfig", "NodeCertExpiry"),
@@ -64,6 +64,6 @@ _MEMBERS = {
 
 def apply_settings(spec: dict[str, Any], flags: Flags) -> None:
     """Write the values of the flags that were given into a swarm's spec."""
-    for name, (section, key) in _MEMBERS.items():
+    for name, (section, key) in _SPEC_FIELD_BY_FLAG.items():
         if flags.given(name):
             spec[section][key] = flags.value(name)

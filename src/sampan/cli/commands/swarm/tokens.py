@@ -8,7 +8,7 @@ from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
 
 ROLES = ("worker", "manager")
-ROTATED = ("WorkerToken", "ManagerToken", "ManagerUnlockKey")
+ROTATABLE_KEYS = ("WorkerToken", "ManagerToken", "ManagerUnlockKey")
 
 
 def format_join_command(client: Client, node_id: str, role: str) -> str:
@@ -34,15 +34,15 @@ def format_unlock_notice(key: str) -> str:
     )
 
 
-def update_swarm(client: Client, swarm: dict[str, Any], rotated: str = "") -> None:
+def update_swarm(client: Client, swarm: dict[str, Any], rotate: str = "") -> None:
     """Submit the swarm's spec; `rotate` optionally names one of `ROTATABLE_KEYS` to rotate."""
-    query = [(f"rotate{name}", str(name == rotated).lower()) for name in ROTATED]
+    query = [(f"rotate{name}", str(name == rotate).lower()) for name in ROTATABLE_KEYS]
     query.append(("version", str(swarm["Version"]["Index"])))
     client.post("/swarm/update", query, swarm["Spec"])
 
 
-def run_swarm_join_token(context: Context, flags: Flags, words: list[str]) -> None:
-    role = words[0]
+def run_swarm_join_token(context: Context, flags: Flags, args: list[str]) -> None:
+    role = args[0]
     client = context.client
     if role not in ROLES:
         raise Exit(1, f"unknown role {role}")
@@ -52,13 +52,13 @@ def run_swarm_join_token(context: Context, flags: Flags, words: list[str]) -> No
             context.out(f"Successfully rotated {role} join token.\n\n")
     if flags.on("quiet"):
         tokens = client.get("/swarm")["JoinTokens"]
-        context.say(tokens[role.capitalize()])
+        context.println(tokens[role.capitalize()])
         return
     node = client.get("/info")["Swarm"]["NodeID"]
     context.out(format_join_command(client, node, role))
 
 
-def run_swarm_unlock_key(context: Context, flags: Flags, _words: list[str]) -> None:
+def run_swarm_unlock_key(context: Context, flags: Flags, _args: list[str]) -> None:
     client = context.client
     if flags.on("rotate"):
         swarm = client.get("/swarm")
@@ -73,14 +73,14 @@ def run_swarm_unlock_key(context: Context, flags: Flags, _words: list[str]) -> N
     context.out(key + "\n" if flags.on("quiet") else format_unlock_notice(key))
 
 
-_QUIET = Flag("-q, --quiet", "Only display token")
+_QUIET_FLAG = Flag("-q, --quiet", "Only display token")
 JOIN_TOKEN = Command(
     run_swarm_join_token,
     "[OPTIONS] (worker|manager)",
-    flags=(_QUIET, Flag("--rotate", "Rotate join token")),
+    flags=(_QUIET_FLAG, Flag("--rotate", "Rotate join token")),
 )
 UNLOCK_KEY = Command(
     run_swarm_unlock_key,
     "[OPTIONS]",
-    flags=(_QUIET, Flag("--rotate", "Rotate unlock key")),
+    flags=(_QUIET_FLAG, Flag("--rotate", "Rotate unlock key")),
 )

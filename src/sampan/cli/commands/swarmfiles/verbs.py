@@ -4,7 +4,7 @@ import base64
 import sys
 
 from sampan.cli.command import Command, Exit
-from sampan.cli.commands.inspect import PRETTY_FLAGS, show_or_describe
+from sampan.cli.commands.inspect import PRETTY_FLAGS, print_objects_or_pretty
 from sampan.cli.context import Context
 from sampan.cli.each import for_each
 from sampan.cli.hints import Any
@@ -49,51 +49,51 @@ def format_file(item: dict[str, Any], kind: str) -> str:
     gap = " " * 8 if is_secret else " " * 12 + "\t"
     text += f"Created at:{gap}{format_utc(item['CreatedAt'])}\n"
     text += f"Updated at:{gap}{format_utc(item['UpdatedAt'])}\n"
-    for number, edition in enumerate(item.get("Editions") or ()):
+    for number, revision in enumerate(item.get("Editions") or ()):
         text += "" if number else "Editions:\n"
-        text += f" {edition['Number']}  {format_utc(edition['CreatedAt'])}\n"
+        text += f" {revision['Number']}  {format_utc(revision['CreatedAt'])}\n"
     if not is_secret:
         text += f"Data:\n{base64.b64decode(spec.get('Data', '')).decode(errors='replace')}\n"
     return text
 
 
-class SwarmFileVerbs:
+class SwarmFileCommands:
     """The subcommands of `secret` or `config`, as selected by `kind`."""
 
-    def __init__(self, name: str) -> None:
-        self.name = name
+    def __init__(self, kind: str) -> None:
+        self.name = kind
 
-    def path(self, name: str) -> str:
+    def make_path(self, name: str) -> str:
         """Return the API path of the named secret or config."""
         return f"/{self.name}s/{quote(name)}"
 
-    def create(self, context: Context, flags: Flags, words: list[str]) -> None:
+    def create(self, context: Context, flags: Flags, args: list[str]) -> None:
         """Create a secret or config from a file or stdin, and print its id."""
         driver = flags.text("driver")
-        if driver and len(words) > 1:
+        if driver and len(args) > 1:
             raise Exit(1, "when using secret driver secret data must be empty")
-        if len(words) < 2 and not driver:
+        if len(args) < 2 and not driver:
             raise Exit(1, f"{self.name} file is required")
-        body: dict[str, object] = {"Name": words[0], "Labels": flags.mapping("label")}
-        if len(words) > 1:
-            body["Data"] = base64.b64encode(_read_content(words[1])).decode()
+        body: dict[str, object] = {"Name": args[0], "Labels": flags.mapping("label")}
+        if len(args) > 1:
+            body["Data"] = base64.b64encode(_read_content(args[1])).decode()
         if driver:
             body["Driver"] = {"Name": driver}
         if template := flags.text("template-driver"):
             body["Templating"] = {"Name": template}
-        context.say(context.client.post(f"/{self.name}s/create", body=body)["ID"])
+        context.println(context.client.post(f"/{self.name}s/create", body=body)["ID"])
 
     def inspect(self, context: Context, flags: Flags, names: list[str]) -> int:
         """Print the details of the named secrets or configs."""
 
         def get(name: str) -> Any:
-            return context.client.get(self.path(name))
+            return context.client.get(self.make_path(name))
 
-        return show_or_describe(
+        return print_objects_or_pretty(
             context, flags, get, names, lambda document: format_file(document, self.name)
         )
 
-    def show_all(self, context: Context, flags: Flags, _words: list[str]) -> None:
+    def list_all(self, context: Context, flags: Flags, _args: list[str]) -> None:
         """List the secrets or configs, sorted by name."""
         query = encode_filters(flags.filters())
         items = context.client.get(f"/{self.name}s", query)
@@ -101,8 +101,8 @@ class SwarmFileVerbs:
         if flags.on("quiet"):
             context.out("".join(item["ID"] + "\n" for item in items))
             return
-        format_text = flags.text("format") or context.config.text(f"{self.name}Format")
-        context.out(self._make_listing().text(items, format_text))
+        format_text = flags.text("format") or context.config.get_string(f"{self.name}Format")
+        context.out(self._make_listing().render(items, format_text))
 
     def _make_listing(self) -> Listing:
         """Define the table of `secret ls` or `config ls`."""
@@ -123,17 +123,17 @@ class SwarmFileVerbs:
             fields.remove("Driver")
         return Listing(f"*{self.name}.{self.name}Context", columns, fields)
 
-    def update(self, context: Context, flags: Flags, words: list[str]) -> None:
+    def update(self, context: Context, flags: Flags, args: list[str]) -> None:
         """Give a secret or config new content from a file or stdin."""
-        data = base64.b64encode(_read_content(words[1])).decode()
-        self._change(context, flags, words[0], "new", {"Data": data})
+        data = base64.b64encode(_read_content(args[1])).decode()
+        self._update_content(context, flags, args[0], "new", {"Data": data})
 
-    def rollback(self, context: Context, flags: Flags, words: list[str]) -> None:
+    def rollback(self, context: Context, flags: Flags, args: list[str]) -> None:
         """Restore the previous content of a secret or config."""
-        self._change(context, flags, words[0], "previous", {})
+        self._update_content(context, flags, args[0], "previous", {})
 
-    def _change(
-        self, context: Context, flags: Flags, name: str, content: str, more: dict[str, str]
+    def _update_content(
+        self, context: Context, flags: Flags, name: str, content: str, overrides: dict[str, str]
     ) -> None:
         """Set a secret or config to its "new" or "previous" content, and print its name.
 
@@ -141,29 +141,33 @@ class SwarmFileVerbs:
         """
         if flags.on("restart") and flags.text("signal"):
             raise Exit(1, "--signal and --restart can't be used together")
-        held = context.client.get(self.path(name))
-        query = [("version", str(held["Version"]["Index"])), ("content", content)]
-        if then := "restart" if flags.on("restart") else flags.text("signal"):
-            query.append(("then", then))
-        context.client.post(self.path(held["ID"]) + "/update", query, body={**held["Spec"], **more})
-        context.say(name)
+        current = context.client.get(self.make_path(name))
+        query = [("version", str(current["Version"]["Index"])), ("content", content)]
+        if on_update := "restart" if flags.on("restart") else flags.text("signal"):
+            query.append(("then", on_update))
+        context.client.post(
+            self.make_path(current["ID"]) + "/update", query, body={**current["Spec"], **overrides}
+        )
+        context.println(name)
 
     def remove(self, context: Context, _flags: Flags, names: list[str]) -> int:
         """Remove the named secrets or configs."""
-        return for_each(context, names, lambda name: context.client.delete(self.path(name)) or name)
+        return for_each(
+            context, names, lambda name: context.client.delete(self.make_path(name)) or name
+        )
 
 
-_SECRET = SwarmFileVerbs("secret")
-_CONFIG = SwarmFileVerbs("config")
-_LABEL = Flag("-l, --label list", "Labels", check=parse_label)
-_TEMPLATE = Flag("--template-driver string", "Template driver")
-_LIST = (
+_SECRET = SwarmFileCommands("secret")
+_CONFIG = SwarmFileCommands("config")
+_LABEL_FLAG = Flag("-l, --label list", "Labels", check=parse_label)
+_TEMPLATE_FLAG = Flag("--template-driver string", "Template driver")
+_LIST_FLAGS = (
     Flag("-f, --filter filter", "Filter output based on conditions provided"),
     Flag("--format string", "Format output: table, json, or a Go template"),
     Flag("-q, --quiet", "Only display IDs"),
 )
 
-_THEN = (
+_ON_UPDATE_FLAGS = (
     Flag("--restart", "Replace the tasks that use it, following each service's update policy"),
     Flag("-s, --signal string", "Signal to send to its containers after the update"),
 )
@@ -171,18 +175,24 @@ _THEN = (
 SECRET_CREATE = Command(
     _SECRET.create,
     "[OPTIONS] SECRET [file|-]",
-    flags=(Flag("-d, --driver string", "Secret driver"), _LABEL, _TEMPLATE),
+    flags=(Flag("-d, --driver string", "Secret driver"), _LABEL_FLAG, _TEMPLATE_FLAG),
 )
 SECRET_INSPECT = Command(_SECRET.inspect, "[OPTIONS] SECRET [SECRET...]", flags=PRETTY_FLAGS)
-SECRET_LS = Command(_SECRET.show_all, "[OPTIONS]", flags=_LIST)
+SECRET_LS = Command(_SECRET.list_all, "[OPTIONS]", flags=_LIST_FLAGS)
 SECRET_RM = Command(_SECRET.remove, "SECRET [SECRET...]")
-CONFIG_CREATE = Command(_CONFIG.create, "[OPTIONS] CONFIG file|-", flags=(_LABEL, _TEMPLATE))
+CONFIG_CREATE = Command(
+    _CONFIG.create, "[OPTIONS] CONFIG file|-", flags=(_LABEL_FLAG, _TEMPLATE_FLAG)
+)
 CONFIG_INSPECT = Command(_CONFIG.inspect, "[OPTIONS] CONFIG [CONFIG...]", flags=PRETTY_FLAGS)
-CONFIG_LS = Command(_CONFIG.show_all, "[OPTIONS]", flags=_LIST)
+CONFIG_LS = Command(_CONFIG.list_all, "[OPTIONS]", flags=_LIST_FLAGS)
 CONFIG_RM = Command(_CONFIG.remove, "CONFIG [CONFIG...]")
-_UPDATE = "[OPTIONS] {} file|-"
-_ROLLBACK = "[OPTIONS] {}"
-SECRET_UPDATE = Command(_SECRET.update, _UPDATE.format("SECRET"), flags=_THEN)
-SECRET_ROLLBACK = Command(_SECRET.rollback, _ROLLBACK.format("SECRET"), flags=_THEN)
-CONFIG_UPDATE = Command(_CONFIG.update, _UPDATE.format("CONFIG"), flags=_THEN)
-CONFIG_ROLLBACK = Command(_CONFIG.rollback, _ROLLBACK.format("CONFIG"), flags=_THEN)
+_UPDATE_USAGE = "[OPTIONS] {} file|-"
+_ROLLBACK_USAGE = "[OPTIONS] {}"
+SECRET_UPDATE = Command(_SECRET.update, _UPDATE_USAGE.format("SECRET"), flags=_ON_UPDATE_FLAGS)
+SECRET_ROLLBACK = Command(
+    _SECRET.rollback, _ROLLBACK_USAGE.format("SECRET"), flags=_ON_UPDATE_FLAGS
+)
+CONFIG_UPDATE = Command(_CONFIG.update, _UPDATE_USAGE.format("CONFIG"), flags=_ON_UPDATE_FLAGS)
+CONFIG_ROLLBACK = Command(
+    _CONFIG.rollback, _ROLLBACK_USAGE.format("CONFIG"), flags=_ON_UPDATE_FLAGS
+)

@@ -7,14 +7,14 @@ from sampan.cli.commands.volumes import listing as volumes
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age, parse_seconds
-from sampan.cli.output import Listing, parse_template, render, unescape
+from sampan.cli.output import Listing, parse_template, render_template, unescape
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
 Usage = dict[str, Any]
 
 
-RUNNING = frozenset({"running", "paused", "restarting"})
+ACTIVE_STATES = frozenset({"running", "paused", "restarting"})
 SUMMARY_TYPE = "*formatter.diskUsageImagesContext"
 SUMMARY_FIELDS = ("Type", "TotalCount", "Active", "Size", "Reclaimable")
 IMAGE_FIELDS = "Repository Tag ID CreatedSince Size SharedSize UniqueSize Containers"
@@ -49,9 +49,13 @@ def _make_images_row(usage: Usage) -> list[str]:
 def _make_containers_row(usage: Usage) -> list[str]:
     entries = usage.get("Containers") or []
     total = sum(item.get("SizeRw") or 0 for item in entries)
-    free = sum(item.get("SizeRw") or 0 for item in entries if item.get("State") not in RUNNING)
-    active = sum(1 for item in entries if item.get("State") in RUNNING)
-    return _make_row("Containers", len(entries), active, total, _format_reclaimable(free, total))
+    reclaimable = sum(
+        item.get("SizeRw") or 0 for item in entries if item.get("State") not in ACTIVE_STATES
+    )
+    active = sum(1 for item in entries if item.get("State") in ACTIVE_STATES)
+    return _make_row(
+        "Containers", len(entries), active, total, _format_reclaimable(reclaimable, total)
+    )
 
 
 def _make_volumes_row(usage: Usage) -> list[str]:
@@ -59,9 +63,13 @@ def _make_volumes_row(usage: Usage) -> list[str]:
     sizes = [(item.get("UsageData") or {}).get("Size", 0) for item in entries]
     counts = [(item.get("UsageData") or {}).get("RefCount", 0) for item in entries]
     total = sum(size for size in sizes if size > 0) + usage.get("BindSnapshotsSize", 0)
-    free = sum(size for size, count in zip(sizes, counts, strict=True) if count == 0 and size > 0)
+    reclaimable = sum(
+        size for size, count in zip(sizes, counts, strict=True) if count == 0 and size > 0
+    )
     active = sum(1 for count in counts if count > 0)
-    return _make_row("Local Volumes", len(entries), active, total, _format_reclaimable(free, total))
+    return _make_row(
+        "Local Volumes", len(entries), active, total, _format_reclaimable(reclaimable, total)
+    )
 
 
 def _make_cache_row(usage: Usage) -> list[str]:
@@ -78,7 +86,8 @@ def _make_summary_listing() -> Listing:
     """Define the table of `system df`, with one row for each kind of object."""
     headings = ("TYPE", "TOTAL", "ACTIVE", "SIZE", "RECLAIMABLE")
     columns: dict[str, Any] = {
-        name: (headings[at], lambda row, at=at: row[at]) for at, name in enumerate(SUMMARY_FIELDS)
+        name: (headings[index], lambda row, index=index: row[index])
+        for index, name in enumerate(SUMMARY_FIELDS)
     }
     return Listing(SUMMARY_TYPE, columns, SUMMARY_FIELDS)
 
@@ -109,8 +118,8 @@ def _make_cache_listing() -> Listing:
 
 def _make_verbose_listings(*, full_ids: bool) -> dict[str, Listing]:
     """Define the four tables of `system df --verbose`, by section name."""
-    image = images.make_listing(full=full_ids)
-    container = containers.make_listing(full=full_ids)
+    image = images.make_listing(no_trunc=full_ids)
+    container = containers.make_listing(no_trunc=full_ids)
     return {
         "Images": Listing(image.type_name, image.columns, IMAGE_FIELDS.split()),
         "Containers": Listing(container.type_name, container.columns, CONTAINER_FIELDS.split()),
@@ -140,27 +149,27 @@ def _format_verbose_text(usage: Usage) -> str:
         "Volumes": "\nLocal Volumes space usage:\n\n",
         "BuildCache": f"\nBuild cache usage: {cache}\n\n",
     }
-    return "".join(titles[name] + listings[name].text(items[name]) for name in titles)
+    return "".join(titles[name] + listings[name].render(items[name]) for name in titles)
 
 
-def _render_verbose(usage: Usage, text: str) -> str:
+def _render_verbose(usage: Usage, format_text: str) -> str:
     """Render the detailed disk usage with a `--format` template, or as JSON."""
     from sampan.lib.gotemplate.values import TemplateRow
 
     listings = _make_verbose_listings(full_ids=True)
     items = _list_verbose_items(usage)
-    if text in {"json", "{{json .}}", "{{ json . }}"}:
+    if format_text in {"json", "{{json .}}", "{{ json . }}"}:
         rows = {
-            name: listing.text(items[name], "json").splitlines()
+            name: listing.render(items[name], "json").splitlines()
             for name, listing in listings.items()
         }
-        members = ",".join(f'"{name}":[{",".join(lines)}]' for name, lines in rows.items())
-        return "{" + members + ("}\n" if text == "json" else "}")
+        fields = ",".join(f'"{name}":[{",".join(lines)}]' for name, lines in rows.items())
+        return "{" + fields + ("}\n" if format_text == "json" else "}")
     records: dict[str, object] = {
         name: [TemplateRow(listing.type_name, listing.columns, item) for item in items[name]]
         for name, listing in listings.items()
     }
-    return render(parse_template(unescape(text)), records)
+    return render_template(parse_template(unescape(format_text)), records)
 
 
 def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -180,7 +189,7 @@ def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> None
     if not format_text and (trash := (context.client.find("/trash") or {}).get("Items")):
         total = sum(item["Size"] for item in trash)
         rows.append(_make_row("Trash", len(trash), 0, total, _format_reclaimable(total, total)))
-    context.out(_make_summary_listing().text(rows, format_text))
+    context.out(_make_summary_listing().render(rows, format_text))
 
 
 DF = Command(

@@ -19,13 +19,13 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.client.exchange import SocketStream
 
-CHUNK = 65536
+CHUNK_BYTES = 65536
 
 
 def _send_input(stream: SocketStream) -> None:
     """Copy stdin to the stream, then close the stream's sending side."""
     try:
-        while data := os.read(0, CHUNK):
+        while data := os.read(0, CHUNK_BYTES):
             stream.sendall(data)
     except OSError:
         return  # the engine disconnected, which the reader also detects
@@ -33,10 +33,10 @@ def _send_input(stream: SocketStream) -> None:
 
 
 def run_system_dial_stdio(context: Context, _flags: Flags, _arguments: list[str]) -> int:
-    stream = dial(context.find_endpoint())
+    stream = dial(context.get_endpoint())
     _thread.start_new_thread(_send_input, (stream,))
     try:
-        while data := stream.recv(CHUNK):
+        while data := stream.recv(CHUNK_BYTES):
             write_all(1, data)
     except OSError:
         return 1

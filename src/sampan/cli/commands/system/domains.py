@@ -13,7 +13,7 @@ from sampan.lib.labels import DOMAIN_LOGIN
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text
 
-_LONGEST_PASSWORD = 72  # bcrypt ignores the rest
+_MAX_PASSWORD_BYTES = 72  # bcrypt ignores the rest
 
 
 def _format_targets(item: dict[str, Any]) -> str:
@@ -47,9 +47,9 @@ def run_domains(context: Context, flags: Flags, _arguments: list[str]) -> None:
     listing = Listing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
     rows = context.client.get("/sampan/domains")
     if flags.on("quiet"):
-        context.out(listing.text([row for row in rows if row["Name"]], "{{.Name}}"))
+        context.out(listing.render([row for row in rows if row["Name"]], "{{.Name}}"))
     else:
-        context.out(listing.text(rows, flags.text("format")))
+        context.out(listing.render(rows, flags.text("format")))
     if rows and rows[0].get("Notice"):
         context.err(f"Note: {rows[0]['Notice']}.\n")
 
@@ -62,10 +62,10 @@ def run_password(context: Context, _flags: Flags, users: list[str]) -> None:
     if not USER_NAME.fullmatch(users[0]):
         raise Exit(1, "a username may contain only letters, digits and the characters _ . @ + -")
     password = _read_password()
-    if not 0 < len(password.encode()) <= _LONGEST_PASSWORD or not password.isprintable():
-        raise Exit(1, f"a password must be one line of 1 to {_LONGEST_PASSWORD} bytes")
+    if not 0 < len(password.encode()) <= _MAX_PASSWORD_BYTES or not password.isprintable():
+        raise Exit(1, f"a password must be one line of 1 to {_MAX_PASSWORD_BYTES} bytes")
     login = tidy_login(f"{users[0]}:{hash_password(password)}")
-    context.say(f"{DOMAIN_LOGIN}={login}")
+    context.println(f"{DOMAIN_LOGIN}={login}")
 
 
 def _read_password() -> str:
@@ -87,7 +87,7 @@ def run_release(context: Context, _flags: Flags, paths: list[str]) -> None:
     """Unblock a protected path whose container was removed."""
     context.client.require(features.DOMAIN_ROUTES, "domains release")
     context.client.delete("/sampan/domains/guarded", [("path", paths[0])])
-    context.say(paths[0])
+    context.println(paths[0])
 
 
 DOMAINS = Command(

@@ -7,7 +7,7 @@ import time
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
-from sampan.cli.output import TEMPLATE_STATUS, render, unescape
+from sampan.cli.output import TEMPLATE_STATUS, render_template, unescape
 from sampan.client.api import encode_filters
 from sampan.errors import InvalidArgument
 from sampan.lib.features import RECORDER
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from sampan.lib.gotemplate.template import Template
 
 # An event's Go field names, mapped to their JSON names.
-FIELDS = {
+JSON_NAME_BY_GO_FIELD = {
     "Status": "status",
     "ID": "id",
     "From": "from",
@@ -28,7 +28,7 @@ FIELDS = {
     "TimeNano": "timeNano",
     "Who": "who",
 }
-_ABSENT = {"status": "", "id": "", "from": ""}
+_LEGACY_FIELD_DEFAULTS = {"status": "", "id": "", "from": ""}
 
 
 def parse_time_flag(text: str) -> str:
@@ -43,19 +43,19 @@ def parse_time_flag(text: str) -> str:
     if not text or text.replace(".", "", 1).isdecimal():
         return text
     try:
-        moment = now_ns() - parse_duration_ns(text, {**UNITS_NS, "d": 24 * UNITS_NS["h"]})
+        timestamp_ns = now_ns() - parse_duration_ns(text, {**UNITS_NS, "d": 24 * UNITS_NS["h"]})
     except ValueError:
         pass
     else:
-        return str(moment // NANOS)
+        return str(timestamp_ns // NANOS)
     try:
         seconds, nanos = divmod(parse_ns(text, local=True), NANOS)
     except ValueError:
-        return _parse_written_moment(text)
+        return _parse_human_time(text)
     return f"{seconds}.{nanos:09d}"
 
 
-def _parse_written_moment(text: str) -> str:
+def _parse_human_time(text: str) -> str:
     """Convert a duration in label syntax, or a time as `why` prints it, to Unix seconds."""
     import time
 
@@ -68,10 +68,10 @@ def _parse_written_moment(text: str) -> str:
         raise InvalidArgument(message, hint=MOMENT_FORMS) from None
 
 
-def read_times(flags: Flags) -> list[tuple[str, str]]:
+def read_time_query(flags: Flags) -> list[tuple[str, str]]:
     """Return `--since` and `--until` as parameters of a query, if they are given."""
-    given = filter(flags.text, ("since", "until"))
-    return [(name, parse_time_flag(flags.text(name))) for name in given]
+    names = filter(flags.text, ("since", "until"))
+    return [(name, parse_time_flag(flags.text(name))) for name in names]
 
 
 def _format_local_time(event: dict[str, Any]) -> str:
@@ -85,10 +85,10 @@ def _format_local_time(event: dict[str, Any]) -> str:
 
 def _format_line(event: dict[str, Any]) -> str:
     attributes = event["Actor"].get("Attributes") or {}
-    shown = ", ".join(f"{key}={attributes[key]}" for key in sorted(attributes))
+    pairs = ", ".join(f"{key}={attributes[key]}" for key in sorted(attributes))
     line = f"{_format_local_time(event)} {event['Type']} {event['Action']} {event['Actor']['ID']}"
     line += f" by {event['who']}" if event.get("who") else ""
-    return f"{line} ({shown})" if shown else line
+    return f"{line} ({pairs})" if pairs else line
 
 
 def _parse_format(text: str) -> Template | None:
@@ -108,13 +108,13 @@ def _to_go_struct(event: dict[str, Any]) -> object:
     from sampan.lib.gotemplate.values import GoStruct
 
     actor = event["Actor"]
-    members = {**event, "Actor": GoStruct({"Attributes": {}, **actor})}
-    spelled = {go: members.get(name, "") for go, name in FIELDS.items()}
-    return GoStruct(members, {**_ABSENT, **spelled})
+    fields = {**event, "Actor": GoStruct({"Attributes": {}, **actor})}
+    go_fields = {go: fields.get(name, "") for go, name in JSON_NAME_BY_GO_FIELD.items()}
+    return GoStruct(fields, {**_LEGACY_FIELD_DEFAULTS, **go_fields})
 
 
 def run_events(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    query = read_times(flags) + encode_filters(flags.filters())
+    query = read_time_query(flags) + encode_filters(flags.filters())
     if flags.on("who"):
         context.client.require(RECORDER, "events --who")
         query.append(("who", "1"))
@@ -123,9 +123,9 @@ def run_events(context: Context, flags: Flags, _arguments: list[str]) -> None:
     response = context.client.call("GET", "/events", query=query)
     for event in context.client.objects(response):
         if template is not None:
-            context.say(render(template, _to_go_struct(event)))
+            context.println(render_template(template, _to_go_struct(event)))
         else:
-            context.say(encode(event) if format_text else _format_line(event))
+            context.println(encode(event) if format_text else _format_line(event))
 
 
 EVENTS = Command(

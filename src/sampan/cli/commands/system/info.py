@@ -20,7 +20,7 @@ def _format_line(label: str, value: object, indent: int = 1) -> str:
     return " " * indent + f"{label}: {value}".rstrip() + "\n"
 
 
-def _format_present(info: Info, *fields: tuple[str, str]) -> str:
+def _format_set_fields(info: Info, *fields: tuple[str, str]) -> str:
     """Format a line for each (label, key) field that has a value in `info`."""
     return "".join(_format_line(label, info[key]) for label, key in fields if info.get(key))
 
@@ -37,12 +37,14 @@ def _format_counts(info: Info) -> str:
 
 
 def _format_drivers(info: Info) -> str:
-    text = _format_present(info, ("Server Version", "ServerVersion"), ("Storage Driver", "Driver"))
+    text = _format_set_fields(
+        info, ("Server Version", "ServerVersion"), ("Storage Driver", "Driver")
+    )
     for pair in info.get("DriverStatus") or ():
         text += _format_line(str(pair[0]), pair[1], 2)
     for pair in info.get("SystemStatus") or ():
         text += _format_line(str(pair[0]), pair[1])
-    text += _format_present(
+    text += _format_set_fields(
         info,
         ("Logging Driver", "LoggingDriver"),
         ("Cgroup Driver", "CgroupDriver"),
@@ -55,7 +57,7 @@ def _format_drivers(info: Info) -> str:
             text += _format_line(kind, " ".join(names), 2)
     if info.get("CDISpecDirs"):
         text += " CDI spec directories:\n"
-        text += "".join(f"  {folder}\n" for folder in info["CDISpecDirs"])
+        text += "".join(f"  {directory}\n" for directory in info["CDISpecDirs"])
     if devices := info.get("DiscoveredDevices"):
         text += " Discovered Devices:\n"
         text += "".join(_format_line(device["Source"], device["ID"], 2) for device in devices)
@@ -90,9 +92,9 @@ def _format_cluster(cluster: Info) -> str:
     spec = cluster.get("Spec") or {}
     orchestration = spec.get("Orchestration") or {}
     raft = spec.get("Raft") or {}
-    beat_ns = (spec.get("Dispatcher") or {}).get("HeartbeatPeriod", 0)
-    authority = spec.get("CAConfig") or {}
-    locks = (spec.get("EncryptionConfig") or {}).get("AutoLockManagers")
+    heartbeat_ns = (spec.get("Dispatcher") or {}).get("HeartbeatPeriod", 0)
+    ca_config = spec.get("CAConfig") or {}
+    autolock = (spec.get("EncryptionConfig") or {}).get("AutoLockManagers")
     lines: list[tuple[str, object, int]] = [
         ("Default Address Pool", "  ".join(cluster.get("DefaultAddrPool") or ()), 2),
         ("SubnetSize", cluster.get("SubnetSize", 0), 2),
@@ -105,11 +107,11 @@ def _format_cluster(cluster: Info) -> str:
         ("Heartbeat Tick", raft.get("HeartbeatTick", 0), 3),
         ("Election Tick", raft.get("ElectionTick", 0), 3),
         ("Dispatcher", "", 2),
-        ("Heartbeat Period", human_duration(beat_ns / 1e9), 3),
+        ("Heartbeat Period", human_duration(heartbeat_ns / 1e9), 3),
         ("CA Configuration", "", 2),
-        ("Expiry Duration", human_duration(authority.get("NodeCertExpiry", 0) / 1e9), 3),
-        ("Force Rotate", authority.get("ForceRotate", 0), 3),
-        ("Autolock Managers", format_bool(locks), 2),
+        ("Expiry Duration", human_duration(ca_config.get("NodeCertExpiry", 0) / 1e9), 3),
+        ("Force Rotate", ca_config.get("ForceRotate", 0), 3),
+        ("Autolock Managers", format_bool(autolock), 2),
         ("Root Rotation In Progress", format_bool(cluster.get("RootRotationInProgress")), 2),
     ]
     return "".join(_format_line(label, value, indent) for label, value, indent in lines)
@@ -120,7 +122,7 @@ def _format_runtimes(info: Info) -> str:
     if info.get("Runtimes"):
         text += _format_line("Runtimes", " ".join(sorted(info["Runtimes"])))
         text += _format_line("Default Runtime", info.get("DefaultRuntime", ""))
-    text += _format_present(info, ("Init Binary", "InitBinary"))
+    text += _format_set_fields(info, ("Init Binary", "InitBinary"))
     for label, key in (
         ("containerd version", "ContainerdCommit"),
         ("runc version", "RuncCommit"),
@@ -148,10 +150,10 @@ def _format_security(info: Info) -> str:
     return text
 
 
-def _format_machine(info: Info) -> str:
+def _format_host(info: Info) -> str:
     """Format the host's lines of `info`: system, resources, debug state and proxies."""
 
-    text = _format_present(
+    text = _format_set_fields(
         info,
         ("Kernel Version", "KernelVersion"),
         ("Operating System", "OperatingSystem"),
@@ -160,7 +162,7 @@ def _format_machine(info: Info) -> str:
     )
     text += _format_line("CPUs", info.get("NCPU", 0))
     text += _format_line("Total Memory", binary_size(info.get("MemTotal", 0)))
-    text += _format_present(
+    text += _format_set_fields(
         info, ("Name", "Name"), ("ID", "ID"), ("Docker Root Dir", "DockerRootDir")
     )
     text += _format_line("Debug Mode", format_bool(info.get("Debug")))
@@ -169,7 +171,7 @@ def _format_machine(info: Info) -> str:
         text += _format_line("Goroutines", info.get("NGoroutines", 0), 2)
         text += _format_line("System Time", info.get("SystemTime", ""), 2)
         text += _format_line("EventsListeners", info.get("NEventsListener", 0), 2)
-    return text + _format_present(
+    return text + _format_set_fields(
         info, ("HTTP Proxy", "HttpProxy"), ("HTTPS Proxy", "HttpsProxy"), ("No Proxy", "NoProxy")
     )
 
@@ -209,7 +211,7 @@ def format_server(info: Info) -> str:
         + _format_swarm(info)
         + _format_runtimes(info)
         + _format_security(info)
-        + _format_machine(info)
+        + _format_host(info)
         + _format_registries(info)
     )
 
@@ -217,7 +219,7 @@ def format_server(info: Info) -> str:
 def _describe_client(context: Context) -> dict[str, Any]:
     return {
         "Version": get_version(),
-        "Context": context.engine_name,
+        "Context": context.context_name,
         "Debug": context.debug,
         "Plugins": [],
     }

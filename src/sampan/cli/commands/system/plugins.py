@@ -20,7 +20,7 @@ def run_plugin_ls(context: Context, flags: Flags, _arguments: list[str]) -> None
     }
     format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
     context.out(
-        Listing("*plugin.pluginContext", columns, tuple(columns)).text(plugins, format_text)
+        Listing("*plugin.pluginContext", columns, tuple(columns)).render(plugins, format_text)
     )
 
 

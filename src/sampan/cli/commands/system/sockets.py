@@ -9,7 +9,7 @@ from sampan.client.exchange import quote
 from sampan.lib.features import RESTRICTED_SOCKETS
 from sampan.lib.text.flags import Flag, Flags
 
-_PATH = "/sampan/sockets"
+_SOCKETS_PATH = "/sampan/sockets"
 _COLUMNS: dict[str, Any] = {
     "Name": ("NAME", lambda item: item["Name"]),
     "Level": ("LEVEL", lambda item: item["Level"]),
@@ -22,20 +22,22 @@ def run_create(context: Context, flags: Flags, names: list[str]) -> None:
     if not flags.text("for"):
         raise Exit(1, "specify the access level: --for discover, watch or restart")
     context.client.require(RESTRICTED_SOCKETS, "socket create")
-    asked = {"Name": names[0], "Level": flags.text("for"), "Group": flags.text("group")}
-    context.out(f"{context.client.post(_PATH, body=asked)['Path']}\n")
+    body = {"Name": names[0], "Level": flags.text("for"), "Group": flags.text("group")}
+    context.out(f"{context.client.post(_SOCKETS_PATH, body=body)['Path']}\n")
 
 
 def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.client.require(RESTRICTED_SOCKETS, "socket ls")
     format_text = "{{.Name}}" if flags.on("quiet") else flags.text("format")
     listing = Listing("*formatter.socketContext", _COLUMNS, tuple(_COLUMNS))
-    context.out(listing.text(context.client.get(_PATH), format_text))
+    context.out(listing.render(context.client.get(_SOCKETS_PATH), format_text))
 
 
 def run_rm(context: Context, _flags: Flags, names: list[str]) -> int:
     context.client.require(RESTRICTED_SOCKETS, "socket rm")
-    return for_each(context, names, lambda name: context.client.delete(f"{_PATH}/{quote(name)}"))
+    return for_each(
+        context, names, lambda name: context.client.delete(f"{_SOCKETS_PATH}/{quote(name)}")
+    )
 
 
 CREATE = Command(

@@ -25,34 +25,34 @@ def _describe_client(context: Context, server: dict[str, Any] | None) -> dict[st
 
     from sampan.lib import provenance
 
-    used = context.client.version or API_VERSION
+    api_version = context.client.version or API_VERSION
     if server and server.get("ApiVersion"):
-        used = min(used, server["ApiVersion"], key=_parse_version)
+        api_version = min(api_version, server["ApiVersion"], key=_parse_version)
     machine = os.uname().machine
     return {
         "Version": get_version(),
-        "ApiVersion": used,
+        "ApiVersion": api_version,
         "DefaultAPIVersion": API_VERSION,
         "PythonVersion": platform.python_version(),
         "GitCommit": provenance.read_commit(),
         "BuildTime": _format_build_time(provenance.read_build_time()),
         "Os": "linux",
         "Arch": {"x86_64": "amd64", "aarch64": "arm64"}.get(machine, machine),
-        "Context": context.engine_name,
+        "Context": context.context_name,
     }
 
 
-def _format_build_time(moment: str) -> str:
+def _format_build_time(timestamp: str) -> str:
     """Format a time like "Wed Nov 22 08:27:20 2026"; other text is returned unchanged."""
     from datetime import UTC, datetime
 
     from sampan.lib.go import gotime
 
     try:
-        seconds = gotime.parse_ns(moment) // NANOS
+        seconds = gotime.parse_ns(timestamp) // NANOS
     except ValueError:
-        return moment
-    return f"{datetime.fromtimestamp(seconds, UTC):%a %b %e %H:%M:%S %Y}" if seconds else moment
+        return timestamp
+    return f"{datetime.fromtimestamp(seconds, UTC):%a %b %e %H:%M:%S %Y}" if seconds else timestamp
 
 
 def _format_line(label: str, value: object, indent: int) -> str:
@@ -60,9 +60,9 @@ def _format_line(label: str, value: object, indent: int) -> str:
 
 
 def _format_client(client: dict[str, Any]) -> str:
-    used = client["ApiVersion"]
+    api_version = client["ApiVersion"]
     default = client["DefaultAPIVersion"]
-    api = used if used == default else f"{used} (downgraded from {default})"
+    api = api_version if api_version == default else f"{api_version} (downgraded from {default})"
     return (
         "Client: Sampan\n"
         + _format_line("Version", client["Version"], 1)
@@ -78,9 +78,11 @@ def _format_client(client: dict[str, Any]) -> str:
 def _format_component(name: str, version: str, details: dict[str, Any]) -> str:
     lines = [f" {name}:\n", _format_line("Version", version, 2)]
     if "ApiVersion" in details:
-        least = details.get("MinAPIVersion", "")
+        min_version = details.get("MinAPIVersion", "")
         lines.append(
-            _format_line("API version", f"{details['ApiVersion']} (minimum version {least})", 2)
+            _format_line(
+                "API version", f"{details['ApiVersion']} (minimum version {min_version})", 2
+            )
         )
     for label, key in (
         ("Go version", "GoVersion"),
@@ -123,11 +125,11 @@ def run_version(context: Context, flags: Flags, _arguments: list[str]) -> None:
         failure = error.message
     client = _describe_client(context, server)
     format_text = flags.text("format")
-    both = {"Client": client, "Server": server}
+    versions = {"Client": client, "Server": server}
     if format_text == "json":
-        context.out(encode(both) + "\n")
+        context.out(encode(versions) + "\n")
     elif format_text:
-        context.out(render_document(both, format_text, name="version") + "\n")
+        context.out(render_document(versions, format_text, name="version") + "\n")
     else:
         context.out(_format_client(client) + (_format_server(server) if server else ""))
     if failure:

@@ -2,7 +2,7 @@
 
 import sys
 
-from sampan.cli.archive import open_input, pieces, save_body
+from sampan.cli.archive import open_input, read_chunks, save_body
 from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any, Iterator
@@ -15,7 +15,7 @@ from sampan.lib.labels import COMPOSE
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
-_SNAPSHOTS: Columns = {
+_SNAPSHOT_COLUMNS: Columns = {
     "Name": ("SNAPSHOT", lambda row: row["Name"]),
     "CreatedAt": ("CREATED", lambda row: format_date(parse_seconds(row["CreatedAt"]))),
     "Size": ("SIZE", lambda row: human_size(row["Size"])),
@@ -26,13 +26,15 @@ def _make_query(flags: Flags, **values: str) -> list[tuple[str, str]]:
     return [*values.items(), ("pause", "1" if flags.on("pause") else "0")]
 
 
-def _copy(context: Context, volume: str, verb: str, query: list[tuple[str, str]]) -> int:
+def _run_copy_operation(
+    context: Context, volume: str, operation: str, query: list[tuple[str, str]]
+) -> int:
     """Run a volume operation on the engine, and print the result's name and warnings.
 
     Shows a progress bar on a terminal. Raises Exit if the operation fails or the stream is
     truncated.
     """
-    response = context.client.post_raw(f"/volumes/{quote(volume)}/{verb}", query)
+    response = context.client.post_raw(f"/volumes/{quote(volume)}/{operation}", query)
     result: dict[str, Any] = {}
 
     def read() -> Iterator[dict[str, Any]]:
@@ -45,13 +47,13 @@ def _copy(context: Context, volume: str, verb: str, query: list[tuple[str, str]]
         raise Exit(1, "the engine stopped before the copy was finished")
     for warning in result["Warnings"]:
         context.err(f"WARNING: {warning}\n")
-    context.say(result["Name"])
+    context.println(result["Name"])
     return 0
 
 
-def run_snapshot(context: Context, flags: Flags, words: list[str]) -> int:
+def run_snapshot(context: Context, flags: Flags, args: list[str]) -> int:
     """Create a volume snapshot, list snapshots with --list, or delete one with --rm."""
-    volume, name = (*words, "")[:2]
+    volume, name = (*args, "")[:2]
     path = f"/volumes/{quote(volume)}/snapshots"
     if flags.given("format") and not flags.on("list"):
         raise Exit(1, "--format needs --list")
@@ -59,40 +61,44 @@ def run_snapshot(context: Context, flags: Flags, words: list[str]) -> int:
         if not name or flags.on("list"):
             raise Exit(1, "--rm takes a volume and the name of a snapshot, and no --list")
         context.client.post(f"{path}/remove", [("snapshot", name)])
-        context.say(name)
+        context.println(name)
     elif flags.on("list"):
         snapshots = context.client.post(f"{path}/list", [("all", "1")])
-        listing = Listing("*formatter.snapshotContext", _SNAPSHOTS, tuple(_SNAPSHOTS))
-        context.out(listing.text(snapshots, flags.text("format")))
+        listing = Listing("*formatter.snapshotContext", _SNAPSHOT_COLUMNS, tuple(_SNAPSHOT_COLUMNS))
+        context.out(listing.render(snapshots, flags.text("format")))
     else:
-        return _copy(context, volume, "snapshots/create", _make_query(flags, snapshot=name))
+        return _run_copy_operation(
+            context, volume, "snapshots/create", _make_query(flags, snapshot=name)
+        )
     return 0
 
 
-def run_rollback(context: Context, _flags: Flags, words: list[str]) -> int:
+def run_rollback(context: Context, _flags: Flags, args: list[str]) -> int:
     """Restore a volume's data from the named snapshot, or from its latest snapshot."""
-    return _copy(context, words[0], "rollback", [("snapshot", name) for name in words[1:]])
+    return _run_copy_operation(
+        context, args[0], "rollback", [("snapshot", name) for name in args[1:]]
+    )
 
 
-def run_clone(context: Context, flags: Flags, words: list[str]) -> int:
-    query = _make_query(flags, to=words[1], snapshot=flags.text("snapshot"))
+def run_clone(context: Context, flags: Flags, args: list[str]) -> int:
+    query = _make_query(flags, to=args[1], snapshot=flags.text("snapshot"))
     if context.client.has(features.DOMAINS):
-        _warn_of_site_files(context, words[0])
-    return _copy(context, words[0], "clone", query)
+        _warn_of_caddy_files(context, args[0])
+    return _run_copy_operation(context, args[0], "clone", query)
 
 
-def _warn_of_site_files(context: Context, volume: str) -> None:
+def _warn_of_caddy_files(context: Context, volume: str) -> None:
     """Warn about Caddy files that may restrict access to a volume's data but not to its clone."""
     containers = context.client.get("/containers/json", [("all", "1")])
-    groups = {container["Names"][0][1:]: _get_group(container) for container in containers}
-    using = {
-        _get_group(container)
+    groups = {container["Names"][0][1:]: _get_project_or_id(container) for container in containers}
+    volume_users = {
+        _get_project_or_id(container)
         for container in containers
         if any(mount.get("Name") == volume for mount in container["Mounts"])
     }
     sites = {}
-    for row in context.client.get("/sampan/domains") if using else ():
-        if any(groups.get(target["Container"]) in using for target in row["Targets"]):
+    for row in context.client.get("/sampan/domains") if volume_users else ():
+        if any(groups.get(target["Container"]) in volume_users for target in row["Targets"]):
             sites.update(dict.fromkeys(row.get("Files", ()), row["Name"]))
     for path, name in sites.items():
         if path.lower().endswith(".caddy"):
@@ -100,32 +106,32 @@ def _warn_of_site_files(context: Context, volume: str) -> None:
             context.err(f"WARNING: {path} applies only to {name}; {advice}\n")
 
 
-def _get_group(container: dict[str, Any]) -> str:
+def _get_project_or_id(container: dict[str, Any]) -> str:
     """Return a container's Compose project, or else its id."""
     return str(container["Labels"].get(f"{COMPOSE}project") or container["Id"])
 
 
-def run_rename(context: Context, _flags: Flags, words: list[str]) -> None:
-    context.client.post(f"/volumes/{quote(words[0])}/rename", [("to", words[1])])
+def run_rename(context: Context, _flags: Flags, args: list[str]) -> None:
+    context.client.post(f"/volumes/{quote(args[0])}/rename", [("to", args[1])])
 
 
-def run_export(context: Context, flags: Flags, words: list[str]) -> None:
+def run_export(context: Context, flags: Flags, args: list[str]) -> None:
     target = flags.text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
-    path = f"/volumes/{quote(words[0])}/export"
+    path = f"/volumes/{quote(args[0])}/export"
     save_body(context.client.post_raw(path, _make_query(flags)), target)
 
 
-def run_import(context: Context, _flags: Flags, words: list[str]) -> None:
-    path = f"/volumes/{quote(words[0])}/import"
+def run_import(context: Context, _flags: Flags, args: list[str]) -> None:
+    path = f"/volumes/{quote(args[0])}/import"
     headers = {"Content-Type": "application/x-tar"}
-    with open_input(words[1]) as file:
-        context.client.call("POST", path, headers=headers, body=pieces(file)).read()
-    context.say(words[0])
+    with open_input(args[1]) as file:
+        context.client.call("POST", path, headers=headers, body=read_chunks(file)).read()
+    context.println(args[0])
 
 
-_PAUSE = Flag("--pause", "Pause containers that write to the volume during the copy")
+_PAUSE_FLAG = Flag("--pause", "Pause containers that write to the volume during the copy")
 
 SNAPSHOT = Command(
     run_snapshot,
@@ -133,7 +139,7 @@ SNAPSHOT = Command(
     flags=(
         LIST_FORMAT,
         Flag("-l, --list", "List the volume's snapshots"),
-        _PAUSE,
+        _PAUSE_FLAG,
         Flag("--rm", "Delete the snapshot"),
     ),
 )
@@ -141,12 +147,12 @@ ROLLBACK = Command(run_rollback, "VOLUME [SNAPSHOT]")
 CLONE = Command(
     run_clone,
     "[OPTIONS] VOLUME NEW_VOLUME",
-    flags=(_PAUSE, Flag("--snapshot string", "Copy this snapshot of the volume")),
+    flags=(_PAUSE_FLAG, Flag("--snapshot string", "Copy this snapshot of the volume")),
 )
 RENAME = Command(run_rename, "VOLUME NEW_NAME")
 EXPORT = Command(
     run_export,
     "[OPTIONS] VOLUME",
-    flags=(Flag("-o, --output string", "Write to a file, instead of STDOUT"), _PAUSE),
+    flags=(Flag("-o, --output string", "Write to a file, instead of STDOUT"), _PAUSE_FLAG),
 )
 IMPORT = Command(run_import, "VOLUME file|-")

@@ -45,7 +45,7 @@ def run_volume_ls(context: Context, flags: Flags, _arguments: list[str]) -> None
     query = encode_filters(flags.filters())
     volumes = context.client.get("/volumes", query).get("Volumes") or []
     volumes.sort(key=lambda volume: make_natural_key(volume["Name"]))
-    make_listing().show(context, flags, volumes, "volumesFormat")
+    make_listing().print_items(context, flags, volumes, "volumesFormat")
 
 
 LS = Command(

@@ -11,7 +11,7 @@ from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import human_size
 
 
-def ask_engine(context: Context, path: str, query: list[tuple[str, str]] | None = None) -> Any:
+def call_trash_api(context: Context, path: str, query: list[tuple[str, str]] | None = None) -> Any:
     """Call a trash route, print its warnings, and return the response.
 
     Sends GET if `query` is None, otherwise POST. Raises Exit if the engine has no trash.
@@ -43,7 +43,7 @@ def _print_restored(context: Context, report: dict[str, Any]) -> None:
 
 
 def run_undo(context: Context, _flags: Flags, _arguments: list[str]) -> None:
-    _print_restored(context, ask_engine(context, "/trash/undo", []))
+    _print_restored(context, call_trash_api(context, "/trash/undo", []))
 
 
 def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> None:
@@ -51,7 +51,7 @@ def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> None:
         context.client.require(TRASH_REPLACE, "trash restore --replace")
     query = [*(("name", name) for name in names), ("as", flags.text("as"))]
     query.append(("replace", "1" if flags.on("replace") else "0"))
-    _print_restored(context, ask_engine(context, "/trash/restore", query))
+    _print_restored(context, call_trash_api(context, "/trash/restore", query))
 
 
 def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -67,13 +67,15 @@ def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     listing = Listing(
         "*formatter.trashContext", columns, ("ID", "Type", "Name", "RemovedAt", "Size")
     )
-    context.out(listing.text(ask_engine(context, "/trash")["Items"], format_text))
+    context.out(listing.render(call_trash_api(context, "/trash")["Items"], format_text))
 
 
 def run_trash_empty(context: Context, flags: Flags, names: list[str]) -> None:
-    what = ", ".join(names) or "everything in the trash"
-    if flags.on("force") or context.confirm(f"WARNING! This will permanently delete {what}."):
-        items = ask_engine(context, "/trash/empty", [("name", name) for name in names])["Items"]
+    description = ", ".join(names) or "everything in the trash"
+    if flags.on("force") or context.confirm(
+        f"WARNING! This will permanently delete {description}."
+    ):
+        items = call_trash_api(context, "/trash/empty", [("name", name) for name in names])["Items"]
         context.out(f"Total reclaimed space: {human_size(sum(entry['Size'] for entry in items))}\n")
 
 

@@ -32,8 +32,8 @@ def run_volume_rm(context: Context, flags: Flags, names: list[str]) -> int:
 def run_volume_send(context: Context, _flags: Flags, names: list[str]) -> None:
     """Copy a volume to another node of the swarm."""
     volume, node = names
-    sent = context.client.post(f"/volumes/{quote(volume)}/send", [("node", node)])
-    context.out(f"{volume} copied to {sent['Node']}\n")
+    response = context.client.post(f"/volumes/{quote(volume)}/send", [("node", node)])
+    context.out(f"{volume} copied to {response['Node']}\n")
 
 
 CREATE = Command(

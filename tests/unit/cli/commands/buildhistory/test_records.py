@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.buildhistory.records import format_duration, read_filter
+from sampan.cli.commands.buildhistory.records import format_duration, parse_filter
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.units import NANOS
 from sampan.wire.buildkit.common import Code, Status, timestamp
@@ -20,19 +20,19 @@ def record(**more):
 def test_a_filter_chooses_records():
     fitting = "ref=bcd status=completed duration>4s startedAt<30s startedAt>2020-01-01T00:00:00Z"
     others = "ref!=abcdef status!=completed duration<=4s completedAt>=10s repository=a/shop"
-    matching = [text for text in f"{fitting} {others}".split() if read_filter(text)(record())]
+    matching = [text for text in f"{fitting} {others}".split() if parse_filter(text)(record())]
     assert matching == fitting.split()
 
 
 def test_statuses_tell_failures_from_cancelled_builds():
-    assert read_filter("status=error")(record(error=Status(Code.UNKNOWN, "no")))
-    assert read_filter("status=canceled")(record(error=Status(Code.CANCELLED, "no")))
-    assert read_filter("status=running")(HistoryRecord(Ref="a"))
+    assert parse_filter("status=error")(record(error=Status(Code.UNKNOWN, "no")))
+    assert parse_filter("status=canceled")(record(error=Status(Code.CANCELLED, "no")))
+    assert parse_filter("status=running")(HistoryRecord(Ref="a"))
 
 
 def test_a_repository_is_part_of_the_address():
     given = record(FrontendAttrs={"vcs:source": "https://example.org/a/shop.git"})
-    assert read_filter("repository=a/shop")(given)
+    assert parse_filter("repository=a/shop")(given)
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,7 @@ def test_a_repository_is_part_of_the_address():
 )
 def test_filters_that_mean_nothing_are_refused(text):
     with pytest.raises(Exit, match=r"^ERROR: \w+"):
-        read_filter(text)
+        parse_filter(text)
 
 
 def test_durations_are_short():

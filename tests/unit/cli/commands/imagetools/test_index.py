@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from sampan.cli.commands.imagetools.index import IndexSource, combine, read_annotation
+from sampan.cli.commands.imagetools.index import IndexSource, combine, parse_annotation
 from sampan.errors import NotFound, SampanError
 from sampan.oci.digest import sha256_of
 from sampan.oci.mediatypes import DOCKER_INDEX, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST
@@ -69,7 +69,7 @@ def test_attestations_stay_with_their_platform():
 
 def test_annotations_find_their_place():
     texts = ["index:a=1", "manifest-descriptor[linux/arm64]:b=2", "manifest-descriptor:c=x=y"]
-    index = json.loads(combine([AMD, ARM], [read_annotation(text) for text in texts]).data)
+    index = json.loads(combine([AMD, ARM], [parse_annotation(text) for text in texts]).data)
     assert index["annotations"] == {"a": "1"}
     first, second = (manifest["annotations"] for manifest in index["manifests"])
     assert (first, second) == ({"c": "x=y"}, {"b": "2", "c": "x=y"})
@@ -78,4 +78,4 @@ def test_annotations_find_their_place():
 @pytest.mark.parametrize("text", ["a=b", "manifest:a=b", "index:a", "index-descriptor:a=b"])
 def test_other_annotations_are_refused(text):
     with pytest.raises(SampanError, match="annotation"):
-        read_annotation(text)
+        parse_annotation(text)

@@ -4,12 +4,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from sampan.cli.commands.compose.builds.runner import (
-    REMOTE,
-    SERVICE_CONTEXT,
-    USUAL,
+    DEFAULT_DOCKERFILE,
+    REMOTE_PREFIXES,
+    SERVICE_CONTEXT_PREFIX,
     make_image_labels,
     order_builds,
-    resolve_arguments,
+    resolve_build_args,
 )
 from sampan.compose.apply.translate import name_image
 from sampan.compose.model.attributes import BuildSection
@@ -20,19 +20,19 @@ from sampan.compose.model.model import ComposeService, Project
 def format_bake_file(
     project: Project,
     services: Sequence[ComposeService],
-    more: Mapping[str, Any],
+    overrides: Mapping[str, Any],
 ) -> str:
-    """Return the services' builds as a JSON bake file; `more` is set in every target."""
+    """Return the services' builds as a JSON bake file; `overrides` is set in every target."""
     built = order_builds(project, services)
-    asked = [service.name for service in services]
+    requested = [service.name for service in services]
     targets = {}
     for service in sorted(built, key=lambda service: service.name):
         assert service.build is not None
         target = _make_target(project, service, service.build)
-        arguments = {**target["args"], **more.get("args", {})}
-        target |= {**more, "args": arguments}
+        arguments = {**target["args"], **overrides.get("args", {})}
+        target |= {**overrides, "args": arguments}
         targets[service.name] = {key: value for key, value in target.items() if value}
-    file = {"group": {"default": {"targets": sorted(asked)}}, "target": targets}
+    file = {"group": {"default": {"targets": sorted(requested)}}, "target": targets}
     return to_json(file) + "\n"
 
 
@@ -42,9 +42,9 @@ def _make_target(project: Project, service: ComposeService, build: BuildSection)
     return {
         "context": build.context,
         "contexts": _list_contexts(project, build),
-        "dockerfile": "" if inline else _place_dockerfile(build),
+        "dockerfile": "" if inline else _resolve_dockerfile_path(build),
         "dockerfile-inline": inline,
-        "args": dict(sorted(resolve_arguments(project, build.args).items())),
+        "args": dict(sorted(resolve_build_args(project, build.args).items())),
         "labels": dict(sorted(make_image_labels(project, service, build).items())),
         "tags": [*build.tags, name_image(project, service)],
         "cache-from": list(build.cache_from),
@@ -63,18 +63,18 @@ def _make_target(project: Project, service: ComposeService, build: BuildSection)
 
 def _list_attestations(build: BuildSection) -> list[str]:
     """Return the build's provenance and SBOM settings as `type=...` strings."""
-    wanted = {"provenance": build.provenance, "sbom": build.sbom}
+    settings = {"provenance": build.provenance, "sbom": build.sbom}
     return [
         f"type={kind}" if text == "true" else f"type={kind},{text}"
-        for kind, text in wanted.items()
+        for kind, text in settings.items()
         if text not in {"", "false"}
     ]
 
 
-def _place_dockerfile(build: BuildSection) -> str:
+def _resolve_dockerfile_path(build: BuildSection) -> str:
     """Return the Dockerfile's path: below the context, unless absolute or the context is remote."""
-    name = build.dockerfile or USUAL
-    if name.startswith("/") or build.context.startswith(REMOTE):
+    name = build.dockerfile or DEFAULT_DOCKERFILE
+    if name.startswith("/") or build.context.startswith(REMOTE_PREFIXES):
         return name
     return f"{build.context}/{name}"
 
@@ -83,21 +83,23 @@ def _list_contexts(project: Project, build: BuildSection) -> dict[str, str]:
     """Return the build's additional contexts, with services named as bake targets."""
     contexts = {}
     for name, source in sorted(build.additional_contexts.items()):
-        other = source.removeprefix(SERVICE_CONTEXT)
-        known = source.startswith(SERVICE_CONTEXT) and other in project.all_services()
-        contexts[name] = f"target:{other}" if known else source
+        service_name = source.removeprefix(SERVICE_CONTEXT_PREFIX)
+        is_service = (
+            source.startswith(SERVICE_CONTEXT_PREFIX) and service_name in project.all_services()
+        )
+        contexts[name] = f"target:{service_name}" if is_service else source
     return contexts
 
 
 def _list_secrets(project: Project, build: BuildSection) -> list[str]:
     """Return the build's secrets as bake's `id=...,type=...` strings."""
-    words = []
+    secrets = []
     for reference in build.secrets:
         secret = project.secrets[reference.source]
         kind = "file"
-        where = f"src={secret.file}"
+        source = f"src={secret.file}"
         if not secret.file:
             kind = "env"
-            where = f"env={secret.environment}"
-        words.append(f"id={reference.target or reference.source},type={kind},{where}")
-    return words
+            source = f"env={secret.environment}"
+        secrets.append(f"id={reference.target or reference.source},type={kind},{source}")
+    return secrets

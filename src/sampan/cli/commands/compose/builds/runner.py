@@ -28,33 +28,43 @@ if TYPE_CHECKING:
     from sampan.compose.model.attributes import BuildSection
     from sampan.compose.model.model import ComposeService, Project
 
-SERVICE_CONTEXT = "service:"
-LOGS = {"plain": "plain", "tty": "tty", "json": "rawjson", "quiet": "quiet", "none": "quiet"}
-USUAL = "Dockerfile"
-PLATFORM = "DOCKER_DEFAULT_PLATFORM"
-INSECURE = "security.insecure"
-REMOTE = ("http://", "https://", "git://", "git@", "ssh://", "github.com/")
+SERVICE_CONTEXT_PREFIX = "service:"
+BUILD_PROGRESS_MODES = {
+    "plain": "plain",
+    "tty": "tty",
+    "json": "rawjson",
+    "quiet": "quiet",
+    "none": "quiet",
+}
+DEFAULT_DOCKERFILE = "Dockerfile"
+PLATFORM_VARIABLE = "DOCKER_DEFAULT_PLATFORM"
+INSECURE_ENTITLEMENT = "security.insecure"
+REMOTE_PREFIXES = ("http://", "https://", "git://", "git@", "ssh://", "github.com/")
 
 
 def order_builds(project: Project, services: Sequence[ComposeService]) -> list[ComposeService]:
     """Return the services to build, each after those that it uses as a context."""
-    done: list[ComposeService] = []
+    ordered: list[ComposeService] = []
 
     def visit(service: ComposeService) -> None:
-        if service in done or service.build is None:
+        if service in ordered or service.build is None:
             return
         for source in service.build.additional_contexts.values():
-            other = project.all_services().get(source.removeprefix(SERVICE_CONTEXT))
-            if source.startswith(SERVICE_CONTEXT) and other is not None and other is not service:
+            other = project.all_services().get(source.removeprefix(SERVICE_CONTEXT_PREFIX))
+            if (
+                source.startswith(SERVICE_CONTEXT_PREFIX)
+                and other is not None
+                and other is not service
+            ):
                 visit(other)
-        done.append(service)
+        ordered.append(service)
 
     for service in services:
         visit(service)
-    return done
+    return ordered
 
 
-def _list_kept_labels(
+def _list_version_label_flags(
     context: ComposeContext, project: Project, service: ComposeService
 ) -> list[str]:
     """Return the flag that keeps the version label of an image that Docker Compose has built.
@@ -71,14 +81,15 @@ def build_services(
     project: Project,
     services: Sequence[ComposeService],
     display: StepDisplay,
-    more: Sequence[str] = (),
+    extra_args: Sequence[str] = (),
     *,
-    to_run: bool = True,
+    for_running: bool = True,
 ) -> None:
     """Build the services' images sequentially, logging to stdout.
 
-    `more` are flags for every build. With `to_run`, only the platform that the containers will use
-    is built. Raises Exit at the first failed build; other errors from `build` propagate.
+    `extra_args` are flags for every build. With `for_running`, only the platform that the
+    containers will use is built. Raises Exit at the first failed build; other errors from `build`
+    propagate.
     """
     from sampan.cli.commands.images.build import BUILD
 
@@ -89,29 +100,29 @@ def build_services(
         reporter = StepReporter(display, name_image(project, service))
         reporter.working("Building")
         with display.suspended(), _write_inline_dockerfile(build.dockerfile_inline) as inline:
-            words = list_build_flags(project, service, inline)
-            words += _list_kept_labels(context, project, service)
-            if platform := choose_platform(project, service, build, to_run=to_run):
-                words += ["--platform", platform]
+            args = list_build_flags(project, service, inline)
+            args += _list_version_label_flags(context, project, service)
+            if platform := choose_platform(project, service, build, for_running=for_running):
+                args += ["--platform", platform]
             # Do not push an image that has only the default name derived from the project.
-            words += [word for word in more if service.image or word != "--push"]
-            flags, rest = parse(BUILD.flags, [*words, build.context])
+            args += [arg for arg in extra_args if service.image or arg != "--push"]
+            flags, positionals = parse(BUILD.flags, [*args, build.context])
             cli = copy(context.cli)
-            cli.environment = build_environment(context.environment, project, build)
-            if kind := LOGS.get(context.progress):
-                cli.environment["BUILDKIT_PROGRESS"] = kind
+            cli.environment = make_build_environment(context.environment, project, build)
+            if mode := BUILD_PROGRESS_MODES.get(context.progress):
+                cli.environment["BUILDKIT_PROGRESS"] = mode
             try:
                 with redirect_stderr(sys.stdout):
-                    BUILD.run(cli, flags, rest)
+                    BUILD.run(cli, flags, positionals)
             except Exit as error:
                 reporter.failed(detail=error.message)
-                why = error.message.removeprefix("ERROR: failed to solve: ")
-                raise Exit(error.status, f"failed to solve: {why}") from error
+                reason = error.message.removeprefix("ERROR: failed to solve: ")
+                raise Exit(error.status, f"failed to solve: {reason}") from error
         reporter.done("Built")
 
 
-def build_environment(
-    shell: Mapping[str, str], project: Project, build: BuildSection
+def make_build_environment(
+    shell_env: Mapping[str, str], project: Project, build: BuildSection
 ) -> dict[str, str]:
     """Return the environment variables for a build's secrets and arguments.
 
@@ -122,7 +133,9 @@ def build_environment(
     environment = {
         name: value
         for name, value in project.environment.items()
-        if name in shell or name == PLATFORM or not name.startswith(("DOCKER_", "BUILDKIT_"))
+        if name in shell_env
+        or name == PLATFORM_VARIABLE
+        or not name.startswith(("DOCKER_", "BUILDKIT_"))
     }
     for reference in build.secrets:
         secret = project.secrets[reference.source]
@@ -147,7 +160,7 @@ def list_build_flags(project: Project, service: ComposeService, inline: str) -> 
     """Return the service's `build` flags. `inline` is the path of an inline Dockerfile, or ""."""
     build = service.build
     assert build is not None
-    words = [
+    args = [
         *_list_name_flags(project, service, build),
         *_list_file_flags(build, inline),
         *_list_repeated_flags(build),
@@ -161,38 +174,40 @@ def list_build_flags(project: Project, service: ComposeService, inline: str) -> 
         ("shm-size", str(int(build.shm_size)) if build.shm_size else ""),
     ):
         if value:
-            words += [f"--{key}", value]
-    words += ["--no-cache"] if build.no_cache else []
-    words += ["--pull"] if build.pull else []
-    granted = dict.fromkeys([*build.entitlements, *([INSECURE] if build.privileged else [])])
-    words += [word for allowed in granted for word in ("--allow", allowed)]
-    words += _list_secret_flags(project, build)
-    for name, value in resolve_arguments(project, build.args).items():
-        words += ["--build-arg", f"{name}={value}"]
-    return words
+            args += [f"--{key}", value]
+    args += ["--no-cache"] if build.no_cache else []
+    args += ["--pull"] if build.pull else []
+    granted = dict.fromkeys(
+        [*build.entitlements, *([INSECURE_ENTITLEMENT] if build.privileged else [])]
+    )
+    args += [arg for allowed in granted for arg in ("--allow", allowed)]
+    args += _list_secret_flags(project, build)
+    for name, value in resolve_build_args(project, build.args).items():
+        args += ["--build-arg", f"{name}={value}"]
+    return args
 
 
 def choose_platform(
-    project: Project, service: ComposeService, build: BuildSection, *, to_run: bool
+    project: Project, service: ComposeService, build: BuildSection, *, for_running: bool
 ) -> str:
     """Return the value of `--platform`, or "" for the native platform.
 
-    It is the service's platform, else the user's default. Unless `to_run`, it lists all of the
+    It is the service's platform, else the user's default. Unless `for_running`, it lists all of the
     build's platforms. Raises Exit if `build.platforms` excludes the default.
     """
-    wanted = service.platform
-    known = build.platforms
-    if not wanted:
-        wanted = project.environment.get(PLATFORM, "")
-        if wanted and known and wanted not in known:
+    platform = service.platform
+    build_platforms = build.platforms
+    if not platform:
+        platform = project.environment.get(PLATFORM_VARIABLE, "")
+        if platform and build_platforms and platform not in build_platforms:
             raise Exit(
                 1,
                 f'service "{service.name}" build.platforms does not support value set by '
-                f"{PLATFORM}: {wanted}",
+                f"{PLATFORM_VARIABLE}: {platform}",
             )
-    if wanted and (to_run or not known):
-        return wanted
-    return ",".join(known) if len(known) == 1 or not to_run else ""
+    if platform and (for_running or not build_platforms):
+        return platform
+    return ",".join(build_platforms) if len(build_platforms) == 1 or not for_running else ""
 
 
 def make_image_labels(
@@ -208,26 +223,26 @@ def make_image_labels(
 
 def _list_name_flags(project: Project, service: ComposeService, build: BuildSection) -> list[str]:
     """Return the `--tag`, `--label` and `--build-context` flags of a service's build."""
-    words = []
+    args = []
     for tag in (name_image(project, service), *build.tags):
-        words += ["--tag", tag]
+        args += ["--tag", tag]
     for key, value in make_image_labels(project, service, build).items():
-        words += ["--label", f"{key}={value}"]
+        args += ["--label", f"{key}={value}"]
     for name, source in build.additional_contexts.items():
-        other = project.all_services().get(source.removeprefix(SERVICE_CONTEXT))
-        if source.startswith(SERVICE_CONTEXT) and other is not None:
+        other = project.all_services().get(source.removeprefix(SERVICE_CONTEXT_PREFIX))
+        if source.startswith(SERVICE_CONTEXT_PREFIX) and other is not None:
             source = f"docker-image://{name_image(project, other)}"
-        words += ["--build-context", f"{name}={source}"]
-    return words
+        args += ["--build-context", f"{name}={source}"]
+    return args
 
 
 def _list_file_flags(build: BuildSection, inline: str) -> list[str]:
     """Return the build's `--file` flag, if needed; `inline` is a path that overrides."""
     if inline:
         return ["--file", inline]
-    if build.dockerfile in {"", USUAL}:  # `build` also finds a lowercase `dockerfile`
+    if build.dockerfile in {"", DEFAULT_DOCKERFILE}:  # `build` also finds a lowercase `dockerfile`
         return []
-    if build.context.startswith(REMOTE) or build.dockerfile.startswith("/"):
+    if build.context.startswith(REMOTE_PREFIXES) or build.dockerfile.startswith("/"):
         return ["--file", build.dockerfile]
     return ["--file", os.path.normpath(os.path.join(build.context, build.dockerfile))]
 
@@ -247,23 +262,23 @@ def _list_repeated_flags(build: BuildSection) -> list[str]:
         "ssh": [f"{agent.id}={agent.path}" if agent.path else agent.id for agent in build.ssh],
     }
     return [
-        word
+        arg
         for key, flag_values in values.items()
         for value in flag_values
-        for word in (f"--{key}", value)
+        for arg in (f"--{key}", value)
     ]
 
 
 def _list_secret_flags(project: Project, build: BuildSection) -> list[str]:
-    words = []
+    args = []
     for reference in build.secrets:
         secret = project.secrets[reference.source]
-        identity = reference.target or reference.source
+        secret_id = reference.target or reference.source
         source = f"src={secret.file}" if secret.file else f"env={secret.environment}"
-        words += ["--secret", f"id={identity},{source}"]
-    return words
+        args += ["--secret", f"id={secret_id},{source}"]
+    return args
 
 
-def resolve_arguments(project: Project, arguments: Mapping[str, str | None]) -> dict[str, str]:
+def resolve_build_args(project: Project, arguments: Mapping[str, str | None]) -> dict[str, str]:
     """Return build arguments; those without a value take the project's variable, or are dropped."""
     return dict(fill_from_environment(dict(arguments), project.environment, keep=False))

@@ -1,15 +1,15 @@
 """`build`: the images of services that have a build section."""
 
 from sampan.cli.command import Exit
-from sampan.cli.commands.compose.builds.runner import build_services, resolve_arguments
+from sampan.cli.commands.compose.builds.runner import build_services, resolve_build_args
 from sampan.cli.commands.compose.context import ComposeContext
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.compose.apply.translate import name_image
 from sampan.lib.text.flags import Flag, Flags
 
-BUILDER = "default"
-PROGRESS = Flag("--progress string")
-PASSED = ("check", "no-cache", "pull", "push", "quiet")
+DEFAULT_BUILDER = "default"
+PROGRESS_FLAG = Flag("--progress string")
+FORWARDED_FLAGS = ("check", "no-cache", "pull", "push", "quiet")
 
 
 def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -18,46 +18,50 @@ def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -
     A dry run only lists the builds, and returns 2 if there are any.
     """
     if flags.given("progress"):
-        context.flags.store(PROGRESS, flags.text("progress"))
-    project = context.project(names, needed=flags.on("with-dependencies"), complete=False)
+        context.flags.store(PROGRESS_FLAG, flags.text("progress"))
+    project = context.get_project(
+        names, with_dependencies=flags.on("with-dependencies"), read_env_files=False
+    )
     services = [service for service in project.list_enabled() if service.build is not None]
     if not services:
         context.warn("No services to build")
         return 0
-    if flags.text("builder") not in {"", BUILDER}:
+    if flags.text("builder") not in {"", DEFAULT_BUILDER}:
         raise Exit(1, f'no builder "{flags.text("builder")}" found')
     pairs = (item.partition("=") for item in flags.items("build-arg"))
-    arguments = resolve_arguments(
-        project, {key: text if sign else None for key, sign, text in pairs}
+    arguments = resolve_build_args(
+        project, {key: text if equals else None for key, equals, text in pairs}
     )
     if flags.on("print"):
         from sampan.cli.commands.compose.builds.bakefile import format_bake_file
 
-        asked: dict[str, object] = {"args": arguments}
-        asked |= {name: True for name in ("pull", "no-cache") if flags.on(name)}
-        asked |= {"ssh": [flags.text("ssh")]} if flags.text("ssh") else {}
-        context.cli.out(format_bake_file(project, services, asked))
+        overrides: dict[str, object] = {"args": arguments}
+        overrides |= {name: True for name in ("pull", "no-cache") if flags.on(name)}
+        overrides |= {"ssh": [flags.text("ssh")]} if flags.text("ssh") else {}
+        context.cli.out(format_bake_file(project, services, overrides))
         return 0
     if context.dry_run:
         for service in services:
-            context.say(f"build    image     {name_image(project, service)}: a build was requested")
+            context.println(
+                f"build    image     {name_image(project, service)}: a build was requested"
+            )
         return 2
-    more = [f"--{name}" for name in PASSED if flags.on(name)]
+    extra_args = [f"--{name}" for name in FORWARDED_FLAGS if flags.on(name)]
     for name, value in arguments.items():
-        more += ["--build-arg", f"{name}={value}"]
+        extra_args += ["--build-arg", f"{name}={value}"]
     for name in ("provenance", "sbom"):
         if flags.text(name):
-            more += [f"--{name}", flags.text(name)]
+            extra_args += [f"--{name}", flags.text(name)]
     if flags.given("ssh"):
-        more += ["--ssh", flags.text("ssh") or "default"]
+        extra_args += ["--ssh", flags.text("ssh") or "default"]
     if flags.number("memory"):
-        more += ["--memory", str(flags.number("memory"))]
-    with context.display("Building") as display:
-        build_services(context, project, services, display, more, to_run=False)
+        extra_args += ["--memory", str(flags.number("memory"))]
+    with context.open_display("Building") as display:
+        build_services(context, project, services, display, extra_args, for_running=False)
     return 0
 
 
-BUILD = Verb(
+BUILD = ComposeSubcommand(
     run_compose_build,
     flags=(
         Flag("--build-arg stringArray", "Set build-time variables for services"),

@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from sampan.compose.plan.convergence import UpOptions
     from sampan.lib.text.flags import Flags
 
-MAX_PLANS = 20
-_REMOVING = frozenset({ActionKind.RECREATE, ActionKind.REPLACE, ActionKind.REMOVE})
+MAX_PLAN_ATTEMPTS = 20
+_REMOVING_KINDS = frozenset({ActionKind.RECREATE, ActionKind.REPLACE, ActionKind.REMOVE})
 
 
 def plan_jobs(context: ComposeContext, project: Project, options: UpOptions) -> JobChanges | None:
@@ -65,13 +65,13 @@ class Deployment:
         """Build images, wait for any other change, then plan and apply. Return Apply and plan.
 
         If the client executes the plan, it runs only the actions that `select` returns. An outdated
-        plan is computed again; PlanOutdated is raised after MAX_PLANS attempts.
+        plan is computed again; PlanOutdated is raised after MAX_PLAN_ATTEMPTS attempts.
         """
         context = self._context
         convergence = make_convergence(context, self._project, display, self._options, self._flags)
         changes = ProjectChanges(context.api, self._project.name, display, context.warn)
         is_stored = bool(self._options.apply.command) and changes.read_head()
-        for _ in range(MAX_PLANS):
+        for _ in range(MAX_PLAN_ATTEMPTS):
             apply, plan = convergence.plan(changes if is_stored else None)
             print_warnings(context, plan)
             try:
@@ -81,7 +81,7 @@ class Deployment:
                     changes.deploy(request, is_attached=self._options.is_attached)
                 else:
                     with self._record(changes, apply, plan) if is_stored else nullcontext():
-                        self._take_steps(apply, select(plan), display)
+                        self._apply_from_client(apply, select(plan), display)
             except PlanOutdated:
                 continue
             except SampanError:
@@ -95,8 +95,8 @@ class Deployment:
         project = self._project
         options = self._options
         atomic = is_atomic(project, by_default=options.plan.atomic)
-        waits = self._flags.on("wait")
-        is_checked = atomic or not (waits or options.is_attached or self._is_scale)
+        wait = self._flags.on("wait")
+        is_checked = atomic or not (wait or options.is_attached or self._is_scale)
         checked = frozenset(
             name
             for name, service in project.services.items()
@@ -105,8 +105,10 @@ class Deployment:
         builder = TargetBuilder(apply, plan)
         target = builder.build(checked)
         target["IsAtomic"] = atomic and plan.is_run_by_engine
-        target["Wait"] = waits
-        target["Jobs"] = self._jobs.describe(apply.project, builder.names) if self._jobs else []
+        target["Wait"] = wait
+        target["Jobs"] = (
+            self._jobs.make_target_entries(apply.project, builder.names) if self._jobs else []
+        )
         return {
             "Id": make_change_id(),
             "Command": options.apply.command,
@@ -122,10 +124,10 @@ class Deployment:
         request = self._make_request(changes, apply, plan)
         # The engine must see the containers and jobs that a rollback would restore.
         has_jobs = request["Target"]["Jobs"] and request["Seen"]
-        is_replacing = has_jobs or any(action.kind in _REMOVING for action in plan.actions)
+        is_replacing = has_jobs or any(action.kind in _REMOVING_KINDS for action in plan.actions)
         return changes.hold(request) if is_replacing else changes.record(request)
 
-    def _take_steps(self, apply: Apply, plan: ProjectPlan, display: StepDisplay) -> None:
+    def _apply_from_client(self, apply: Apply, plan: ProjectPlan, display: StepDisplay) -> None:
         """Execute the plan from the client, update jobs, and wait for or check the containers."""
         options = self._options
         apply.run(plan)

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.display import StepDisplay
-from sampan.cli.commands.compose.main import Verb
+from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.cli.human import format_date, shorten_id
 from sampan.cli.output import Columns, Listing
 from sampan.compose.api import Json
@@ -26,13 +26,13 @@ _COLUMNS: Columns = {
 }
 
 
-def describe_image(former: Json) -> str:
-    return f"{former['Config']['Image']} ({shorten_id(former['Images'][0])})"
+def format_image(previous: Json) -> str:
+    return f"{previous['Config']['Image']} ({shorten_id(previous['Images'][0])})"
 
 
 def _convert_change(change: Json) -> Json:
     """Convert an older engine's history entry to the form of a ReleaseView."""
-    formers = group_by_service(change)
+    previous_by_service = group_by_service(change)
     failures = {
         failure["Service"]: (failure["Reason"], failure["Differences"])
         for failure in change.get("Failed") or ()
@@ -42,14 +42,18 @@ def _convert_change(change: Json) -> Json:
         "State": "failed" if failures else "",
         "Owner": "",
         "IsActive": False,
-        "Changed": {name: former.get("Differences", "") for name, former in formers.items()},
-        "PreviousImages": {name: describe_image(former) for name, former in formers.items()},
+        "Changed": {
+            name: previous.get("Differences", "") for name, previous in previous_by_service.items()
+        },
+        "PreviousImages": {
+            name: format_image(previous) for name, previous in previous_by_service.items()
+        },
         "Failures": failures,
         "Error": "",
     }
 
 
-def _describe_failure(reason: str, differences: str = "") -> str:
+def _format_failure(reason: str, differences: str = "") -> str:
     return f"FAILED ({textwrap.shorten(reason, 120, placeholder=' ...')}) {differences}"
 
 
@@ -64,7 +68,7 @@ def _list_rows(release: Json, names: list[str]) -> Iterator[Json]:
         if len(set(changed.values())) == 1:
             text = next(iter(changed.values()))
         if release["Error"] and not release["Failures"]:
-            text = _describe_failure(release["Error"], text)
+            text = _format_failure(release["Error"], text)
         yield {
             **release,
             "Services": ", ".join(changed),
@@ -73,11 +77,11 @@ def _list_rows(release: Json, names: list[str]) -> Iterator[Json]:
         }
     for name, failure in release["Failures"].items():
         if not names or name in names:
-            yield {**release, "Services": name, "Images": "", "Text": _describe_failure(*failure)}
+            yield {**release, "Services": name, "Images": "", "Text": _format_failure(*failure)}
 
 
 def run_compose_history(context: ComposeContext, flags: Flags, names: list[str]) -> None:
-    project = context.project_name()
+    project = context.get_project_name()
     changes = ProjectChanges(context.api, project, StepDisplay(), context.warn)
     if changes.read_head():
         releases = changes.list_releases()
@@ -86,14 +90,14 @@ def run_compose_history(context: ComposeContext, flags: Flags, names: list[str])
     if flags.text("format") == "json":
         for release in reversed(releases):
             if any(_list_rows(release, names)):
-                context.say(encode(release))
+                context.println(encode(release))
         return
     rows = [row for release in reversed(releases) for row in _list_rows(release, names)]
     listing = Listing("*formatter.changeContext", _COLUMNS, tuple(_COLUMNS))
-    context.cli.out(listing.text(rows, flags.text("format")))
+    context.cli.out(listing.render(rows, flags.text("format")))
 
 
-HISTORY = Verb(
+HISTORY = ComposeSubcommand(
     run_compose_history,
     "[SERVICE...]",
     flags=(

@@ -10,8 +10,8 @@ from contextlib import suppress
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.jobs import ProjectJobs
-from sampan.cli.commands.compose.main import CHANGES_STATUS, Verb
-from sampan.cli.commands.compose.releases.history import describe_image
+from sampan.cli.commands.compose.main import CHANGES_STATUS, ComposeSubcommand
+from sampan.cli.commands.compose.releases.history import format_image
 from sampan.compose.api import Json
 from sampan.compose.apply.changes import PlanOutdated, ProjectChanges, make_change_id
 from sampan.compose.apply.rollback import Rollback, check_sources
@@ -39,14 +39,14 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
     if (
         changes.running
         and not context.dry_run
-        and _end_running_change(context, changes.running, request)
+        and _resolve_running_change(context, changes.running, request)
     ):
         return 0
     preview = changes.preview_rollback(request)
-    context.say(preview["Summary"])
+    context.println(preview["Summary"])
     if not (change := preview["Undelivered"]):
         _check_previous(context, preview["Previous"], preview["Migrations"])
-        _print_data(context, preview["Data"])
+        _print_data_restores(context, preview["Data"])
         for warning in preview["Warnings"]:
             context.warn(warning)
         if context.dry_run:
@@ -54,7 +54,7 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
                 context, preview["Previous"], preview["Removals"], preview["Jobs"]
             )
         change = make_change_id()
-        with context.display("Rolling back") as display:
+        with context.open_display("Rolling back") as display:
             _open_changes(context, display).roll_back(
                 {**request, "Id": change, "Last": preview["Last"]}
             )
@@ -64,13 +64,13 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
 
 
 def _open_changes(context: ComposeContext, display: StepDisplay) -> ProjectChanges:
-    return ProjectChanges(context.api, context.project_name(), display, context.warn)
+    return ProjectChanges(context.api, context.get_project_name(), display, context.warn)
 
 
 def _make_request(context: ComposeContext, flags: Flags, names: list[str]) -> Json:
     hooks = {}
     archives = {}
-    if project := context.project_if_any():
+    if project := context.find_project():
         for name, service in project.all_services().items():
             hooks[name] = translate_hooks(service)
             with suppress(SampanError):  # only the history of Sampan 0.1 needs the current files
@@ -84,23 +84,23 @@ def _make_request(context: ComposeContext, flags: Flags, names: list[str]) -> Js
     }
 
 
-def _end_running_change(context: ComposeContext, running: Json, request: Json) -> bool:
+def _resolve_running_change(context: ComposeContext, running: Json, request: Json) -> bool:
     """Cancel, join or wait for the running change, and return whether the rollback is complete.
 
     A rollback that covers the request is joined. A deploy of the same services is cancelled, and
     its number is stored in `request["Cancelled"]`.
     """
-    named = set(request["Services"])
-    with context.display("Waiting") as display:
+    services = set(request["Services"])
+    with context.open_display("Waiting") as display:
         changes = _open_changes(context, display)
         if running["Command"] == "rollback":
             is_same = request["To"] is None and not request["WithData"]
-            if is_same and named <= set(running["Services"]):
+            if is_same and services <= set(running["Services"]):
                 with suppress(PlanOutdated):
                     changes.join(running["Id"])
                     changes.finish(running["Id"])
                     return True
-        elif not named or named & set(running["Services"]):
+        elif not services or services & set(running["Services"]):
             changes.cancel(running["Id"], for_rollback=True)
             request["Cancelled"] = running["Number"]
         changes.await_idle()
@@ -112,37 +112,37 @@ def _check_previous(
 ) -> None:
     """Warn about missing files and lost access restrictions. Raises as `check_sources` does."""
     existing = {
-        container.name for container in list_containers(context.api, context.project_name())
+        container.name for container in list_containers(context.api, context.get_project_name())
     }
     inspected = {name: context.api.inspect_container(name) for name in previous if name in existing}
     for path in check_sources(context.api, previous, inspected, migrations):
         context.warn(f"the host no longer has {path}, which the previous version mounts")
     for name, current in inspected.items():
-        former = previous[name]["Config"]
-        losses = list_weakened_labels(current["Config"]["Labels"], former["Labels"])
-        losses += list_reopened_ports(
+        previous_config = previous[name]["Config"]
+        warnings = list_weakened_labels(current["Config"]["Labels"], previous_config["Labels"])
+        warnings += list_reopened_ports(
             current["HostConfig"].get("PortBindings") or {},
-            former["HostConfig"].get("PortBindings") or {},
+            previous_config["HostConfig"].get("PortBindings") or {},
         )
-        for loss in losses:
-            context.warn(f"{name} loses an access restriction: {loss}")
+        for warning in warnings:
+            context.warn(f"{name} loses an access restriction: {warning}")
 
 
-def _print_data(context: ComposeContext, result: Json) -> None:
+def _print_data_restores(context: ComposeContext, result: Json) -> None:
     """Print the snapshot to restore for each volume, and warn about volumes that are skipped."""
     for source, snapshot in result["Snapshots"].items():
         name = describe_volume(source)
         if snapshot:
-            context.say(f"restore {name}: back to the snapshot {snapshot}")
+            context.println(f"restore {name}: back to the snapshot {snapshot}")
         elif source in result.get("Unrelated", ()):
-            why = "neither the rolled-back services nor those in their depends_on write to it"
-            context.warn(f"{name} is not restored: {why}")
+            reason = "neither the rolled-back services nor those in their depends_on write to it"
+            context.warn(f"{name} is not restored: {reason}")
         else:
-            why = "it has no snapshot from before the change, or was already restored"
-            context.warn(f"{name} is not restored: {why}")
+            reason = "it has no snapshot from before the change, or was already restored"
+            context.warn(f"{name} is not restored: {reason}")
     if ages := result.get("Ages"):
         age = human_duration(max(ages.values())).lower()
-        context.say(
+        context.println(
             f"The oldest of these snapshots was taken {age} ago. Later writes are reverted."
         )
 
@@ -153,42 +153,44 @@ def _print_dry_run(
     removals: Collection[str] = (),
     jobs: Collection[str] = (),
 ) -> int:
-    for name, former in previous.items():
-        context.say(f"replace {name}: back to {describe_image(former)}")
+    for name, version in previous.items():
+        context.println(f"replace {name}: back to {format_image(version)}")
     for name in removals:
-        context.say(f"remove {name}: it is not part of that release")
+        context.println(f"remove {name}: it is not part of that release")
     for name in jobs:
-        context.say(f"revert job {name}")
+        context.println(f"revert job {name}")
     return CHANGES_STATUS
 
 
 def _roll_back_from_client(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     """Execute the rollback from the client, for engines that do not store project changes."""
-    name = context.project_name()
-    project = context.project_if_any()
+    name = context.get_project_name()
+    project = context.find_project()
     rollback = Rollback(context.api, name, names, with_data=flags.on("with-data"))
     previous = {
         container.name: rollback.versions[container.service] for container in rollback.replaced
     }
     _check_previous(context, previous, rollback.migrations)
-    _print_data(context, rollback.return_data(dry_run=context.dry_run))
-    why = "it was changed again after the migration, and may be incompatible with the restored data"
+    _print_data_restores(context, rollback.return_data(dry_run=context.dry_run))
+    reason = (
+        "it was changed again after the migration, and may be incompatible with the restored data"
+    )
     for service in sorted(rollback.left_ahead - rollback.versions.keys()):
-        context.warn(f"{service} is not rolled back: {why}")
+        context.warn(f"{service} is not rolled back: {reason}")
     if context.dry_run:
         return _print_dry_run(context, previous)
-    with context.display("Rolling back") as display:
+    with context.open_display("Rolling back") as display:
         rollback.replace(project, display)
-    withdrawn = {
+    rolled_back_images = {
         container.image
         for container in rollback.replaced
         if container.image != previous[container.name]["Images"][0]
     }
-    ProjectJobs(context, name).warn_of_other_versions(withdrawn)
+    ProjectJobs(context, name).warn_of_other_versions(rolled_back_images)
     return 0
 
 
-ROLLBACK = Verb(
+ROLLBACK = ComposeSubcommand(
     run_compose_rollback,
     flags=(
         Flag(

@@ -6,9 +6,9 @@ import pytest
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.builds.runner import (
-    build_environment,
     choose_platform,
     list_build_flags,
+    make_build_environment,
 )
 from sampan.cli.commands.compose.transfer import get_image_tag
 from sampan.compose.model.attributes import BuildSection, FileReference
@@ -52,7 +52,7 @@ def test_variables_of_the_project_reach_arguments_and_secrets():
     assert "TOKEN=from .env" in words
     assert "id=own,env=TOKEN" in words
     assert not any("UNSET" in word for word in words)
-    assert build_environment({"PATH": "/bin"}, PROJECT, service.build) == {
+    assert make_build_environment({"PATH": "/bin"}, PROJECT, service.build) == {
         "PATH": "/bin",
         "TOKEN": "from .env",
         "INNER": "from its own .env",
@@ -75,9 +75,9 @@ def test_platforms_are_built_or_refused(platforms, default, run, build):
     for expected, to_run in ((run, True), (build, False)):
         if expected is None:
             with pytest.raises(Exit):
-                choose_platform(project, service, service.build, to_run=to_run)
+                choose_platform(project, service, service.build, for_running=to_run)
         else:
-            assert choose_platform(project, service, service.build, to_run=to_run) == expected
+            assert choose_platform(project, service, service.build, for_running=to_run) == expected
 
 
 def test_tags():
