@@ -70,7 +70,7 @@ class BackupSession(Struct, frozen=True):
     def protect_from_prune(self, volumes: Iterable[str]) -> Iterator[None]:
         """Protect volumes from pruning during the block, in which their containers are created."""
         response = self.client.post_raw("/backups/kept", body=list(volumes))
-        chunks = response.chunks()  # keep a reference: dropping it closes the request
+        chunks = response.iter_chunks()  # keep a reference: dropping it closes the request
         with closing(response):
             next(chunks)
             yield
@@ -153,7 +153,7 @@ class BackupSession(Struct, frozen=True):
             response = self.client.call(
                 "POST", "/images/load", query=[("quiet", "1")], body=archive
             )
-            for message in self.client.objects(response):
+            for message in self.client.iter_objects(response):
                 if "error" in message:
                     raise Internal(f"loading image {image}: {message['error']}")
         for name in index.tags.get(image, ()) if tagged else ():

@@ -44,7 +44,7 @@ def save_body(response: Response, target: str) -> None:
     as a device, is written in place. Raises Exit if the parent directory does not exist.
     """
     if not target:
-        for chunk in response.chunks():
+        for chunk in response.iter_chunks():
             sys.stdout.buffer.write(chunk)
         sys.stdout.buffer.flush()
         return
@@ -59,12 +59,12 @@ def save_body(response: Response, target: str) -> None:
         raise Exit(1, f'invalid output path: directory "{directory}" does not exist')
     if is_special_file(Path(target)):
         with open(target, "wb") as device:
-            for chunk in response.chunks():
+            for chunk in response.iter_chunks():
                 device.write(chunk)
         return
     with tempfile.NamedTemporaryFile(dir=directory, prefix=".sampan-", delete=False) as file:
         try:
-            for chunk in response.chunks():
+            for chunk in response.iter_chunks():
                 file.write(chunk)
             file.flush()  # a full disk must fail before the old file is replaced
             os.chmod(file.name, 0o600)

@@ -8,7 +8,7 @@ An error status becomes an EngineError with the engine's message.
 from __future__ import annotations
 
 from sampan.client.errors import ConnectFailed, EmptyName, EngineError, EngineTooOld, UpgradeRefused
-from sampan.client.exchange import Response, SocketStream, encode_query, send
+from sampan.client.exchange import Response, SocketStream, encode_query, send_request
 from sampan.client.transport import EngineAddress, dial
 from sampan.lib.jsontext import NotJson, decode, decode_stream, encode
 
@@ -48,7 +48,7 @@ class Client:
     ) -> None:
         self.endpoint = endpoint
         self.version = version
-        self.engine = ""  # the Server header of the last response
+        self.server_header = ""  # the Server header of the last response
         self._engine_headers: dict[str, str] | None = None  # from the first response
         self._prefix = endpoint.prefix + (f"/v{version}" if version else "")
         self._headers = {"Host": endpoint.http_host, "User-Agent": "Sampan-Client/0.1"}
@@ -62,9 +62,9 @@ class Client:
         query: Query = (),
         headers: Mapping[str, str | list[str]] | None = None,
         body: bytes | Iterable[bytes] | None = None,
-        expect: int = 0,
-        meanwhile: Callable[[], object] | None = None,
-        via: SocketStream | None = None,
+        expected_status: int = 0,
+        while_waiting: Callable[[], object] | None = None,
+        connection: SocketStream | None = None,
     ) -> Response:
         """Send a request and return the response with its body unread.
 
@@ -75,26 +75,28 @@ class Client:
         other status raises UpgradeRefused. `connection` is used instead of a new one, and remains
         open after the body.
         """
-        noun, slash, rest = path[1:].partition("/")
+        resource, slash, rest = path[1:].partition("/")
         if slash and (not rest or rest.startswith("/")):
-            raise EmptyName(noun)
-        text = encode_query(query)
-        target = f"{self._prefix}{path}?{text}" if text else self._prefix + path
-        stream = via or dial(self.endpoint)
+            raise EmptyName(resource)
+        query_string = encode_query(query)
+        target = f"{self._prefix}{path}?{query_string}" if query_string else self._prefix + path
+        stream = connection or dial(self.endpoint)
         try:
-            early = self._send(stream, method, target, {**self._headers, **(headers or {})}, body)
-            if meanwhile is not None:
-                meanwhile()
-            response = early or Response(stream, method, keeps_open=via is not None)
+            early_response = self._send(
+                stream, method, target, {**self._headers, **(headers or {})}, body
+            )
+            if while_waiting is not None:
+                while_waiting()
+            response = early_response or Response(stream, method, keeps_open=connection is not None)
         except BaseException:
             stream.close()
             raise
-        self.engine = response.headers.get("server", "")
+        self.server_header = response.headers.get("server", "")
         if self._engine_headers is None and response.status != 101:
             self._engine_headers = response.headers
         if response.status >= 400:
-            raise read_failure(response)
-        if expect and response.status != expect:
+            raise read_engine_error(response)
+        if expected_status and response.status != expected_status:
             response.close()
             raise UpgradeRefused(response.status)
         return response
@@ -109,7 +111,7 @@ class Client:
     ) -> Response | None:
         """Write the request; return the response if the engine answered before the body's end."""
         try:
-            send(stream, method, target, headers, body)
+            send_request(stream, method, target, headers, body)
         except OSError as error:
             # The engine may have sent an error and closed the connection during the upload. That
             # response is more useful than the broken pipe.
@@ -119,7 +121,7 @@ class Client:
                 raise ConnectFailed(f"{method} {target}", error) from error
         return None
 
-    def has(self, feature: str) -> bool:
+    def has_feature(self, feature: str) -> bool:
         """Return whether the engine has a feature of `lib.features`; ping it if not known yet."""
         from contextlib import suppress
 
@@ -132,8 +134,8 @@ class Client:
 
     def require(self, feature: str, purpose: str) -> None:
         """Raise EngineTooOld, which names the `purpose`, unless the engine has the feature."""
-        if not self.has(feature):
-            raise EngineTooOld(purpose, is_sampan="+sampan" in self.engine)
+        if not self.has_feature(feature):
+            raise EngineTooOld(purpose, is_sampan="+sampan" in self.server_header)
 
     def get(self, path: str, query: Query = ()) -> Any:
         """Send a GET request, and return the decoded JSON."""
@@ -150,8 +152,8 @@ class Client:
 
     def post(self, path: str, query: Query = (), body: object = None) -> Any:
         """Post `body` as JSON (None: no body), and return the decoded response, or None."""
-        answer = self.post_raw(path, query, body).read()
-        return decode(answer) if answer.strip() else None
+        content = self.post_raw(path, query, body).read()
+        return decode(content) if content.strip() else None
 
     def post_raw(self, path: str, query: Query = (), body: object = None) -> Response:
         """POST the body as JSON and return the response unread."""
@@ -162,19 +164,19 @@ class Client:
 
     def delete(self, path: str, query: Query = ()) -> Any:
         """Send a DELETE request, and return the decoded JSON, or None if the body is empty."""
-        answer = self.call("DELETE", path, query=query).read()
-        return decode(answer) if answer.strip() else None
+        content = self.call("DELETE", path, query=query).read()
+        return decode(content) if content.strip() else None
 
-    def objects(self, response: Response) -> Iterator[Any]:
+    def iter_objects(self, response: Response) -> Iterator[Any]:
         """Yield the JSON objects of a progress or event stream as they come."""
-        return decode_stream(response.chunks())
+        return decode_stream(response.iter_chunks())
 
     def hijack(
         self,
         path: str,
         query: Query = (),
         body: object = None,
-        meanwhile: Callable[[], object] | None = None,
+        while_waiting: Callable[[], object] | None = None,
     ) -> Hijacked:
         """Post a request and take the connection over as a raw stream. Raises UpgradeRefused."""
         headers = {"Connection": "Upgrade", "Upgrade": "tcp", "Content-Type": "text/plain"}
@@ -183,9 +185,15 @@ class Client:
             headers["Content-Type"] = JSON_TYPE
             data = encode_body(body)
         response = self.call(
-            "POST", path, query=query, headers=headers, body=data, expect=101, meanwhile=meanwhile
+            "POST",
+            path,
+            query=query,
+            headers=headers,
+            body=data,
+            expected_status=101,
+            while_waiting=while_waiting,
         )
-        stream, early = response.take_stream()
+        stream, early = response.detach_stream()
         return Hijacked(stream, early, response.headers.get("content-type", ""))
 
 
@@ -195,21 +203,21 @@ def encode_body(body: object) -> bytes:
     try:
         return text.encode() + b"\n"
     except UnicodeEncodeError:
-        signs = ("\ufffd" if "\udc80" <= sign <= "\udcff" else sign for sign in text)
-        return "".join(signs).encode() + b"\n"
+        chars = ("\ufffd" if "\udc80" <= char <= "\udcff" else char for char in text)
+        return "".join(chars).encode() + b"\n"
 
 
-def read_failure(response: Response) -> EngineError:
+def read_engine_error(response: Response) -> EngineError:
     """Read an error response's body, and return it as an EngineError."""
     body = response.read()
     detail = body.decode("utf-8", "replace").strip()
     if response.headers.get("content-type", "") == JSON_TYPE:
         try:
-            answer = decode(body)
+            document = decode(body)
         except NotJson:
-            answer = None
-        if isinstance(answer, dict) and "message" in answer:
-            detail = str(answer["message"]).strip()
+            document = None
+        if isinstance(document, dict) and "message" in document:
+            detail = str(document["message"]).strip()
     if not detail:
         detail = f"the engine returned status {response.status} without a message"
     return EngineError(response.status, detail)

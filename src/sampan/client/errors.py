@@ -33,8 +33,8 @@ class EngineTooOld(Unsupported):
 class EmptyName(InvalidArgument):
     """An object name is empty, so the request path would address a different resource."""
 
-    def __init__(self, noun: str) -> None:
-        super().__init__(f"invalid {noun.removesuffix('s')} name or ID: value is empty")
+    def __init__(self, resource: str) -> None:
+        super().__init__(f"invalid {resource.removesuffix('s')} name or ID: value is empty")
 
 
 class NotReachable(Unavailable):
@@ -47,18 +47,18 @@ class NotReachable(Unavailable):
         )
 
 
-class SocketRefused(Unavailable):
+class SocketPermissionDenied(Unavailable):
     """The socket exists, but this user may not open it."""
 
     def __init__(self, address: str, reason: str) -> None:
         super().__init__(
             f"permission denied while trying to connect to the {TITLE} daemon socket at "
             f"{address}: {reason}",
-            hint=_advise_on_group(address.removeprefix("unix://")),
+            hint=_make_permission_hint(address.removeprefix("unix://")),
         )
 
 
-def _advise_on_group(path: str) -> str:
+def _make_permission_hint(path: str) -> str:
     """Return a hint on getting access to a socket: sudo, or joining its group if that works."""
     import grp
     import os
@@ -72,18 +72,18 @@ def _advise_on_group(path: str) -> str:
         )
     except (OSError, KeyError):
         group = ""
-    join = f", or join the group {group} (`sudo usermod -aG {group} $USER`) and log in again"
-    return f"use sudo{join if group else ''}"
+    join_hint = f", or join the group {group} (`sudo usermod -aG {group} $USER`) and log in again"
+    return f"use sudo{join_hint if group else ''}"
 
 
 class ConnectFailed(Unavailable):
     """The connection could not be established or was interrupted."""
 
-    def __init__(self, what: str, reason: object) -> None:
-        super().__init__(f"error during connect: {what}: {reason}")
+    def __init__(self, operation: str, reason: object) -> None:
+        super().__init__(f"error during connect: {operation}: {reason}")
 
 
-class UnusableFile(InvalidArgument):
+class UnusableTlsFile(InvalidArgument):
     """A file with TLS material is missing or malformed."""
 
     def __init__(self, path: str, reason: object) -> None:

@@ -15,17 +15,17 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
-_CHUNK = 65536
-_MAX_HEAD = 1 << 20
+_CHUNK_BYTES = 65536
+_MAX_HEADER_BYTES = 1 << 20
 _SAFE = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-~")
 
 
 class SocketStream:
     """A connected socket, used by one caller at a time in each direction."""
 
-    def __init__(self, connected: _socket.socket) -> None:
-        self._socket = connected
-        self.fileno = connected.fileno
+    def __init__(self, sock: _socket.socket) -> None:
+        self._socket = sock
+        self.fileno = sock.fileno
 
     def recv(self, size: int, /) -> bytes:
         return self._socket.recv(size)
@@ -67,7 +67,7 @@ def encode_query(query: Iterable[tuple[str, str]]) -> str:
     return "&".join(f"{quote(name)}={quote(value)}" for name, value in query)
 
 
-def send(
+def send_request(
     stream: SocketStream,
     method: str,
     target: str,
@@ -93,9 +93,9 @@ def send(
         stream.sendall(data + (body or b""))
         return
     stream.sendall(data)
-    for piece in body:
-        if piece:
-            stream.sendall(b"%x\r\n%b\r\n" % (len(piece), piece))
+    for chunk in body:
+        if chunk:
+            stream.sendall(b"%x\r\n%b\r\n" % (len(chunk), chunk))
     stream.sendall(b"0\r\n\r\n")
 
 
@@ -115,32 +115,32 @@ class Response:
         for line in lines[1:]:
             name, _, value = line.partition(":")
             self.headers[name.strip().lower()] = value.strip()
-        self._bodiless = method == "HEAD" or self.status in {204, 304}
+        self._has_no_body = method == "HEAD" or self.status in {204, 304}
 
     def _receive(self) -> bytes:
         try:
-            return self._stream.recv(_CHUNK)
+            return self._stream.recv(_CHUNK_BYTES)
         except OSError as error:
             raise ConnectFailed("reading the response", error) from error
 
-    def _read_until(self, separator: bytes = b"\r\n", if_closed: str = "unexpected EOF") -> bytes:
+    def _read_until(self, separator: bytes = b"\r\n", eof_message: str = "unexpected EOF") -> bytes:
         """Return the bytes before the next `separator`, and consume both."""
         while separator not in self._buffer:
-            if len(self._buffer) > _MAX_HEAD:
+            if len(self._buffer) > _MAX_HEADER_BYTES:
                 raise ConnectFailed("malformed HTTP response", "the header is too long")
             if not (data := self._receive()):
-                raise ConnectFailed("the daemon closed the connection", if_closed)
+                raise ConnectFailed("the daemon closed the connection", eof_message)
             self._buffer += data
         head, _, self._buffer = self._buffer.partition(separator)
         return head
 
-    def chunks(self) -> Iterator[bytes]:
+    def iter_chunks(self) -> Iterator[bytes]:
         """Yield the body as it arrives, then close the stream unless `keeps_open` is set.
 
         Raises ConnectFailed if the connection fails or the body is truncated.
         """
         try:
-            if self._bodiless:
+            if self._has_no_body:
                 return
             if self.headers.get("transfer-encoding", "").lower() == "chunked":
                 yield from self._read_chunked()
@@ -176,9 +176,9 @@ class Response:
 
     def read(self) -> bytes:
         """Return the whole body. Closes the stream and raises as `iter_chunks` does."""
-        return b"".join(self.chunks())
+        return b"".join(self.iter_chunks())
 
-    def take_stream(self) -> tuple[SocketStream, bytes]:
+    def detach_stream(self) -> tuple[SocketStream, bytes]:
         """Return the raw stream after a 101, and any bytes received after the headers."""
         return self._stream, self._buffer
 

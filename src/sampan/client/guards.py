@@ -6,13 +6,13 @@ from sampan.client.api import Client
 from sampan.lib.features import DOMAIN_ROUTES, RESTRICTED_SOCKETS
 
 
-def require_guards(client: Client, labels: Mapping[str, str]) -> None:
+def require_access_label_support(client: Client, labels: Mapping[str, str]) -> None:
     """Raise EngineTooOld if a label restricts the container, and the engine doesn't know it."""
     if not any("sampan" in key.lower() for key in labels):
         return
     from sampan.lib.labels import DOMAIN_LOGIN, SOCKET, read_labels  # slow to load
 
-    given = read_labels(labels)
+    normalized = read_labels(labels)
     for label, feature in ((SOCKET, RESTRICTED_SOCKETS), (DOMAIN_LOGIN, DOMAIN_ROUTES)):
-        if label in given:
+        if label in normalized:
             client.require(feature, f"the label {label}")

@@ -16,15 +16,15 @@ from contextlib import suppress
 
 from sampan.client.errors import BadHost, ConnectFailed
 from sampan.client.exchange import SocketStream
-from sampan.client.ssh_tunnel import SshTunnel, ask_ssh
+from sampan.client.ssh_tunnel import SshTunnel, run_ssh_control
 
 # The remote login shell may be any shell. `exec` leaves one process, which exits on disconnect.
-_REMOTE = (
+_REMOTE_COMMAND = (
     "if command -v sampan >/dev/null 2>&1; then exec sampan {host}system dial-stdio; "
     "else exec docker {host}system dial-stdio; fi"
 )
-_LOGINS_AT_ONCE = 6  # sshd begins to drop them at ten (MaxStartups)
-_TURN_S = 10  # a slot is held until the first response, which may be slow
+_MAX_CONCURRENT_LOGINS = 6  # sshd begins to drop them at ten (MaxStartups)
+_LOGIN_SLOT_TIMEOUT_S = 10  # a slot is held until the first response, which may be slow
 
 
 def parse_address(address: str) -> tuple[tuple[str, ...], str]:
@@ -63,15 +63,15 @@ class SshEngine:
         self._lock = threading.Lock()
         self._tunnel: SshTunnel | None = None
         self._may_tunnel = True
-        self._failure: ConnectFailed | None = None  # the last login's error
-        self._turns = threading.Semaphore(_LOGINS_AT_ONCE)
+        self._login_error: ConnectFailed | None = None  # the last login's error
+        self._login_slots = threading.Semaphore(_MAX_CONCURRENT_LOGINS)
 
     def dial(self) -> SocketStream:
         """Open a stream, logging in again if the login has ended. Raises ConnectFailed."""
-        known_failure = self._failure
+        previous_error = self._login_error
         with self._lock:
-            if self._failure is not None and self._failure is not known_failure:
-                raise self._failure  # a login failed while this thread waited for the lock
+            if self._login_error is not None and self._login_error is not previous_error:
+                raise self._login_error  # a login failed while this thread waited for the lock
             if self._tunnel is not None:
                 with suppress(OSError):
                     return self._tunnel.dial()
@@ -84,20 +84,22 @@ class SshEngine:
                         return self._tunnel.dial()
                 self._may_tunnel = False
         host = f"-H unix://{shlex.quote(self._socket)} " if self._socket else ""
-        remote = shlex.join(["sh", "-c", _REMOTE.format(host=host)])
-        turns = self._turns if self._turns.acquire(timeout=_TURN_S) else None
-        return SshStream(self._address, ("ssh", *self._destination, remote), turns)
+        remote = shlex.join(["sh", "-c", _REMOTE_COMMAND.format(host=host)])
+        login_slots = (
+            self._login_slots if self._login_slots.acquire(timeout=_LOGIN_SLOT_TIMEOUT_S) else None
+        )
+        return SshStream(self._address, ("ssh", *self._destination, remote), login_slots)
 
     def _log_in(self) -> SshTunnel | None:
         """Return a working tunnel, or None if each connection needs an ssh of its own."""
-        if ask_ssh("ssh", "-O", "check", *self._destination):
+        if run_ssh_control("ssh", "-O", "check", *self._destination):
             return None  # the user's own ControlMaster has logged in, perhaps with a password
         tunnel = SshTunnel(self._address, self._destination, self._socket)
         try:
             if tunnel.forward():
                 return tunnel
         except ConnectFailed as error:
-            self._failure = error
+            self._login_error = error
             tunnel.close()
             raise
         tunnel.close()
@@ -108,41 +110,41 @@ class SshStream(SocketStream):
     """Our end of a socket whose other end is ssh's input and output."""
 
     def __init__(
-        self, address: str, command: tuple[str, ...], turns: threading.Semaphore | None = None
+        self, address: str, command: tuple[str, ...], login_slots: threading.Semaphore | None = None
     ) -> None:
         """Start the ssh process. Raises ConnectFailed.
 
         `login_slots` is released as soon as the login is known to have finished.
         """
-        self._turns = turns
-        ours, theirs = _socket.socketpair()
+        self._login_slots = login_slots
+        local_end, child_end = _socket.socketpair()
         try:
             # Use a new session: the client forwards Ctrl-C, which must not kill the connection.
             self._process = subprocess.Popen(
-                command, stdin=theirs.fileno(), stdout=theirs.fileno(), start_new_session=True
+                command, stdin=child_end.fileno(), stdout=child_end.fileno(), start_new_session=True
             )
         except OSError as error:
-            ours.close()
-            self._end_turn()
+            local_end.close()
+            self._release_login_slot()
             raise ConnectFailed("ssh", error.strerror or error) from error
         finally:
-            theirs.close()
-        super().__init__(ours)
+            child_end.close()
+        super().__init__(local_end)
         self._address = address
-        self._heard = False
+        self._has_received = False
 
     def recv(self, size: int, /) -> bytes:
         """Receive bytes. Raises ConnectFailed if ssh exits before any data was received."""
         try:
             data = self._socket.recv(size)
         except OSError:
-            if self._heard:
+            if self._has_received:
                 raise
             data = b""
-        self._end_turn()
-        if not data and not self._heard:
-            raise self._explain()
-        self._heard = True
+        self._release_login_slot()
+        if not data and not self._has_received:
+            raise self._make_exit_error()
+        self._has_received = True
         return data
 
     def sendall(self, data: bytes, /) -> None:
@@ -150,23 +152,23 @@ class SshStream(SocketStream):
         try:
             self._socket.sendall(data)
         except OSError as error:
-            if self._heard:
+            if self._has_received:
                 raise
-            raise self._explain() from error
+            raise self._make_exit_error() from error
 
-    def _explain(self) -> ConnectFailed:
+    def _make_exit_error(self) -> ConnectFailed:
         """Wait for ssh to exit, and return its exit status as an error."""
         status = self._process.wait()
         return ConnectFailed(self._address, f"ssh exited with status {status}")
 
-    def _end_turn(self) -> None:
-        if self._turns is not None:
-            self._turns.release()
-            self._turns = None
+    def _release_login_slot(self) -> None:
+        if self._login_slots is not None:
+            self._login_slots.release()
+            self._login_slots = None
 
     def close(self) -> None:
         """Close the socket, release the login slot and terminate the ssh process."""
-        self._end_turn()
+        self._release_login_slot()
         self._socket.close()
         if self._process.poll() is None:
             self._process.terminate()

@@ -18,13 +18,13 @@ from contextlib import suppress
 from sampan.client.errors import ConnectFailed
 from sampan.client.exchange import Response, SocketStream
 
-_MARK = "engine at "
-_ASK = "context inspect --format '{{.Endpoints.docker.Host}}' 2>/dev/null"
-_FIND_HOST = f"$(if command -v sampan >/dev/null 2>&1; then sampan {_ASK}; else docker {_ASK}; fi)"
-_PING = b"GET /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n"
-_CLEAN_UP = 'read -r _; ssh -F /dev/null -S "$1/control" -O exit engine; rm -rf -- "$1"'
+_HOST_MARKER = "engine at "
+_INSPECT_ARGS = "context inspect --format '{{.Endpoints.docker.Host}}' 2>/dev/null"
+_FIND_HOST_SCRIPT = f"$(if command -v sampan >/dev/null 2>&1; then sampan {_INSPECT_ARGS}; else docker {_INSPECT_ARGS}; fi)"
+_PING_REQUEST = b"GET /_ping HTTP/1.1\r\nHost: docker\r\nConnection: close\r\n\r\n"
+_CLEANUP_SCRIPT = 'read -r _; ssh -F /dev/null -S "$1/control" -O exit engine; rm -rf -- "$1"'
 _SPARE_CONNECTIONS = 4  # as many as Compose uses at once to inspect a project
-_LONGEST_FOLDER = 50  # a socket's path has about 100 bytes, and ssh needs some of them
+_MAX_TEMP_DIR_BYTES = 50  # a socket's path has about 100 bytes, and ssh needs some of them
 
 
 class SshTunnel:
@@ -36,13 +36,13 @@ class SshTunnel:
         `destination` holds the ssh arguments up to the host. Raises OSError.
         """
         self._address = address
-        self._folder = _make_folder()
-        self._control = f"{self._folder}/control"
-        self._socket_path = f"{self._folder}/engine"
+        self._directory = _make_directory()
+        self._control = f"{self._directory}/control"
+        self._socket_path = f"{self._directory}/engine"
         self._spare: list[_socket.socket] = []  # the oldest first
         # Use new sessions: the client forwards Ctrl-C, which must not kill the connection.
         self._cleaner = subprocess.Popen(
-            ("sh", "-c", _CLEAN_UP, "sh", self._folder),
+            ("sh", "-c", _CLEANUP_SCRIPT, "sh", self._directory),
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -64,14 +64,14 @@ class SshTunnel:
             return False
         sockets = f"{self._socket_path}:{host.removeprefix('unix://')}"
         control = ("ssh", "-F", os.devnull, "-S", self._control)
-        if not ask_ssh(*control, "-O", "forward", "-L", sockets, "engine"):
+        if not run_ssh_control(*control, "-O", "forward", "-L", sockets, "engine"):
             return False
         try:
             stream = self.dial()  # the spare connections open during the ping
         except OSError:
             return False
         try:
-            stream.sendall(_PING)
+            stream.sendall(_PING_REQUEST)
             Response(stream, "GET")
         except (OSError, ConnectFailed):  # the key or the server forbids forwarding
             return False
@@ -84,13 +84,13 @@ class SshTunnel:
         assert self._login.stdin is not None
         assert self._login.stdout is not None
         with suppress(BrokenPipeError):
-            self._login.stdin.write(_PING)  # a key's forced `dial-stdio` would wait forever
+            self._login.stdin.write(_PING_REQUEST)  # a key's forced `dial-stdio` would wait forever
         for raw in self._login.stdout:
             line = os.fsdecode(raw).rstrip("\n")
             if line.startswith("HTTP/"):
                 return ""
-            if _MARK in line:  # the account's start-up files may print something before
-                return line.partition(_MARK)[2]
+            if _HOST_MARKER in line:  # the account's start-up files may print something before
+                return line.partition(_HOST_MARKER)[2]
         if self._login.wait() == 255:  # ssh's own failure, which it has already printed
             raise ConnectFailed(self._address, "ssh exited with status 255")
         return ""
@@ -108,13 +108,13 @@ class SshTunnel:
             self._spare.pop().close()
 
     def _connect(self) -> _socket.socket:
-        connected = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
+        sock = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
         try:
-            connected.connect(self._socket_path)
+            sock.connect(self._socket_path)
         except OSError:
-            connected.close()
+            sock.close()
             raise
-        return connected
+        return sock
 
     def close(self) -> None:
         """Terminate the login, and wait until its temporary directory is removed."""
@@ -127,9 +127,9 @@ class SshTunnel:
         self._cleaner.communicate()
 
 
-def _is_open(unused: _socket.socket) -> bool:
+def _is_open(spare: _socket.socket) -> bool:
     try:
-        unused.recv(1, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
+        spare.recv(1, _socket.MSG_PEEK | _socket.MSG_DONTWAIT)
     except BlockingIOError:
         return True
     except OSError:
@@ -137,20 +137,20 @@ def _is_open(unused: _socket.socket) -> bool:
     return False
 
 
-def ask_ssh(*command: str) -> bool:
+def run_ssh_control(*command: str) -> bool:
     """Run an ssh control command (`-O`), discarding its output; return whether it succeeded."""
-    nothing = subprocess.DEVNULL
-    return not subprocess.call(command, stdin=nothing, stdout=nothing, stderr=nothing)
+    devnull = subprocess.DEVNULL
+    return not subprocess.call(command, stdin=devnull, stdout=devnull, stderr=devnull)
 
 
 def _make_remote_command(remote_socket: str) -> str:
-    host = shlex.quote(f"unix://{remote_socket}") if remote_socket else f'"{_FIND_HOST}"'
-    return shlex.join(["sh", "-c", f'echo "{_MARK}"{host}; exec cat >/dev/null'])
+    host = shlex.quote(f"unix://{remote_socket}") if remote_socket else f'"{_FIND_HOST_SCRIPT}"'
+    return shlex.join(["sh", "-c", f'echo "{_HOST_MARKER}"{host}; exec cat >/dev/null'])
 
 
-def _make_folder() -> str:
+def _make_directory() -> str:
     """Make a private directory whose path ssh can use for sockets."""
     parent = tempfile.gettempdir()
-    if len(os.fsencode(parent)) > _LONGEST_FOLDER or set(parent) & set(":%$"):
+    if len(os.fsencode(parent)) > _MAX_TEMP_DIR_BYTES or set(parent) & set(":%$"):
         parent = "/tmp"  # noqa: S108 - the directory in it is private
     return tempfile.mkdtemp(prefix="sampan-ssh-", dir=parent)

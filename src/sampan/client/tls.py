@@ -11,7 +11,7 @@ import _thread
 import ssl
 from contextlib import suppress
 
-from sampan.client.errors import ConnectFailed, UnusableFile
+from sampan.client.errors import ConnectFailed, UnusableTlsFile
 from sampan.client.exchange import SocketStream
 
 TYPE_CHECKING = False
@@ -31,11 +31,11 @@ if TYPE_CHECKING:
         def verify(self) -> bool: ...
 
 
-_CHUNK = 65536
+_CHUNK_BYTES = 65536
 
 
 def make_context(files: TlsFiles) -> ssl.SSLContext:
-    """Return a TLS client context with these files loaded. Raises UnusableFile."""
+    """Return a TLS client context with these files loaded. Raises UnusableTlsFile."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     path = files.ca
     try:
@@ -48,7 +48,7 @@ def make_context(files: TlsFiles) -> ssl.SSLContext:
         if path:
             context.load_cert_chain(path, files.key or None)
     except OSError as error:
-        raise UnusableFile(path, error.strerror or error) from error
+        raise UnusableTlsFile(path, error.strerror or error) from error
     return context
 
 
@@ -60,18 +60,18 @@ class TlsStream(SocketStream):
     keeps records in their order on the wire.
     """
 
-    def __init__(self, connected: _socket.socket, host: str, context: ssl.SSLContext) -> None:
-        super().__init__(connected)
+    def __init__(self, sock: _socket.socket, host: str, context: ssl.SSLContext) -> None:
+        super().__init__(sock)
         self._lock = _thread.allocate_lock()
-        self._sending = _thread.allocate_lock()
-        self._early = b""  # decrypted by `shutdown_write`
+        self._send_lock = _thread.allocate_lock()
+        self._buffered_plaintext = b""  # decrypted by `shutdown_write`
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host)
-        while not self._shake_hands():
+        while not self._advance_handshake():
             self._fill()
 
-    def _shake_hands(self) -> bool:
+    def _advance_handshake(self) -> bool:
         """Advance the TLS handshake; return False if it needs more data from the peer."""
         try:
             self._tls.do_handshake()
@@ -87,7 +87,7 @@ class TlsStream(SocketStream):
 
     def _fill(self) -> None:
         """Receive once from the socket and feed the bytes, or EOF, to the TLS layer."""
-        data = self._socket.recv(_CHUNK)
+        data = self._socket.recv(_CHUNK_BYTES)
         with self._lock:
             if data:
                 self._incoming.write(data)
@@ -97,8 +97,11 @@ class TlsStream(SocketStream):
     def recv(self, size: int, /) -> bytes:
         while True:
             with self._lock:
-                if self._early:
-                    data, self._early = self._early[:size], self._early[size:]
+                if self._buffered_plaintext:
+                    data, self._buffered_plaintext = (
+                        self._buffered_plaintext[:size],
+                        self._buffered_plaintext[size:],
+                    )
                     return data
                 try:
                     return self._tls.read(size)
@@ -111,16 +114,16 @@ class TlsStream(SocketStream):
     def sendall(self, data: bytes, /) -> None:
         view = memoryview(data)
         while view:
-            with self._sending:
+            with self._send_lock:
                 with self._lock:
-                    view = view[self._tls.write(view[:_CHUNK]) :]
+                    view = view[self._tls.write(view[:_CHUNK_BYTES]) :]
                     records = self._outgoing.read()
                 self._socket.sendall(records)
 
     def shutdown_write(self) -> None:
-        with self._sending:
+        with self._send_lock:
             with self._lock:
-                self._drain()
+                self._buffer_plaintext()
                 with suppress(ssl.SSLError):  # queues close_notify; the peer's comes later
                     self._tls.unwrap()
                 records = self._outgoing.read()
@@ -129,25 +132,25 @@ class TlsStream(SocketStream):
             except OSError:
                 return  # the peer has already disconnected
 
-    def _drain(self) -> None:
+    def _buffer_plaintext(self) -> None:
         """Buffer pending plaintext, which OpenSSL would drop while looking for close_notify."""
         try:
-            while data := self._tls.read(_CHUNK):
-                self._early += data
+            while data := self._tls.read(_CHUNK_BYTES):
+                self._buffered_plaintext += data
         except ssl.SSLError:
             return
 
 
-def wrap(connected: _socket.socket, host: str, files: TlsFiles) -> TlsStream:
+def wrap_socket(sock: _socket.socket, host: str, files: TlsFiles) -> TlsStream:
     """Perform a TLS handshake on the socket, and close the socket on failure.
 
-    Raises ConnectFailed or UnusableFile.
+    Raises ConnectFailed or UnusableTlsFile.
     """
     try:
-        return TlsStream(connected, host, make_context(files))
+        return TlsStream(sock, host, make_context(files))
     except OSError as error:
-        connected.close()
+        sock.close()
         raise ConnectFailed(f"TLS to {host}", error) from error
-    except UnusableFile:
-        connected.close()
+    except UnusableTlsFile:
+        sock.close()
         raise

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import _socket
 
-from sampan.client.errors import BadHost, ConnectFailed, NotReachable, SocketRefused
+from sampan.client.errors import BadHost, ConnectFailed, NotReachable, SocketPermissionDenied
 from sampan.client.exchange import SocketStream
 
 TYPE_CHECKING = False
@@ -83,30 +83,30 @@ class EngineAddress:
 
 
 def dial(endpoint: EngineAddress) -> SocketStream:
-    """Open a stream to the engine. Raises NotReachable, SocketRefused or ConnectFailed."""
+    """Open a stream to the engine. Raises NotReachable, SocketPermissionDenied or ConnectFailed."""
     if endpoint.path:
         return SocketStream(_dial_unix(endpoint))
     if endpoint.ssh:
         return endpoint.ssh.dial()
-    connected = _dial_tcp(endpoint)
+    sock = _dial_tcp(endpoint)
     if endpoint.tls is None:
-        return SocketStream(connected)
-    from sampan.client.tls import wrap
+        return SocketStream(sock)
+    from sampan.client.tls import wrap_socket
 
-    return wrap(connected, endpoint.host, endpoint.tls)
+    return wrap_socket(sock, endpoint.host, endpoint.tls)
 
 
 def _dial_unix(endpoint: EngineAddress) -> _socket.socket:
-    connected = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
+    sock = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM)
     try:
-        connected.connect(endpoint.path)
+        sock.connect(endpoint.path)
     except PermissionError as error:
-        connected.close()
-        raise SocketRefused(endpoint.address, str(error.strerror)) from error
+        sock.close()
+        raise SocketPermissionDenied(endpoint.address, str(error.strerror)) from error
     except OSError as error:
-        connected.close()
+        sock.close()
         raise NotReachable(endpoint.address) from error
-    return connected
+    return sock
 
 
 def _dial_tcp(endpoint: EngineAddress) -> _socket.socket:
@@ -114,15 +114,15 @@ def _dial_tcp(endpoint: EngineAddress) -> _socket.socket:
         addresses = _socket.getaddrinfo(endpoint.host, endpoint.port, 0, _socket.SOCK_STREAM)
     except OSError as error:
         raise ConnectFailed(f"lookup {endpoint.host}", error.strerror or error) from error
-    failure: OSError | None = None
+    last_error: OSError | None = None
     for family, kind, protocol, _, address in addresses:
-        connected = _socket.socket(family, kind, protocol)
+        sock = _socket.socket(family, kind, protocol)
         try:
-            connected.connect(address)
+            sock.connect(address)
         except OSError as error:
-            connected.close()
-            failure = error
+            sock.close()
+            last_error = error
             continue
-        connected.setsockopt(_socket.IPPROTO_TCP, _socket.TCP_NODELAY, 1)
-        return connected
-    raise NotReachable(endpoint.address) from failure
+        sock.setsockopt(_socket.IPPROTO_TCP, _socket.TCP_NODELAY, 1)
+        return sock
+    raise NotReachable(endpoint.address) from last_error

@@ -70,18 +70,18 @@ class EngineApi:
         Returns None and changes nothing if the engine does not have the route or rejects a
         container.
         """
-        if "+sampan" not in self.client.engine:
+        if "+sampan" not in self.client.server_header:
             return None
         try:
             response = self.client.post_raw("/sampan/containers", body={"Containers": containers})
         except EngineError:
             return None
-        return self.client.objects(response)
+        return self.client.iter_objects(response)
 
     def replace_container(self, container: str, body: Json) -> Iterator[Json]:
         """Ask the engine to replace a container, and return the stream of its stages."""
         path = f"/sampan/containers/{quote(container)}/replace"
-        return self.client.objects(self.client.post_raw(path, body=body))
+        return self.client.iter_objects(self.client.post_raw(path, body=body))
 
     def proceed(self, container: str, error: str = "") -> None:
         """Resume a replacement that is waiting for the client; `error` reports a failed step."""
@@ -92,7 +92,7 @@ class EngineApi:
 
         Raises EngineError only on a conflict, or if the failed request asked for snapshots.
         """
-        if not self.client.has(ROLLING_UPDATES):
+        if not self.client.has_feature(ROLLING_UPDATES):
             return False
         try:
             self.client.post(f"/sampan/projects/{quote(project)}/history", body=body)
@@ -110,7 +110,7 @@ class EngineApi:
 
     def list_updating(self, project: str) -> list[str]:
         """Return the ids of the containers that an earlier command is still replacing."""
-        if not self.client.has(UPDATE_FORECAST):
+        if not self.client.has_feature(UPDATE_FORECAST):
             return []
         try:
             return list(self.client.get(f"/sampan/projects/{quote(project)}/updating"))
@@ -129,7 +129,7 @@ class EngineApi:
 
         Returns None if no preview is available; the update itself then reports any error.
         """
-        if self.client.has(UPDATE_FORECAST):
+        if self.client.has_feature(UPDATE_FORECAST):
             with suppress(EngineError):
                 path = f"/sampan/containers/{container}/forecast"
                 return dict(self.client.post(path, body=request))
@@ -140,7 +140,7 @@ class EngineApi:
         from sampan.wire.recorder.wording import format_diagnosis
 
         try:
-            if not self.client.has(RECORDER):
+            if not self.client.has_feature(RECORDER):
                 return ""
             story = self.client.get("/sampan/history", [("name", container), ("limit", "1")])
         except SampanError:  # the caller reports the failure itself
@@ -159,9 +159,9 @@ class EngineApi:
         """
         path = f"/sampan/containers/{container}/ready"
         try:
-            if report and self.client.has(READY_PROGRESS):
+            if report and self.client.has_feature(READY_PROGRESS):
                 response = self.client.post_raw(path, [("progress", "1")])
-                _follow_wait(self.client.objects(response), report)
+                _follow_wait(self.client.iter_objects(response), report)
             else:
                 self.client.post(path)
         except EngineError as error:
@@ -236,7 +236,7 @@ class EngineApi:
         response = self.client.post_raw(
             f"/exec/{process}/start", body={"Detach": False, "Tty": False}
         )
-        sink(response.chunks())
+        sink(response.iter_chunks())
         return int(self.client.get(f"/exec/{process}/json")["ExitCode"] or 0)
 
     # Networks, volumes, images
@@ -293,7 +293,7 @@ class EngineApi:
         query = [("fromSrc", "-"), ("repo", name)]
         query += [("changes", f"LABEL {key}={value}") for key, value in labels.items()]
         response = self.client.call("POST", "/images/create", query=query, body=archive)
-        *_, last = self.client.objects(response)
+        *_, last = self.client.iter_objects(response)
         if "error" in last:
             raise EngineError(INTERNAL_ERROR, last["error"])
         return str(last["status"])
@@ -305,7 +305,7 @@ class EngineApi:
 
     def describe_files(self, paths: Sequence[str], containers: Sequence[str]) -> Json | None:
         """Return `Absent` paths, `Copies` and `Stale` mounts; None if the engine can't tell."""
-        if not self.client.has(PROJECT_FILES):
+        if not self.client.has_feature(PROJECT_FILES):
             return None
         query = [("path", path) for path in paths]
         query += [("container", container) for container in containers]

@@ -56,7 +56,7 @@ class EngineReader:
 
         def ask() -> T:
             streams[:] = streams or [dial(self.client.endpoint)]
-            return parse(self.client.call("GET", path, query=pairs, via=streams[0]))
+            return parse(self.client.call("GET", path, query=pairs, connection=streams[0]))
 
         try:
             response = await self.run(ask)

@@ -122,7 +122,7 @@ def _split(response: Response) -> Iterator[str]:
     is_framed = "multiplexed" in response.headers.get("content-type", "")
     frames = Demultiplexer()
     rests = dict[int, bytes]()
-    for chunk in response.chunks():
+    for chunk in response.iter_chunks():
         for stream, data in frames.feed(chunk) if is_framed else [(0, chunk)]:
             *lines, rest = (rests.get(stream, b"") + data).split(b"\n")
             rests[stream] = rest[:_READ_BYTES]

@@ -62,7 +62,7 @@ class UpgradedSocket(Protocol):
     """A socket whose HTTP/1.1 request asked for a protocol upgrade."""
 
     @property
-    def gone(self) -> asyncio.Future[None]:
+    def disconnected(self) -> asyncio.Future[None]:
         """A future that completes when the peer disconnects or the server stops."""
         ...
 
@@ -124,7 +124,7 @@ class GrpcConnection(asyncio.Protocol):
     async def run(self) -> None:
         """Serve until a disconnect or server stop, then close, and cancel and await all calls."""
         closed = asyncio.ensure_future(self._closed.wait())
-        waited: set[asyncio.Future[Any]] = {closed, self._connection.gone}
+        waited: set[asyncio.Future[Any]] = {closed, self._connection.disconnected}
         try:
             await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
         finally:

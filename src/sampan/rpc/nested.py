@@ -22,7 +22,7 @@ class Tunnel:
 
     def __init__(self) -> None:
         self._transport: _Transport | None = None
-        self.gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.disconnected: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def take_over(self, protocol: asyncio.Protocol) -> tuple[asyncio.Transport, bytes, bool]:
         """Attach `protocol` to a new transport; return (transport, b"", False)."""
@@ -30,8 +30,8 @@ class Tunnel:
         return self._transport, b"", False
 
     def connection_lost(self, exc: Exception | None, /) -> None:
-        if not self.gone.done():
-            self.gone.set_result(None)
+        if not self.disconnected.done():
+            self.disconnected.set_result(None)
 
     async def run(self) -> None:
         """Move bytes both ways until either side ends. Call this after `take_over`."""

@@ -67,7 +67,7 @@ class EngineCall(Struct, frozen=True):
     @property
     def gone(self) -> asyncio.Future[None]:
         """Return a future that completes when the client has disconnected."""
-        return self.connection.gone
+        return self.connection.disconnected
 
     def using_trash(self) -> AbstractContextManager[None]:
         """Move objects that the block removes to the trash, attributed to this call's client."""

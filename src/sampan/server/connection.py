@@ -90,7 +90,7 @@ class ClientConnection(web.RequestHandler):
         super().__init__(server, loop=loop, **settings)
         self.hangups = hangups
         self.access = access  # None unless the socket is restricted
-        self.gone: asyncio.Future[None] = loop.create_future()
+        self.disconnected: asyncio.Future[None] = loop.create_future()
         self._gate = UpgradeGate()
         self._is_awaited = False  # see inlet.py and outlet.py
         self._stalled_s = 0.0
@@ -150,9 +150,11 @@ class ClientConnection(web.RequestHandler):
         self.leave()
 
     def leave(self) -> None:
-        """Complete `gone`, so that long calls stop: the client disconnected or the server stops."""
-        if not self.gone.done():
-            self.gone.set_result(None)
+        """Complete `disconnected`, so that long calls stop: the client disconnected or the server
+        stops.
+        """
+        if not self.disconnected.done():
+            self.disconnected.set_result(None)
 
     def data_received(self, data: bytes) -> None:
         self.note_progress()
@@ -233,7 +235,7 @@ class ClientConnection(web.RequestHandler):
         """
         own = self._socket.get_extra_info("socket")
         with ExitStack() as undo:
-            if own is not None and own.family == socket.AF_UNIX and not self.gone.done():
+            if own is not None and own.family == socket.AF_UNIX and not self.disconnected.done():
                 undo.callback(_set_send_buffer, own, own.getsockopt(*_SEND_BUFFER) // 2)
                 _set_send_buffer(own, 1)  # the kernel rounds up to its minimum
             yield

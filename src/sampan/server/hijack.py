@@ -58,7 +58,7 @@ class RawStream(asyncio.Protocol):
 
     def __init__(self, connection: ClientConnection) -> None:
         self._connection = connection
-        self.gone = connection.gone
+        self.gone = connection.disconnected
         self._buffer = bytearray()
         self._changed = asyncio.Event()  # input, its end, or the loss of the client
         self._writable = asyncio.Event()

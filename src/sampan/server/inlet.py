@@ -53,7 +53,7 @@ class SocketInlet(ThreadInlet):
         self._wake = os.eventfd(0)
         for descriptor in (self._socket, self._wake):
             self._poll.register(descriptor, select.POLLIN)
-        self._connection.gone.add_done_callback(lambda _: self.interrupt())
+        self._connection.disconnected.add_done_callback(lambda _: self.interrupt())
         return True
 
     def read(self, size: int, /) -> bytes:

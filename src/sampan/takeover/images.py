@@ -22,7 +22,7 @@ def save_image(client: Client, image: ImageItem, progress: Progress) -> Iterator
     else:
         names = [("names", name) for name in image.tags or [image.id]]
         response = client.call("GET", "/images/get", query=names)
-    for piece in response.chunks():
+    for piece in response.iter_chunks():
         progress(len(piece))
         yield piece
 
@@ -59,7 +59,7 @@ def load_image(client: Client, image: ImageItem, archive: Iterable[bytes]) -> st
         body=archive,
     )
     said = ""
-    for message in client.objects(response):
+    for message in client.iter_objects(response):
         if "error" in message:
             raise Internal(f"loading {name_image(image)}: {message['error']}")
         said += message.get("stream") or message.get("status") or ""

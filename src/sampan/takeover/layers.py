@@ -100,7 +100,7 @@ def keep_changes(client: Client, container: Json, path: Path) -> None:
                 out.addfile(tarfile.TarInfo(f"{folder}/{_WHITEOUT}{base}".lstrip("/")))
         if changed:
             response = client.call("GET", f"/containers/{name}/export")
-            _copy_members(response.chunks(), out, changed)
+            _copy_members(response.iter_chunks(), out, changed)
     part.rename(path)
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from sampan.client.api import Client
 from sampan.client.buildkit.calls import open_upgraded
-from sampan.client.buildkit.transport import Switched
+from sampan.client.buildkit.transport import UpgradedStream
 from sampan.client.transport import EngineAddress
 from sampan.oci.digest import sha256_of
 from sampan.rpc.calls import CallFailed
@@ -48,7 +48,7 @@ def shell(script, *mounts):
 @asynccontextmanager
 async def connected(engine):
     hijacked = open_upgraded(Client(EngineAddress(engine.host)), "/grpc", {})
-    control = GrpcConnection(Switched(hijacked), calls_out=True, methods={})
+    control = GrpcConnection(UpgradedStream(hijacked), calls_out=True, methods={})
     running = asyncio.ensure_future(control.run())
     try:
         yield control

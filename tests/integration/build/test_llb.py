@@ -8,7 +8,7 @@ from integration.build.driver import IMAGE, define, driving, shell
 from integration.build.remains import check_gone
 from integration.harness import eventually
 from sampan.client.api import Client
-from sampan.client.buildkit.session import SessionOffer
+from sampan.client.buildkit.session import SessionResources
 from sampan.client.buildkit.solve import solve
 from sampan.client.transport import EngineAddress
 from sampan.rpc.calls import CallFailed
@@ -29,7 +29,7 @@ def solved(engine, context):
         exporters = [Exporter("moby", {"name": name})]
         folders = {"c": str(context.parent / "c")}
         request = SolveRequest(definition=define(*ops), Exporters=exporters, Cache=caches)
-        offer = SessionOffer(directories={"src": str(context)}, caches=folders)
+        offer = SessionResources(directories={"src": str(context)}, caches=folders)
         client = Client(EngineAddress(engine.host))
         return solve(client, request, offer, on_status=lambda _: None, tick=lambda: None)
 

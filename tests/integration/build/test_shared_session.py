@@ -3,7 +3,7 @@
 import asyncio
 
 from integration.build.driver import connected
-from sampan.client.buildkit.session import SessionOffer, SessionServices
+from sampan.client.buildkit.session import SessionResources, SessionServices
 from sampan.rpc.calls import ask
 from sampan.rpc.connection import GrpcConnection
 from sampan.rpc.nested import Nested
@@ -15,8 +15,8 @@ CONTROL = "/moby.buildkit.v1.Control/"
 
 async def test_two_builds_of_one_session(engine, put, shown):
     context = put("FROM busybox\nARG NAME\nCOPY f /f\nRUN echo $NAME > /name\n", {"f": "both\n"})
-    offer = SessionOffer(directories=dict.fromkeys(("context", "dockerfile"), str(context)))
-    methods = SessionServices(offer).methods()
+    offer = SessionResources(directories=dict.fromkeys(("context", "dockerfile"), str(context)))
+    methods = SessionServices(offer).make_handlers()
     names = [("x-docker-expose-session-grpc-method", name) for name in methods]
     headers = [("x-docker-expose-session-uuid", "shared"), *names]
 

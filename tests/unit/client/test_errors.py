@@ -1,7 +1,7 @@
 import grp
 import os
 
-from sampan.client.errors import SocketRefused
+from sampan.client.errors import SocketPermissionDenied
 
 
 def test_a_refusal_names_the_group_that_may_use_the_socket(tmp_path):
@@ -10,6 +10,9 @@ def test_a_refusal_names_the_group_that_may_use_the_socket(tmp_path):
     group = os.getgid() or 1
     os.chown(path, -1, group)
     path.chmod(0o660)
-    assert f"usermod -aG {grp.getgrgid(group).gr_name} " in SocketRefused(f"unix://{path}", "").hint
+    assert (
+        f"usermod -aG {grp.getgrgid(group).gr_name} "
+        in SocketPermissionDenied(f"unix://{path}", "").hint
+    )
     path.chmod(0o600)
-    assert SocketRefused(f"unix://{path}", "").hint == "use sudo"
+    assert SocketPermissionDenied(f"unix://{path}", "").hint == "use sudo"

@@ -17,15 +17,15 @@ class Upgraded:
 
     def __init__(self, transport):
         self._transport = transport
-        self.gone = asyncio.get_running_loop().create_future()
+        self.disconnected = asyncio.get_running_loop().create_future()
 
     def take_over(self, protocol):
         self._transport.set_protocol(protocol)
         return self._transport, b"", False
 
     def connection_lost(self, exc):
-        if not self.gone.done():
-            self.gone.set_result(None)
+        if not self.disconnected.done():
+            self.disconnected.set_result(None)
 
 
 @asynccontextmanager

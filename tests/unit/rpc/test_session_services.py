@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.client.buildkit.session import SessionOffer, SessionServices
+from sampan.client.buildkit.session import SessionResources, SessionServices
 from sampan.engine.builds.buildkit.session.attachables import SessionAgents, SessionSecrets
 from sampan.engine.builds.buildkit.session.uploads import SessionUploads
 from unit.rpc.test_connection import connected
@@ -15,7 +15,7 @@ from unit.rpc.test_connection import connected
 @asynccontextmanager
 async def lent(**offer):
     """Yield the function by which the engine's side gets the client's services."""
-    methods = SessionServices(SessionOffer(**offer)).methods()
+    methods = SessionServices(SessionResources(**offer)).make_handlers()
     async with connected(methods) as (calling, _):
 
         async def caller():

@@ -135,7 +135,7 @@ class FileRestorer:
             raise Conflict(
                 format_error(error), hint=hint if error.status == _HTTP_CONFLICT else ""
             ) from error
-        chunks = response.chunks()  # keep a reference: dropping it closes the request
+        chunks = response.iter_chunks()  # keep a reference: dropping it closes the request
         with closing(response):
             next(chunks)
             self._claimed.update(paths)

@@ -46,7 +46,7 @@ def pause_writers(session: BackupSession, group: SavedGroup) -> Iterator[WriterP
     paths = [tree.path for tree in group.trees]
     request = PauseRequest(secrets.token_hex(8), paths, parse_duration_ns(limit) / 1e9)
     response = session.client.post_raw("/backups/pause", body=msgspec.to_builtins(request))
-    chunks = response.chunks()  # keep a reference: dropping it closes the request
+    chunks = response.iter_chunks()  # keep a reference: dropping it closes the request
     with closing(response):
         pids = msgspec.json.decode(next(chunks), type=list[int])
         started_s = time.monotonic()

@@ -186,7 +186,7 @@ class BackupWriter:
         self._steps.begin(f"Saving image {name}")
         size_bytes = image_info.Size if (image_info := self._session.find_image(image)) else 0
         archive = self._session.client.call("GET", "/images/get", query=[("names", image)])
-        chunks = self._steps.count(archive.chunks(), size_bytes)
+        chunks = self._steps.count(archive.iter_chunks(), size_bytes)
         tags = [f"image={image}"]
         return self._restic.save_stream("image.tar", chunks, ["sampan=image", *tags]).snapshot
 

@@ -33,8 +33,8 @@ from sampan.cli.hints import Mapping
 from sampan.cli.references import DOCKER_HUB_AUTH_KEY
 from sampan.client.buildkit.layout import write_cache_index, write_index
 from sampan.client.buildkit.results import FileSink
-from sampan.client.buildkit.session import SessionOffer
-from sampan.client.buildkit.solve import make_reference, solve
+from sampan.client.buildkit.session import SessionResources
+from sampan.client.buildkit.solve import make_build_ref, solve
 from sampan.lib.atomicfile import is_special_file
 from sampan.lib.text.flags import Flags
 from sampan.rpc.calls import CallFailed
@@ -104,7 +104,7 @@ def run(context: Context, flags: Flags, source: str) -> int:
     """
     mode = choose_progress_mode(context, flags)
     trace = Trace()
-    reference = make_reference()
+    reference = make_build_ref()
     display = make_display(mode, trace, sys.stderr, context.environment)
     _remove_if_present(flags.text("iidfile"))
     with ExitStack() as stack:
@@ -117,7 +117,7 @@ def run(context: Context, flags: Flags, source: str) -> int:
         parse_secret = fields.wrap_flag_parser(
             "secret", lambda text: fields.parse_secret(text, context.environment)
         )
-        offer = SessionOffer(
+        offer = SessionResources(
             directories=sources.directories,
             caches=sources.caches,
             outputs=list_export_targets(outputs),
@@ -141,7 +141,9 @@ def run(context: Context, flags: Flags, source: str) -> int:
     return 0
 
 
-def _write_indexes(request: SolveRequest, offer: SessionOffer, response: Mapping[str, str]) -> None:
+def _write_indexes(
+    request: SolveRequest, offer: SessionResources, response: Mapping[str, str]
+) -> None:
     """Write index.json of the directories that the engine has filled with blobs."""
     for target in offer.outputs.values():
         if target.is_layout:
@@ -162,7 +164,7 @@ def find_credentials(context: Context, host: str) -> tuple[str, str]:
 
 
 def _solve_and_show(
-    context: Context, request: SolveRequest, offer: SessionOffer, trace: Trace, display: Display
+    context: Context, request: SolveRequest, offer: SessionResources, trace: Trace, display: Display
 ) -> Mapping[str, str]:
     """Run the build with its display, and return the exporter response.
 

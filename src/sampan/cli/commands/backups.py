@@ -164,7 +164,7 @@ def _follow_job(context: Context, kind: str, body: dict[str, object]) -> Any:
     listing = None
     progress_count = 0
     is_terminal = sys.stderr.isatty()
-    for message in context.client.objects(response):
+    for message in context.client.iter_objects(response):
         if progress_count and is_terminal:
             context.err("\r\x1b[K")
         progress_count = progress_count + 1 if "progress" in message else 0
@@ -286,7 +286,7 @@ def _abort_restores(context: Context, request: dict[str, object] | None = None) 
 
 def _follow_restore(context: Context, request: dict[str, object]) -> None:
     """Run a restore, and abort it on Ctrl-C. An older engine aborts when the connection closes."""
-    is_persistent = context.client.has(STORED_RESTORES)
+    is_persistent = context.client.has_feature(STORED_RESTORES)
     try:
         _follow_job(context, "restore", request)
     except KeyboardInterrupt:

@@ -28,7 +28,7 @@ def _query_repository(context: Context, kind: str) -> Any:
     previous_timer = signal.setitimer(signal.ITIMER_REAL, REPOSITORY_TIMEOUT_S)
     try:
         response = context.client.post_raw(f"/backups/{kind}", body={"settings": {}})
-        messages = list(context.client.objects(response))
+        messages = list(context.client.iter_objects(response))
     finally:
         signal.setitimer(signal.ITIMER_REAL, *previous_timer)
         signal.signal(signal.SIGALRM, previous_handler)

@@ -9,58 +9,62 @@ from contextlib import closing
 from typing import TypeVar
 
 from sampan.client.api import Client, Hijacked
-from sampan.client.buildkit.transport import Switched
+from sampan.client.buildkit.transport import UpgradedStream
 from sampan.rpc.connection import GrpcConnection
 from sampan.wire.buildkit.protobuf import Message, decode, encode
 
-CONTROL = "/moby.buildkit.v1.Control/"
-_UPGRADE = {"Connection": "Upgrade", "Upgrade": "h2c"}
-Answer = TypeVar("Answer", bound=Message)
+CONTROL_PREFIX = "/moby.buildkit.v1.Control/"
+_UPGRADE_HEADERS = {"Connection": "Upgrade", "Upgrade": "h2c"}
+ResponseMessage = TypeVar("ResponseMessage", bound=Message)
 
 
-def ask(client: Client, method: str, request: Message, kind: type[Answer]) -> list[Answer]:
+def call_grpc(
+    client: Client, method: str, request: Message, response_type: type[ResponseMessage]
+) -> list[ResponseMessage]:
     """Call a method and return all responses. Raises CallFailed and connection errors."""
-    responses: list[Answer] = []
-    ask_for_each(client, method, request, kind, responses.append)
+    responses: list[ResponseMessage] = []
+    stream_grpc(client, method, request, response_type, responses.append)
     return responses
 
 
-def ask_for_each(
+def stream_grpc(
     client: Client,
     method: str,
     request: Message,
-    kind: type[Answer],
-    take: Callable[[Answer], object],
+    response_type: type[ResponseMessage],
+    on_response: Callable[[ResponseMessage], object],
 ) -> None:
     """Call a method, and pass each response to `on_response`. Raises as `call_grpc`."""
     hijacked = open_upgraded(client, "/grpc", {})
     with closing(hijacked.stream):
-        asyncio.run(converse(hijacked, method, request, kind, take))
+        asyncio.run(run_grpc_call(hijacked, method, request, response_type, on_response))
 
 
-async def converse(
+async def run_grpc_call(
     hijacked: Hijacked,
     method: str,
     request: Message,
-    kind: type[Answer],
-    take: Callable[[Answer], object],
+    response_type: type[ResponseMessage],
+    on_response: Callable[[ResponseMessage], object],
 ) -> None:
     """Send one gRPC request and pass each decoded response to `on_response`."""
-    connection = GrpcConnection(Switched(hijacked), calls_out=True, methods={})
-    running = asyncio.ensure_future(connection.run())
+    connection = GrpcConnection(UpgradedStream(hijacked), calls_out=True, methods={})
+    connection_task = asyncio.ensure_future(connection.run())
     try:
         async with connection.call(method) as call:
             await call.send(encode(request))
             await call.finish()
             while (message := await call.receive()) is not None:
-                take(decode(kind, message))
+                on_response(decode(response_type, message))
     finally:
         connection.close()
-        await asyncio.wait([running])
+        await asyncio.wait([connection_task])
 
 
 def open_upgraded(client: Client, path: str, headers: Mapping[str, str | list[str]]) -> Hijacked:
     """Post to `path`, and return the connection once the engine has switched it to HTTP/2."""
-    response = client.call("POST", path, headers={**_UPGRADE, **headers}, expect=101)
-    stream, early = response.take_stream()
+    response = client.call(
+        "POST", path, headers={**_UPGRADE_HEADERS, **headers}, expected_status=101
+    )
+    stream, early = response.detach_stream()
     return Hijacked(stream, early, "")

@@ -40,7 +40,7 @@ from sampan.wire.buildkit.content import (
     WriteContentResponse,
 )
 
-_CHUNK = 1 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 class LayoutStores:
@@ -56,14 +56,14 @@ class LayoutStores:
             raise InvalidArgument("no such directory")
         return Path(path) / blob_path(parse_digest(digest))
 
-    async def give(self, stream: GrpcStream) -> None:
+    async def send_blob(self, stream: GrpcStream) -> None:
         """Send one blob to the engine: Content/Read."""
         request = protobuf.decode(ReadContentRequest, await stream.receive() or b"")
         with self._locate(stream, request.digest).open("rb") as source:
-            while data := source.read(_CHUNK):
+            while data := source.read(_CHUNK_BYTES):
                 await stream.send(protobuf.encode(ReadContentResponse(data=data)))
 
-    async def take(self, stream: GrpcStream) -> None:
+    async def receive_blob(self, stream: GrpcStream) -> None:
         """Receive one blob from the engine, and check its digest: Content/Write.
 
         Stores the blob atomically. Raises AlreadyExists if it exists, and DataLoss on a mismatch.
@@ -77,59 +77,61 @@ class LayoutStores:
         temporary = target.with_name(f".{target.name}.{os.urandom(5).hex()}")
         try:
             with temporary.open("xb") as out:
-                hashed = hashlib.sha256()
+                hasher = hashlib.sha256()
                 while request.action != WriteAction.COMMIT:
                     out.write(request.data)
-                    hashed.update(request.data)
-                    await _answer(stream, request, out.tell())
+                    hasher.update(request.data)
+                    await _acknowledge_write(stream, request, out.tell())
                     request = protobuf.decode(WriteContentRequest, await stream.receive() or b"")
-                if f"sha256:{hashed.hexdigest()}" != digest:
+                if f"sha256:{hasher.hexdigest()}" != digest:
                     raise DataLoss(f"the received content does not match digest {digest}")
                 size = out.tell()
             temporary.rename(target)
         finally:
             temporary.unlink(missing_ok=True)
-        await _answer(stream, request, size)
+        await _acknowledge_write(stream, request, size)
 
 
-async def _answer(stream: GrpcStream, request: WriteContentRequest, offset: int) -> None:
+async def _acknowledge_write(stream: GrpcStream, request: WriteContentRequest, offset: int) -> None:
     """Acknowledge a content write request, reporting the current offset."""
-    told = WriteContentResponse(
+    response = WriteContentResponse(
         action=request.action, offset=offset, total=request.total, digest=request.expected
     )
-    await stream.send(protobuf.encode(told))
+    await stream.send(protobuf.encode(response))
 
 
-def write_index(path: str, answer: Mapping[str, str]) -> None:
+def write_index(path: str, exporter_response: Mapping[str, str]) -> None:
     """Add the built image to the layout's index, under its names or else as `latest`."""
-    top = msgspec.json.decode(b64decode(answer["containerimage.descriptor"]), type=Descriptor)
-    names = [name for name in answer.get("image.name", "").split(",") if name]
-    told = [_make_annotations(name) for name in names] or [{REF_ANNOTATION: "latest"}]
-    _enter(Path(path), top, told)
+    descriptor = msgspec.json.decode(
+        b64decode(exporter_response["containerimage.descriptor"]), type=Descriptor
+    )
+    names = [name for name in exporter_response.get("image.name", "").split(",") if name]
+    annotations = [_make_annotations(name) for name in names] or [{REF_ANNOTATION: "latest"}]
+    _update_index(Path(path), descriptor, annotations)
 
 
 def write_cache_index(path: str, tag: str, manifest: str) -> None:
     """Add a cache to the layout's index, if it was written; `manifest` is its descriptor."""
-    top = msgspec.json.decode(manifest, type=Descriptor)
-    if (Path(path) / blob_path(top.digest)).exists():
-        _enter(Path(path), top, [{REF_ANNOTATION: tag}])
+    descriptor = msgspec.json.decode(manifest, type=Descriptor)
+    if (Path(path) / blob_path(descriptor.digest)).exists():
+        _update_index(Path(path), descriptor, [{REF_ANNOTATION: tag}])
 
 
 def find_cache(path: str, tag: str) -> str:
     """Return the digest of the cache with that tag, else of an untagged cache, else ""."""
     try:
-        entries = _read(Path(path))
+        entries = _read_index(Path(path))
     except (OSError, SampanError):
         return ""
     digests = {_select_names(entry).get(REF_ANNOTATION): entry.digest for entry in entries}
     return digests.get(tag) or digests.get(None, "")
 
 
-def _enter(root: Path, top: Descriptor, names: list[dict[str, str]]) -> None:
+def _update_index(root: Path, descriptor: Descriptor, names: list[dict[str, str]]) -> None:
     """Rewrite the layout marker and index so that `names` point to `descriptor`; keep the rest."""
-    others = [entry for entry in _read(root) if _select_names(entry) not in names]
+    others = [entry for entry in _read_index(root) if _select_names(entry) not in names]
     entries = [
-        msgspec.structs.replace(top, annotations={**(top.annotations or {}), **name})
+        msgspec.structs.replace(descriptor, annotations={**(descriptor.annotations or {}), **name})
         for name in names
     ]
     index = Index(mediaType=mediatypes.OCI_INDEX, manifests=(*others, *entries))
@@ -137,7 +139,7 @@ def _enter(root: Path, top: Descriptor, names: list[dict[str, str]]) -> None:
     write_atomic(root / INDEX, encode(index), mode=0o644)
 
 
-def _read(root: Path) -> tuple[Descriptor, ...]:
+def _read_index(root: Path) -> tuple[Descriptor, ...]:
     """Return the manifests in an OCI layout's index; () if the index is missing."""
     try:
         index = parse_manifest((root / INDEX).read_bytes(), mediatypes.OCI_INDEX)
@@ -154,5 +156,7 @@ def _make_annotations(name: str) -> dict[str, str]:
 
 def _select_names(entry: Descriptor) -> dict[str, str]:
     """Return an index entry's image name and tag annotations."""
-    told = entry.annotations or {}
-    return {name: told[name] for name in (NAME_ANNOTATION, REF_ANNOTATION) if name in told}
+    annotations = entry.annotations or {}
+    return {
+        name: annotations[name] for name in (NAME_ANNOTATION, REF_ANNOTATION) if name in annotations
+    }

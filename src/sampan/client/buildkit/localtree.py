@@ -16,9 +16,9 @@ from sampan.errors import Denied
 from sampan.lib.tar.file_entries import find_kind, make_entry
 from sampan.lib.tar.reader import TarEntry, TarKind
 
-CHUNK = 1 << 20  # engines accept messages of at most 4 MiB
-_LINKS = 255
-_MAGIC = re.compile(r"[*?\[\\]")
+CHUNK_BYTES = 1 << 20  # engines accept messages of at most 4 MiB
+_MAX_SYMLINKS = 255
+_GLOB_CHARS = re.compile(r"[*?\[\\]")
 
 
 class UnreadableContext(Denied):
@@ -32,47 +32,49 @@ class UnreadableContext(Denied):
 class LocalTree:
     """The files below `root` that one transfer requests."""
 
-    def __init__(self, root: str, *, without: Sequence[str] = (), only: Sequence[str] = ()) -> None:
+    def __init__(
+        self, root: str, *, exclude: Sequence[str] = (), include: Sequence[str] = ()
+    ) -> None:
         self._root = os.path.realpath(root)
-        self._rules = IgnoreRules("\n".join(without))
-        self._wanted = self._follow(only) if only else None
-        self._seen: dict[tuple[int, int], str] = {}
+        self._rules = IgnoreRules("\n".join(exclude))
+        self._requested_paths = self._expand_patterns(include) if include else None
+        self._paths_by_inode: dict[tuple[int, int], str] = {}
 
-    def entries(self) -> Iterator[TarEntry]:
+    def iter_entries(self) -> Iterator[TarEntry]:
         """Yield the requested entries, sorted, each directory before its contents."""
         yield from self._walk_below("", [])
 
-    def content(self, entry: TarEntry) -> Iterator[bytes]:
+    def read_content(self, entry: TarEntry) -> Iterator[bytes]:
         """Yield a file's content in chunks. Raises UnreadableContext if permission is denied."""
         path = os.path.join(self._root, entry.name)
         try:
             with open(path, "rb", buffering=0) as file:
-                while piece := file.read(CHUNK):
-                    yield piece
+                while chunk := file.read(CHUNK_BYTES):
+                    yield chunk
         except PermissionError as error:
             raise UnreadableContext(path) from error
 
     # --- walking ----------------------------------------------------------------------------
 
-    def _walk_below(self, folder: str, unsent: list[TarEntry]) -> Iterator[TarEntry]:
+    def _walk_below(self, directory: str, unsent: list[TarEntry]) -> Iterator[TarEntry]:
         """Yield the requested entries below a directory. Raises UnreadableContext.
 
         `unsent` holds pending parent directories; they are yielded before the first entry and
         cleared.
         """
         try:
-            with os.scandir(os.path.join(self._root, folder)) as entries:
+            with os.scandir(os.path.join(self._root, directory)) as entries:
                 children = sorted(entries, key=lambda entry: entry.name)
         except FileNotFoundError:
             return
         except PermissionError as error:
-            if folder and self._rules.is_excluded(folder):  # visited only for a `!` pattern
+            if directory and self._rules.is_excluded(directory):  # visited only for a `!` pattern
                 return
-            raise UnreadableContext(os.path.join(self._root, folder)) from error
+            raise UnreadableContext(os.path.join(self._root, directory)) from error
         for child in children:
-            path = f"{folder}/{child.name}" if folder else child.name
-            inside, leads = self._classify(path)
-            if not (inside or leads):
+            path = f"{directory}/{child.name}" if directory else child.name
+            is_requested, is_ancestor = self._classify(path)
+            if not (is_requested or is_ancestor):
                 continue
             is_excluded = self._rules.is_excluded(path)
             is_directory = child.is_dir(follow_symlinks=False)
@@ -81,24 +83,26 @@ class LocalTree:
             entry = self._make_entry(child, path)
             if entry is None:
                 continue
-            kept = inside and not is_excluded
-            if kept:
+            is_included = is_requested and not is_excluded
+            if is_included:
                 yield from unsent
                 unsent.clear()
                 yield entry
             if entry.kind is TarKind.DIRECTORY:
-                waiting = unsent if kept else [*unsent, entry]
-                for below in self._walk_below(path, waiting):
+                pending_parents = unsent if is_included else [*unsent, entry]
+                for descendant in self._walk_below(path, pending_parents):
                     unsent.clear()
-                    yield below
+                    yield descendant
 
     def _classify(self, path: str) -> tuple[bool, bool]:
         """Return whether a path is requested, and whether it is a parent of a requested path."""
-        if self._wanted is None or "" in self._wanted:
+        if self._requested_paths is None or "" in self._requested_paths:
             return True, False
-        if any(path == pattern or path.startswith(f"{pattern}/") for pattern in self._wanted):
+        if any(
+            path == pattern or path.startswith(f"{pattern}/") for pattern in self._requested_paths
+        ):
             return True, False
-        return False, any(pattern.startswith(f"{path}/") for pattern in self._wanted)
+        return False, any(pattern.startswith(f"{path}/") for pattern in self._requested_paths)
 
     def _make_entry(self, child: os.DirEntry[str], path: str) -> TarEntry | None:
         """Describe a file as a tar entry owned by root; None if gone or unsupported."""
@@ -111,7 +115,7 @@ class LocalTree:
         except FileNotFoundError:
             return None
         if kind is TarKind.REGULAR and file_stat.st_nlink > 1:
-            first = self._seen.setdefault((file_stat.st_dev, file_stat.st_ino), path)
+            first = self._paths_by_inode.setdefault((file_stat.st_dev, file_stat.st_ino), path)
             if first != path:
                 kind = TarKind.HARD_LINK
                 link = first
@@ -119,49 +123,53 @@ class LocalTree:
 
     # --- requested paths --------------------------------------------------------------------
 
-    def _follow(self, only: Sequence[str]) -> set[str]:
+    def _expand_patterns(self, include: Sequence[str]) -> set[str]:
         """Expand the patterns; return the matching paths and their symlink targets."""
-        followed: set[str] = set()
-        for path in only:
-            self._walk("", _split_path(path), followed, _LINKS)
-        return followed
+        matched: set[str] = set()
+        for path in include:
+            self._match_parts("", _split_path(path), matched, _MAX_SYMLINKS)
+        return matched
 
-    def _walk(self, folder: str, rest: list[str], followed: set[str], links: int) -> None:
-        """Add the paths below `folder` that match the pattern's `parts` to `matched`."""
-        if not rest:
-            followed.add(folder)
+    def _match_parts(
+        self, directory: str, parts: list[str], matched: set[str], symlinks_left: int
+    ) -> None:
+        """Add the paths below `directory` that match the pattern's `parts` to `matched`."""
+        if not parts:
+            matched.add(directory)
             return
-        first = rest[0]
-        rest = rest[1:]
+        first = parts[0]
+        parts = parts[1:]
         if "**" in first:  # any depth; sending extra files is harmless
-            followed.add(folder)
+            matched.add(directory)
             return
-        if not _MAGIC.search(first):
-            self._step(folder, first, rest, followed, links)
+        if not _GLOB_CHARS.search(first):
+            self._match_child(directory, first, parts, matched, symlinks_left)
             return
         matches = make_matcher(first)
         try:
-            names = os.listdir(os.path.join(self._root, folder))
+            names = os.listdir(os.path.join(self._root, directory))
         except OSError:
             return
         for name in sorted(names):
             if matches(name):
-                self._step(folder, name, rest, followed, links)
+                self._match_child(directory, name, parts, matched, symlinks_left)
 
-    def _step(
-        self, folder: str, name: str, rest: list[str], followed: set[str], links: int
+    def _match_child(
+        self, directory: str, name: str, parts: list[str], matched: set[str], symlinks_left: int
     ) -> None:
         """Continue the pattern walk into `name`, following up to `symlinks_left` symlinks."""
-        path = f"{folder}/{name}" if folder else name
+        path = f"{directory}/{name}" if directory else name
         try:
             target = os.readlink(os.path.join(self._root, path))
         except OSError:
-            self._walk(path, rest, followed, links)
+            self._match_parts(path, parts, matched, symlinks_left)
             return
-        followed.add(path)
-        if links:
-            base = "" if target.startswith("/") else folder
-            self._walk("", [*_split_path(f"{base}/{target}"), *rest], followed, links - 1)
+        matched.add(path)
+        if symlinks_left:
+            base = "" if target.startswith("/") else directory
+            self._match_parts(
+                "", [*_split_path(f"{base}/{target}"), *parts], matched, symlinks_left - 1
+            )
 
 
 def _split_path(path: str) -> list[str]:

@@ -17,8 +17,8 @@ from sampan.lib.atomicfile import is_special_file, write_all
 from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.store.trees.members import strict_parts
 
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_NEW_FILE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class DirectorySink:
@@ -26,11 +26,11 @@ class DirectorySink:
 
     def __init__(self, path: str) -> None:
         os.makedirs(path, exist_ok=True)
-        self._root = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        self._root_fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         self._count = 0
         self._files: dict[int, TarEntry] = {}  # files whose content was requested
-        self._open: dict[int, int] = {}  # being written; few at a time
-        self._folders: list[TarEntry] = []
+        self._open_fds: dict[int, int] = {}  # being written; few at a time
+        self._directories: list[TarEntry] = []
         self._announced: set[str] = set()
 
     def reuse_cached(self, _said: bytes) -> bool:
@@ -45,11 +45,11 @@ class DirectorySink:
         if not parts:
             return None
         self._announced.add("/".join(parts))
-        folder = self._open_folder(parts[:-1])
+        directory = self._open_directory(parts[:-1])
         try:
-            return self._make(folder, parts[-1], entry, index)
+            return self._create_entry(directory, parts[-1], entry, index)
         finally:
-            os.close(folder)
+            os.close(directory)
 
     def write(self, index: int, chunk: bytes, /) -> None:
         """Append a chunk to the file with this index."""
@@ -60,113 +60,115 @@ class DirectorySink:
         """Set the mode and time of the file with this index, and close it."""
         descriptor = self._open_file(index)
         entry = self._files.pop(index)
-        del self._open[index]
+        del self._open_fds[index]
         try:
             os.fchmod(descriptor, entry.mode)
             os.utime(descriptor, ns=(entry.mtime_ns, entry.mtime_ns))
         finally:
             os.close(descriptor)
 
-    def clear(self) -> None:
+    def remove_unannounced(self) -> None:
         """Remove all files that weren't announced."""
-        self._clear(os.dup(self._root), "")
+        self._remove_unannounced(os.dup(self._root_fd), "")
 
-    def _clear(self, folder: int, path: str) -> None:
+    def _remove_unannounced(self, directory: int, path: str) -> None:
         """Remove the unannounced files below a directory, and close its descriptor."""
         try:
-            for name in os.listdir(folder):
-                below = f"{path}{name}"
-                is_folder = stat.S_ISDIR(
-                    os.stat(name, dir_fd=folder, follow_symlinks=False).st_mode
+            for name in os.listdir(directory):
+                child_path = f"{path}{name}"
+                is_directory = stat.S_ISDIR(
+                    os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode
                 )
-                if below in self._announced:
-                    if is_folder:
-                        self._clear(os.open(name, _FOLDER, dir_fd=folder), f"{below}/")
-                elif is_folder:
-                    shutil.rmtree(name, dir_fd=folder)
+                if child_path in self._announced:
+                    if is_directory:
+                        self._remove_unannounced(
+                            os.open(name, _DIRECTORY_FLAGS, dir_fd=directory), f"{child_path}/"
+                        )
+                elif is_directory:
+                    shutil.rmtree(name, dir_fd=directory)
                 else:
-                    os.unlink(name, dir_fd=folder)
+                    os.unlink(name, dir_fd=directory)
         finally:
-            os.close(folder)
+            os.close(directory)
 
     def close(self) -> None:
         """Close all files, and give the directories their modes and times."""
-        for descriptor in self._open.values():
+        for descriptor in self._open_fds.values():
             os.close(descriptor)
-        for entry in reversed(self._folders):
+        for entry in reversed(self._directories):
             with suppress(OSError):
-                folder = self._open_folder(strict_parts(entry.name))
-                os.fchmod(folder, entry.mode)
-                os.utime(folder, ns=(entry.mtime_ns, entry.mtime_ns))
-                os.close(folder)
-        os.close(self._root)
+                directory = self._open_directory(strict_parts(entry.name))
+                os.fchmod(directory, entry.mode)
+                os.utime(directory, ns=(entry.mtime_ns, entry.mtime_ns))
+                os.close(directory)
+        os.close(self._root_fd)
 
     def _open_file(self, index: int) -> int:
         if index not in self._files:
             raise InvalidArgument(f"content of file {index} was not requested")
-        if index not in self._open:
+        if index not in self._open_fds:
             parts = strict_parts(self._files[index].name)
-            folder = self._open_folder(parts[:-1])
+            directory = self._open_directory(parts[:-1])
             try:
-                self._open[index] = os.open(parts[-1], _FILE, 0o600, dir_fd=folder)
+                self._open_fds[index] = os.open(parts[-1], _NEW_FILE_FLAGS, 0o600, dir_fd=directory)
             finally:
-                os.close(folder)
-        return self._open[index]
+                os.close(directory)
+        return self._open_fds[index]
 
-    def _open_folder(self, parts: Sequence[str]) -> int:
+    def _open_directory(self, parts: Sequence[str]) -> int:
         """Open a directory below the root without following symlinks; return its descriptor."""
-        folder = os.dup(self._root)
+        directory = os.dup(self._root_fd)
         for part in parts:
             try:
-                below = os.open(part, _FOLDER, dir_fd=folder)
+                child_fd = os.open(part, _DIRECTORY_FLAGS, dir_fd=directory)
             finally:
-                os.close(folder)
-            folder = below
-        return folder
+                os.close(directory)
+            directory = child_fd
+        return directory
 
-    def _make(self, folder: int, name: str, entry: TarEntry, index: int) -> int | None:
-        """Replace an entry in `folder`; return `index` for a regular file, created later."""
+    def _create_entry(self, directory: int, name: str, entry: TarEntry, index: int) -> int | None:
+        """Replace an entry in `directory`; return `index` for a regular file, created later."""
         if entry.kind is TarKind.DIRECTORY:
-            self._folders.append(entry)
+            self._directories.append(entry)
             with suppress(FileExistsError):
-                os.mkdir(name, 0o755, dir_fd=folder)
+                os.mkdir(name, 0o755, dir_fd=directory)
                 return None
-            if stat.S_ISDIR(os.stat(name, dir_fd=folder, follow_symlinks=False).st_mode):
+            if stat.S_ISDIR(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode):
                 return None
-            os.unlink(name, dir_fd=folder)
-            os.mkdir(name, 0o755, dir_fd=folder)
+            os.unlink(name, dir_fd=directory)
+            os.mkdir(name, 0o755, dir_fd=directory)
             return None
         with suppress(FileNotFoundError):
-            os.unlink(name, dir_fd=folder)
+            os.unlink(name, dir_fd=directory)
         if entry.kind is TarKind.REGULAR:
             self._files[index] = entry
             return index
-        self._make_special(folder, name, entry)
+        self._create_special(directory, name, entry)
         return None
 
-    def _make_special(self, folder: int, name: str, entry: TarEntry) -> None:
-        """Create a symbolic link, hard link, FIFO or device in the open `folder`."""
+    def _create_special(self, directory: int, name: str, entry: TarEntry) -> None:
+        """Create a symbolic link, hard link, FIFO or device in the open `directory`."""
         match entry.kind:
             case TarKind.SYMLINK:
-                os.symlink(entry.link, name, dir_fd=folder)
+                os.symlink(entry.link, name, dir_fd=directory)
             case TarKind.HARD_LINK:
                 parts = strict_parts(entry.link)
-                source = self._open_folder(parts[:-1])
+                source = self._open_directory(parts[:-1])
                 try:
                     os.link(
                         parts[-1],
                         name,
                         src_dir_fd=source,
-                        dst_dir_fd=folder,
+                        dst_dir_fd=directory,
                         follow_symlinks=False,
                     )
                 finally:
                     os.close(source)
             case TarKind.FIFO:
-                os.mkfifo(name, entry.mode, dir_fd=folder)
+                os.mkfifo(name, entry.mode, dir_fd=directory)
             case TarKind.CHARACTER | TarKind.BLOCK_DEVICE:
                 kind = stat.S_IFCHR if entry.kind is TarKind.CHARACTER else stat.S_IFBLK
-                os.mknod(name, kind | entry.mode, os.makedev(*entry.device), dir_fd=folder)
+                os.mknod(name, kind | entry.mode, os.makedev(*entry.device), dir_fd=directory)
             case _:
                 raise InvalidArgument(f"{entry.name}: unknown file type")
 
@@ -187,7 +189,7 @@ class FileSink:
         else:
             mode = os.stat(path).st_mode & 0o777 if os.path.exists(path) else 0o644
             self._temporary = f"{path}.{os.urandom(5).hex()}"
-            self._descriptor = os.open(self._temporary, _FILE, mode)
+            self._descriptor = os.open(self._temporary, _NEW_FILE_FLAGS, mode)
 
     def write(self, data: bytes) -> None:
         write_all(self._descriptor, data)

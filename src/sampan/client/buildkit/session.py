@@ -32,8 +32,8 @@ from sampan.wire.buildkit.common import BytesMessage, HealthReply
 from sampan.wire.buildkit.protobuf import Message, decode, encode
 
 SERVING = 1
-_CHUNK = 1 << 20
-_AGENT_BYTES = 32 << 10
+_CHUNK_BYTES = 1 << 20
+_AGENT_READ_BYTES = 32 << 10
 
 
 class NoSuchSecret(NotFound):
@@ -58,7 +58,7 @@ class ExportTarget(Struct, frozen=True):
     clears: bool = False
 
 
-class SessionOffer(Struct, frozen=True, kw_only=True):
+class SessionResources(Struct, frozen=True, kw_only=True):
     """The local resources that a build may request.
 
     `secrets` read their values on demand, `agents` are socket paths, and `credentials` returns
@@ -75,70 +75,72 @@ class SessionOffer(Struct, frozen=True, kw_only=True):
 
 
 class SessionServices:
-    def __init__(self, offer: SessionOffer) -> None:
-        self._offer = offer
+    def __init__(self, resources: SessionResources) -> None:
+        self._resources = resources
 
-    def methods(self) -> dict[str, Handler]:
+    def make_handlers(self) -> dict[str, Handler]:
         """Return the handlers for the resources that are present, by gRPC method."""
         handlers: dict[str, Handler] = {
             wire.HEALTH: self._check_health,
             wire.FILES_IN: self._send_directory,
-            wire.CREDENTIALS: self._give_credentials,
+            wire.CREDENTIALS: self._send_credentials,
         }
-        if self._offer.outputs:
-            handlers[wire.FILES_OUT] = self._take_result
-        paths = {f"{content.CACHE_STORE}{name}": path for name, path in self._offer.caches.items()}
-        for output in self._offer.outputs.values():
+        if self._resources.outputs:
+            handlers[wire.FILES_OUT] = self._receive_result
+        paths = {
+            f"{content.CACHE_STORE}{name}": path for name, path in self._resources.caches.items()
+        }
+        for output in self._resources.outputs.values():
             if output.is_layout:
                 paths[content.EXPORT_STORE] = output.path
         if paths:
             stores = LayoutStores(paths)
-            handlers |= {content.READ: stores.give, content.WRITE: stores.take}
-        if self._offer.secrets:
-            handlers[wire.SECRET] = self._give_secret
-        if self._offer.agents:
+            handlers |= {content.READ: stores.send_blob, content.WRITE: stores.receive_blob}
+        if self._resources.secrets:
+            handlers[wire.SECRET] = self._send_secret
+        if self._resources.agents:
             handlers[wire.CHECK_AGENT] = self._check_agent
             handlers[wire.FORWARD_AGENT] = self._forward_agent
-        if self._offer.uploads:
-            handlers[wire.UPLOAD] = self._upload
+        if self._resources.uploads:
+            handlers[wire.UPLOAD] = self._send_upload
         return handlers
 
     async def _check_health(self, stream: GrpcStream) -> None:
         """Answer the engine's gRPC health check with SERVING."""
         await stream.receive()
-        await _answer(stream, HealthReply(SERVING))
+        await _send_message(stream, HealthReply(SERVING))
 
-    async def _give_credentials(self, stream: GrpcStream) -> None:
+    async def _send_credentials(self, stream: GrpcStream) -> None:
         request = decode(wire.CredentialsRequest, await stream.receive() or b"")
-        user, secret = await asyncio.to_thread(self._offer.credentials, request.Host)
-        await _answer(stream, wire.CredentialsReply(user, secret))
+        user, secret = await asyncio.to_thread(self._resources.credentials, request.Host)
+        await _send_message(stream, wire.CredentialsReply(user, secret))
 
-    async def _give_secret(self, stream: GrpcStream) -> None:
+    async def _send_secret(self, stream: GrpcStream) -> None:
         request = decode(wire.SecretRequest, await stream.receive() or b"")
-        read = self._offer.secrets.get(request.ID)
+        read = self._resources.secrets.get(request.ID)
         if read is None:
             raise NoSuchSecret(request.ID)
-        await _answer(stream, wire.SecretReply(read()))
+        await _send_message(stream, wire.SecretReply(read()))
 
     async def _send_directory(self, stream: GrpcStream) -> None:
         """Send the requested directory, filtered. Raises NotFound if it was not offered."""
         name = stream.headers.get(wire.DIRECTORY_HEADER, "")
-        path = self._offer.directories.get(name)
+        path = self._resources.directories.get(name)
         if path is None:
             raise NotFound(f"no access allowed to dir {name!r}")
         tree = LocalTree(
             path,
-            without=_list_values(stream, wire.EXCLUDE_HEADER),
-            only=_list_values(stream, wire.FOLLOW_HEADER),
+            exclude=_list_values(stream, wire.EXCLUDE_HEADER),
+            include=_list_values(stream, wire.FOLLOW_HEADER),
         )
-        await FileSender(stream, tree.entries(), tree.content, _read_piece).run()
+        await FileSender(stream, tree.iter_entries(), tree.read_content, _read_chunk).run()
 
-    async def _take_result(self, stream: GrpcStream) -> None:
+    async def _receive_result(self, stream: GrpcStream) -> None:
         """Receive a build's exported result into its local file or directory.
 
         With `clears`, deletes all other files in the directory if the engine sent the whole result.
         """
-        output = self._offer.outputs.get(int(stream.headers.get(wire.EXPORTER_HEADER, "0")))
+        output = self._resources.outputs.get(int(stream.headers.get(wire.EXPORTER_HEADER, "0")))
         if output is None:
             raise NotFound("no such exporter")
         if output.is_file:
@@ -148,19 +150,19 @@ class SessionServices:
         try:
             await FileReceiver(stream, sink, lambda _: None).run()
             if output.clears and stream.headers.get(wire.WHOLE_HEADER):
-                sink.clear()
+                sink.remove_unannounced()
         finally:
             sink.close()
 
-    async def _upload(self, stream: GrpcStream) -> None:
+    async def _send_upload(self, stream: GrpcStream) -> None:
         """Send the engine the offered upload that it names, such as a context from stdin."""
         name = stream.headers.get(wire.UPLOAD_PATH_HEADER, "").rpartition("/")[2]
-        source = self._offer.uploads.get(name)
+        source = self._resources.uploads.get(name)
         if source is None:
             raise NotFound("no such upload")
-        for piece in source():
-            for start in range(0, len(piece), _CHUNK):
-                await stream.send(encode(BytesMessage(piece[start : start + _CHUNK])))
+        for chunk in source():
+            for start in range(0, len(chunk), _CHUNK_BYTES):
+                await stream.send(encode(BytesMessage(chunk[start : start + _CHUNK_BYTES])))
 
     async def _check_agent(self, stream: GrpcStream) -> None:
         """Confirm that the requested ssh agent is offered, or raise NoSuchAgent."""
@@ -171,29 +173,29 @@ class SessionServices:
     async def _forward_agent(self, stream: GrpcStream) -> None:
         path = self._get_agent(stream.headers.get(wire.SSH_ID_HEADER, ""))
         async with _open_unix_connection(path) as (reader, writer):
-            asking = asyncio.ensure_future(_pass_to_agent(stream, writer))
+            forward_task = asyncio.ensure_future(_forward_to_agent(stream, writer))
             try:
-                while data := await reader.read(_AGENT_BYTES):
+                while data := await reader.read(_AGENT_READ_BYTES):
                     await stream.send(encode(BytesMessage(data)))
             finally:
-                asking.cancel()
-                await asyncio.wait([asking])
+                forward_task.cancel()
+                await asyncio.wait([forward_task])
 
     def _get_agent(self, name: str) -> str:
         """Return the socket path of the named ssh agent, or raise NoSuchAgent."""
-        path = self._offer.agents.get(name or "default")
+        path = self._resources.agents.get(name or "default")
         if path is None:
             raise NoSuchAgent(name)
         return path
 
 
-async def _answer(stream: GrpcStream, message: Message) -> None:
+async def _send_message(stream: GrpcStream, message: Message) -> None:
     await stream.send(encode(message))
 
 
-async def _read_piece(pieces: Iterator[bytes]) -> bytes:
+async def _read_chunk(chunks: Iterator[bytes]) -> bytes:
     """Return the next chunk, or b"" at the end."""
-    return next(pieces, b"")
+    return next(chunks, b"")
 
 
 async def _receive_file(stream: GrpcStream, path: str) -> None:
@@ -219,7 +221,7 @@ async def _open_unix_connection(
             await writer.wait_closed()
 
 
-async def _pass_to_agent(stream: GrpcStream, writer: asyncio.StreamWriter) -> None:
+async def _forward_to_agent(stream: GrpcStream, writer: asyncio.StreamWriter) -> None:
     """Forward the stream's bytes to the ssh agent's socket, then send EOF."""
     with suppress(OSError):
         while (message := await stream.receive()) is not None:

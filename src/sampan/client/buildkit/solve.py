@@ -16,9 +16,9 @@ from hashlib import sha256
 from msgspec.structs import replace
 
 from sampan.client.api import Client, Hijacked
-from sampan.client.buildkit.calls import CONTROL, open_upgraded
-from sampan.client.buildkit.session import SessionOffer, SessionServices
-from sampan.client.buildkit.transport import Switched
+from sampan.client.buildkit.calls import CONTROL_PREFIX, open_upgraded
+from sampan.client.buildkit.session import SessionResources, SessionServices
+from sampan.client.buildkit.transport import UpgradedStream
 from sampan.errors import Internal, SampanError
 from sampan.lib.ids import random_id
 from sampan.rpc.connection import GrpcConnection, Handler
@@ -33,57 +33,62 @@ from sampan.wire.buildkit.protobuf import decode, encode
 OnStatus = Callable[[StatusResponse], None]
 Tick = Callable[[], None]
 
-TICK_S = 0.1
+TICK_INTERVAL_S = 0.1
 
 
-def make_reference() -> str:
+def make_build_ref() -> str:
     """Return a random name for a build."""
     return random_id()[:25]
 
 
 def solve(
-    client: Client, request: SolveRequest, offer: SessionOffer, *, on_status: OnStatus, tick: Tick
+    client: Client,
+    request: SolveRequest,
+    resources: SessionResources,
+    *,
+    on_status: OnStatus,
+    tick: Tick,
 ) -> Mapping[str, str]:
     """Run a build, and return the exporter response. `tick` is called ten times a second.
 
     Raises CallFailed with the engine's message, SessionLost, and connection errors.
     """
-    services = SessionServices(offer).methods()
+    services = SessionServices(resources).make_handlers()
     session = random_id()
-    serving = open_upgraded(client, "/session", _make_headers(session, services, offer))
+    session_conn = open_upgraded(client, "/session", _make_headers(session, services, resources))
     try:
-        calling = open_upgraded(client, "/grpc", {})
+        control_conn = open_upgraded(client, "/grpc", {})
     except BaseException:
-        serving.stream.close()
+        session_conn.stream.close()
         raise
-    request = replace(request, Ref=request.Ref or make_reference(), Session=session)
-    with closing(serving.stream), closing(calling.stream):
+    request = replace(request, Ref=request.Ref or make_build_ref(), Session=session)
+    with closing(session_conn.stream), closing(control_conn.stream):
         return asyncio.run(
-            _solve(serving, calling, services, request, on_status=on_status, tick=tick)
+            _solve(session_conn, control_conn, services, request, on_status=on_status, tick=tick)
         )
 
 
 def _make_headers(
-    session: str, services: Mapping[str, Handler], offer: SessionOffer
+    session: str, services: Mapping[str, Handler], resources: SessionResources
 ) -> dict[str, str | list[str]]:
     """Build the HTTP headers that announce a BuildKit session and its gRPC methods."""
     return {
         "X-Docker-Expose-Session-Uuid": session,
         "X-Docker-Expose-Session-Name": "",
-        "X-Docker-Expose-Session-Sharedkey": _make_shared_key(offer),
+        "X-Docker-Expose-Session-Sharedkey": _make_shared_key(resources),
         "X-Docker-Expose-Session-Grpc-Method": list(services),
     }
 
 
-def _make_shared_key(offer: SessionOffer) -> str:
+def _make_shared_key(resources: SessionResources) -> str:
     """Return the key by which the engine finds its last copy of these directories."""
-    paths = sorted(os.path.abspath(path) for path in offer.directories.values())
+    paths = sorted(os.path.abspath(path) for path in resources.directories.values())
     return sha256("\0".join([os.uname().nodename, *paths]).encode()).hexdigest()
 
 
 async def _solve(
-    serving: Hijacked,
-    calling: Hijacked,
+    session_conn: Hijacked,
+    control_conn: Hijacked,
     services: Mapping[str, Handler],
     request: SolveRequest,
     *,
@@ -92,38 +97,40 @@ async def _solve(
 ) -> Mapping[str, str]:
     """Run a build while serving its session; return the exporter's response."""
     session = GrpcConnection(
-        Switched(serving),
+        UpgradedStream(session_conn),
         calls_out=False,
         methods=services,
-        unexpected=_convert_failure,
+        unexpected=_convert_local_error,
     )
-    control = GrpcConnection(Switched(calling), calls_out=True, methods={})
-    running = [asyncio.ensure_future(connection.run()) for connection in (session, control)]
-    watching = asyncio.ensure_future(_watch(control, request.Ref, on_status))
-    ticking = asyncio.ensure_future(_tick(tick))
+    control = GrpcConnection(UpgradedStream(control_conn), calls_out=True, methods={})
+    connection_tasks = [
+        asyncio.ensure_future(connection.run()) for connection in (session, control)
+    ]
+    status_task = asyncio.ensure_future(_watch_status(control, request.Ref, on_status))
+    tick_task = asyncio.ensure_future(_tick(tick))
     try:
-        reply = await _ask(control, request)
-        await asyncio.wait([watching])  # drain the remaining status updates
+        reply = await _call_solve(control, request)
+        await asyncio.wait([status_task])  # drain the remaining status updates
         return reply.ExporterResponse
     except SampanError:
-        await asyncio.wait([watching], timeout=5)
+        await asyncio.wait([status_task], timeout=5)
         raise
     finally:
         session.close()
         control.close()
-        ticking.cancel()
-        watching.cancel()
-        await asyncio.wait([ticking, watching, *running])
+        tick_task.cancel()
+        status_task.cancel()
+        await asyncio.wait([tick_task, status_task, *connection_tasks])
 
 
-def _convert_failure(error: Exception, path: str) -> SampanError:
+def _convert_local_error(error: Exception, path: str) -> SampanError:
     """Convert a failure of this side, such as an unreadable file, to an error for the engine."""
     return Internal(str(error) or type(error).__name__)
 
 
-async def _ask(control: GrpcConnection, request: SolveRequest) -> SolveResponse:
+async def _call_solve(control: GrpcConnection, request: SolveRequest) -> SolveResponse:
     """Call Control.Solve and return its reply when the build has finished."""
-    async with control.call(f"{CONTROL}Solve") as call:
+    async with control.call(f"{CONTROL_PREFIX}Solve") as call:
         await call.send(encode(request))
         await call.finish()
         reply = await call.receive() or b""
@@ -132,10 +139,10 @@ async def _ask(control: GrpcConnection, request: SolveRequest) -> SolveResponse:
     return decode(SolveResponse, reply)
 
 
-async def _watch(control: GrpcConnection, reference: str, on_status: OnStatus) -> None:
+async def _watch_status(control: GrpcConnection, reference: str, on_status: OnStatus) -> None:
     """Pass each status update of the build to `on_status`, ignoring failures."""
     with suppress(SampanError):  # Solve reports the error
-        async with control.call(f"{CONTROL}Status") as call:
+        async with control.call(f"{CONTROL_PREFIX}Status") as call:
             await call.send(encode(StatusRequest(reference)))
             await call.finish()
             while (message := await call.receive()) is not None:
@@ -145,5 +152,5 @@ async def _watch(control: GrpcConnection, reference: str, on_status: OnStatus) -
 async def _tick(tick: Tick) -> None:
     """Call `tick` at a fixed interval until cancelled."""
     while True:
-        await asyncio.sleep(TICK_S)
+        await asyncio.sleep(TICK_INTERVAL_S)
         tick()

@@ -49,7 +49,7 @@ class ProjectChanges:
 
     def read_head(self) -> bool:
         """Update `last` and `running`; return False if the engine doesn't store changes."""
-        if not self._client.has(PROJECT_CHANGES):
+        if not self._client.has_feature(PROJECT_CHANGES):
             return False
         try:
             head = self._client.get(f"{self._path}/changes")
@@ -151,7 +151,7 @@ class ProjectChanges:
 
     def _follow(self, response: Response) -> None:
         with closing(response):
-            self._read_result(self._client.objects(response))
+            self._read_result(self._client.iter_objects(response))
 
     def _read_result(self, events: Iterator[Json]) -> None:
         """Report progress events and warnings until the result arrives.
@@ -191,7 +191,7 @@ class ProjectChanges:
         warning.
         """
         with closing(self._post("changes", {**request, "Driver": "client"})) as response:
-            events = self._client.objects(response)
+            events = self._client.iter_objects(response)
             self._read_result(events)
             try:
                 yield

@@ -120,5 +120,5 @@ def copy_logs(api: EngineApi, container: str, query: Query, sink: Callable[[str]
     """Pass each line of a container's log to `sink`, until the log ends."""
     inspected = api.inspect_container(container)
     response = api.logs(container, query)
-    for line in read_lines(response.chunks(), framed=not inspected["Config"]["Tty"]):
+    for line in read_lines(response.iter_chunks(), framed=not inspected["Config"]["Tty"]):
         sink(line)

@@ -70,7 +70,7 @@ class ProjectMonitor:
     def _read(self, response: Response) -> None:
         """Queue the container changes in an event stream, and then its end as a failure."""
         try:
-            for event in self._api.client.objects(response):
+            for event in self._api.client.iter_objects(response):
                 if (change := read_change(event)) is not None:
                     self.queue.put(change)
         except SampanError as error:

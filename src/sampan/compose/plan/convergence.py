@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Protocol
 
-from sampan.client.guards import require_guards
+from sampan.client.guards import require_access_label_support
 from sampan.compose.api import EngineApi
 from sampan.compose.apply.apply import Apply, ApplyOptions
 from sampan.compose.apply.changes import ProjectChanges
@@ -91,7 +91,7 @@ class Convergence:
         for service in self._project.services.values():
             check_supported(service)
             read_update_settings(self._project, service)
-            require_guards(self._api.client, service.labels)
+            require_access_label_support(self._api.client, service.labels)
         services = self._project.services.values()
         references = [name_image(self._project, service) for service in services]
         references += [image for service in services for image in list_other_images(service)]
@@ -120,7 +120,7 @@ class Convergence:
         """Plan the images and the rest without changing anything."""
         project, observed = observe_files(self._api, self._project, self._observe())
         images = plan_images(project, observed.images, self._get_image_choice())
-        is_stored = self._api.client.has(PROJECT_CHANGES)
+        is_stored = self._api.client.has_feature(PROJECT_CHANGES)
         return DryRun(tuple(images), self._plan_up(project, observed, is_stored=is_stored))
 
     def plan(self, changes: ProjectChanges | None = None) -> tuple[Apply, ProjectPlan]:

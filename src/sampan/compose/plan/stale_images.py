@@ -61,8 +61,8 @@ def _list_sources(project: Project, service: ComposeService) -> Iterator[tuple[s
         return
     ignored = [*_read_ignore_patterns(context, dockerfile), ".git"]
     ignored += [posixpath.relpath(path, context) for path in exempt if path.is_relative_to(context)]
-    tree = LocalTree(build.context, without=ignored, only=copied)
-    for entry in islice(tree.entries(), _MAX_FILES):
+    tree = LocalTree(build.context, exclude=ignored, include=copied)
+    for entry in islice(tree.iter_entries(), _MAX_FILES):
         if entry.kind is TarKind.REGULAR:
             yield entry.name, (context / entry.name).stat().st_mtime_ns
 

@@ -35,7 +35,7 @@ class Sent:
 
 
 def take(root, *sent):
-    asyncio.run(LayoutStores({EXPORT_STORE: str(root)}).take(Sent(*sent)))
+    asyncio.run(LayoutStores({EXPORT_STORE: str(root)}).receive_blob(Sent(*sent)))
 
 
 def test_a_blob_comes_in_pieces_and_once(tmp_path):

@@ -19,7 +19,7 @@ def root(tmp_path):
 
 
 def names(root, **options):
-    return [entry.name for entry in LocalTree(str(root), **options).entries()]
+    return [entry.name for entry in LocalTree(str(root), **options).iter_entries()]
 
 
 def test_everything_sorted_with_folders_first(root):
@@ -54,7 +54,7 @@ def test_links_are_followed_but_not_out_of_the_directory(root):
 
 def test_hard_links_name_the_first(root):
     (root / "again").hardlink_to(root / "top")
-    entries = {entry.name: entry for entry in LocalTree(str(root)).entries()}
+    entries = {entry.name: entry for entry in LocalTree(str(root)).iter_entries()}
     assert entries["again"].kind is TarKind.REGULAR
     assert (entries["top"].kind, entries["top"].link) == (TarKind.HARD_LINK, "again")
 
@@ -101,5 +101,5 @@ def test_an_unreadable_directory_is_an_error_only_if_it_is_not_ignored(root, mon
 
 def test_a_hard_link_to_an_ignored_file_is_sent_with_its_content(root):
     (root / "z").hardlink_to(root / "top")
-    *_, last = LocalTree(str(root), without=["top"]).entries()
+    *_, last = LocalTree(str(root), exclude=["top"]).iter_entries()
     assert (last.name, last.kind) == ("z", TarKind.REGULAR)

@@ -87,7 +87,7 @@ def test_what_was_there_besides_goes_away(sink, tmp_path):
     (out / "way").symlink_to(tmp_path / "outside")
     announce(sink, "kept", kind=TarKind.DIRECTORY)
     announce(sink, "kept/new", kind=TarKind.SYMLINK, link="/")
-    sink.clear()
+    sink.remove_unannounced()
     assert [path.name for path in out.rglob("*")] == ["kept", "new"]
     assert (tmp_path / "outside").exists()
 

@@ -10,7 +10,7 @@ from sampan.errors import Unavailable
 
 def test_the_end_of_the_events_ends_the_wait():
     api = Mock()
-    api.client.objects.return_value = [{"Action": "start"}]
+    api.client.iter_objects.return_value = [{"Action": "start"}]
     monitor = ProjectMonitor(api, "shop")
     monitor.listen()
     assert monitor.take_next(10).kind == STARTED

@@ -5,7 +5,7 @@ from __future__ import annotations
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
-from sampan.client.buildkit.calls import ask
+from sampan.client.buildkit.calls import call_grpc
 from sampan.lib.jsontext import NotJson, decode
 from sampan.wire.buildkit.content import READ, ReadContentRequest, ReadContentResponse
 
@@ -20,7 +20,7 @@ SPDX_PREDICATE = "https://spdx.dev/Document"
 
 def read_blob(context: Context, digest: str) -> bytes:
     """Read a blob from the builder's content store. Raises CallFailed."""
-    chunks = ask(context.client, READ, ReadContentRequest(digest), ReadContentResponse)
+    chunks = call_grpc(context.client, READ, ReadContentRequest(digest), ReadContentResponse)
     return b"".join(chunk.data for chunk in chunks)
 
 

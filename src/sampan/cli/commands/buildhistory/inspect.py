@@ -7,7 +7,7 @@ from sampan.cli.commands.buildhistory.records import format_duration, get_record
 from sampan.cli.commands.buildx.common import COMMON_FLAGS, check_builder
 from sampan.cli.context import Context
 from sampan.cli.hints import Document, Iterator, Sequence
-from sampan.client.buildkit.calls import CONTROL, ask_for_each
+from sampan.client.buildkit.calls import CONTROL_PREFIX, stream_grpc
 from sampan.lib.jsontext import encode_indented
 from sampan.lib.text.flags import Flag, Flags
 from sampan.wire.buildkit.common import Status
@@ -158,7 +158,7 @@ def _format_failure(context: Context, record: HistoryRecord) -> str:
     status = decode(Status, read_blob(context, record.externalError.digest))
     trace = Trace()
     request = StatusRequest(record.Ref)
-    ask_for_each(context.client, f"{CONTROL}Status", request, StatusResponse, trace.add)
+    stream_grpc(context.client, f"{CONTROL_PREFIX}Status", request, StatusResponse, trace.add)
     return render_failure(trace, status) + "\n"
 
 

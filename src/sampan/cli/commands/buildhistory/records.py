@@ -14,7 +14,7 @@ import re
 from sampan.cli.command import Exit
 from sampan.cli.context import Context
 from sampan.cli.hints import Callable
-from sampan.client.buildkit.calls import CONTROL, ask
+from sampan.client.buildkit.calls import CONTROL_PREFIX, call_grpc
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.go.gotime import now_ns, parse_ns
 from sampan.lib.units import NANOS
@@ -40,7 +40,7 @@ def list_records(
     reference = reference.rpartition("/")[2]
     offset = _parse_offset(reference) if reference.startswith("^") else None
     request = HistoryRequest(Ref="" if offset is not None else reference, EarlyExit=True)
-    events = ask(context.client, f"{CONTROL}ListenBuildHistory", request, HistoryEvent)
+    events = call_grpc(context.client, f"{CONTROL_PREFIX}ListenBuildHistory", request, HistoryEvent)
     min_type = HistoryEventType.COMPLETE if completed_only else HistoryEventType.STARTED
     records = [
         event.record

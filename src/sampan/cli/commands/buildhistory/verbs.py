@@ -19,7 +19,7 @@ from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.human import format_age
 from sampan.cli.output import Listing
-from sampan.client.buildkit.calls import CONTROL, ask, ask_for_each
+from sampan.client.buildkit.calls import CONTROL_PREFIX, call_grpc, stream_grpc
 from sampan.lib.go.gotime import format_ns
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
@@ -139,7 +139,7 @@ def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> i
         reference = name.rpartition("/")[2]
         request = HistoryUpdate(Ref=reference, Delete=True)
         try:
-            ask(context.client, f"{CONTROL}UpdateBuildHistory", request, Empty)
+            call_grpc(context.client, f"{CONTROL_PREFIX}UpdateBuildHistory", request, Empty)
         except CallFailed as error:
             context.err(f"ERROR: {error.message}\n")
             status = 1
@@ -161,8 +161,12 @@ def run_buildx_history_logs(context: Context, flags: Flags, names: list[str]) ->
     def on_status(update: StatusResponse) -> None:
         display.update(update, trace.add(update))
 
-    ask_for_each(
-        context.client, f"{CONTROL}Status", StatusRequest(record.Ref), StatusResponse, on_status
+    stream_grpc(
+        context.client,
+        f"{CONTROL_PREFIX}Status",
+        StatusRequest(record.Ref),
+        StatusResponse,
+        on_status,
     )
     display.finish()
 

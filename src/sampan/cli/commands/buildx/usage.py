@@ -38,15 +38,15 @@ def _list_records(context: Context) -> list[CacheRecordJson]:
 
 def _list_filtered(context: Context, flags: Flags) -> list[CacheRecordJson]:
     """Return the cache records that match `--filter`, which the engine evaluates."""
-    from sampan.client.buildkit.calls import CONTROL, ask
+    from sampan.client.buildkit.calls import CONTROL_PREFIX, call_grpc
     from sampan.wire.buildkit.control import DiskUsageRequest, DiskUsageResponse
 
     terms = []
     for text in flags.items("filter"):
         name, _, value = text.partition("=")
         terms.append(f"{name}{'~=' if name in _PARTIAL_MATCH_FILTERS else '=='}{value}")
-    responses = ask(
-        context.client, f"{CONTROL}DiskUsage", DiskUsageRequest(terms), DiskUsageResponse
+    responses = call_grpc(
+        context.client, f"{CONTROL_PREFIX}DiskUsage", DiskUsageRequest(terms), DiskUsageResponse
     )
     return [
         {

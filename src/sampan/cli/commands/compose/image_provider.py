@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 def read_progress(context: ComposeContext, response: Response) -> Iterator[dict[str, Any]]:
     """Yield the messages of a pull or push. Raises SampanError for a failure among them."""
-    for message in context.cli.client.objects(response):
+    for message in context.cli.client.iter_objects(response):
         if "error" in message or "errorDetail" in message:
             detail = message.get("errorDetail") or {}
             raise SampanError(str(detail.get("message") or message.get("error")))

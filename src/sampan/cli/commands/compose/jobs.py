@@ -167,7 +167,7 @@ class ProjectJobs:
         cli = self._context.cli
         with suppress(SampanError):  # the container was removed, or its log driver stores no logs
             framed = not api.inspect_container(container)["Config"]["Tty"]
-            chunks = api.logs(container, make_logs_query(follow=True)).chunks()
+            chunks = api.logs(container, make_logs_query(follow=True)).iter_chunks()
             for stream, line in read_streams(chunks, framed=framed):
                 (cli.err if stream == STDERR else cli.out)(f"{line}\n")
 

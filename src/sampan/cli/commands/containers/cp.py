@@ -28,7 +28,7 @@ class _ResponseReader:
     """A file-like reader for a response body."""
 
     def __init__(self, response: Response) -> None:
-        self._chunks = response.chunks()
+        self._chunks = response.iter_chunks()
         self._buffer = b""
 
     def read(self, size: int, /) -> bytes:

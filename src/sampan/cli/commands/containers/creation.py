@@ -99,7 +99,7 @@ def _pull_image(context: Context, flags: Flags, image: str, *, is_missing: bool)
     if is_missing and not quiet:
         context.err(f"Unable to find image '{join_reference(shorten_name(name), tag)}' locally\n")
     response = request_pull(context, name, tag, context.choose_platform(flags.text("platform")))
-    show_progress(context.client.objects(response), None if quiet else sys.stderr)
+    show_progress(context.client.iter_objects(response), None if quiet else sys.stderr)
 
 
 def _parse_image(image: str) -> tuple[str, str] | None:
@@ -129,9 +129,9 @@ def create_container(
     """
     reference = _parse_image(image)
     if labels := body.get("Labels"):
-        from sampan.client.guards import require_guards
+        from sampan.client.guards import require_access_label_support
 
-        require_guards(context.client, labels)
+        require_access_label_support(context.client, labels)
     cidfile = CidFile(flags.text("cidfile"))
     config_json = mount_api_socket(context, body) if flags.on("use-api-socket") else b""
     post = post or (lambda query: context.client.post("/containers/create", query, body))

@@ -21,7 +21,7 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> None:
         (name, _read_time_flag(flags, name)) for name in ("since", "until") if flags.text(name)
     ]
     response = context.client.call("GET", container_path(inspected["Id"], "/logs"), query=query)
-    copy_output(response.chunks(), framed=not inspected["Config"]["Tty"])
+    copy_output(response.iter_chunks(), framed=not inspected["Config"]["Tty"])
 
 
 def _read_time_flag(flags: Flags, name: str) -> str:

@@ -90,7 +90,7 @@ class _FirstRequest:
             try:
                 return self._post_single_request(query)
             except EngineError as error:
-                if "+sampan" in self._client.engine and error.detail != "page not found":
+                if "+sampan" in self._client.server_header and error.detail != "page not found":
                     raise
                 self._use_separate_requests = True
         return self._client.post("/containers/create", query, self._body)

@@ -101,7 +101,7 @@ class StatsReading:
             response = context.client.call(
                 "GET", container_path(self.container, "/stats"), query=query
             )
-            for sample in context.client.objects(response):
+            for sample in context.client.iter_objects(response):
                 self.sample = sample
         except SampanError as error:
             self.failure = error

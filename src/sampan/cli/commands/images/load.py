@@ -26,7 +26,7 @@ def run_load(context: Context, flags: Flags, _arguments: list[str]) -> None:
             body=read_chunks(file),
         )
     if response.headers.get("content-type", "").startswith("application/json"):
-        show_progress(context.client.objects(response), sys.stdout)
+        show_progress(context.client.iter_objects(response), sys.stdout)
     else:
         save_body(response, "")
 
@@ -63,7 +63,7 @@ def run_import(context: Context, flags: Flags, args: list[str]) -> None:
                 headers={"Content-Type": "text/plain"},
                 body=read_chunks(file),
             )
-    show_progress(context.client.objects(response), sys.stdout)
+    show_progress(context.client.iter_objects(response), sys.stdout)
 
 
 LOAD = Command(

@@ -14,7 +14,7 @@ from sampan.lib.text.flags import Flag, Flags
 def run_pull(context: Context, flags: Flags, names: list[str]) -> None:
     name, tag = parse_transfer_reference(context, flags, names[0])
     response = request_pull(context, name, tag, context.choose_platform(flags.text("platform")))
-    show_progress(context.client.objects(response), None if flags.on("quiet") else sys.stdout)
+    show_progress(context.client.iter_objects(response), None if flags.on("quiet") else sys.stdout)
     context.println(join_reference(name, tag))
 
 
@@ -67,7 +67,7 @@ def run_push(context: Context, flags: Flags, names: list[str]) -> None:
     name, tag = parse_transfer_reference(context, flags, names[0])
     quiet = flags.on("quiet")
     response = request_push(context, name, tag, flags.text("platform"))
-    show_progress(context.client.objects(response), None if quiet else sys.stdout)
+    show_progress(context.client.iter_objects(response), None if quiet else sys.stdout)
     if quiet:
         context.println(join_reference(name, tag))
 

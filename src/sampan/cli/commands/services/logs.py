@@ -95,7 +95,7 @@ def run_service_logs(context: Context, flags: Flags, args: list[str]) -> None:
     query += [("details", "1")] if not is_raw or flags.on("details") else []
     query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.text("tail"))]
     query += read_time_query(flags)
-    chunks = context.client.call("GET", target, query=query).chunks()
+    chunks = context.client.call("GET", target, query=query).iter_chunks()
     if container.get("TTY"):
         for chunk in chunks:
             _write_and_flush(sys.stdout, chunk)

@@ -121,7 +121,7 @@ def run_events(context: Context, flags: Flags, _arguments: list[str]) -> None:
     format_text = flags.text("format")
     template = _parse_format(format_text)
     response = context.client.call("GET", "/events", query=query)
-    for event in context.client.objects(response):
+    for event in context.client.iter_objects(response):
         if template is not None:
             context.println(render_template(template, _to_go_struct(event)))
         else:

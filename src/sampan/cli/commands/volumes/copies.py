@@ -38,7 +38,7 @@ def _run_copy_operation(
     result: dict[str, Any] = {}
 
     def read() -> Iterator[dict[str, Any]]:
-        for message in context.client.objects(response):
+        for message in context.client.iter_objects(response):
             result.update(message.get("aux") or {})
             yield message
 
@@ -82,7 +82,7 @@ def run_rollback(context: Context, _flags: Flags, args: list[str]) -> int:
 
 def run_clone(context: Context, flags: Flags, args: list[str]) -> int:
     query = _make_query(flags, to=args[1], snapshot=flags.text("snapshot"))
-    if context.client.has(features.DOMAINS):
+    if context.client.has_feature(features.DOMAINS):
         _warn_of_caddy_files(context, args[0])
     return _run_copy_operation(context, args[0], "clone", query)
 
