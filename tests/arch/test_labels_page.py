@@ -8,7 +8,7 @@ from arch import labels_page
 from arch.sources import ROOT
 from sampan.cli.commands.help.label_texts import INTERNAL_LABELS, LABEL_TEXTS, REPLACEMENTS
 from sampan.compose.load.load import LoadOptions, load_project
-from sampan.compose.model.label_checks import KEYS
+from sampan.compose.model.label_checks import EXTENSION_KEYS
 from sampan.compose.model.updates import read_update_settings
 from sampan.errors import InvalidArgument
 from sampan.lib.labels import DOMAIN_LOGIN, KNOWN, PREFIX, UPDATE_SETTING, check_labels
@@ -64,7 +64,7 @@ def test_examples_and_defaults_are_valid():
 
 
 def test_the_page_has_the_keys_that_compose_takes(tmp_path):
-    assert set(labels_page.SHORT_KEYS) == set(KEYS)
+    assert set(labels_page.SHORT_KEYS) == set(EXTENSION_KEYS)
     file = tmp_path / "compose.yaml"
     file.write_text("services: {web: {image: a, x-sampan: {update: {sail: 1}}}}")
     project = load_project(LoadOptions(files=(str(file),), project_name="shop"))

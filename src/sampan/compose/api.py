@@ -61,10 +61,10 @@ class EngineApi:
         query: Query = [("name", name)] if name else []
         if platform:
             query.append(("platform", platform))
-        answer: Json = self.client.post("/containers/create", query, body)
-        return answer
+        response: Json = self.client.post("/containers/create", query, body)
+        return response
 
-    def bring_up(self, containers: Sequence[Json]) -> Iterator[Json] | None:
+    def create_and_start(self, containers: Sequence[Json]) -> Iterator[Json] | None:
         """Create and start all containers in one request, and return the stream of results.
 
         Returns None and changes nothing if the engine does not have the route or rejects a
@@ -83,11 +83,11 @@ class EngineApi:
         path = f"/sampan/containers/{quote(container)}/replace"
         return self.client.iter_objects(self.client.post_raw(path, body=body))
 
-    def proceed(self, container: str, error: str = "") -> None:
+    def resume_replacement(self, container: str, error: str = "") -> None:
         """Resume a replacement that is waiting for the client; `error` reports a failed step."""
         self.client.post(f"/sampan/containers/{container}/proceed", [("error", error[:1000])])
 
-    def note_change(self, project: str, body: Json) -> bool:
+    def record_change(self, project: str, body: Json) -> bool:
         """Record the start or failure of a change; return False if history is unavailable.
 
         Raises EngineError only on a conflict, or if the failed request asked for snapshots.
@@ -119,12 +119,12 @@ class EngineApi:
                 raise
             return []
 
-    def return_data(self, project: str, body: Json) -> Json:
+    def restore_data(self, project: str, body: Json) -> Json:
         """Restore container data to its state before the changes; return a DataRollbackResult."""
         self.client.require(DATA_ROLLBACK, "rollback --with-data")
         return dict(self.client.post(f"/sampan/projects/{quote(project)}/data", body=body))
 
-    def forecast_update(self, container: str, request: Json) -> Json | None:
+    def preview_update(self, container: str, request: Json) -> Json | None:
         """Preview whether an update would cause downtime, and how a failure would affect data.
 
         Returns None if no preview is available; the update itself then reports any error.
@@ -142,10 +142,10 @@ class EngineApi:
         try:
             if not self.client.has_feature(RECORDER):
                 return ""
-            story = self.client.get("/sampan/history", [("name", container), ("limit", "1")])
+            timeline = self.client.get("/sampan/history", [("name", container), ("limit", "1")])
         except SampanError:  # the caller reports the failure itself
             return ""
-        diagnosis = story.get("Diagnosis")
+        diagnosis = timeline.get("Diagnosis")
         if not diagnosis:
             return ""
         return format_diagnosis(
@@ -161,7 +161,7 @@ class EngineApi:
         try:
             if report and self.client.has_feature(READY_PROGRESS):
                 response = self.client.post_raw(path, [("progress", "1")])
-                _follow_wait(self.client.iter_objects(response), report)
+                _follow_readiness(self.client.iter_objects(response), report)
             else:
                 self.client.post(path)
         except EngineError as error:
@@ -196,20 +196,20 @@ class EngineApi:
         self, container: str, *, volumes: bool = False, force: bool = False
     ) -> None:
         """Remove a container; do nothing if it does not exist."""
-        query = [(name, "1") for name, on in (("v", volumes), ("force", force)) if on]
+        query = [(name, "1") for name, is_set in (("v", volumes), ("force", force)) if is_set]
         with ignore_not_found():
             self.client.delete(_make_container_path(container), query)
 
     def wait_container(self, container: str) -> int:
         """Block until the container has stopped, and return its exit status."""
-        answer = self.client.post(_make_container_path(container, "/wait"))
-        return int(answer["StatusCode"])
+        response = self.client.post(_make_container_path(container, "/wait"))
+        return int(response["StatusCode"])
 
-    def top(self, container: str) -> Json:
+    def list_processes(self, container: str) -> Json:
         processes: Json = self.client.get(_make_container_path(container, "/top"))
         return processes
 
-    def logs(self, container: str, query: Query) -> Response:
+    def stream_logs(self, container: str, query: Query) -> Response:
         return self.client.call("GET", _make_container_path(container, "/logs"), query=query)
 
     def attach(self, container: str) -> Hijacked:
@@ -232,12 +232,12 @@ class EngineApi:
 
     def exec(self, container: str, body: Json, sink: Callable[[Iterator[bytes]], object]) -> int:
         """Run a process to completion and return its exit status; `sink` reads framed output."""
-        process = self.client.post(_make_container_path(container, "/exec"), body=body)["Id"]
+        exec_id = self.client.post(_make_container_path(container, "/exec"), body=body)["Id"]
         response = self.client.post_raw(
-            f"/exec/{process}/start", body={"Detach": False, "Tty": False}
+            f"/exec/{exec_id}/start", body={"Detach": False, "Tty": False}
         )
         sink(response.iter_chunks())
-        return int(self.client.get(f"/exec/{process}/json")["ExitCode"] or 0)
+        return int(self.client.get(f"/exec/{exec_id}/json")["ExitCode"] or 0)
 
     # Networks, volumes, images
 
@@ -269,8 +269,8 @@ class EngineApi:
         return volume
 
     def list_volumes(self, labels: Sequence[str]) -> list[Json]:
-        answer = self.client.get("/volumes", encode_filters({"label": list(labels)}))
-        return list(answer["Volumes"] or ())
+        response = self.client.get("/volumes", encode_filters({"label": list(labels)}))
+        return list(response["Volumes"] or ())
 
     def create_volume(self, body: Json) -> None:
         self.client.post("/volumes/create", body=body)
@@ -310,30 +310,30 @@ class EngineApi:
         query = [("path", path) for path in paths]
         query += [("container", container) for container in containers]
         try:
-            facts: Json = self.client.get("/sampan/files", query)
+            report: Json = self.client.get("/sampan/files", query)
         except EngineError as error:
             if error.status not in {FORBIDDEN, NOT_FOUND}:  # a proxy for Docker's routes
                 raise
             return None
-        return facts
+        return report
 
-    def events(self, query: Query) -> Response:
+    def stream_events(self, query: Query) -> Response:
         return self.client.call("GET", "/events", query=query)
 
 
-def _follow_wait(stages: Iterable[Json], report: Callable[[str], None]) -> None:
+def _follow_readiness(stages: Iterable[Json], report: Callable[[str], None]) -> None:
     """Report progress until the container is ready.
 
     Raises EngineError if the wait fails, and Unavailable if the stream ends early.
     """
-    for news in stages:
-        if "Error" in news:
-            raise EngineError(news["Error"]["Status"], news["Error"]["Message"])
-        if news["Stage"] == "done":
+    for stage in stages:
+        if "Error" in stage:
+            raise EngineError(stage["Error"]["Status"], stage["Error"]["Message"])
+        if stage["Stage"] == "done":
             return
-        report(news["Progress"])
+        report(stage["Progress"])
     raise Unavailable("the engine stopped while a container was starting")
 
 
-def _make_container_path(container: str, rest: str = "") -> str:
-    return f"/containers/{quote(container)}{rest}"
+def _make_container_path(container: str, suffix: str = "") -> str:
+    return f"/containers/{quote(container)}{suffix}"

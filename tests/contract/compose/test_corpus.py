@@ -8,7 +8,7 @@ import json
 import pytest
 
 from contract.compose.projects import CASES, CORPUS, Case
-from sampan.compose.load.schema import COMPOSE, load_schema
+from sampan.compose.load.schema import COMPOSE_SCHEMA, load_schema
 from sampan.compose.load.yamltree import read_documents
 
 NEWER = {"pre_start", "pull_refresh_after", "umask"}  # keys that Docker Compose 2.40 doesn't know
@@ -48,13 +48,13 @@ def used_service_keys():
 
 
 def test_every_service_key_of_the_schema_is_in_the_corpus():
-    known = set(load_schema(COMPOSE)["$defs"]["service"]["properties"])
+    known = set(load_schema(COMPOSE_SCHEMA)["$defs"]["service"]["properties"])
     assert known - set(used_service_keys()) == NEWER
 
 
 @pytest.mark.parametrize("kind", ["build", "deploy", "healthcheck"])
 def test_every_key_of_larger_sections_is_in_the_corpus(kind):
-    schema = load_schema(COMPOSE)["$defs"]
+    schema = load_schema(COMPOSE_SCHEMA)["$defs"]
     sections = {
         "build": schema["service"]["properties"]["build"]["oneOf"][1],
         "deploy": schema["deployment"],

@@ -65,7 +65,7 @@ def test_command_lines(text, words):
     [("1", 1), (5, 5), ("1k", 1024), ("1.5Gb", 1610612736), ("2 MiB", 2097152), ("-1", -1)],
 )
 def test_sizes(text, size):
-    assert Bytes.read(text) == size
+    assert Bytes.parse(text) == size
 
 
 @pytest.mark.parametrize(
@@ -80,7 +80,7 @@ def test_sizes(text, size):
     ],
 )
 def test_durations(text, nanoseconds, shown):
-    assert (Duration.read(text), str(Duration.read(text))) == (nanoseconds, shown)
+    assert (Duration.parse(text), str(Duration.parse(text))) == (nanoseconds, shown)
 
 
 BAD_NUMBERS = ("80-70", "70000", "80-90:1-2", "-1", "+5")
@@ -88,10 +88,10 @@ BAD = {
     parse_ports: (*BAD_NUMBERS, "", "x", "80/foo", "1.2.3:80:80", "1:", "8 0"),
     parse_volume: ("", "aa::b", "abc:", "aa:bb:cc:dd", ":/abc"),
     split: ("'a", '"a', "a\\", "a(b)", "`a", "$(a"),
-    Bytes.read: ("5x", "", 1.5),
-    Duration.read: ("5", "", "1y"),
-    FileMode.read: ("9",),
-    Float32.read: ("x",),
+    Bytes.parse: ("5x", "", 1.5),
+    Duration.parse: ("5", "", "1y"),
+    FileMode.parse: ("9",),
+    Float32.parse: ("x",),
 }
 
 
@@ -102,11 +102,11 @@ def test_bad_values_are_refused(read, text):
 
 
 def test_fractions_keep_single_precision():
-    assert str(Float32.read("0.1")) == "0.1"
-    assert str(Float32.read(2)) == "2"
-    assert Float32.read("0.1") != 0.1
+    assert str(Float32.parse("0.1")) == "0.1"
+    assert str(Float32.parse(2)) == "2"
+    assert Float32.parse("0.1") != 0.1
 
 
 def test_modes_are_octal_text_or_numbers():
-    assert (FileMode.read("0440"), FileMode.read(0o440)) == (0o440, 0o440)
+    assert (FileMode.parse("0440"), FileMode.parse(0o440)) == (0o440, 0o440)
     assert str(FileMode(0o440)) == "0440"

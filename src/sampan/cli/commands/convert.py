@@ -66,9 +66,11 @@ def run_convert(context: Context, flags: Flags, names: list[str]) -> int:
         context.out(combined)
     else:
         _write_files(context, flags.text("output"), files)
-    lines = [to_json(report.plain())] if flags.text("report") == "json" else report.lines()
+    lines = (
+        [to_json(report.to_dicts())] if flags.text("report") == "json" else report.format_lines()
+    )
     context.err("".join(f"{line}\n" for line in lines))
-    return DROPPED_STATUS if flags.on("strict") and report.lossy else 0
+    return DROPPED_STATUS if flags.on("strict") and report.is_lossy else 0
 
 
 def _is_compose_file(arg: str) -> bool:

@@ -73,7 +73,9 @@ def _list_services(context: Context, options: Sequence[str]) -> list[str]:
     try:
         global_flags, _ = parse(GLOBAL_FLAGS, options, interspersed=False)
         return list(
-            load_project(ComposeContext(context, global_flags).make_load_options()).all_services()
+            load_project(
+                ComposeContext(context, global_flags).make_load_options()
+            ).get_all_services()
         )
     except SampanError:
         return []

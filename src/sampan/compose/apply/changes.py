@@ -47,7 +47,7 @@ class ProjectChanges:
         self.last = 0
         self.running: Json | None = None
 
-    def read_head(self) -> bool:
+    def refresh_head(self) -> bool:
         """Update `last` and `running`; return False if the engine doesn't store changes."""
         if not self._client.has_feature(PROJECT_CHANGES):
             return False
@@ -63,15 +63,15 @@ class ProjectChanges:
 
     def await_idle(self) -> None:
         """Wait until no change is running, reporting the running change and its owner."""
-        shown = None
-        while self.read_head() and (change := self.running):
-            if shown != (change["Id"], change["Activity"]):
-                shown = (change["Id"], change["Activity"])
-                facts = [change["Command"], f"by {change['Owner']}", f"{change['Seconds']} s"]
-                details = ", ".join(filter(None, [*facts, change["Activity"]]))
+        reported = None
+        while self.refresh_head() and (change := self.running):
+            if reported != (change["Id"], change["Activity"]):
+                reported = (change["Id"], change["Activity"])
+                parts = [change["Command"], f"by {change['Owner']}", f"{change['Seconds']} s"]
+                details = ", ".join(filter(None, [*parts, change["Activity"]]))
                 self._reporter.working(f"Waiting for change {change['Number']} ({details})")
             time.sleep(POLL_INTERVAL_S)
-        if shown:
+        if reported:
             self._reporter.done("Planning again")
 
     def list_releases(self) -> list[Json]:
@@ -184,7 +184,7 @@ class ProjectChanges:
     # --- the client performs the steps ------------------------------------------------------------
 
     @contextmanager
-    def hold(self, request: Json) -> Iterator[None]:
+    def hold_lock(self, request: Json) -> Iterator[None]:
         """Hold the project's change lock during the block, and report the result to the engine.
 
         Raises PlanOutdated. After a SampanError in the block, prints the engine's summary as a

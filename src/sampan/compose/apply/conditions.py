@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from sampan.compose.api import EngineApi, Json
-from sampan.compose.apply.progress import Progress, StepReporter, name_container
+from sampan.compose.apply.progress import Progress, StepReporter, format_container_subject
 from sampan.compose.model.attributes import DependsOn
 from sampan.errors import Conflict, SampanError, Unavailable
 from sampan.lib.records import LightRecord
@@ -24,18 +24,18 @@ STARTED = "service_started"
 HEALTHY = "service_healthy"
 COMPLETED = "service_completed_successfully"
 RUNNING_OR_HEALTHY = "running_or_healthy"
-FIRST_PAUSE_S = 0.04
-LONGEST_PAUSE_S = 0.5
-SETTLE_S = 0.5  # a container that fails this early doesn't count as running
-TOLD_EXITS = 3  # number of exits at which a restart loop is reported
-EXITING_S = 60  # a container that still exits after this time has failed
-LAST_LINES = ". Its last lines:"
-NAMES_ON = {HEALTHY: "Healthy", COMPLETED: "Exited", RUNNING_OR_HEALTHY: "Healthy"}
+MIN_POLL_INTERVAL_S = 0.04
+MAX_POLL_INTERVAL_S = 0.5
+MIN_UPTIME_S = 0.5  # a container that fails this early doesn't count as running
+RESTART_LOOP_THRESHOLD = 3  # number of exits at which a restart loop is reported
+RESTART_LOOP_TIMEOUT_S = 60  # a container that still exits after this time has failed
+LAST_LINES_SEPARATOR = ". Its last lines:"
+STATUS_TEXT_BY_CONDITION = {HEALTHY: "Healthy", COMPLETED: "Exited", RUNNING_OR_HEALTHY: "Healthy"}
 
 
-def is_waited_for(how: DependsOn) -> bool:
+def requires_wait(dependency: DependsOn) -> bool:
     """Return whether the dependency's condition needs more than a requested start."""
-    return how.condition in {HEALTHY, COMPLETED}
+    return dependency.condition in {HEALTHY, COMPLETED}
 
 
 class DependencyFailed(Conflict):
@@ -48,8 +48,8 @@ class NoHealthcheck(DependencyFailed):
 
 
 class Unhealthy(DependencyFailed):
-    def __init__(self, name: str, why: str = "") -> None:
-        super().__init__(f"container {name} is unhealthy{why}")
+    def __init__(self, name: str, detail: str = "") -> None:
+        super().__init__(f"container {name} is unhealthy{detail}")
 
 
 class NotCompleted(DependencyFailed):
@@ -64,7 +64,7 @@ def append_last_lines(text: str, api: EngineApi, container: str) -> str:
     lines: list[str] = []
     with suppress(SampanError):  # some log drivers store no logs
         copy_logs(api, container, make_logs_query(tail="10"), lines.append)
-    return "\n  ".join([f"{text}{LAST_LINES}", *lines]) if lines else text
+    return "\n  ".join([f"{text}{LAST_LINES_SEPARATOR}", *lines]) if lines else text
 
 
 class AwaitedContainer(LightRecord, frozen=True):
@@ -87,8 +87,8 @@ def is_condition_met(member: AwaitedContainer, inspected: Json, condition: str) 
         return True
     if status in {"exited", "dead", "removing"}:
         raise DependencyFailed(f"container {member.name} exited ({state.get('ExitCode') or 0})")
-    checked = _has_health_check(inspected)
-    if not checked:
+    has_check = _has_health_check(inspected)
+    if not has_check:
         if condition == HEALTHY:
             raise NoHealthcheck(member.name)
         return status == "running"
@@ -105,16 +105,16 @@ def _has_health_check(inspected: Json) -> bool:
     return bool((inspected["State"].get("Health") or {}).get("Status", "none") != "none")
 
 
-class RestartWatch:
+class RestartLoopDetector:
     """Detector of restart loops in awaited containers."""
 
     def __init__(self, api: EngineApi) -> None:
         self._api = api
         self._since = time.monotonic()
-        self._first: dict[str, int] = {}
-        self._last: dict[str, int] = {}
+        self._initial_counts: dict[str, int] = {}
+        self._previous_counts: dict[str, int] = {}
 
-    def judge(
+    def evaluate(
         self, member: AwaitedContainer, inspected: Json, condition: str, reporter: StepReporter
     ) -> bool:
         """Return whether the condition holds, and report repeated exits.
@@ -122,9 +122,9 @@ class RestartWatch:
         Raises DependencyFailed; for a restarting container, the message includes log lines.
         """
         try:
-            held = is_condition_met(member, inspected, condition)
+            is_met = is_condition_met(member, inspected, condition)
         except NoHealthcheck:
-            if time.monotonic() - self._since < SETTLE_S:
+            if time.monotonic() - self._since < MIN_UPTIME_S:
                 return False  # it may be about to exit, which gives a more useful error
             raise
         except Unhealthy as error:
@@ -133,25 +133,25 @@ class RestartWatch:
                 raise
             text = f": it exited ({state['ExitCode']}) and is restarting"
             raise Unhealthy(member.name, append_last_lines(text, self._api, member.id)) from error
-        if not held:
+        if not is_met:
             self._count_restarts(member, inspected, reporter)
-        return held
+        return is_met
 
     def _count_restarts(
         self, member: AwaitedContainer, inspected: Json, reporter: StepReporter
     ) -> None:
         """Report repeated exits. Raises DependencyFailed if they continue for a minute."""
         count = int(inspected.get("RestartCount") or 0)
-        times = count - self._first.setdefault(member.id, count)
-        again = count > self._last.get(member.id, count)
-        self._last[member.id] = count
-        if not again or times < TOLD_EXITS:
+        restarts = count - self._initial_counts.setdefault(member.id, count)
+        has_restarted = count > self._previous_counts.get(member.id, count)
+        self._previous_counts[member.id] = count
+        if not has_restarted or restarts < RESTART_LOOP_THRESHOLD:
             return
-        if time.monotonic() - self._since > EXITING_S:
-            text = f"container {member.name} keeps exiting: {times} times so far"
+        if time.monotonic() - self._since > RESTART_LOOP_TIMEOUT_S:
+            text = f"container {member.name} keeps exiting: {restarts} times so far"
             raise DependencyFailed(append_last_lines(text, self._api, member.id))
-        if times == TOLD_EXITS:
-            reporter.working(f"Waiting, has exited {times} times")
+        if restarts == RESTART_LOOP_THRESHOLD:
+            reporter.working(f"Waiting, has exited {restarts} times")
 
 
 class ConditionWaiter:
@@ -163,31 +163,35 @@ class ConditionWaiter:
         self._timeout_s = timeout_s
         self._deadline = time.monotonic() + timeout_s if timeout_s else float("inf")
 
-    def until(self, members: Sequence[AwaitedContainer], condition: str) -> None:
+    def wait_until(self, members: Sequence[AwaitedContainer], condition: str) -> None:
         """Poll until all containers meet the condition. Raises DependencyFailed, Unavailable."""
-        left = [
-            (member, StepReporter(self._progress, name_container(member.name)))
+        pending = [
+            (member, StepReporter(self._progress, format_container_subject(member.name)))
             for member in members
         ]
-        for _, reporter in left:
+        for _, reporter in pending:
             reporter.working("Waiting")
-        exits = RestartWatch(self._api)
+        detector = RestartLoopDetector(self._api)
         if condition == RUNNING_OR_HEALTHY:
-            time.sleep(SETTLE_S)
-        pause_s = FIRST_PAUSE_S
-        while left:
-            left = [pair for pair in left if not self._check_once(*pair, condition, exits)]
-            if not left:
+            time.sleep(MIN_UPTIME_S)
+        interval_s = MIN_POLL_INTERVAL_S
+        while pending:
+            pending = [pair for pair in pending if not self._check_once(*pair, condition, detector)]
+            if not pending:
                 return
             if time.monotonic() > self._deadline:
                 raise Unavailable(
                     f"timeout of {self._timeout_s:g}s exceeded while waiting for services"
                 )
-            time.sleep(pause_s)
-            pause_s = min(pause_s * 1.5, LONGEST_PAUSE_S)
+            time.sleep(interval_s)
+            interval_s = min(interval_s * 1.5, MAX_POLL_INTERVAL_S)
 
     def _check_once(
-        self, member: AwaitedContainer, reporter: StepReporter, condition: str, exits: RestartWatch
+        self,
+        member: AwaitedContainer,
+        reporter: StepReporter,
+        condition: str,
+        detector: RestartLoopDetector,
     ) -> bool:
         """Inspect a container, report the outcome, and return whether the condition holds.
 
@@ -195,51 +199,53 @@ class ConditionWaiter:
         """
         try:
             inspected = self._api.inspect_container(member.id)
-            held = exits.judge(member, inspected, condition, reporter)
+            is_met = detector.evaluate(member, inspected, condition, reporter)
         except DependencyFailed as error:
-            reporter.failed(detail=error.message.partition(LAST_LINES)[0])
+            reporter.failed(detail=error.message.partition(LAST_LINES_SEPARATOR)[0])
             if diagnosis := self._api.fetch_diagnosis(member.id):
                 error.message += f"\n{diagnosis}"
             raise
-        if held:
-            reporter.done(NAMES_ON[condition])
-        return held
+        if is_met:
+            reporter.done(STATUS_TEXT_BY_CONDITION[condition])
+        return is_met
 
-    def dependencies(
+    def wait_for_dependencies(
         self,
         service: str,
-        wanted: Mapping[str, DependsOn],
+        dependencies: Mapping[str, DependsOn],
         members: Mapping[str, Sequence[AwaitedContainer]],
     ) -> None:
         """Wait for the dependencies of a service; `members` are the containers by service.
 
         Raises Conflict if a required dependency is missing or fails, and Unavailable on timeout.
         """
-        for other, how in wanted.items():
-            if not is_waited_for(how):
+        for dependency_name, dependency in dependencies.items():
+            if not requires_wait(dependency):
                 continue
-            containers = members.get(other)
+            containers = members.get(dependency_name)
             if not containers:
-                if how.required:
-                    raise Conflict(f"{service} is missing dependency {other}")
+                if dependency.required:
+                    raise Conflict(f"{service} is missing dependency {dependency_name}")
                 continue
             try:
-                self.until(containers, how.condition)
+                self.wait_until(containers, dependency.condition)
             except DependencyFailed as error:
-                self._raise_or_warn(other, how, containers, error)
+                self._raise_or_warn(dependency_name, dependency, containers, error)
 
     def _raise_or_warn(
         self,
-        other: str,
-        how: DependsOn,
+        dependency_name: str,
+        dependency: DependsOn,
         containers: Sequence[AwaitedContainer],
         error: DependencyFailed,
     ) -> None:
         """Raise the failure of a required dependency; only warn of an optional one."""
-        if how.required:
+        if dependency.required:
             if isinstance(error, NotCompleted):
                 raise error
             raise DependencyFailed(f"dependency failed to start: {error.message}") from error
-        text = f'optional dependency "{other}" failed to start: {error.message}'
+        text = f'optional dependency "{dependency_name}" failed to start: {error.message}'
         for member in containers:
-            StepReporter(self._progress, name_container(member.name)).warning("Skipped", text)
+            StepReporter(self._progress, format_container_subject(member.name)).warning(
+                "Skipped", text
+            )

@@ -13,7 +13,7 @@ class ProjectContainers:
     """The current containers; each change is one operation on a dict, and so safe for threads."""
 
     def __init__(self, observed: Iterable[ObservedContainer]) -> None:
-        self._known: dict[str, AwaitedContainer] = {}
+        self._by_id: dict[str, AwaitedContainer] = {}
         self.hooks: set[str] = set()  # the ids of running `pre_start` hooks
         for container in observed:
             if not (container.oneoff or container.is_job_run):
@@ -21,36 +21,36 @@ class ProjectContainers:
 
     def put(self, service: str, container: str, name: str) -> None:
         """Record a service's container by its id, with its name."""
-        self._known[container] = AwaitedContainer(container, name, service)
+        self._by_id[container] = AwaitedContainer(container, name, service)
 
     def drop(self, container: str) -> None:
-        self._known.pop(container, None)
+        self._by_id.pop(container, None)
 
-    def members(self) -> dict[str, list[AwaitedContainer]]:
+    def group_by_service(self) -> dict[str, list[AwaitedContainer]]:
         """Return the containers of each service."""
         by_service: dict[str, list[AwaitedContainer]] = {}
-        for container in self._known.copy().values():
+        for container in self._by_id.copy().values():
             by_service.setdefault(container.service, []).append(container)
         return by_service
 
-    def ids(self) -> dict[str, list[str]]:
+    def map_ids(self) -> dict[str, list[str]]:
         return {
             service: [container.id for container in containers]
-            for service, containers in self.members().items()
+            for service, containers in self.group_by_service().items()
         }
 
-    def names(self) -> dict[str, list[str]]:
+    def map_names(self) -> dict[str, list[str]]:
         return {
             service: [container.name for container in containers]
-            for service, containers in self.members().items()
+            for service, containers in self.group_by_service().items()
         }
 
-    def find(self, service: str, name: str) -> str:
+    def resolve_id(self, service: str, name: str) -> str:
         """Return the id of the service's container with this name, or the name if it is unknown."""
         return next(
             (
                 container.id
-                for container in self.members().get(service, ())
+                for container in self.group_by_service().get(service, ())
                 if container.name == name
             ),
             name,

@@ -12,7 +12,7 @@ from sampan.compose.model.attributes import LifecycleHook
 from sampan.compose.plan.observe import ObservedContainer
 from sampan.errors import SampanError
 
-Heard = Callable[[str, str], None]  # a container's id, and a line that its hook printed
+HookOutputHandler = Callable[[str, str], None]  # a container's id, and a line that its hook printed
 
 
 def translate_hook(hook: LifecycleHook) -> Json:
@@ -33,7 +33,7 @@ def run_hooks(
     service: str,
     container: str,
     hooks: Sequence[LifecycleHook],
-    heard: Heard | None = None,
+    on_output: HookOutputHandler | None = None,
 ) -> None:
     """Run hooks in the container in order; `on_output` gets each line. Raises SampanError."""
     for hook in hooks:
@@ -41,10 +41,10 @@ def run_hooks(
 
         def read(chunks: Iterator[bytes], lines: list[str] = lines) -> None:
             for line in read_lines(chunks, framed=True):
-                if heard is None:
+                if on_output is None:
                     lines.append(line)
                 else:
-                    heard(container, line)
+                    on_output(container, line)
 
         status = api.exec(container, translate_hook(hook), read)
         if status:
@@ -52,14 +52,14 @@ def run_hooks(
             raise SampanError(f"{service} hook exited with status {status}\n{output}".rstrip())
 
 
-def stop(
+def stop_with_hooks(
     api: EngineApi,
     container: ObservedContainer,
     hooks: Sequence[LifecycleHook] = (),
     timeout_s: int | None = None,
-    heard: Heard | None = None,
+    on_output: HookOutputHandler | None = None,
 ) -> None:
     """Run the hooks if the container is running, then stop it."""
-    if container.running:
-        run_hooks(api, container.service, container.id, hooks, heard)
+    if container.is_running:
+        run_hooks(api, container.service, container.id, hooks, on_output)
     api.stop_container(container.id, timeout_s)

@@ -27,13 +27,13 @@ def list_injected(
         ("config", project.configs, config, get_config_target(config)) for config in service.configs
     ]
     injected = [
-        (kind, known[reference.source], reference, target)
-        for kind, known, reference, target in files
+        (kind, declared[reference.source], reference, target)
+        for kind, declared, reference, target in files
     ]
     return [entry for entry in injected if not (entry[1].file or entry[1].external)]
 
 
-def is_unset(project: Project, file: FileObject) -> bool:
+def is_variable_unset(project: Project, file: FileObject) -> bool:
     """Return whether the content comes from an unset environment variable."""
     return (
         bool(file.environment) and not file.content and file.environment not in project.environment
@@ -44,7 +44,7 @@ def encode_content(file: FileObject) -> bytes:
     return file.content.encode("utf-8", "surrogateescape")
 
 
-def inject(api: EngineApi, project: Project, service: ComposeService, container: str) -> None:
+def inject_files(api: EngineApi, project: Project, service: ComposeService, container: str) -> None:
     """Copy the secrets and configs that aren't bind-mounted into the container."""
     for archive, as_user in pack_injected(project, service):
         api.put_archive(container, "/", archive, copy_owner=as_user)
@@ -56,7 +56,7 @@ def pack_injected(project: Project, service: ComposeService) -> Iterator[tuple[b
     Raises InvalidArgument for an unset variable, and Unsupported for a read-only service.
     """
     for kind, file, reference, target in list_injected(project, service):
-        if is_unset(project, file):
+        if is_variable_unset(project, file):
             variable = f'environment variable "{file.environment}"'
             raise InvalidArgument(f'{variable} required by {kind} "{file.name}" is not set')
         if service.read_only:

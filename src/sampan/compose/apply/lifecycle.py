@@ -9,9 +9,9 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from sampan.compose.api import EngineApi
-from sampan.compose.apply.hooks import Heard, run_hooks, stop
+from sampan.compose.apply.hooks import HookOutputHandler, run_hooks, stop_with_hooks
 from sampan.compose.apply.parallel import UNLIMITED, ParallelStep, run_steps
-from sampan.compose.apply.progress import Progress, name_container, report_step
+from sampan.compose.apply.progress import Progress, format_container_subject, report_step
 from sampan.compose.model.attributes import LifecycleHook
 from sampan.compose.model.labels import DEPENDENCIES, parse_dependencies
 from sampan.compose.model.model import Project
@@ -19,22 +19,22 @@ from sampan.compose.plan.observe import ObservedContainer
 from sampan.compose.plan.ordering import list_dependencies
 from sampan.lib.records import LightRecord
 
-Act = Callable[[ObservedContainer], None]
+ContainerAction = Callable[[ObservedContainer], None]
 
 
-class ProjectContainerVerbs(LightRecord, frozen=True):
+class ProjectContainerOperations(LightRecord, frozen=True):
     """Operations on a project's containers, with hooks and reports of progress."""
 
     api: EngineApi
     progress: Progress
     project: Project | None
     timeout_s: int | None = None
-    heard: Heard | None = None
+    heard: HookOutputHandler | None = None
 
-    def act_in_order(
+    def run_in_dependency_order(
         self,
         containers: Sequence[ObservedContainer],
-        act: Act,
+        action: ContainerAction,
         *,
         reverse: bool = False,
         limit: int = UNLIMITED,
@@ -44,21 +44,21 @@ class ProjectContainerVerbs(LightRecord, frozen=True):
         for container in containers:
             text = container.labels.get(DEPENDENCIES, "")
             direct.setdefault(container.service, set()).update(parse_dependencies(text))
-        for name, service in self.project.all_services().items() if self.project else ():
+        for name, service in self.project.get_all_services().items() if self.project else ():
             direct[name] = set(list_dependencies(service))
-        needs = {service: _list_needed(service, direct) for service in direct}
+        transitive = {service: _list_transitive_dependencies(service, direct) for service in direct}
 
-        def waits(container: ObservedContainer, other: ObservedContainer) -> bool:
-            user, used = (other, container) if reverse else (container, other)
-            return used.service in needs[user.service]
+        def must_wait(container: ObservedContainer, other: ObservedContainer) -> bool:
+            dependent, dependency = (other, container) if reverse else (container, other)
+            return dependency.service in transitive[dependent.service]
 
         after = {
-            container.id: frozenset(o.id for o in containers if waits(container, o))
+            container.id: frozenset(o.id for o in containers if must_wait(container, o))
             for container in containers
         }
         run_steps(
             [
-                ParallelStep(container.id, partial(act, container), after[container.id])
+                ParallelStep(container.id, partial(action, container), after[container.id])
                 for container in containers
             ],
             limit,
@@ -66,26 +66,28 @@ class ProjectContainerVerbs(LightRecord, frozen=True):
 
     def _get_hooks(self, container: ObservedContainer, kind: str) -> Sequence[LifecycleHook]:
         """Return the "pre_stop" or "post_start" hooks of the container's service."""
-        service = self.project and self.project.all_services().get(container.service)
+        service = self.project and self.project.get_all_services().get(container.service)
         hooks: Sequence[LifecycleHook] = getattr(service, kind) if service else ()
         return hooks
 
     def _report(
-        self, container: ObservedContainer, begun: str, done: str
+        self, container: ObservedContainer, start_text: str, done_text: str
     ) -> AbstractContextManager[None]:
         """Return a context that reports the step's start, and its success or error on exit."""
-        subject = name_container(container.name)
-        return report_step(self.progress, subject, begun, done, failed=f"Error while {begun}")
+        subject = format_container_subject(container.name)
+        return report_step(
+            self.progress, subject, start_text, done_text, error_text=f"Error while {start_text}"
+        )
 
     def stop(self, container: ObservedContainer) -> None:
         hooks = self._get_hooks(container, "pre_stop")
         with self._report(container, "Stopping", "Stopped"):
-            stop(self.api, container, hooks, self.timeout_s, self.heard)
+            stop_with_hooks(self.api, container, hooks, self.timeout_s, self.heard)
 
     def restart(self, container: ObservedContainer) -> None:
         run = partial(run_hooks, self.api, container.service, container.id)
         with self._report(container, "Restarting", "Started"):
-            if container.running:
+            if container.is_running:
                 run(self._get_hooks(container, "pre_stop"))
             self.api.restart_container(container.id, self.timeout_s)
             run(self._get_hooks(container, "post_start"))
@@ -107,7 +109,7 @@ class ProjectContainerVerbs(LightRecord, frozen=True):
             self.api.remove_container(container.id, volumes=volumes, force=True)
 
 
-def _list_needed(service: str, direct: Mapping[str, set[str]]) -> set[str]:
+def _list_transitive_dependencies(service: str, direct: Mapping[str, set[str]]) -> set[str]:
     """Return a service's transitive dependencies; intermediate ones may have no containers."""
     seen: set[str] = set()
     pending = list(direct[service])

@@ -5,14 +5,14 @@ from collections.abc import Sequence
 from sampan.compose.model.attributes import BlkioRate, ComposeResourceAmounts, Deploy, Json
 from sampan.compose.model.model import ComposeService
 
-NANO = 1_000_000_000
+NANO_CPUS_PER_CPU = 1_000_000_000
 CDI_SEPARATOR = "="
 
 
 def translate_limits(service: ComposeService) -> Json:
     """Convert a service's CPU, memory and process limits to host config members."""
     limits: Json = {
-        "NanoCpus": round(float(str(service.cpus)) * NANO),
+        "NanoCpus": round(float(str(service.cpus)) * NANO_CPUS_PER_CPU),
         "CpuShares": service.cpu_shares,
         "CpuPeriod": service.cpu_period,
         "CpuQuota": service.cpu_quota,
@@ -28,37 +28,37 @@ def translate_limits(service: ComposeService) -> Json:
         "ShmSize": int(service.shm_size),
     }
     resources = (service.deploy or Deploy()).resources
-    most = resources.limits or ComposeResourceAmounts()
-    if_set = {
+    deploy_limits = resources.limits or ComposeResourceAmounts()
+    overrides = {
         "MemorySwappiness": int(service.mem_swappiness),
         "OomKillDisable": service.oom_kill_disable,
-        "PidsLimit": most.pids or service.pids_limit,
-        "NanoCpus": round(float(str(most.cpus)) * NANO),
-        "Memory": int(most.memory),
+        "PidsLimit": deploy_limits.pids or service.pids_limit,
+        "NanoCpus": round(float(str(deploy_limits.cpus)) * NANO_CPUS_PER_CPU),
+        "Memory": int(deploy_limits.memory),
         "MemoryReservation": int((resources.reservations or ComposeResourceAmounts()).memory),
     }
-    return limits | {key: value for key, value in if_set.items() if value}
+    return limits | {key: value for key, value in overrides.items() if value}
 
 
 def translate_blkio(service: ComposeService) -> Json:
-    given = service.blkio_config
-    if given is None:
+    config = service.blkio_config
+    if config is None:
         return {}
     return {
-        "BlkioWeight": given.weight,
+        "BlkioWeight": config.weight,
         "BlkioWeightDevice": [
-            {"Path": device.path, "Weight": device.weight} for device in given.weight_device
+            {"Path": device.path, "Weight": device.weight} for device in config.weight_device
         ],
-        "BlkioDeviceReadBps": _translate_rates(given.device_read_bps),
-        "BlkioDeviceReadIOps": _translate_rates(given.device_read_iops),
-        "BlkioDeviceWriteBps": _translate_rates(given.device_write_bps),
-        "BlkioDeviceWriteIOps": _translate_rates(given.device_write_iops),
+        "BlkioDeviceReadBps": _translate_rates(config.device_read_bps),
+        "BlkioDeviceReadIOps": _translate_rates(config.device_read_iops),
+        "BlkioDeviceWriteBps": _translate_rates(config.device_write_bps),
+        "BlkioDeviceWriteIOps": _translate_rates(config.device_write_iops),
     }
 
 
-def _translate_rates(devices_: Sequence[BlkioRate]) -> list[Json]:
+def _translate_rates(devices: Sequence[BlkioRate]) -> list[Json]:
     """Convert block I/O rate limits to the API's `Path` and `Rate` objects."""
-    return [{"Path": device.path, "Rate": int(device.rate)} for device in devices_]
+    return [{"Path": device.path, "Rate": int(device.rate)} for device in devices]
 
 
 def translate_devices(service: ComposeService) -> list[Json]:
@@ -81,8 +81,10 @@ def _is_cdi(source: str, target: str) -> bool:
 
 def translate_device_requests(service: ComposeService) -> list[Json]:
     """Return the requests for CDI devices, reserved devices and GPUs."""
-    named = [device.source for device in service.devices if _is_cdi(device.source, device.target)]
-    translated: list[Json] = [{"Driver": "cdi", "DeviceIDs": named}] if named else []
+    cdi_names = [
+        device.source for device in service.devices if _is_cdi(device.source, device.target)
+    ]
+    translated: list[Json] = [{"Driver": "cdi", "DeviceIDs": cdi_names}] if cdi_names else []
     reserved = service.deploy.resources.reservations if service.deploy else None
     requests = [(device, device.capabilities) for device in (reserved.devices if reserved else ())]
     requests += [(gpu, (*gpu.capabilities, "gpu")) for gpu in service.gpus]

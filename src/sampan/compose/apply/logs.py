@@ -16,12 +16,12 @@ from sampan.compose.api import EngineApi, Query
 from sampan.wire.stdcopy import Demultiplexer
 
 RESET = "\033[0m"
-ERASE = "\033[K"
+ERASE_LINE = "\033[K"
 # cyan, yellow, green, magenta, blue, then the same brighter
 COLOURS = tuple(f"\033[{code}m" for code in (36, 33, 32, 35, 34))
 STDOUT = 1
 STDERR = 2
-BRIGHT = tuple(f"\033[{code};1m" for code in (36, 33, 32, 35, 34))
+BRIGHT_COLOURS = tuple(f"\033[{code};1m" for code in (36, 33, 32, 35, 34))
 
 
 class LogPrinter:
@@ -40,7 +40,7 @@ class LogPrinter:
         self._coloured = coloured
         self._prefixed = prefixed
         self._colours: dict[str, str] = {}
-        self._next = itertools.cycle(COLOURS + BRIGHT)
+        self._colour_cycle = itertools.cycle(COLOURS + BRIGHT_COLOURS)
         self._width = 0
         self._lock = Lock()
 
@@ -49,11 +49,13 @@ class LogPrinter:
         with self._lock:
             for name in names:
                 if name not in self._colours:
-                    root = name.partition(" ")[0]  # "web-1 ->" is web-1's hook
-                    self._colours[name] = self._colours.get(root) or next(self._next)
+                    container_name = name.partition(" ")[0]  # "web-1 ->" is web-1's hook
+                    self._colours[name] = self._colours.get(container_name) or next(
+                        self._colour_cycle
+                    )
                     self._width = max(self._width, len(name))
 
-    def line(self, name: str, text: str, *, error: bool = False) -> None:
+    def print_line(self, name: str, text: str, *, error: bool = False) -> None:
         """Print a line of a container; `error` says that it is from its standard error."""
         self.register([name])
         out = self._errors if error else self._out
@@ -61,10 +63,10 @@ class LogPrinter:
             out.write(self._format_prefix(name) + text + "\n")
             out.flush()
 
-    def note(self, name: str, text: str) -> None:
+    def print_status(self, name: str, text: str) -> None:
         """Print a message about a container, without the prefix of its output."""
         with self._lock:
-            erase = ERASE if self._coloured else ""
+            erase = ERASE_LINE if self._coloured else ""
             self._out.write(f"{erase}{name} {text}\n")
             self._out.flush()
 
@@ -112,13 +114,15 @@ def make_logs_query(
     *, follow: bool = False, since: str = "", tail: str = "", timestamps: bool = False
 ) -> Query:
     query = [("stdout", "1"), ("stderr", "1")]
-    query += [(name, "1") for name, on in (("follow", follow), ("timestamps", timestamps)) if on]
+    query += [
+        (name, "1") for name, is_set in (("follow", follow), ("timestamps", timestamps)) if is_set
+    ]
     return query + [(name, value) for name, value in (("since", since), ("tail", tail)) if value]
 
 
 def copy_logs(api: EngineApi, container: str, query: Query, sink: Callable[[str], None]) -> None:
     """Pass each line of a container's log to `sink`, until the log ends."""
     inspected = api.inspect_container(container)
-    response = api.logs(container, query)
+    response = api.stream_logs(container, query)
     for line in read_lines(response.iter_chunks(), framed=not inspected["Config"]["Tty"]):
         sink(line)

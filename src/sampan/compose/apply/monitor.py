@@ -16,7 +16,7 @@ from sampan.errors import SampanError, Unavailable
 from sampan.lib.records import LightRecord
 
 STARTED = "started"
-ENDED = "ended"
+EXITED = "ended"
 FAILED = "failed"
 
 
@@ -32,7 +32,7 @@ class ContainerChange(LightRecord, frozen=True, kw_only=True):
     failure: SampanError | None = None
 
 
-def read_change(event: Json) -> ContainerChange | None:
+def parse_container_event(event: Json) -> ContainerChange | None:
     """Return the start or exit that an event reports; None for other events and one-offs."""
     action = event.get("Action")
     if action not in {"start", "die"}:
@@ -43,7 +43,7 @@ def read_change(event: Json) -> ContainerChange | None:
         return None
     nanos = int(event.get("timeNano") or 0)
     return ContainerChange(
-        kind=STARTED if action == "start" else ENDED,
+        kind=STARTED if action == "start" else EXITED,
         container=str(actor.get("ID", "")),
         name=attributes.get("name", ""),
         service=attributes.get(SERVICE, ""),
@@ -64,22 +64,22 @@ class ProjectMonitor:
     def listen(self) -> None:
         """Open the event stream and read it in a thread; no later event is missed."""
         filters = {"type": ["container"], "label": [f"{PROJECT}={self._project}"]}
-        self._response = self._api.events(encode_filters(filters))
-        Thread(target=self._read, args=(self._response,), daemon=True).start()
+        self._response = self._api.stream_events(encode_filters(filters))
+        Thread(target=self._read_events, args=(self._response,), daemon=True).start()
 
-    def _read(self, response: Response) -> None:
+    def _read_events(self, response: Response) -> None:
         """Queue the container changes in an event stream, and then its end as a failure."""
         try:
             for event in self._api.client.iter_objects(response):
-                if (change := read_change(event)) is not None:
+                if (change := parse_container_event(event)) is not None:
                     self.queue.put(change)
         except SampanError as error:
             self.queue.put(ContainerChange(kind=FAILED, failure=error))
         else:
-            ended = Unavailable("the daemon closed the connection: it may have stopped")
-            self.queue.put(ContainerChange(kind=FAILED, failure=ended))
+            closed_error = Unavailable("the daemon closed the connection: it may have stopped")
+            self.queue.put(ContainerChange(kind=FAILED, failure=closed_error))
 
-    def take_next(self, timeout_s: float | None) -> ContainerChange | None:
+    def get_next(self, timeout_s: float | None) -> ContainerChange | None:
         """Return the next start or exit, or None after the timeout. Raises the stream's failure."""
         try:
             change = self.queue.get(timeout=timeout_s)
@@ -89,14 +89,16 @@ class ProjectMonitor:
             raise change.failure
         return change
 
-    def take_after_ends(self, ended: Collection[str], grace_s: float) -> ContainerChange | None:
+    def get_next_after_exits(
+        self, exited: Collection[str], grace_s: float
+    ) -> ContainerChange | None:
         """Return the next change when nothing is running; None if none of `exited` restarts."""
-        change = self.take_next(grace_s)
+        change = self.get_next(grace_s)
         # an inspection waits for a start that is under way
         if change is None and not all(
-            has_ended_for_good(self._api, container) for container in ended
+            has_exited_permanently(self._api, container) for container in exited
         ):
-            return self.take_next(grace_s)
+            return self.get_next(grace_s)
         return change
 
     def close(self) -> None:
@@ -104,7 +106,7 @@ class ProjectMonitor:
             self._response.close()
 
 
-def has_ended_for_good(api: EngineApi, container: str) -> bool:
+def has_exited_permanently(api: EngineApi, container: str) -> bool:
     """Return whether an exited container is not being restarted; True if inspection fails."""
     try:
         state = api.inspect_container(container)["State"]

@@ -25,9 +25,9 @@ BIND = "bind"
 VOLUME = "volume"
 TMPFS = "tmpfs"
 IMAGE = "image"
-SENT_ENTRY = "content"  # the name of an uploaded path in its image
+UPLOAD_SUBPATH = "content"  # the name of an uploaded path in its image
 SECRETS_DIRECTORY = "/run/secrets/"
-_RECURSION = {
+_RECURSIVE_BIND_OPTIONS = {
     "disabled": "NonRecursive",
     "writable": "ReadOnlyNonRecursive",
     "readonly": "ReadOnlyForceRecursive",
@@ -60,54 +60,56 @@ def translate_mounts(
     """Return a service's binds and mounts. Raises Unsupported for swarm or Windows types."""
     binds: list[str] = []
     mounts: dict[str, Json] = {}
-    carried = {mount["Target"]: mount for mount in inherited}
+    inherited_by_target = {mount["Target"]: mount for mount in inherited}
     targets = {volume.target for volume in service.volumes}
     for target in sorted(image_volumes - targets):
-        if target in carried:
-            mounts[target] = carried[target]
+        if target in inherited_by_target:
+            mounts[target] = inherited_by_target[target]
     for volume in service.volumes:
-        if volume.type == VOLUME and not volume.source and volume.target in carried:
-            mounts[volume.target] = carried[volume.target]
-        elif is_sent(project, volume):
-            mounts[volume.target] = _mount_sent(project, volume.source, volume.target)
+        if volume.type == VOLUME and not volume.source and volume.target in inherited_by_target:
+            mounts[volume.target] = inherited_by_target[volume.target]
+        elif is_uploaded(project, volume):
+            mounts[volume.target] = _make_upload_mount(project, volume.source, volume.target)
         elif text := _format_bind(project, volume):
             binds.append(text)
         else:
             mounts[volume.target] = _make_mount(project, service, volume)
     for reference in service.secrets:
-        _add_file(mounts, "secret", project.secrets[reference.source], get_secret_target(reference))
+        _add_file_mount(
+            mounts, "secret", project.secrets[reference.source], get_secret_target(reference)
+        )
     for reference in service.configs:
         config = project.configs[reference.source]
         target = get_config_target(reference)
         if config.file in project.sent_paths:
-            mounts[target] = _mount_sent(project, config.file, target)
+            mounts[target] = _make_upload_mount(project, config.file, target)
         else:
-            _add_file(mounts, "config", config, target)
+            _add_file_mount(mounts, "config", config, target)
     return Mounts(tuple(binds), tuple(mounts.values()))
 
 
-def is_sent(project: Project, volume: VolumeMount) -> bool:
+def is_uploaded(project: Project, volume: VolumeMount) -> bool:
     """Return whether the mount is a read-only bind mount whose source is uploaded."""
     return volume.type == BIND and volume.read_only and volume.source in project.sent_paths
 
 
-def _mount_sent(project: Project, source: str, target: str) -> Json:
+def _make_upload_mount(project: Project, source: str, target: str) -> Json:
     return {
         "Type": IMAGE,
         "Source": project.sent_paths[source].image,
         "Target": target,
         "ReadOnly": True,
-        "ImageOptions": {"Subpath": SENT_ENTRY},
+        "ImageOptions": {"Subpath": UPLOAD_SUBPATH},
     }
 
 
-def describe_sent_files(project: Project, service: ComposeService) -> str:
+def make_uploads_label(project: Project, service: ComposeService) -> str:
     """Return the value of the label SENT_FILES, or "" if the service has no uploaded files.
 
     Secrets get no digest: labels are widely visible, and a short password can be brute-forced.
     """
     sources = {
-        volume.target: volume.source for volume in service.volumes if is_sent(project, volume)
+        volume.target: volume.source for volume in service.volumes if is_uploaded(project, volume)
     }
     for reference in service.configs:
         if (file := project.configs[reference.source].file) in project.sent_paths:
@@ -119,7 +121,7 @@ def describe_sent_files(project: Project, service: ComposeService) -> str:
     return encode(digests, sort_keys=True) if digests else ""
 
 
-def _add_file(mounts: dict[str, Json], kind: str, file: FileObject, target: str) -> None:
+def _add_file_mount(mounts: dict[str, Json], kind: str, file: FileObject, target: str) -> None:
     """Add a read-only bind for a secret or config file. Raises Unsupported if it is external."""
     if file.external:
         raise Unsupported(f"unsupported external {kind} {file.name}")
@@ -144,8 +146,10 @@ def _format_bind(project: Project, volume: VolumeMount) -> str:
         return f"{volume.source}:{volume.target}:{','.join(options)}"
     if volume.type != VOLUME or not volume.source:
         return ""
-    given = volume.volume
-    if given is not None and (given.labels or given.subpath or given.nocopy):
+    volume_options = volume.volume
+    if volume_options is not None and (
+        volume_options.labels or volume_options.subpath or volume_options.nocopy
+    ):
         return ""
     return f"{get_volume_name(project, volume.source)}:{volume.target}:{','.join(options)}"
 
@@ -157,7 +161,7 @@ def _needs_bind_options(bind: BindOptions | None) -> bool:
     return not bind.create_host_path or bool(bind.propagation or bind.recursive)
 
 
-def name_images_by_id(service: ComposeService, ids: Mapping[str, str]) -> ComposeService:
+def pin_mounted_images(service: ComposeService, ids: Mapping[str, str]) -> ComposeService:
     """Return the service with mounted images named by id, so that a rebuild is detected."""
     volumes = (
         replace(volume, source=ids.get(volume.source, volume.source))
@@ -170,8 +174,8 @@ def name_images_by_id(service: ComposeService, ids: Mapping[str, str]) -> Compos
 
 def get_volume_name(project: Project, key: str) -> str:
     """Return the engine's name of a project's volume, or `key` if it is undeclared."""
-    known = project.volumes.get(key)
-    return known.name if known is not None else key
+    declared = project.volumes.get(key)
+    return declared.name if declared is not None else key
 
 
 def _make_mount(project: Project, service: ComposeService, volume: VolumeMount) -> Json:
@@ -186,8 +190,12 @@ def _make_mount(project: Project, service: ComposeService, volume: VolumeMount) 
     elif volume.type == VOLUME:
         if volume.source:
             mount["Source"] = get_volume_name(project, volume.source)
-        given = volume.volume or VolumeOptions()
-        options = {"NoCopy": given.nocopy, "Subpath": given.subpath, "Labels": dict(given.labels)}
+        volume_options = volume.volume or VolumeOptions()
+        options = {
+            "NoCopy": volume_options.nocopy,
+            "Subpath": volume_options.subpath,
+            "Labels": dict(volume_options.labels),
+        }
         mount["VolumeOptions"] = {key: value for key, value in options.items() if value}
     elif volume.type == TMPFS:
         if volume.tmpfs is not None:
@@ -210,6 +218,6 @@ def _make_bind_options(bind: BindOptions | None) -> Json:
     options: Json = {"CreateMountpoint": bind.create_host_path}
     if bind.propagation:
         options["Propagation"] = bind.propagation
-    if bind.recursive in _RECURSION:
-        options[_RECURSION[bind.recursive]] = True
+    if bind.recursive in _RECURSIVE_BIND_OPTIONS:
+        options[_RECURSIVE_BIND_OPTIONS[bind.recursive]] = True
     return options

@@ -19,10 +19,10 @@ from sampan.compose.model.volume_spec import parse_volume
 from sampan.lib.records import LightRecord, replace
 
 SLUG_BYTES = 32
-SHORT = 12
+SHORT_SLUG_LENGTH = 12
 
 
-class OneOff(LightRecord, frozen=True, kw_only=True):
+class OneOffOptions(LightRecord, frozen=True, kw_only=True):
     """Options of `run`; None and empty values keep the service's setting."""
 
     command: Sequence[str] = ()
@@ -44,66 +44,68 @@ class OneOff(LightRecord, frozen=True, kw_only=True):
 
 
 def name_oneoff_container(project: Project, service: ComposeService, slug: str) -> str:
-    return project.separator.join((project.name, service.name, "run", slug[:SHORT]))
+    return project.separator.join((project.name, service.name, "run", slug[:SHORT_SLUG_LENGTH]))
 
 
-def apply_choices(service: ComposeService, choices: OneOff, base: str) -> ComposeService:
+def apply_run_options(service: ComposeService, options: OneOffOptions, base: str) -> ComposeService:
     """Return the service with the options of `run` applied; paths are relative to `base`."""
     changes: dict[str, Any] = {  # fields of Service, checked by its constructor
         "restart": "no",
         "container_name": "",
         "scale": None,
-        "tty": choices.tty,
-        "stdin_open": choices.stdin,
-        "ports": _merge_ports(service, choices),
-        "volumes": _merge_volumes(service, choices, base),
-        "environment": {**service.environment, **choices.environment},
-        "labels": {**service.labels, **choices.labels},
-        "cap_add": (*service.cap_add, *choices.cap_add),
-        "cap_drop": (*service.cap_drop, *choices.cap_drop),
+        "tty": options.tty,
+        "stdin_open": options.stdin,
+        "ports": _merge_ports(service, options),
+        "volumes": _merge_volumes(service, options, base),
+        "environment": {**service.environment, **options.environment},
+        "labels": {**service.labels, **options.labels},
+        "cap_add": (*service.cap_add, *options.cap_add),
+        "cap_drop": (*service.cap_drop, *options.cap_drop),
     }
     if service.deploy is not None:
         changes["deploy"] = replace(service.deploy, restart_policy=None, replicas=None)
-    if choices.command:
-        changes["command"] = tuple(choices.command)
-    if choices.entrypoint is not None:
-        changes["entrypoint"] = split(choices.entrypoint)
-        if not choices.command:
+    if options.command:
+        changes["command"] = tuple(options.command)
+    if options.entrypoint is not None:
+        changes["entrypoint"] = split(options.entrypoint)
+        if not options.command:
             changes["command"] = ()
-    if choices.user:
-        changes["user"] = choices.user
-    if choices.workdir:
-        changes["working_dir"] = choices.workdir
+    if options.user:
+        changes["user"] = options.user
+    if options.workdir:
+        changes["working_dir"] = options.workdir
     return replace(service, **changes)
 
 
-def _merge_ports(service: ComposeService, choices: OneOff) -> tuple[ServicePort, ...]:
+def _merge_ports(service: ComposeService, options: OneOffOptions) -> tuple[ServicePort, ...]:
     """Return the ports of `--publish`, and the service's with `--service-ports`."""
-    own = service.ports if choices.service_ports else ()
-    given = [entry for spec in choices.ports for entry in parse_ports(spec)]
-    return (*own, *(decode(ServicePort, entry, ("ports",)) for entry in given))
+    service_ports = service.ports if options.service_ports else ()
+    published = [entry for spec in options.ports for entry in parse_ports(spec)]
+    return (*service_ports, *(decode(ServicePort, entry, ("ports",)) for entry in published))
 
 
-def _merge_volumes(service: ComposeService, choices: OneOff, base: str) -> tuple[VolumeMount, ...]:
+def _merge_volumes(
+    service: ComposeService, options: OneOffOptions, base: str
+) -> tuple[VolumeMount, ...]:
     """Add the `--volume` mounts, relative to `base`, over the service's by target."""
-    given = [decode(VolumeMount, parse_volume(spec), ("volumes",)) for spec in choices.volumes]
-    given = [
+    mounts = [decode(VolumeMount, parse_volume(spec), ("volumes",)) for spec in options.volumes]
+    mounts = [
         replace(volume, source=normpath(Path(base, Path(volume.source).expanduser())))
         if volume.type == "bind"
         else volume
-        for volume in given
+        for volume in mounts
     ]
-    targets = {volume.target for volume in given}
-    return (*(v for v in service.volumes if v.target not in targets), *given)
+    targets = {volume.target for volume in mounts}
+    return (*(v for v in service.volumes if v.target not in targets), *mounts)
 
 
 def make_oneoff_body(
-    project: Project, service: ComposeService, choices: OneOff, around: CreateInputs
+    project: Project, service: ComposeService, options: OneOffOptions, inputs: CreateInputs
 ) -> Json:
     """Return the create request of a one-off container, with its stdin and `--rm` settings."""
-    body = make_create_body(project, service, around)
-    body["AttachStdin"] = choices.stdin
-    body["StdinOnce"] = choices.stdin
+    body = make_create_body(project, service, inputs)
+    body["AttachStdin"] = options.stdin
+    body["StdinOnce"] = options.stdin
     host: Json = body["HostConfig"]
-    host["AutoRemove"] = choices.remove
+    host["AutoRemove"] = options.remove
     return body

@@ -45,39 +45,41 @@ def run_steps(steps: Sequence[ParallelStep], limit: int = UNLIMITED) -> None:
     """
     waiting = {step.name: step for step in steps}
     unmet = {step.name: set(step.after) & waiting.keys() for step in steps}
-    ended: SimpleQueue[tuple[str, BaseException | None]] = SimpleQueue()
+    finished: SimpleQueue[tuple[str, BaseException | None]] = SimpleQueue()
     running = 0
-    failure: BaseException | None = None
+    first_error: BaseException | None = None
     while waiting or running:
-        if failure is None:
+        if first_error is None:
             for name in _list_ready(waiting, unmet, limit - running if limit > 0 else len(waiting)):
                 step = waiting.pop(name)
-                Thread(target=_attempt, args=(step, ended), daemon=True).start()
+                Thread(target=_run_step, args=(step, finished), daemon=True).start()
                 running += 1
         if not running:
             break
-        name, error = ended.get()
+        name, error = finished.get()
         running -= 1
-        failure = failure or error
+        first_error = first_error or error
         for names in unmet.values():
             names.discard(name)
-    if failure is not None:
-        raise failure
+    if first_error is not None:
+        raise first_error
     assert not waiting, f"dependency cycle between steps: {sorted(waiting)}"
 
 
 def _list_ready(
-    waiting: Mapping[str, ParallelStep], unmet: Mapping[str, set[str]], room: int
+    waiting: Mapping[str, ParallelStep], unmet: Mapping[str, set[str]], max_count: int
 ) -> list[str]:
     """Return the names of at most `max_count` waiting steps without unmet dependencies."""
-    return [name for name in waiting if not unmet[name]][: max(room, 0)]
+    return [name for name in waiting if not unmet[name]][: max(max_count, 0)]
 
 
-def _attempt(step: ParallelStep, ended: "SimpleQueue[tuple[str, BaseException | None]]") -> None:
+def _run_step(
+    step: ParallelStep, finished: "SimpleQueue[tuple[str, BaseException | None]]"
+) -> None:
     """Run a step, and put its name and its exception, or None, on the queue."""
     error: BaseException | None = None
     try:
         step.run()
     except BaseException as failure:  # noqa: BLE001 - handed over to the thread that waits
         error = failure
-    ended.put((step.name, error))
+    finished.put((step.name, error))

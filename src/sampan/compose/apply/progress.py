@@ -42,10 +42,10 @@ class Progress(Protocol):
 class StepReporter:
     """A sender of one object's events: working, then done or failed."""
 
-    def __init__(self, progress: Progress, subject: str, *, near: bool = False) -> None:
+    def __init__(self, progress: Progress, subject: str, *, is_compact: bool = False) -> None:
         self._progress = progress
         self._subject = subject
-        self._near = near
+        self._is_compact = is_compact
 
     def working(self, text: str) -> None:
         self._report(text, StepPhase.WORKING)
@@ -60,24 +60,24 @@ class StepReporter:
         self._report(text, StepPhase.ERROR, detail)
 
     def _report(self, text: str, phase: StepPhase, detail: str = "") -> None:
-        self._progress.report(StepEvent(self._subject, text, phase, detail, self._near))
+        self._progress.report(StepEvent(self._subject, text, phase, detail, self._is_compact))
 
 
 @contextmanager
 def report_step(
-    progress: Progress, subject: str, begun: str, done: str, *, failed: str = "Error"
+    progress: Progress, subject: str, start_text: str, done_text: str, *, error_text: str = "Error"
 ) -> Iterator[None]:
     """Report `start_text`, then `done_text` after the block, or `error_text` on SampanError."""
     reporter = StepReporter(progress, subject)
-    reporter.working(begun)
+    reporter.working(start_text)
     try:
         yield
     except SampanError as error:
-        reporter.failed(failed, error.message)
+        reporter.failed(error_text, error.message)
         raise
-    reporter.done(done)
+    reporter.done(done_text)
 
 
-def name_container(name: str) -> str:
+def format_container_subject(name: str) -> str:
     """Return the subject of a container's progress events: "Container NAME"."""
     return f"Container {name}"

@@ -12,8 +12,8 @@ from sampan.compose.plan.ordering import SERVICE_MODE
 from sampan.errors import NotFound
 from sampan.lib.records import replace
 
-CONTAINER_MODE = "container:"
-_SHARED = {
+CONTAINER_PREFIX = "container:"
+_SHARED_RESOURCE_NAMES = {
     "network_mode": "network namespace",
     "ipc": "IPC namespace",
     "pid": "PID namespace",
@@ -26,19 +26,21 @@ def resolve_references(
 ) -> ComposeService:
     """Replace references to other services by their containers' ids. Raises NotFound."""
 
-    def find(key: str, other: str) -> str:
-        if not containers.get(other):
-            raise NotFound(f"cannot share {_SHARED[key]} with service {other}: container missing")
-        return containers[other][0]
+    def get_container_id(key: str, service_name: str) -> str:
+        if not containers.get(service_name):
+            raise NotFound(
+                f"cannot share {_SHARED_RESOURCE_NAMES[key]} with service {service_name}: container missing"
+            )
+        return containers[service_name][0]
 
     def resolve_source(entry: str) -> str:
-        if entry.startswith(CONTAINER_MODE):
-            return entry.removeprefix(CONTAINER_MODE)
-        other, colon, mode = entry.partition(":")
-        return find("volumes_from", other) + colon + mode
+        if entry.startswith(CONTAINER_PREFIX):
+            return entry.removeprefix(CONTAINER_PREFIX)
+        service_name, colon, mode = entry.partition(":")
+        return get_container_id("volumes_from", service_name) + colon + mode
 
     modes = {
-        key: CONTAINER_MODE + find(key, mode.removeprefix(SERVICE_MODE))
+        key: CONTAINER_PREFIX + get_container_id(key, mode.removeprefix(SERVICE_MODE))
         for key in ("network_mode", "ipc", "pid")
         if (mode := getattr(service, key)).startswith(SERVICE_MODE)
     }

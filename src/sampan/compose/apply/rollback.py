@@ -5,18 +5,22 @@ from collections.abc import Collection, Mapping, Sequence
 
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.conditions import COMPLETED
-from sampan.compose.apply.progress import Progress, StepReporter, name_container
+from sampan.compose.apply.progress import Progress, StepReporter, format_container_subject
 from sampan.compose.apply.rolling import (
-    Pauses,
+    StageCallbacks,
     await_ready,
-    plan_pauses,
+    make_stage_callbacks,
     record_change,
     replace_container,
 )
 from sampan.compose.model.labels import DEPENDENCIES, NUMBER, SERVICE, parse_dependencies
 from sampan.compose.model.model import Project
-from sampan.compose.model.updates import SHARE
-from sampan.compose.plan.observe import ObservedContainer, check_migrations_ended, list_containers
+from sampan.compose.model.updates import SHARE_VOLUMES
+from sampan.compose.plan.observe import (
+    ObservedContainer,
+    check_migrations_finished,
+    list_containers,
+)
 from sampan.errors import Conflict, NotFound, SampanError
 from sampan.lib.labels import UPDATE_SETTING, read_labels
 
@@ -44,154 +48,175 @@ class Rollback:
         self._api = api
         self._name = name
         changes = api.list_changes(name)
-        present = list_containers(api, name)
+        containers = list_containers(api, name)
         changes = [change for change in changes if _list_services(change, with_data=with_data)]
-        self.migrations = _list_one_shots(changes, present)
-        lasting = [container for container in present if container.service not in self.migrations]
-        self._done = _list_replaced_before_kill(changes, lasting) if with_data else set()
-        self._has_data = with_data and not self._done
-        finished = changes[:-1] if self._done else changes
-        self._changes = _choose(finished, names, with_data=with_data)
-        undone = _map_undone(changes, self._changes) if self._has_data else {}
+        self.migrations = _list_one_shots(changes, containers)
+        long_running = [
+            container for container in containers if container.service not in self.migrations
+        ]
+        self._already_replaced = (
+            _list_replaced_before_kill(changes, long_running) if with_data else set()
+        )
+        self._restores_data = with_data and not self._already_replaced
+        finished = changes[:-1] if self._already_replaced else changes
+        self._changes = _select_changes(finished, names, with_data=with_data)
+        undone = _map_undone(changes, self._changes) if self._restores_data else {}
         self._changes |= undone
         self.versions = {
-            service: former
+            service: previous
             for service, change in self._changes.items()
-            if service not in undone and (former := group_by_service(change).get(service))
+            if service not in undone and (previous := group_by_service(change).get(service))
         }
-        self.left_ahead: set[str] = set()
-        self._started: dict[str, str] = {}  # each container's last start before the data restore
+        self.not_rolled_back: set[str] = set()
+        self._started_at: dict[str, str] = {}  # each container's last start before the data restore
         if with_data and not undone:
-            self._follow_migrations(finished, lasting)
-        self._chosen = [
+            self._include_migration_dependents(finished, long_running)
+        self._selected = [
             container
             for change in self._changes
-            for container in present
+            for container in containers
             if container.service == change
         ]
         self.replaced = [
-            container for container in self._chosen if container.service in self.versions
+            container for container in self._selected if container.service in self.versions
         ]
         if missing := sorted(
-            self._changes.keys() - {container.service for container in self._chosen}
+            self._changes.keys() - {container.service for container in self._selected}
         ):
             create = f"sampan compose -p {name} create --no-recreate {' '.join(missing)}"
             raise NotFound(
                 f"nothing was rolled back: service {missing[0]} has no container",
                 hint=f"run `{create}` in the project directory, then retry the rollback",
             )
-        check_migrations_ended(present, self.migrations)
-        for service, former in self.versions.items():
-            if not all(map(api.find_image, former["Images"])):
+        check_migrations_finished(containers, self.migrations)
+        for service, previous in self.versions.items():
+            if not all(map(api.find_image, previous["Images"])):
                 raise NotFound(f"the previous image of service {service} has been removed")
 
-    def _follow_migrations(self, changes: list[Json], lasting: Sequence[ObservedContainer]) -> None:
+    def _include_migration_dependents(
+        self, changes: list[Json], long_running: Sequence[ObservedContainer]
+    ) -> None:
         """Also roll back the services that depend on a migration whose data is being reverted.
 
         The failed attempts just before a change are included, as they may have updated services.
         """
         for change in list(self._changes.values()):
-            formers: dict[str, Json] = {}
+            previous_by_service: dict[str, Json] = {}
             for attempt in reversed(_list_attempts(changes, change)):  # the earliest attempt wins
-                formers |= group_by_service(attempt)
-            migrations = self.migrations & formers.keys()
+                previous_by_service |= group_by_service(attempt)
+            migrations = self.migrations & previous_by_service.keys()
             later = [other for other in changes if other["Number"] > change["Number"]]
-            moved_on = {service for other in later for service in group_by_service(other)}
-            tied = {
-                member.service for member in lasting if migrations & _list_awaited(member.labels)
+            updated_later = {service for other in later for service in group_by_service(other)}
+            dependents = {
+                member.service
+                for member in long_running
+                if migrations & _list_awaited(member.labels)
             }
-            tied |= migrations & self.versions.keys()
-            for service in moved_on & formers.keys():  # `up --no-deps` drops its current label
-                awaited = _list_awaited(formers[service]["Config"]["Labels"])
-                if service in tied or migrations & awaited:
-                    self.left_ahead.add(service)
-            for service in sorted((tied & formers.keys()) - moved_on):
+            dependents |= migrations & self.versions.keys()
+            # `up --no-deps` drops its current label.
+            for service in updated_later & previous_by_service.keys():
+                awaited = _list_awaited(previous_by_service[service]["Config"]["Labels"])
+                if service in dependents or migrations & awaited:
+                    self.not_rolled_back.add(service)
+            for service in sorted((dependents & previous_by_service.keys()) - updated_later):
                 self._changes.setdefault(service, change)
-                self.versions[service] = formers[service]
+                self.versions[service] = previous_by_service[service]
 
-    def return_data(self, *, dry_run: bool) -> Json:
+    def restore_data(self, *, dry_run: bool) -> Json:
         """Restore the data from snapshots and return the engine's DataRollbackResult.
 
         Does nothing if the rollback restores no data. Records the containers' start times, so that
         `restore_containers` can detect a restart in between.
         """
         numbers = {
-            container.id: self._changes[container.service]["Number"] for container in self._chosen
+            container.id: self._changes[container.service]["Number"] for container in self._selected
         }
         body = {
             "Changes": numbers,
             "Replaced": [container.id for container in self.replaced],
             "DryRun": dry_run,
         }
-        if not self._has_data:
+        if not self._restores_data:
             return {"Snapshots": {}}
         for container in self.replaced:
             state = self._api.inspect_container(container.id)["State"]
-            self._started[container.id] = state["StartedAt"]
-        return self._api.return_data(self._name, body)
+            self._started_at[container.id] = state["StartedAt"]
+        return self._api.restore_data(self._name, body)
 
-    def replace(self, project: Project | None, progress: Progress) -> None:
+    def restore_containers(self, project: Project | None, progress: Progress) -> None:
         """Restore the previous containers and record the change; hooks come from `project`.
 
         Raises Conflict if a container does not become ready, or if another command started the
         newer version after the data restore began.
         """
         api = self._api
-        starts: dict[str, Pauses] = {}
-        run_again = []
-        going = [container.id for container in self.replaced if container.name not in self._done]
-        with record_change(api, self._name, "rollback", going):
-            stopped = [container.id for container in self.replaced if self._stops_first(container)]
+        starts: dict[str, StageCallbacks] = {}
+        restarted = []
+        pending_ids = [
+            container.id
+            for container in self.replaced
+            if container.name not in self._already_replaced
+        ]
+        with record_change(api, self._name, "rollback", pending_ids):
+            stopped = [
+                container.id for container in self.replaced if self._must_stop_first(container)
+            ]
             for identifier in stopped:
                 api.stop_container(identifier)
             # One-shots come last: they always remain `created`, so they can't mark an interruption.
-            in_order = sorted(self.replaced, key=lambda going: going.service in self.migrations)
+            in_order = sorted(
+                self.replaced, key=lambda pending_ids: pending_ids.service in self.migrations
+            )
             for container in in_order:
-                service = project and project.all_services().get(container.service)
-                pauses = plan_pauses(api, project, service) if project and service else {}
-                if container.id in going:
-                    if self._has_run_again(container):
-                        run_again.append(container.name)
-                    self._put_former(container, pauses, progress)
+                service = project and project.get_all_services().get(container.service)
+                callbacks = (
+                    make_stage_callbacks(api, project, service) if project and service else {}
+                )
+                if container.id in pending_ids:
+                    if self._was_restarted(container):
+                        restarted.append(container.name)
+                    self._restore_previous(container, callbacks, progress)
                 if container.service in self.migrations:
-                    reporter = StepReporter(progress, name_container(container.name))
+                    reporter = StepReporter(progress, format_container_subject(container.name))
                     reporter.warning("Not run:", "the next `start` runs this previous version")
                 # A stopped container may be the crashed version that is being rolled back.
-                elif self._has_data or container.id in stopped or not container.alive:
-                    starts[container.name] = pauses
+                elif self._restores_data or container.id in stopped or not container.is_alive:
+                    starts[container.name] = callbacks
             # Start them last: unstarted containers are the sign of an interrupted rollback.
             self._start_all(starts, progress)
-        if run_again:
+        if restarted:
             raise Conflict(
-                f"rolled back, but another command has started {', '.join(run_again)} meanwhile: "
+                f"rolled back, but another command has started {', '.join(restarted)} meanwhile: "
                 "the newer version may have changed the restored data",
                 hint="run the same rollback again, which then restores only the data",
             )
 
-    def _has_run_again(self, container: ObservedContainer) -> bool:
+    def _was_restarted(self, container: ObservedContainer) -> bool:
         """Return whether a client has started a container since the data restore began."""
-        if container.id not in self._started:
+        if container.id not in self._started_at:
             return False
         inspected = self._api.inspect_container(container.id)
         state = inspected["State"]
         is_by_policy = inspected["RestartCount"] and not state["Running"]  # before it was stopped
-        return state["StartedAt"] != self._started[container.id] and not is_by_policy
+        return state["StartedAt"] != self._started_at[container.id] and not is_by_policy
 
-    def _put_former(self, container: ObservedContainer, pauses: Pauses, progress: Progress) -> None:
+    def _restore_previous(
+        self, container: ObservedContainer, callbacks: StageCallbacks, progress: Progress
+    ) -> None:
         """Replace a container with its previous version."""
         host = self._api.inspect_container(container.id)["HostConfig"]
         request = _make_request(self.versions[container.service], container, host)
         if request["Files"]:
-            pauses = {stage: pauses[stage] for stage in pauses.keys() - {"created"}}
-        replace_container(self._api, progress, container.name, request, pauses)
+            callbacks = {stage: callbacks[stage] for stage in callbacks.keys() - {"created"}}
+        replace_container(self._api, progress, container.name, request, callbacks)
 
-    def _start_all(self, starts: Mapping[str, Pauses], progress: Progress) -> None:
+    def _start_all(self, starts: Mapping[str, StageCallbacks], progress: Progress) -> None:
         """Start the containers of these names. Raises Conflict, which names all that are down."""
         failures = {}
-        for name, pauses in starts.items():
+        for name, callbacks in starts.items():
             try:
                 self._api.start_container(name)
-                if on_started := pauses.get("started"):
+                if on_started := callbacks.get("started"):
                     on_started(name)
                 await_ready(self._api, progress, name)  # the next may depend on it
             except SampanError as error:
@@ -200,15 +225,15 @@ class Rollback:
             summary = f"rolled back, but DOWN or not ready: {', '.join(failures)}"
             raise Conflict("\n".join([summary, *failures.values()]))
 
-    def _stops_first(self, container: ObservedContainer) -> bool:
+    def _must_stop_first(self, container: ObservedContainer) -> bool:
         if container.service in self.migrations:
-            return container.alive  # or the engine would start its successor
+            return container.is_alive  # or the engine would start its successor
         return self._shares_with_replica(container)
 
     def _shares_with_replica(self, container: ObservedContainer) -> bool:
         """Return whether a rolling update would let two versions write to the same volume."""
         labels = self.versions[container.service]["Config"]["Labels"]
-        if read_labels(labels).get(UPDATE_SETTING + SHARE) == "true":
+        if read_labels(labels).get(UPDATE_SETTING + SHARE_VOLUMES) == "true":
             return False
         written = [
             mount["Source"]
@@ -220,7 +245,7 @@ class Rollback:
         return len(set(written)) < len(written)
 
 
-def check_sources(
+def check_bind_sources(
     api: EngineApi,
     previous: Mapping[str, Json],
     inspected: Mapping[str, Json],
@@ -233,17 +258,17 @@ def check_sources(
     """
     lost: set[str] = set()
     missing: set[str] = set()
-    for name, former in previous.items():
-        if not (binds := former.get("Binds")):
+    for name, replaced in previous.items():
+        if not (binds := replaced.get("Binds")):
             continue
         mounts = inspected.get(name, {}).get("Mounts") or ()
-        present = {
+        current_binds = {
             mount["Destination"]: mount["Source"] for mount in mounts if mount["Type"] == "bind"
         }
-        if facts := api.describe_files([*binds.values(), *present.values()], ()):
-            missing.update(path for path in binds.values() if path in facts["Missing"])
-            if former["Config"]["Labels"][SERVICE] not in migrations:
-                lost |= _list_lost_sources(former, present, facts)
+        if file_report := api.describe_files([*binds.values(), *current_binds.values()], ()):
+            missing.update(path for path in binds.values() if path in file_report["Missing"])
+            if replaced["Config"]["Labels"][SERVICE] not in migrations:
+                lost |= _list_lost_sources(replaced, current_binds, file_report)
     if lost:
         raise Conflict(
             f"nothing was rolled back: the host no longer has {', '.join(sorted(lost))}, "
@@ -253,31 +278,35 @@ def check_sources(
     return sorted(missing)
 
 
-def _list_lost_sources(former: Json, present: Mapping[str, str], facts: Json) -> set[str]:
+def _list_lost_sources(
+    previous: Json, current_binds: Mapping[str, str], file_report: Json
+) -> set[str]:
     """Return the previous container's missing files and moved directories, per `file_report`.
 
     `current_binds` has the sources of its successor's bind mounts, by target.
     """
-    lost = {path for path in former["MountedFiles"] if path in facts["Absent"]}
-    for target, source in former["Binds"].items():
-        has_content = target in present and present[target] not in facts["Absent"]
-        if has_content and source in facts["Missing"]:
+    lost = {path for path in previous["MountedFiles"] if path in file_report["Absent"]}
+    for target, source in previous["Binds"].items():
+        has_content = target in current_binds and current_binds[target] not in file_report["Absent"]
+        if has_content and source in file_report["Missing"]:
             lost.add(source)
     return lost
 
 
-def _list_one_shots(changes: list[Json], present: Sequence[ObservedContainer]) -> set[str]:
+def _list_one_shots(changes: list[Json], containers: Sequence[ObservedContainer]) -> set[str]:
     """Return the services whose completion another awaits, now or before the last change."""
-    labels = [container.labels for container in present]
+    label_sets = [container.labels for container in containers]
     for change in changes[-1:]:
-        labels += [former["Config"]["Labels"] for former in change["Replaced"]]
-    return {service for own in labels for service in _list_awaited(own)}
+        label_sets += [previous["Config"]["Labels"] for previous in change["Replaced"]]
+    return {
+        service for container_labels in label_sets for service in _list_awaited(container_labels)
+    }
 
 
 def _list_awaited(labels: Mapping[str, str]) -> set[str]:
     """Return the services that must complete before a container with these labels starts."""
-    needs = parse_dependencies(labels.get(DEPENDENCIES, ""))
-    return {service for service, (condition, _) in needs.items() if condition == COMPLETED}
+    dependencies = parse_dependencies(labels.get(DEPENDENCIES, ""))
+    return {service for service, (condition, _) in dependencies.items() if condition == COMPLETED}
 
 
 def _list_attempts(changes: list[Json], change: Json) -> list[Json]:
@@ -294,7 +323,7 @@ def _list_services(change: Json, *, with_data: bool) -> list[str]:
     return [*group_by_service(change), *(failed if with_data else ())]
 
 
-def _choose(changes: list[Json], names: list[str], *, with_data: bool) -> dict[str, Json]:
+def _select_changes(changes: list[Json], names: list[str], *, with_data: bool) -> dict[str, Json]:
     """Return the last change of each named service. Raises NotFound if there is none.
 
     `names` defaults to the services of the most recent change.
@@ -309,32 +338,32 @@ def _choose(changes: list[Json], names: list[str], *, with_data: bool) -> dict[s
     return {name: last[name] for name in names or _list_services(changes[-1], with_data=with_data)}
 
 
-def _map_undone(changes: list[Json], chosen: dict[str, Json]) -> dict[str, Json]:
+def _map_undone(changes: list[Json], selected: dict[str, Json]) -> dict[str, Json]:
     """Return, for each service whose chosen change is a rollback, the change that it has undone."""
     undone = {}
-    for service, last in chosen.items():
-        own = [change for change in changes if service in group_by_service(change)]
-        updates = [change for change in own if change["Command"] != "rollback"]
-        if updates and last is own[-1]:
-            rollbacks = len(own) - 1 - own.index(updates[-1])
+    for service, last in selected.items():
+        service_changes = [change for change in changes if service in group_by_service(change)]
+        updates = [change for change in service_changes if change["Command"] != "rollback"]
+        if updates and last is service_changes[-1]:
+            rollbacks = len(service_changes) - 1 - service_changes.index(updates[-1])
             if rollbacks % 2:  # a second rollback undoes the first
                 undone[service] = updates[-1]
     return undone
 
 
-def _make_request(former: Json, container: ObservedContainer, present: Json) -> Json:
+def _make_request(previous: Json, container: ObservedContainer, current_host_config: Json) -> Json:
     """Adapt the previous container's create request to the replica that it replaces.
 
     The replica keeps its number, name, anonymous volumes and references to other containers.
     `current_host_config` is the replica's HostConfig.
     """
-    config = former["Config"]
+    config = previous["Config"]
     host = dict(config["HostConfig"])
     for key in ("NetworkMode", "IpcMode", "PidMode"):
-        if host[key].startswith("container:") and present[key].startswith("container:"):
-            host[key] = present[key]
-    if host.get("VolumesFrom") and present.get("VolumesFrom"):
-        host["VolumesFrom"] = present["VolumesFrom"]
+        if host[key].startswith("container:") and current_host_config[key].startswith("container:"):
+            host[key] = current_host_config[key]
+    if host.get("VolumesFrom") and current_host_config.get("VolumesFrom"):
+        host["VolumesFrom"] = current_host_config["VolumesFrom"]
     host["Mounts"] = [
         {**mount, "Source": ""} if re.fullmatch("[0-9a-f]{64}", mount.get("Source", "")) else mount
         for mount in host.get("Mounts") or ()
@@ -342,7 +371,7 @@ def _make_request(former: Json, container: ObservedContainer, present: Json) -> 
     endpoints = {}
     for network, endpoint in (config["NetworkingConfig"]["EndpointsConfig"] or {}).items():
         aliases = endpoint.get("Aliases") or ()
-        aliases = [container.name if alias == former["Name"] else alias for alias in aliases]
+        aliases = [container.name if alias == previous["Name"] else alias for alias in aliases]
         endpoints[network] = {**endpoint, "Aliases": aliases}
     changes = {
         "Labels": {**config["Labels"], NUMBER: str(container.number)},
@@ -351,13 +380,13 @@ def _make_request(former: Json, container: ObservedContainer, present: Json) -> 
     }
     return {
         "Config": {**config, **changes},
-        "ImageId": former["Images"][0],
-        "Files": former.get("Files") or [],
+        "ImageId": previous["Images"][0],
+        "Files": previous.get("Files") or [],
     }
 
 
 def _list_replaced_before_kill(
-    changes: list[Json], present: Sequence[ObservedContainer]
+    changes: list[Json], containers: Sequence[ObservedContainer]
 ) -> set[str]:
     """Return the containers that the last change replaced, if it is an unfinished rollback."""
     if len(changes) < 2 or changes[-1]["Command"] != "rollback":
@@ -365,6 +394,6 @@ def _list_replaced_before_kill(
     names = {replacement["Name"] for replacement in changes[-1]["Replaced"]}
     return (
         names
-        if any(container.name in names and container.state == "created" for container in present)
+        if any(container.name in names and container.state == "created" for container in containers)
         else set()
     )

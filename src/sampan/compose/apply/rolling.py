@@ -11,20 +11,27 @@ from functools import partial
 from sampan.client.errors import EngineError
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.hooks import run_hooks
-from sampan.compose.apply.injection import inject, list_injected
-from sampan.compose.apply.progress import Progress, StepReporter, name_container
+from sampan.compose.apply.injection import inject_files, list_injected
+from sampan.compose.apply.progress import Progress, StepReporter, format_container_subject
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import Conflict, SampanError, Unavailable
 
-Pauses = Mapping[str, Callable[[str], None]]  # by stage; each gets a container's id
-_TEXTS = {"started": "Waiting", "waiting": "Waiting", "ready": "Ready", "switched": "Switched"}
+StageCallbacks = Mapping[str, Callable[[str], None]]  # by stage; each gets a container's id
+_STATUS_TEXT_BY_STAGE = {
+    "started": "Waiting",
+    "waiting": "Waiting",
+    "ready": "Ready",
+    "switched": "Switched",
+}
 
 
-def plan_pauses(api: EngineApi, project: Project, service: ComposeService) -> Pauses:
+def make_stage_callbacks(
+    api: EngineApi, project: Project, service: ComposeService
+) -> StageCallbacks:
     """Return the work that the service needs from the client during a replacement."""
     callbacks: dict[str, Callable[[str], None]] = {}
     if list_injected(project, service):
-        callbacks["created"] = partial(inject, api, project, service)
+        callbacks["created"] = partial(inject_files, api, project, service)
     for stage, hooks in (("started", service.post_start), ("stopping", service.pre_stop)):
         if hooks:
             callbacks[stage] = partial(run_hooks, api, service.name, hooks=hooks)
@@ -32,47 +39,51 @@ def plan_pauses(api: EngineApi, project: Project, service: ComposeService) -> Pa
 
 
 def replace_container(
-    api: EngineApi, progress: Progress, name: str, request: Json, pauses: Pauses
+    api: EngineApi, progress: Progress, name: str, request: Json, callbacks: StageCallbacks
 ) -> str:
     """Replace the container of this name, and return the new one's id. Raises EngineError."""
-    reporter = StepReporter(progress, name_container(name))
+    reporter = StepReporter(progress, format_container_subject(name))
     reporter.working("Replacing")
     try:
-        new = _follow_stages(api, reporter, name, {**request, "Pauses": list(pauses)}, pauses)
+        new_id = _follow_stages(
+            api, reporter, name, {**request, "Pauses": list(callbacks)}, callbacks
+        )
     except SampanError:
         reporter.failed()  # the command prints the error, with its log lines, when it exits
         raise
     reporter.done("Replaced")
-    return new
+    return new_id
 
 
 def _follow_stages(
-    api: EngineApi, reporter: StepReporter, name: str, request: Json, pauses: Pauses
+    api: EngineApi, reporter: StepReporter, name: str, request: Json, callbacks: StageCallbacks
 ) -> str:
     """Request a replacement, run the stage callbacks, and return the new container's ID.
 
     Callback errors are passed to the engine. Raises EngineError if the replacement fails, and
     Unavailable if the stream ends early.
     """
-    for news in api.replace_container(name, request):
-        stage = news["Stage"]
-        if "Error" in news:
-            raise EngineError(news["Error"]["Status"], news["Error"]["Message"])
+    for event in api.replace_container(name, request):
+        stage = event["Stage"]
+        if "Error" in event:
+            raise EngineError(event["Error"]["Status"], event["Error"]["Message"])
         if stage == "done":
-            return str(news["Id"])
-        if news["Detail"]:
-            reporter.working(f"Stopping first: {news['Detail']}")
-        elif stage in _TEXTS:
-            line = news.get("Progress")
-            reporter.working(f"{_TEXTS[stage]}: {line}" if line else _TEXTS[stage])
-        if stage in pauses:
+            return str(event["Id"])
+        if event["Detail"]:
+            reporter.working(f"Stopping first: {event['Detail']}")
+        elif stage in _STATUS_TEXT_BY_STAGE:
+            line = event.get("Progress")
+            reporter.working(
+                f"{_STATUS_TEXT_BY_STAGE[stage]}: {line}" if line else _STATUS_TEXT_BY_STAGE[stage]
+            )
+        if stage in callbacks:
             try:
-                pauses[stage](news["Id"])
+                callbacks[stage](event["Id"])
             except SampanError as error:
                 reporter.warning("Warning", error.message)
-                api.proceed(news["Id"], error.message)
+                api.resume_replacement(event["Id"], error.message)
             else:
-                api.proceed(news["Id"])
+                api.resume_replacement(event["Id"])
     raise Unavailable(f"the engine stopped during the update of {name}")
 
 
@@ -85,7 +96,7 @@ def join_failures(errors: Sequence[SampanError]) -> SampanError:
 
 def await_ready(api: EngineApi, progress: Progress, name: str) -> None:
     """Wait until a started container is ready, and report on a long wait. Raises EngineError."""
-    reporter = StepReporter(progress, name_container(name))
+    reporter = StepReporter(progress, format_container_subject(name))
     has_waited = False
 
     def report(line: str) -> None:
@@ -108,7 +119,7 @@ def record_change(
     project: str,
     command: str,
     containers: Sequence[str],
-    saved: Sequence[str] = (),
+    snapshot_ids: Sequence[str] = (),
     *,
     is_rolling: bool = True,
 ) -> Iterator[None]:
@@ -120,15 +131,15 @@ def record_change(
     body = {
         "Command": command,
         "Containers": list(containers),
-        "Snapshot": list(saved),
+        "Snapshot": list(snapshot_ids),
         "IsRolling": is_rolling,
     }
-    if not (command and containers and api.note_change(project, body)):
+    if not (command and containers and api.record_change(project, body)):
         yield
         return
     try:
         yield
     except SampanError as error:
         with suppress(SampanError):  # the engine also drops containers that weren't replaced
-            api.note_change(project, {"Error": error.message.partition("\n")[0]})
+            api.record_change(project, {"Error": error.message.partition("\n")[0]})
         raise

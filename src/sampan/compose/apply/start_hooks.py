@@ -9,11 +9,11 @@ from contextlib import suppress
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.conditions import DependencyFailed, append_last_lines
 from sampan.compose.apply.containers import ProjectContainers
-from sampan.compose.apply.hooks import Heard
-from sampan.compose.apply.injection import inject
+from sampan.compose.apply.hooks import HookOutputHandler
+from sampan.compose.apply.injection import inject_files
 from sampan.compose.apply.logs import copy_logs, make_logs_query
-from sampan.compose.apply.mounts import is_sent
-from sampan.compose.apply.progress import Progress, name_container, report_step
+from sampan.compose.apply.mounts import is_uploaded
+from sampan.compose.apply.progress import Progress, format_container_subject, report_step
 from sampan.compose.apply.references import resolve_references
 from sampan.compose.apply.translate import CreateInputs, choose_platform, make_create_body
 from sampan.compose.load.environment import resolve_environment, resolve_labels
@@ -32,11 +32,11 @@ def list_start_hooks(
 
     A hook gets the service's newly uploaded files, because the replica may still have the old ones.
     """
-    sent = [volume for volume in service.volumes if is_sent(project, volume)]
+    uploaded = [volume for volume in service.volumes if is_uploaded(project, volume)]
     for index, hook in enumerate(list_hook_containers(service)):
         name = project.separator.join((project.name, service.name, "pre_start", str(index)))
-        taken = {volume.target for volume in hook.volumes}
-        added = [volume for volume in sent if volume.target not in taken]
+        used_targets = {volume.target for volume in hook.volumes}
+        added = [volume for volume in uploaded if volume.target not in used_targets]
         yield name, replace(hook, volumes=(*hook.volumes, *added))
 
 
@@ -62,25 +62,25 @@ def make_hook_body(
     return body
 
 
-class StartHooks(LightRecord, frozen=True):
+class PreStartHookRunner(LightRecord, frozen=True):
     """The runner of a project's hooks; `heard` gets their output."""
 
     api: EngineApi
     project: Project
     containers: ProjectContainers
     progress: Progress
-    heard: Heard | None
+    heard: HookOutputHandler | None
 
-    def run(self, service: ComposeService, *, is_rolled: bool) -> None:
+    def run(self, service: ComposeService, *, uses_update: bool) -> None:
         """Run the hooks in order, unless a replica keeps running. Raises DependencyFailed."""
-        every = list_containers(self.api, self.project.name)
-        replicas = [container for container in every if container.service == service.name]
-        if not replicas or (any(replica.alive for replica in replicas) and not is_rolled):
+        containers = list_containers(self.api, self.project.name)
+        replicas = [container for container in containers if container.service == service.name]
+        if not replicas or (any(replica.is_alive for replica in replicas) and not uses_update):
             return
         for index, (name, hook) in enumerate(list_start_hooks(self.project, service)):
-            with report_step(self.progress, name_container(name), "Running", "Exited"):
+            with report_step(self.progress, format_container_subject(name), "Running", "Exited"):
                 container = self._create(name, hook, replicas[0].id)
-                if status := self._await_end(container, replicas[0].id):
+                if status := self._run_to_exit(container, replicas[0].id):
                     text = f"{service.name} pre_start[{index}] hook exited with status {status}"
                     raise DependencyFailed(append_last_lines(text, self.api, container))
                 self.api.remove_container(container, volumes=True)
@@ -90,20 +90,20 @@ class StartHooks(LightRecord, frozen=True):
         for old in self.api.list_containers([f"{labels.PROJECT}={self.project.name}", labels.HOOK]):
             if f"/{name}" in old["Names"]:
                 self.api.remove_container(old["Id"], force=True)
-        body = make_hook_body(self.project, name, hook, replica, self.containers.names())
+        body = make_hook_body(self.project, name, hook, replica, self.containers.map_names())
         platform = choose_platform(self.project, hook)
         container = str(self.api.create_container(name, platform, body)["Id"])
-        inject(self.api, self.project, hook, container)
+        inject_files(self.api, self.project, hook, container)
         return container
 
-    def _await_end(self, container: str, replica: str) -> int:
+    def _run_to_exit(self, container: str, replica: str) -> int:
         """Start a hook's container and return its exit status; its output counts as `replica`'s."""
         self.containers.hooks.add(container)
         self.api.start_container(container)
-        if heard := self.heard:
+        if on_output := self.heard:
             with suppress(SampanError):  # some log drivers store no logs
                 query = make_logs_query(follow=True)
-                copy_logs(self.api, container, query, lambda line: heard(replica, line))
+                copy_logs(self.api, container, query, lambda line: on_output(replica, line))
         status = self.api.wait_container(container)
         self.containers.hooks.discard(container)
         return status

@@ -8,19 +8,19 @@ from binascii import b2a_base64
 from collections.abc import Mapping, Sequence
 
 from sampan.compose.api import Json
-from sampan.compose.apply.apply import Apply
+from sampan.compose.apply.apply import PlanExecutor
 from sampan.compose.apply.hooks import translate_hook
 from sampan.compose.apply.injection import encode_content, list_injected, pack_injected
-from sampan.compose.apply.mounts import describe_sent_files
+from sampan.compose.apply.mounts import make_uploads_label
 from sampan.compose.apply.references import drop_access_modes, resolve_references
-from sampan.compose.apply.translate import choose_platform, name_image
+from sampan.compose.apply.translate import choose_platform, get_service_image_name
 from sampan.compose.model.hashes import hash_bytes, render_hashed_service
 from sampan.compose.model.model import ComposeService, Project
-from sampan.compose.model.updates import read_snapshot
+from sampan.compose.model.updates import read_snapshot_setting
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
 from sampan.compose.plan.ordering import is_awaited, list_references, order_services
 
-NEW_CONTAINER = frozenset({ActionKind.CREATE, ActionKind.RECREATE, ActionKind.REPLACE})
+CREATING_ACTIONS = frozenset({ActionKind.CREATE, ActionKind.RECREATE, ActionKind.REPLACE})
 # A container may have several actions. The first of these kinds describes it.
 _TARGET_ACTIONS = {
     ActionKind.CREATE: "create",
@@ -55,9 +55,9 @@ def translate_files(project: Project, service: ComposeService) -> list[Json]:
 class TargetBuilder:
     """Builder of a deploy target. `names` lists each service's containers after the deploy."""
 
-    def __init__(self, apply: Apply, plan: ProjectPlan) -> None:
-        self._apply = apply
-        self._project = apply.project
+    def __init__(self, executor: PlanExecutor, plan: ProjectPlan) -> None:
+        self._executor = executor
+        self._project = executor.project
         self._plan = plan
         actions = [action for action in plan.actions if action.subject is Subject.CONTAINER]
         self._actions: dict[str, dict[str, PlanAction]] = {}  # by service and container name
@@ -65,7 +65,7 @@ class TargetBuilder:
             for action in actions:
                 if action.kind is kind:
                     self._actions.setdefault(action.key, {}).setdefault(action.name, action)
-        self.names = apply.containers.names()
+        self.names = executor.containers.map_names()
         self.names |= {
             name: [action.name for action in self._list_actions(name)] for name in self._actions
         }
@@ -79,7 +79,7 @@ class TargetBuilder:
         If the client performs the steps, the target only says which containers change.
         """
         project = self._project
-        options = self._apply.options
+        options = self._executor.options
         services = [
             project.services[name]
             for name in order_services(project.services)
@@ -104,13 +104,13 @@ class TargetBuilder:
     def _build_service(self, service: ComposeService) -> Json:
         project = self._project
         actions = self._list_actions(service.name)
-        has_new = any(action.kind in NEW_CONTAINER for action in actions)
+        has_new = any(action.kind in CREATING_ACTIONS for action in actions)
         target = {
             "Name": service.name,
             "Containers": [self._build_container(service, action) for action in actions],
             "Version": self._hash_version(service) if has_new else "",
             "IsMigration": is_awaited(project, service.name),
-            "WantsSnapshot": read_snapshot(project, service.name) == "true",
+            "WantsSnapshot": read_snapshot_setting(project, service.name) == "true",
         }
         if not self._plan.is_run_by_engine:
             return target
@@ -119,14 +119,14 @@ class TargetBuilder:
             "PreStart": self._build_start_hooks(service, actions),
         }
         target["DependsOn"] = [
-            {"Service": name, "Condition": how.condition, "Required": how.required}
-            for name, how in service.depends_on.items()
-            if how.required or name in project.services
+            {"Service": name, "Condition": dependency.condition, "Required": dependency.required}
+            for name, dependency in service.depends_on.items()
+            if dependency.required or name in project.services
         ]
         return target
 
     def _find_image_id(self, service: ComposeService) -> str:
-        image = self._apply.observed.images.get(name_image(self._project, service))
+        image = self._executor.observed.images.get(get_service_image_name(self._project, service))
         return image.id if image else ""
 
     def _hash_version(self, service: ComposeService) -> str:
@@ -135,7 +135,7 @@ class TargetBuilder:
         texts = [
             render_hashed_service(service),
             self._find_image_id(service),
-            describe_sent_files(project, service),
+            make_uploads_label(project, service),
         ]
         contents = [encode_content(file) for _, file, *_ in list_injected(project, service)]
         return hash_bytes(b"\0".join([*map(str.encode, texts), *contents]))
@@ -146,9 +146,9 @@ class TargetBuilder:
             "Action": _TARGET_ACTIONS[action.kind],
             "Id": action.container.id if action.container else "",
         }
-        if action.kind not in NEW_CONTAINER or not self._plan.is_run_by_engine:
+        if action.kind not in CREATING_ACTIONS or not self._plan.is_run_by_engine:
             return container
-        config = self._apply.make_body(service, action, action.container, self.names)
+        config = self._executor.make_create_request(service, action, action.container, self.names)
         template = self._build_template(service, config)
         if not template["Platform"]:  # else the engine chooses among the platforms of the tag
             template["ImageId"] = self._find_image_id(service)

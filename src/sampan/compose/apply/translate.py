@@ -13,9 +13,9 @@ from sampan.compose.apply.limits import (
     translate_devices,
     translate_limits,
 )
-from sampan.compose.apply.mounts import Mounts, describe_sent_files, translate_mounts
+from sampan.compose.apply.mounts import Mounts, make_uploads_label, translate_mounts
 from sampan.compose.model.attributes import Healthcheck, Json, NetworkAttachment
-from sampan.compose.model.label_checks import mark_misplaced_guard
+from sampan.compose.model.label_checks import make_misplaced_label
 from sampan.compose.model.labels import REPLACE, SENT_FILES, make_container_labels
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.updates import make_update_labels
@@ -23,7 +23,7 @@ from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.records import LightRecord
 
 NONE_MODE = "none"
-_REFUSED = {
+_UNSUPPORTED_KEYS = {
     "provider": "is not supported: Sampan does not run plugins",
     "use_api_socket": "is not supported: mount the engine's socket as a volume instead",
     "models": "is not supported: there is no model runner",
@@ -51,9 +51,9 @@ class CreateInputs(LightRecord, frozen=True, kw_only=True):
     aliases: bool = True
 
 
-class NotHonoured(Unsupported):
-    def __init__(self, service: str, key: str, why: str) -> None:
-        super().__init__(f'service "{service}": {key} {why}')
+class UnsupportedServiceKey(Unsupported):
+    def __init__(self, service: str, key: str, reason: str) -> None:
+        super().__init__(f'service "{service}": {key} {reason}')
 
 
 def check_supported(service: ComposeService) -> None:
@@ -63,14 +63,14 @@ def check_supported(service: ComposeService) -> None:
         raise InvalidArgument(
             "healthcheck.start_interval requires healthcheck.start_period to be set"
         )
-    for key, why in _REFUSED.items():
+    for key, reason in _UNSUPPORTED_KEYS.items():
         if getattr(service, key):
-            raise NotHonoured(service.name, key, why)
+            raise UnsupportedServiceKey(service.name, key, reason)
     if any(hook.per_replica for hook in service.pre_start):
-        raise NotHonoured(service.name, "pre_start.per_replica", "is not supported")
+        raise UnsupportedServiceKey(service.name, "pre_start.per_replica", "is not supported")
 
 
-def name_image(project: Project, service: ComposeService) -> str:
+def get_service_image_name(project: Project, service: ComposeService) -> str:
     """Return the service's image, or the name that a built one gets."""
     return service.image or f"{project.name}{project.separator}{service.name}"
 
@@ -80,37 +80,37 @@ def choose_platform(project: Project, service: ComposeService) -> str:
     return service.platform or project.environment.get("DOCKER_DEFAULT_PLATFORM", "")
 
 
-def name_replica(project: Project, service: ComposeService, number: int) -> str:
+def make_replica_name(project: Project, service: ComposeService, number: int) -> str:
     return service.container_name or project.separator.join(
         (project.name, service.name, str(number))
     )
 
 
-def make_create_body(project: Project, service: ComposeService, around: CreateInputs) -> Json:
-    """Return the create request for a container of the service. Raises NotHonoured."""
+def make_create_body(project: Project, service: ComposeService, inputs: CreateInputs) -> Json:
+    """Return the create request for a container of the service. Raises UnsupportedServiceKey."""
     check_supported(service)
-    mounts = translate_mounts(project, service, around.image_volumes, around.inherited)
+    mounts = translate_mounts(project, service, inputs.image_volumes, inputs.inherited)
     exposed, bindings = _translate_ports(service)
     labels = make_container_labels(
         project,
         service,
-        number=around.number,
-        slug=around.slug,
-        config_hash=around.config_hash,
-        image=around.image,
+        number=inputs.number,
+        slug=inputs.slug,
+        config_hash=inputs.config_hash,
+        image=inputs.image,
     )
     labels.update(make_update_labels(project, service))
-    if sent := describe_sent_files(project, service):
-        labels[SENT_FILES] = sent
-    labels.update(mark_misplaced_guard(project, service))
-    if around.replaces:
-        labels[REPLACE] = around.replaces
+    if uploads_label := make_uploads_label(project, service):
+        labels[SENT_FILES] = uploads_label
+    labels.update(make_misplaced_label(project, service))
+    if inputs.replaces:
+        labels[REPLACE] = inputs.replaces
     body: Json = {
         **_translate_process(project, service),
         "Labels": labels,
         "ExposedPorts": exposed,
-        "HostConfig": _translate_host_config(project, service, around, mounts, bindings),
-        "NetworkingConfig": {"EndpointsConfig": make_endpoints(project, service, around)},
+        "HostConfig": _translate_host_config(project, service, inputs, mounts, bindings),
+        "NetworkingConfig": {"EndpointsConfig": make_endpoints(project, service, inputs)},
     }
     if service.stop_grace_period is not None:
         body["StopTimeout"] = int(service.stop_grace_period.seconds)
@@ -132,7 +132,7 @@ def _translate_process(project: Project, service: ComposeService) -> Json:
         "Env": format_environment(service.environment),
         "Cmd": None if service.command is None else list(service.command),
         "Entrypoint": None if service.entrypoint is None else list(service.entrypoint),
-        "Image": name_image(project, service),
+        "Image": get_service_image_name(project, service),
         "WorkingDir": service.working_dir,
     }
     if service.stop_signal:
@@ -147,14 +147,14 @@ def format_environment(variables: Mapping[str, str | None]) -> list[str]:
     return [key if value is None else f"{key}={value}" for key, value in variables.items()]
 
 
-def translate_healthcheck(given: Healthcheck) -> Json:
+def translate_healthcheck(config: Healthcheck) -> Json:
     healthcheck = {
-        "Test": ["NONE"] if given.disable else list(given.test),
-        "Interval": given.interval,
-        "Timeout": given.timeout,
-        "StartPeriod": given.start_period,
-        "StartInterval": given.start_interval,
-        "Retries": given.retries,
+        "Test": ["NONE"] if config.disable else list(config.test),
+        "Interval": config.interval,
+        "Timeout": config.timeout,
+        "StartPeriod": config.start_period,
+        "StartInterval": config.start_interval,
+        "Retries": config.retries,
     }
     return {key: value for key, value in healthcheck.items() if value is not None}
 
@@ -184,12 +184,12 @@ def choose_network_mode(project: Project, service: ComposeService) -> str:
     """Return the already resolved `network_mode`, else the first network's name, else "none"."""
     if service.network_mode:
         return service.network_mode
-    keys = service.networks_by_priority()
+    keys = service.list_networks_by_priority()
     return project.networks[keys[0]].name if keys else NONE_MODE
 
 
 def _translate_host_config(
-    project: Project, service: ComposeService, around: CreateInputs, mounts: Mounts, bindings: Json
+    project: Project, service: ComposeService, inputs: CreateInputs, mounts: Mounts, bindings: Json
 ) -> Json:
     logging = service.logging
     host: Json = {
@@ -208,8 +208,8 @@ def _translate_host_config(
             for name, addresses in sorted(service.extra_hosts.items())
             for address in addresses
         ],
-        "Links": list_links(project, service, around),
-        "Ulimits": [limit.translate(name) for name, limit in service.ulimits.items()],
+        "Links": list_links(project, service, inputs),
+        "Ulimits": [limit.to_api(name) for name, limit in service.ulimits.items()],
         "Devices": translate_devices(service),
         "DeviceRequests": translate_device_requests(service),
         "Tmpfs": {
@@ -254,36 +254,36 @@ def _translate_isolation(service: ComposeService) -> Json:
     }
 
 
-def list_links(project: Project, service: ComposeService, around: CreateInputs) -> list[str]:
+def list_links(project: Project, service: ComposeService, inputs: CreateInputs) -> list[str]:
     """Return "container:alias" entries for the service's `links` and `external_links`."""
     links: list[str] = []
     for link in service.links:
         target, _, alias = link.partition(":")
-        for name in around.links.get(target, ()):
-            short = name.removeprefix(f"{project.name}-")
-            links += [f"{name}:{alias or target}", f"{name}:{short}", f"{name}:{name}"]
+        for name in inputs.links.get(target, ()):
+            short_name = name.removeprefix(f"{project.name}-")
+            links += [f"{name}:{alias or target}", f"{name}:{short_name}", f"{name}:{name}"]
     for link in service.external_links:
         target, _, alias = link.partition(":")
         links.append(f"{target}:{alias or target}")
     return links
 
 
-def make_endpoints(project: Project, service: ComposeService, around: CreateInputs) -> Json:
+def make_endpoints(project: Project, service: ComposeService, inputs: CreateInputs) -> Json:
     """Return the endpoint settings by real network name; {} if `network_mode` is set.
 
     The service's `mac_address` belongs to the network with the highest priority.
     """
     if service.network_mode:
         return {}
-    links = list_links(project, service, around)
+    links = list_links(project, service, inputs)
     endpoints: Json = {}
-    for position, key in enumerate(service.networks_by_priority()):
+    for position, key in enumerate(service.list_networks_by_priority()):
         attachment = service.networks[key]
-        endpoint: Json = {"Aliases": _list_aliases(service, attachment, around)}
+        endpoint: Json = {"Aliases": _list_aliases(service, attachment, inputs)}
         if links:
             endpoint["Links"] = links
         if attachment is not None:
-            endpoint.update(_make_settings(attachment))
+            endpoint.update(_make_endpoint_settings(attachment))
         if position == 0 and service.mac_address:
             endpoint["MacAddress"] = service.mac_address
         endpoints[project.networks[key].name] = endpoint
@@ -291,18 +291,18 @@ def make_endpoints(project: Project, service: ComposeService, around: CreateInpu
 
 
 def _list_aliases(
-    service: ComposeService, attachment: NetworkAttachment | None, around: CreateInputs
+    service: ComposeService, attachment: NetworkAttachment | None, inputs: CreateInputs
 ) -> list[str]:
     """Return a container's DNS names on a network: its own, its service's and aliases."""
-    names = [around.name] if around.name else []
-    if around.aliases:
+    names = [inputs.name] if inputs.name else []
+    if inputs.aliases:
         if attachment is None or attachment.use_service_name_alias is not False:
             names.append(service.name)
         names += attachment.aliases if attachment else ()
     return list(dict.fromkeys(names))
 
 
-def _make_settings(attachment: NetworkAttachment) -> Json:
+def _make_endpoint_settings(attachment: NetworkAttachment) -> Json:
     """Convert a network attachment's addresses and options to endpoint settings."""
     addresses = {
         "IPv4Address": attachment.ipv4_address,

@@ -24,10 +24,10 @@ REBUILD = "rebuild"
 RESTART = "restart"
 SYNC_RESTART = "sync+restart"
 SYNC_EXEC = "sync+exec"
-SYNCS = frozenset({SYNC, SYNC_RESTART, SYNC_EXEC})
-ACTIONS = SYNCS | {REBUILD, RESTART}
+SYNC_ACTIONS = frozenset({SYNC, SYNC_RESTART, SYNC_EXEC})
+ACTIONS = SYNC_ACTIONS | {REBUILD, RESTART}
 # Temporary files of editors
-EPHEMERAL = IgnoreRules(
+EDITOR_TEMP_FILES = IgnoreRules(
     patterns=[
         "**/*~",
         "**/.*.swp",
@@ -52,28 +52,32 @@ class ServiceWatchRule(LightRecord, frozen=True):
     def root(self) -> Path:
         return Path(self.rule.path)
 
-    def ignored(self, path: Path) -> bool:
+    def is_ignored(self, path: Path) -> bool:
         """Return whether the path is outside the rule's directory or matches an ignore pattern."""
         relative = _make_relative(path, self.root)
         if relative is None:
             return True
         if relative != "." and (
             IgnoreRules(patterns=list(self.rule.ignore)).is_excluded(relative)
-            or EPHEMERAL.is_excluded(relative)
+            or EDITOR_TEMP_FILES.is_excluded(relative)
         ):
             return True
-        inside = _make_relative(path, self.context) if self.context else None
-        return inside is not None and inside != "." and self.context_ignore.is_excluded(inside)
+        context_path = _make_relative(path, self.context) if self.context else None
+        return (
+            context_path is not None
+            and context_path != "."
+            and self.context_ignore.is_excluded(context_path)
+        )
 
-    def holds(self, path: Path) -> bool:
+    def matches(self, path: Path) -> bool:
         """Return whether a change of this path triggers the rule."""
-        if self.ignored(path):
+        if self.is_ignored(path):
             return False
         relative = _make_relative(path, self.root) or "."
         include = self.rule.include
         return not include or IgnoreRules(patterns=list(include)).is_excluded(relative)
 
-    def target(self, path: Path) -> str:
+    def get_target_path(self, path: Path) -> str:
         """Return the file's path in a container."""
         relative = _make_relative(path, self.root)
         target = self.rule.target
@@ -127,18 +131,18 @@ def plan_reactions(
     reactions: dict[str, WatchReaction] = {}
     for path in sorted(paths):
         for rule in rules:
-            if rule.holds(path):
-                _add(reactions.setdefault(rule.service, WatchReaction()), rule, path)
+            if rule.matches(path):
+                _add_action(reactions.setdefault(rule.service, WatchReaction()), rule, path)
     return reactions
 
 
-def _add(reaction: WatchReaction, rule: ServiceWatchRule, path: Path) -> None:
+def _add_action(reaction: WatchReaction, rule: ServiceWatchRule, path: Path) -> None:
     """Add the rule's action for a changed path to the reaction."""
     action = rule.rule.action
     if action == REBUILD:
         reaction.rebuild = True
-    if action in SYNCS:
-        reaction.sync[path] = rule.target(path)
+    if action in SYNC_ACTIONS:
+        reaction.sync[path] = rule.get_target_path(path)
     if action in {RESTART, SYNC_RESTART}:
         reaction.restart = True
     if action == SYNC_EXEC and rule.rule.exec not in reaction.execs:

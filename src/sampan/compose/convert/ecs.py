@@ -9,15 +9,20 @@ volumes.
 
 import re
 
-from sampan.compose.convert.ecs_container import HANDLED, OTHER, REASONS, convert_container
+from sampan.compose.convert.ecs_container import (
+    DEFAULT_DROP_REASON,
+    DROP_REASONS,
+    HANDLED_KEYS,
+    convert_container,
+)
 from sampan.compose.convert.ecs_volumes import TaskVolumes
 from sampan.compose.convert.report import ConversionReport, ConversionSource, drop_empty
 from sampan.compose.model.attributes import DeployPlacement
 from sampan.compose.model.model import Project
 
 Manifest = dict[str, object]
-MOST_CONTAINERS = 10  # per task definition; a fixed ECS quota
-_NOT_FAMILY = re.compile(r"[^A-Za-z0-9_-]+")
+MAX_CONTAINERS = 10  # per task definition; a fixed ECS quota
+_INVALID_FAMILY_CHARS = re.compile(r"[^A-Za-z0-9_-]+")
 _ARCHITECTURES = {"amd64": "X86_64", "x86_64": "X86_64", "arm64": "ARM64", "aarch64": "ARM64"}
 _DEPLOY_REASONS = {
     "mode": "configure it on the ECS service",
@@ -36,26 +41,25 @@ def convert_to_ecs(source: ConversionSource) -> tuple[Manifest, ConversionReport
     containers = []
     for service in project.services.values():
         if service.provider is not None:
-            report.dropped(service.name, "provider", "it is provided by a host program")
+            report.add_dropped(service.name, "provider", "it is provided by a host program")
             continue
-        extra = source.from_env_files.get(service.name, {})
-        containers.append(convert_container(project, service, extra, volumes, report))
-        report.fields(service.name, "deploy", service.deploy, _DEPLOY_REASONS)
+        env_file_values = source.from_env_files.get(service.name, {})
+        containers.append(convert_container(project, service, env_file_values, volumes, report))
+        report.add_dropped_fields(service.name, "deploy", service.deploy, _DEPLOY_REASONS)
         if service.deploy and service.deploy.placement != DeployPlacement():
-            report.dropped(service.name, "deploy.placement", "configure it on the ECS service")
+            report.add_dropped(service.name, "deploy.placement", "configure it on the ECS service")
         if service.scale is not None and service.scale != 1 and service.deploy is None:
-            report.dropped(service.name, "scale", _DEPLOY_REASONS["replicas"])
-        report.rest(service, HANDLED, REASONS, OTHER)
-    if len(containers) > MOST_CONTAINERS:
+            report.add_dropped(service.name, "scale", _DEPLOY_REASONS["replicas"])
+        report.add_unhandled(service, HANDLED_KEYS, DROP_REASONS, DEFAULT_DROP_REASON)
+    if len(containers) > MAX_CONTAINERS:
         reason = (
-            f"ECS rejects a task with more than {MOST_CONTAINERS} containers: "
-            "convert them in groups"
+            f"ECS rejects a task with more than {MAX_CONTAINERS} containers: convert them in groups"
         )
-        report.dropped("", "services", reason)
+        report.add_dropped("", "services", reason)
     _report_networks(project, report)
     return drop_empty(
         {
-            "family": _NOT_FAMILY.sub("-", project.name)[:255],
+            "family": _INVALID_FAMILY_CHARS.sub("-", project.name)[:255],
             "networkMode": "bridge",
             "requiresCompatibilities": ["EC2"],
             "containerDefinitions": containers,
@@ -70,25 +74,27 @@ def _report_networks(project: Project, report: ConversionReport) -> None:
     """Report as dropped each network but a plain default one, as ECS has one bridge."""
     for key, network in project.networks.items():
         if key != "default" or network.driver_opts or network.ipam.config or network.internal:
-            report.dropped("", f"networks.{key}", "all containers share the host's bridge network")
+            report.add_dropped(
+                "", f"networks.{key}", "all containers share the host's bridge network"
+            )
 
 
 def _convert_platform(project: Project, report: ConversionReport) -> dict[str, str]:
     """Return the ECS `runtimePlatform` that the services share, or an empty dict."""
-    wanted = {service.platform for service in project.services.values() if service.platform}
-    if len(wanted) > 1:
-        report.dropped(
+    platforms = {service.platform for service in project.services.values() if service.platform}
+    if len(platforms) > 1:
+        report.add_dropped(
             "",
             "platform",
-            f"a task has one platform, but the services use {', '.join(sorted(wanted))}",
+            f"a task has one platform, but the services use {', '.join(sorted(platforms))}",
         )
         return {}
-    for platform in wanted:
+    for platform in platforms:
         system, _, architecture = platform.partition("/")
         name = _ARCHITECTURES.get(architecture.partition("/")[0])
         if system == "linux" and name:
             return {"cpuArchitecture": name, "operatingSystemFamily": "LINUX"}
-        report.dropped("", "platform", f"unsupported platform {platform}")
+        report.add_dropped("", "platform", f"unsupported platform {platform}")
     return {}
 
 
@@ -102,5 +108,5 @@ def _convert_namespaces(project: Project, report: ConversionReport) -> dict[str,
             continue
         for service in project.services.values():
             if getattr(service, key) not in {"", "private"}:
-                report.dropped(service.name, key, "can only be set for the whole task")
+                report.add_dropped(service.name, key, "can only be set for the whole task")
     return namespaces

@@ -7,7 +7,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from sampan.compose.apply.translate import name_image
+from sampan.compose.apply.translate import get_service_image_name
 from sampan.compose.convert.ecs_linux import KEYS as LINUX_KEYS
 from sampan.compose.convert.ecs_linux import convert_linux_parameters
 from sampan.compose.convert.ecs_volumes import TaskVolumes
@@ -22,7 +22,7 @@ from sampan.compose.convert.settings import (
 )
 from sampan.compose.model.model import ComposeService, Project
 
-HANDLED = (
+HANDLED_KEYS = (
     LIMIT_KEYS
     | LINUX_KEYS
     | frozenset(
@@ -36,7 +36,7 @@ HANDLED = (
         )
     )
 )
-REASONS = {
+DROP_REASONS = {
     "annotations": "ECS supports only labels",
     "container_name": "links use the service name",
     "credential_spec": "Windows only",
@@ -46,22 +46,38 @@ REASONS = {
     "pull_policy": "set by the host's ECS agent (ECS_IMAGE_PULL_BEHAVIOR)",
     "stop_signal": "set STOPSIGNAL in the image",
 }
-OTHER = "no equivalent in ECS"
-RESERVED_MIB = 128  # when the file sets no limit: ECS requires a value
-LEAST_MIB = 6
-LONGEST_STOP_S = 120
-DRIVERS = {"json-file", "syslog", "journald", "gelf", "fluentd", "awslogs", "splunk", "awsfirelens"}
+DEFAULT_DROP_REASON = "no equivalent in ECS"
+DEFAULT_RESERVATION_MIB = 128  # when the file sets no limit: ECS requires a value
+MIN_MEMORY_MIB = 6
+MAX_STOP_TIMEOUT_S = 120
+LOG_DRIVERS = {
+    "json-file",
+    "syslog",
+    "journald",
+    "gelf",
+    "fluentd",
+    "awslogs",
+    "splunk",
+    "awsfirelens",
+}
 CONDITIONS = {"service_healthy": "HEALTHY", "service_completed_successfully": "SUCCESS"}
-_RANGES = {"interval": (5, 300), "timeout": (2, 120), "retries": (1, 10), "startPeriod": (0, 300)}
-_NOT_VARIABLE = re.compile(r"[^A-Z0-9_]+")
-_NOT_NAME = re.compile(r"[^A-Za-z0-9_-]+")
+_HEALTH_CHECK_RANGES = {
+    "interval": (5, 300),
+    "timeout": (2, 120),
+    "retries": (1, 10),
+    "startPeriod": (0, 300),
+}
+_INVALID_VARIABLE_CHARS = re.compile(r"[^A-Z0-9_]+")
+_INVALID_NAME_CHARS = re.compile(r"[^A-Za-z0-9_-]+")
 
 
-def name_container(project: Project, service: str) -> str:
+def make_ecs_container_name(project: Project, service: str) -> str:
     """Return a valid ECS container name for a service; colliding names get a numeric suffix."""
-    label = _NOT_NAME.sub("-", service)[:250]
-    alike = [name for name in project.services if _NOT_NAME.sub("-", name)[:250] == label]
-    number = alike.index(service) + 1 if service in alike else 1
+    label = _INVALID_NAME_CHARS.sub("-", service)[:250]
+    colliding = [
+        name for name in project.services if _INVALID_NAME_CHARS.sub("-", name)[:250] == label
+    ]
+    number = colliding.index(service) + 1 if service in colliding else 1
     return label if number == 1 else f"{label}-{number}"
 
 
@@ -100,7 +116,7 @@ def convert_container(
                 "healthCheck": _convert_health(service, report),
                 "restartPolicy": _convert_restart(project, service, report),
                 "logConfiguration": _convert_logging(service, report),
-                "mountPoints": volumes.mount_points(service),
+                "mountPoints": volumes.convert_mounts(service),
                 "volumesFrom": _convert_volumes_from(project, service, report),
                 "linuxParameters": convert_linux_parameters(service, report),
                 **_convert_resources(service, report),
@@ -112,24 +128,24 @@ def convert_container(
 
 def _convert_name(project: Project, service: ComposeService, report: ConversionReport) -> str:
     """Return a service's ECS container name, and report it if it differs."""
-    name = name_container(project, service.name)
+    name = make_ecs_container_name(project, service.name)
     if name != service.name:
-        report.changed(service.name, "name", f"the container is named {name}")
+        report.add_changed(service.name, "name", f"the container is named {name}")
     return name
 
 
 def _convert_image(project: Project, service: ComposeService, report: ConversionReport) -> str:
     """Return a service's image name; report a build and a cleared command."""
-    image = name_image(project, service)
+    image = get_service_image_name(project, service)
     if service.build is not None:
-        report.changed(
+        report.add_changed(
             service.name,
             "build",
             f"convert does not build images: build and push the image {image}",
         )
     for key in ("entrypoint", "command"):
         if getattr(service, key) == () and not (key == "command" and service.entrypoint):
-            report.dropped(service.name, key, "can't be cleared: the image's default is used")
+            report.add_dropped(service.name, key, "can't be cleared: the image's default is used")
     return image
 
 
@@ -138,24 +154,24 @@ def _convert_secrets(
 ) -> list[dict[str, str]]:
     """Convert a service's secrets to ECS variables; report secrets and configs as dropped."""
     for config in service.configs:
-        report.dropped(
+        report.add_dropped(
             service.name,
             f"configs.{config.source}",
             "ECS can't mount it as a file: add it to the image",
         )
     secrets = {}
     for config in service.secrets:
-        part = project.secrets.get(config.source)
-        origin = part.name if part and part.name else config.source
-        variable = _NOT_VARIABLE.sub("_", config.source.upper())
-        report.dropped(
+        secret = project.secrets.get(config.source)
+        value_from = secret.name if secret and secret.name else config.source
+        variable = _INVALID_VARIABLE_CHARS.sub("_", config.source.upper())
+        report.add_dropped(
             service.name,
             f"secrets.{config.source}",
             "not mounted as a file: "
-            f"the environment variable {variable} gets the parameter or secret {origin}, "
+            f"the environment variable {variable} gets the parameter or secret {value_from}, "
             "which must exist",
         )
-        secrets[variable] = {"name": variable, "valueFrom": origin}
+        secrets[variable] = {"name": variable, "valueFrom": value_from}
     return list(secrets.values())
 
 
@@ -166,19 +182,21 @@ def _convert_ports(service: ComposeService, report: ConversionReport) -> list[di
         key = f"ports.{port.target}"
         protocol = port.protocol or "tcp"
         if protocol not in {"tcp", "udp"}:
-            report.dropped(service.name, key, f"unsupported port protocol {protocol}")
+            report.add_dropped(service.name, key, f"unsupported port protocol {protocol}")
             continue
         if port.host_ip.startswith(("127.", "::1")):
-            report.dropped(
+            report.add_dropped(
                 service.name,
                 f"{key}.host_ip",
                 "omitted, because the port would be publicly accessible",
             )
             continue
         if port.host_ip not in {"", "0.0.0.0", "::"}:
-            report.dropped(service.name, f"{key}.host_ip", "ports are published on all addresses")
+            report.add_dropped(
+                service.name, f"{key}.host_ip", "ports are published on all addresses"
+            )
         if "-" in port.published:
-            report.changed(
+            report.add_changed(
                 service.name, f"{key}.published", f"uses the first port of {port.published}"
             )
         host = int(port.published.partition("-")[0] or 0)  # 0: any
@@ -196,19 +214,21 @@ def _convert_links(
 ) -> list[str]:
     """Return links that let the service resolve its dependencies by name; ECS rejects cycles."""
     if service.network_mode not in {"", "bridge", "default"}:
-        report.dropped(service.name, "network_mode", "can only be set for the whole task")
+        report.add_dropped(service.name, "network_mode", "can only be set for the whole task")
     for key, attachment in service.networks.items():
         if attachment is not None and attachment.__dict__ != type(attachment)().__dict__:
-            report.dropped(
+            report.add_dropped(
                 service.name, f"networks.{key}", "network endpoint settings are not supported"
             )
-    links = [name_container(project, name) for name in _list_dependencies(project, service)]
+    links = [
+        make_ecs_container_name(project, name) for name in _list_dependencies(project, service)
+    ]
     for link in service.links:
         name, _, alias = link.partition(":")
         if name in project.services and alias:
-            links.append(f"{name_container(project, name)}:{alias}")
+            links.append(f"{make_ecs_container_name(project, name)}:{alias}")
     if service.networks and len(project.services) > 1:
-        report.changed(
+        report.add_changed(
             service.name, "networks", "can resolve only its dependencies by name (bridge links)"
         )
     return list(dict.fromkeys(links))
@@ -219,26 +239,26 @@ def _convert_dependencies(
 ) -> list[dict[str, str]]:
     dependencies = []
     for name in _list_dependencies(project, service):
-        how = service.depends_on[name]
-        condition = CONDITIONS.get(how.condition, "START")
+        dependency = service.depends_on[name]
+        condition = CONDITIONS.get(dependency.condition, "START")
         if (
             condition == "HEALTHY"
             and find_health_check(project.services[name], ConversionReport()) is None
         ):
-            report.dropped(
+            report.add_dropped(
                 service.name,
                 f"depends_on.{name}",
                 "its health check isn't in the Compose file: using START",
             )
             condition = "START"
-        if how.restart:
-            report.dropped(
+        if dependency.restart:
+            report.add_dropped(
                 service.name,
                 f"depends_on.{name}.restart",
                 "restarts don't propagate to dependent containers",
             )
         dependencies.append(
-            {"containerName": name_container(project, name), "condition": condition}
+            {"containerName": make_ecs_container_name(project, name), "condition": condition}
         )
     return dependencies
 
@@ -249,21 +269,23 @@ def _convert_health(service: ComposeService, report: ConversionReport) -> dict[s
     if check is None:
         return {}
     if check.start_interval:
-        report.dropped(service.name, "healthcheck.start_interval", "ECS uses one fixed interval")
+        report.add_dropped(
+            service.name, "healthcheck.start_interval", "ECS uses one fixed interval"
+        )
     health_check: dict[str, Any] = {"command": list(check.test)}
-    wanted = {
+    requested = {
         "interval": to_whole_seconds(check.interval) if check.interval else None,
         "timeout": to_whole_seconds(check.timeout) if check.timeout else None,
         "retries": check.retries,
         "startPeriod": to_whole_seconds(check.start_period) if check.start_period else None,
     }
-    for name, value in wanted.items():
+    for name, value in requested.items():
         if value is None:
             continue
-        least, most = _RANGES[name]
-        health_check[name] = min(max(value, least), most)
+        minimum, maximum = _HEALTH_CHECK_RANGES[name]
+        health_check[name] = min(max(value, minimum), maximum)
         if health_check[name] != value:
-            report.changed(
+            report.add_changed(
                 service.name,
                 "healthcheck",
                 f"{name} {value} becomes {health_check[name]}: the ECS limit",
@@ -278,7 +300,7 @@ def _convert_restart(
     if not policy.stated or is_job(project, service):
         return {}
     if policy.attempts is not None:
-        report.dropped(service.name, "restart", "attempts aren't counted")
+        report.add_dropped(service.name, "restart", "attempts aren't counted")
     if policy.condition == "no":
         return {"enabled": False}
     ignored = {"ignoredExitCodes": [0]} if policy.condition == "on-failure" else {}
@@ -289,8 +311,8 @@ def _convert_logging(service: ComposeService, report: ConversionReport) -> dict[
     if service.logging is None:
         return {}
     driver = service.logging.driver or "json-file"
-    if driver not in DRIVERS:
-        report.dropped(service.name, "logging", f"unsupported driver {driver}")
+    if driver not in LOG_DRIVERS:
+        report.add_dropped(service.name, "logging", f"unsupported driver {driver}")
         return {}
     return drop_empty({"logDriver": driver, "options": dict(service.logging.options)})
 
@@ -302,36 +324,39 @@ def _convert_volumes_from(
     for text in service.volumes_from:
         name, _, mode = text.partition(":")
         if name == "container":
-            report.dropped(
+            report.add_dropped(
                 service.name, "volumes_from", "only containers in the same task are supported"
             )
         else:
             sources.append(
-                {"sourceContainer": name_container(project, name), "readOnly": mode == "ro"}
+                {
+                    "sourceContainer": make_ecs_container_name(project, name),
+                    "readOnly": mode == "ro",
+                }
             )
     return sources
 
 
 def _convert_resources(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
     """Convert a service's CPU, memory and GPU amounts to ECS container members."""
-    wanted = read_limits(service, report)
-    cpus = wanted.reserved_cpus or wanted.cpus
-    if wanted.cpus:
-        report.changed(service.name, "cpus", "becomes a CPU share, not a hard limit")
+    limits = read_limits(service, report)
+    cpus = limits.reserved_cpus or limits.cpus
+    if limits.cpus:
+        report.add_changed(service.name, "cpus", "becomes a CPU share, not a hard limit")
     resources: dict[str, Any] = {"cpu": round(cpus * 1024) or service.cpu_shares or None}
-    if wanted.memory_bytes:
-        resources["memory"] = max(LEAST_MIB, to_mebibytes(wanted.memory_bytes))
-    if wanted.reserved_bytes:
-        resources["memoryReservation"] = max(LEAST_MIB, to_mebibytes(wanted.reserved_bytes))
-    if not wanted.memory_bytes and not wanted.reserved_bytes:
-        report.changed(
+    if limits.memory_bytes:
+        resources["memory"] = max(MIN_MEMORY_MIB, to_mebibytes(limits.memory_bytes))
+    if limits.reserved_bytes:
+        resources["memoryReservation"] = max(MIN_MEMORY_MIB, to_mebibytes(limits.reserved_bytes))
+    if not limits.memory_bytes and not limits.reserved_bytes:
+        report.add_changed(
             service.name,
             "mem_reservation",
-            f"ECS requires a value: reserving {RESERVED_MIB} MiB, with no limit",
+            f"ECS requires a value: reserving {DEFAULT_RESERVATION_MIB} MiB, with no limit",
         )
-        resources["memoryReservation"] = RESERVED_MIB
-    if wanted.gpus:
-        resources["resourceRequirements"] = [{"type": "GPU", "value": str(wanted.gpus)}]
+        resources["memoryReservation"] = DEFAULT_RESERVATION_MIB
+    if limits.gpus:
+        resources["resourceRequirements"] = [{"type": "GPU", "value": str(limits.gpus)}]
     return resources
 
 
@@ -345,21 +370,25 @@ def _convert_security_options(service: ComposeService, report: ConversionReport)
         elif name in {"apparmor", "label"}:
             options.append(f"{name}:{value}")
         else:
-            report.dropped(service.name, "security_opt", f"no equivalent of {text}")
+            report.add_dropped(service.name, "security_opt", f"no equivalent of {text}")
     return options
 
 
 def _convert_settings(service: ComposeService, report: ConversionReport) -> dict[str, Any]:
     """Convert a service's DNS, labels, ulimits and other plain settings for ECS."""
-    stop = to_whole_seconds(service.stop_grace_period, 0) if service.stop_grace_period else None
-    if stop is not None and stop > LONGEST_STOP_S:
-        report.changed(service.name, "stop_grace_period", f"limited to {LONGEST_STOP_S} s")
-        stop = LONGEST_STOP_S
+    stop_timeout_s = (
+        to_whole_seconds(service.stop_grace_period, 0) if service.stop_grace_period else None
+    )
+    if stop_timeout_s is not None and stop_timeout_s > MAX_STOP_TIMEOUT_S:
+        report.add_changed(service.name, "stop_grace_period", f"limited to {MAX_STOP_TIMEOUT_S} s")
+        stop_timeout_s = MAX_STOP_TIMEOUT_S
     hosts = []
     for name, addresses in service.extra_hosts.items():
         for address in addresses:
             if address == "host-gateway":
-                report.dropped(service.name, f"extra_hosts.{name}", "host-gateway is not supported")
+                report.add_dropped(
+                    service.name, f"extra_hosts.{name}", "host-gateway is not supported"
+                )
             else:
                 hosts.append({"hostname": name, "ipAddress": address})
     return {
@@ -373,7 +402,7 @@ def _convert_settings(service: ComposeService, report: ConversionReport) -> dict
         "readonlyRootFilesystem": service.read_only or None,
         "interactive": service.stdin_open or None,
         "pseudoTerminal": service.tty or None,
-        "stopTimeout": stop,
+        "stopTimeout": stop_timeout_s,
         "systemControls": [
             {"namespace": name, "value": text} for name, text in service.sysctls.items()
         ],

@@ -15,7 +15,7 @@ KEYS = frozenset(
         *("shm_size", "tmpfs"),
     )
 )
-TMPFS_MIB = 64  # ECS requires a size, Compose doesn't
+DEFAULT_TMPFS_MIB = 64  # ECS requires a size, Compose doesn't
 _PERMISSIONS = {"r": "read", "w": "write", "m": "mknod"}
 
 
@@ -28,7 +28,7 @@ def convert_linux_parameters(service: ComposeService, report: ConversionReport) 
             "devices": _convert_devices(service),
             "initProcessEnabled": service.init,
             "sharedMemorySize": to_mebibytes(service.shm_size) if service.shm_size else None,
-            "tmpfs": _convert_memory_mounts(service, report),
+            "tmpfs": _convert_tmpfs_mounts(service, report),
             **_convert_swap(service, report),
         }
     )
@@ -55,16 +55,16 @@ def _convert_swap(service: ComposeService, report: ConversionReport) -> dict[str
         elif service.memswap_limit == service.mem_limit:
             swap["maxSwap"] = 0
         else:
-            report.dropped(service.name, "memswap_limit", "unlimited swap is not supported")
+            report.add_dropped(service.name, "memswap_limit", "unlimited swap is not supported")
     if service.mem_swappiness:
         if "maxSwap" in swap:
             swap["swappiness"] = min(int(service.mem_swappiness), 100)
         else:
-            report.dropped(service.name, "mem_swappiness", "applies only with memswap_limit")
+            report.add_dropped(service.name, "mem_swappiness", "applies only with memswap_limit")
     return swap
 
 
-def _convert_memory_mounts(
+def _convert_tmpfs_mounts(
     service: ComposeService, report: ConversionReport
 ) -> list[dict[str, Any]]:
     """Convert a service's tmpfs mounts to ECS `tmpfs` entries."""
@@ -72,8 +72,10 @@ def _convert_memory_mounts(
     for text in service.tmpfs:
         path, options = parse_tmpfs(text)
         size = _convert_tmpfs_size(service, path, options.pop("size", ""), report)
-        words = [f"{name}={value}" if value else name for name, value in options.items()]
-        mounts.append(drop_empty({"containerPath": path, "size": size, "mountOptions": words}))
+        mount_options = [f"{name}={value}" if value else name for name, value in options.items()]
+        mounts.append(
+            drop_empty({"containerPath": path, "size": size, "mountOptions": mount_options})
+        )
     for mount in service.volumes:
         if mount.type == "tmpfs":
             size_text = str(int(mount.tmpfs.size)) if mount.tmpfs and mount.tmpfs.size else ""
@@ -88,10 +90,12 @@ def _convert_tmpfs_size(
     """Return a tmpfs size in MiB; report and use a default if it is missing or unreadable."""
     try:
         if text:
-            return to_mebibytes(int(Bytes.read(text)))
+            return to_mebibytes(int(Bytes.parse(text)))
     except InvalidArgument:
-        report.dropped(
+        report.add_dropped(
             service.name, f"tmpfs.{path}.size", "a percentage of memory is not supported"
         )
-    report.changed(service.name, f"tmpfs.{path}", f"ECS requires a size: using {TMPFS_MIB} MiB")
-    return TMPFS_MIB
+    report.add_changed(
+        service.name, f"tmpfs.{path}", f"ECS requires a size: using {DEFAULT_TMPFS_MIB} MiB"
+    )
+    return DEFAULT_TMPFS_MIB

@@ -13,31 +13,31 @@ from sampan.compose.convert.report import ConversionReport, drop_empty
 from sampan.compose.convert.settings import report_mount_settings
 from sampan.compose.model.model import ComposeService, ComposeVolume, Project
 
-_NOT_NAME = re.compile(r"[^A-Za-z0-9_-]+")
+_INVALID_NAME_CHARS = re.compile(r"[^A-Za-z0-9_-]+")
 
 
 class TaskVolumes:
     def __init__(self, project: Project, report: ConversionReport) -> None:
         self._project = project
         self._report = report
-        self._found: dict[str, dict[str, Any]] = {}
+        self._definitions: dict[str, dict[str, Any]] = {}
 
     @property
     def definitions(self) -> list[dict[str, Any]]:
-        return [{"name": name, **volume} for name, volume in self._found.items()]
+        return [{"name": name, **volume} for name, volume in self._definitions.items()]
 
     def _add(self, name: str, definition: dict[str, Any]) -> str:
         """Define a volume and return its name, with a numeric suffix if the name is taken."""
-        name = _NOT_NAME.sub("-", name).strip("-")[:250]
+        name = _INVALID_NAME_CHARS.sub("-", name).strip("-")[:250]
         base = name
         count = 1
-        while self._found.get(name, definition) != definition:
+        while self._definitions.get(name, definition) != definition:
             count += 1
             name = f"{base}-{count}"
-        self._found[name] = definition
+        self._definitions[name] = definition
         return name
 
-    def mount_points(self, service: ComposeService) -> list[dict[str, Any]]:
+    def convert_mounts(self, service: ComposeService) -> list[dict[str, Any]]:
         """Return the service's mount points, and define the volumes that they refer to."""
         mount_points = []
         for mount in service.volumes:
@@ -48,24 +48,26 @@ class TaskVolumes:
                     volume = self._project.volumes.get(mount.source, ComposeVolume())
                     name = self._add(mount.source, self._convert_named(mount.source, volume))
                     if mount.volume and mount.volume.subpath:
-                        self._report.dropped(
+                        self._report.add_dropped(
                             service.name, f"{key}.subpath", "only whole volumes can be mounted"
                         )
                 case "volume":
                     name = self._add(f"{service.name}{mount.target}", {})
                 case "bind":
-                    self._report.changed(
+                    self._report.add_changed(
                         service.name, key, f"{mount.source} must exist on every host"
                     )
                     name = self._add(f"host{mount.source}", {"host": {"sourcePath": mount.source}})
                     if mount.bind and (mount.bind.propagation or mount.bind.selinux):
-                        self._report.dropped(
+                        self._report.add_dropped(
                             service.name, f"{key}.bind", "bind mount options are not supported"
                         )
                 case "tmpfs":
                     continue
                 case _:
-                    self._report.dropped(service.name, key, f"unsupported mount type {mount.type}")
+                    self._report.add_dropped(
+                        service.name, key, f"unsupported mount type {mount.type}"
+                    )
                     continue
             read_only = mount.read_only or None
             point = {"sourceVolume": name, "containerPath": mount.target, "readOnly": read_only}
@@ -75,8 +77,8 @@ class TaskVolumes:
     def _convert_named(self, key: str, volume: ComposeVolume) -> dict[str, Any]:
         """Convert a named volume to an ECS Docker volume, and report the differences."""
         if volume.external:
-            self._report.changed("", f"volumes.{key}.external", "must exist on every host")
-        self._report.changed(
+            self._report.add_changed("", f"volumes.{key}.external", "must exist on every host")
+        self._report.add_changed(
             "", f"volumes.{key}", "each host has its own copy: edit the definition to use EFS"
         )
         return {

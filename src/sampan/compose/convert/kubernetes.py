@@ -21,7 +21,7 @@ from sampan.compose.convert.report import ConversionReport, ConversionSource
 from sampan.compose.convert.settings import LIMIT_KEYS
 from sampan.compose.model.model import ComposeService
 
-HANDLED = (
+HANDLED_KEYS = (
     SECURITY_KEYS
     | LIMIT_KEYS
     | frozenset(
@@ -35,7 +35,7 @@ HANDLED = (
         )
     )
 )
-REASONS = {
+DROP_REASONS = {
     "cgroup_parent": "the kubelet places containers in its own cgroup hierarchy",
     "cpu_shares": "CPU shares are derived from the CPU request",
     "cpuset": "CPUs are pinned by the kubelet's policy",
@@ -58,14 +58,16 @@ REASONS = {
     "use_api_socket": "pods have no engine API socket",
     "volumes_from": "list the volumes in both services",
 }
-OTHER = "no equivalent in Kubernetes"
-_ONE_NETWORK = "the cluster has one network, which is configured separately"
+DEFAULT_DROP_REASON = "no equivalent in Kubernetes"
+_SINGLE_NETWORK_REASON = "the cluster has one network, which is configured separately"
 NETWORK_REASONS = {
-    **dict.fromkeys(("driver", "driver_opts", "ipam", "external", "enable_ipv6"), _ONE_NETWORK),
+    **dict.fromkeys(
+        ("driver", "driver_opts", "ipam", "external", "enable_ipv6"), _SINGLE_NETWORK_REASON
+    ),
     "internal": "pods can reach external networks",
 }
 _ADDRESS_KEYS = ("ipv4_address", "ipv6_address", "link_local_ips", "mac_address", "driver_opts")
-_ATTACHED = ("interface_name", "priority", "gw_priority")
+_ATTACHMENT_KEYS = ("interface_name", "priority", "gw_priority")
 
 
 def convert_to_kubernetes(
@@ -74,48 +76,48 @@ def convert_to_kubernetes(
     scope = KubernetesScope(source, service_type, volumes_at_root=volumes_at_root)
     files = FileManifests(scope)
     for name in scope.project.services:  # assign names in service order, not on first use
-        scope.services.of(name)
-    running: list[Manifest] = []
+        scope.services.allocate(name)
+    workloads: list[Manifest] = []
     for service in scope.project.services.values():
         if service.provider is not None:
-            scope.report.dropped(service.name, "provider", "it is provided by a host program")
+            scope.report.add_dropped(service.name, "provider", "it is provided by a host program")
             continue
-        running += make_services(scope, service)
-        running.append(make_workload(scope, files, service))
+        workloads += make_services(scope, service)
+        workloads.append(make_workload(scope, files, service))
         _report_network(scope, service)
         _report_dependencies(scope, service)
-        scope.report.rest(service, HANDLED, REASONS, OTHER)
+        scope.report.add_unhandled(service, HANDLED_KEYS, DROP_REASONS, DEFAULT_DROP_REASON)
     for key, network in scope.project.networks.items():
-        scope.report.fields("", f"networks.{key}", network, NETWORK_REASONS)
-    return [*files.manifests, *make_claims(scope), *running], scope.report
+        scope.report.add_dropped_fields("", f"networks.{key}", network, NETWORK_REASONS)
+    return [*files.manifests, *make_claims(scope), *workloads], scope.report
 
 
 def _report_network(scope: KubernetesScope, service: ComposeService) -> None:
     """Report the service's network settings that Kubernetes can't express."""
     mode = service.network_mode
     if mode not in {"", "host", "bridge", "default"}:
-        scope.report.dropped(service.name, "network_mode", f"{mode}: a pod has its own network")
+        scope.report.add_dropped(service.name, "network_mode", f"{mode}: a pod has its own network")
     for key, attachment in service.networks.items():
         if attachment is None:
             continue
-        for field in (*_ADDRESS_KEYS, *_ATTACHED):
+        for field in (*_ADDRESS_KEYS, *_ATTACHMENT_KEYS):
             if getattr(attachment, field):
-                where = f"networks.{key}.{field}"
-                scope.report.dropped(service.name, where, "pods get the cluster's addresses")
-    apart = set(scope.project.networks) - set(service.networks)
-    if service.networks and apart:
-        scope.report.dropped(
+                key_path = f"networks.{key}.{field}"
+                scope.report.add_dropped(service.name, key_path, "pods get the cluster's addresses")
+    unattached = set(scope.project.networks) - set(service.networks)
+    if service.networks and unattached:
+        scope.report.add_dropped(
             service.name,
             "networks",
-            f"not isolated from {', '.join(sorted(apart))}: all pods share one network",
+            f"not isolated from {', '.join(sorted(unattached))}: all pods share one network",
         )
 
 
 def _report_dependencies(scope: KubernetesScope, service: ComposeService) -> None:
     """Report each `depends_on` entry as dropped, because pods start all at once."""
-    for name, how in service.depends_on.items():
-        scope.report.dropped(
+    for name, dependency in service.depends_on.items():
+        scope.report.add_dropped(
             service.name,
             f"depends_on.{name}",
-            f"{how.condition}: all pods start at once, so each must wait for its own dependencies",
+            f"{dependency.condition}: all pods start at once, so each must wait for its own dependencies",
         )

@@ -1,22 +1,22 @@
 """Convert a service to a pod's container: image, command, environment, probes and so on."""
 
-from sampan.compose.apply.translate import name_image
+from sampan.compose.apply.translate import get_service_image_name
 from sampan.compose.convert import kubernetes_security as security
 from sampan.compose.convert.kubernetes_files import FileManifests
 from sampan.compose.convert.kubernetes_network import (
     list_container_ports,
     list_host_ports,
-    name_port,
+    make_port_name,
 )
 from sampan.compose.convert.kubernetes_scope import KubernetesScope, Manifest
-from sampan.compose.convert.names import escape_dollars, is_variable
+from sampan.compose.convert.names import escape_dollars, is_variable_name
 from sampan.compose.convert.quantities import format_cpu, format_memory, to_whole_seconds
 from sampan.compose.convert.report import ConversionReport, drop_empty
 from sampan.compose.convert.settings import (
-    INTERVAL_NS,
-    RETRIES,
-    START_INTERVAL_NS,
-    TIMEOUT_NS,
+    DEFAULT_INTERVAL_NS,
+    DEFAULT_RETRIES,
+    DEFAULT_START_INTERVAL_NS,
+    DEFAULT_TIMEOUT_NS,
     find_health_check,
     read_limits,
 )
@@ -24,26 +24,33 @@ from sampan.compose.model.attributes import Healthcheck
 from sampan.compose.model.model import ComposeService
 from sampan.lib.units import NANOS
 
-_PULL = {"always": "Always", "never": "Never", "missing": "IfNotPresent", "build": "IfNotPresent"}
-_CLEARED = "can't be cleared: the image's default is used"
-_REFRESHED = {"daily", "weekly", "refresh"}
+_PULL_POLICIES = {
+    "always": "Always",
+    "never": "Never",
+    "missing": "IfNotPresent",
+    "build": "IfNotPresent",
+}
+_CLEARED_REASON = "can't be cleared: the image's default is used"
+_REFRESH_POLICIES = {"daily", "weekly", "refresh"}
 
 
 def convert_container(
     scope: KubernetesScope, files: FileManifests, service: ComposeService, mounts: list[Manifest]
 ) -> Manifest:
     """Return the container spec; add its env file ConfigMap to `files` and report differences."""
-    name = scope.services.of(service.name)
+    name = scope.services.allocate(service.name)
     for key in ("entrypoint", "command"):
         if getattr(service, key) == () and not (key == "command" and service.entrypoint):
-            scope.report.dropped(service.name, key, _CLEARED)
+            scope.report.add_dropped(service.name, key, _CLEARED_REASON)
     return {"name": name, "image": _convert_image(scope, service)} | drop_empty(
         {
             "imagePullPolicy": _convert_pull_policy(scope.report, service),
-            "command": _escape_words(service.entrypoint),
-            "args": _escape_words(service.command),
+            "command": _escape_args(service.entrypoint),
+            "args": _escape_args(service.command),
             "workingDir": service.working_dir,
-            "envFrom": files.variables(service, scope.source.from_env_files.get(service.name, {})),
+            "envFrom": files.add_env_file(
+                service, scope.source.from_env_files.get(service.name, {})
+            ),
             "env": _convert_environment(scope, service),
             "ports": _convert_ports(service),
             "resources": _convert_resources(scope.report, service),
@@ -62,21 +69,24 @@ def convert_pre_start(scope: KubernetesScope, service: ComposeService, name: str
     init_containers = []
     for index, hook in enumerate(service.pre_start, 1):
         if hook.user or hook.privileged:
-            scope.report.dropped(
+            scope.report.add_dropped(
                 service.name, "pre_start.user", "runs as the image's user, without extra privileges"
             )
         for key in hook.written.keys() - {*hook.__fields__, *hook.extensions}:
-            scope.report.dropped(service.name, f"pre_start.{key}", "set it on the init container")
-        known = {key: text for key, text in hook.environment.items() if text is not None}
+            scope.report.add_dropped(
+                service.name, f"pre_start.{key}", "set it on the init container"
+            )
+        variables = {key: text for key, text in hook.environment.items() if text is not None}
         init_containers.append(
             drop_empty(
                 {
                     "name": f"{name}-before-{index}",
-                    "image": hook.image or name_image(scope.project, service),
-                    "command": _escape_words(hook.command),
+                    "image": hook.image or get_service_image_name(scope.project, service),
+                    "command": _escape_args(hook.command),
                     "workingDir": hook.working_dir,
                     "env": [
-                        {"name": key, "value": escape_dollars(text)} for key, text in known.items()
+                        {"name": key, "value": escape_dollars(text)}
+                        for key, text in variables.items()
                     ],
                 }
             )
@@ -84,16 +94,16 @@ def convert_pre_start(scope: KubernetesScope, service: ComposeService, name: str
     return init_containers
 
 
-def _escape_words(words: tuple[str, ...] | None) -> list[str]:
+def _escape_args(args: tuple[str, ...] | None) -> list[str]:
     """Escape the dollar signs that Kubernetes would expand in a command's arguments."""
-    return [escape_dollars(word) for word in words or ()]
+    return [escape_dollars(arg) for arg in args or ()]
 
 
 def _convert_image(scope: KubernetesScope, service: ComposeService) -> str:
     """Return a service's image name, and report if the image must be built first."""
-    image = name_image(scope.project, service)
+    image = get_service_image_name(scope.project, service)
     if service.build is not None:
-        scope.report.changed(
+        scope.report.add_changed(
             service.name,
             "build",
             f"convert does not build images: build and push the image {image}",
@@ -103,10 +113,12 @@ def _convert_image(scope: KubernetesScope, service: ComposeService) -> str:
 
 def _convert_pull_policy(report: ConversionReport, service: ComposeService) -> str:
     policy = service.pull_policy
-    if policy in _REFRESHED or policy.startswith("every_") or service.pull_refresh_after:
-        report.changed(service.name, "pull_policy", "images aren't refreshed by age: always pulled")
+    if policy in _REFRESH_POLICIES or policy.startswith("every_") or service.pull_refresh_after:
+        report.add_changed(
+            service.name, "pull_policy", "images aren't refreshed by age: always pulled"
+        )
         return "Always"
-    return _PULL.get(policy, "")
+    return _PULL_POLICIES.get(policy, "")
 
 
 def _convert_environment(scope: KubernetesScope, service: ComposeService) -> list[Manifest]:
@@ -114,10 +126,10 @@ def _convert_environment(scope: KubernetesScope, service: ComposeService) -> lis
     for name, text in service.environment.items():
         if text is None:
             continue  # unset on the client, so also unset in the container
-        if is_variable(name):
+        if is_variable_name(name):
             variables.append({"name": name, "value": escape_dollars(text)})
         else:
-            scope.report.dropped(
+            scope.report.add_dropped(
                 service.name, f"environment.{name}", "not a valid environment variable name"
             )
     return variables
@@ -125,14 +137,14 @@ def _convert_environment(scope: KubernetesScope, service: ComposeService) -> lis
 
 def _convert_ports(service: ComposeService) -> list[Manifest]:
     ports = []
-    on_node = list_host_ports(service)
+    host_ports = list_host_ports(service)
     for number, protocol in list_container_ports(service):
         port: Manifest = {
-            "name": name_port(number, protocol),
+            "name": make_port_name(number, protocol),
             "containerPort": number,
             "protocol": protocol,
         }
-        published = on_node.get((number, protocol))
+        published = host_ports.get((number, protocol))
         if published is not None:
             port["hostPort"] = int(published.published.partition("-")[0] or number)
             port |= {"hostIP": published.host_ip} if published.host_ip else {}
@@ -143,13 +155,13 @@ def _convert_ports(service: ComposeService) -> list[Manifest]:
 
 
 def _convert_resources(report: ConversionReport, service: ComposeService) -> Manifest:
-    wanted = read_limits(service, report)
-    ceiling = {"cpu": format_cpu(wanted.cpus)} if wanted.cpus else {}
-    ceiling |= {"memory": format_memory(wanted.memory_bytes)} if wanted.memory_bytes else {}
-    ceiling |= {"nvidia.com/gpu": str(wanted.gpus)} if wanted.gpus else {}
-    floor = {"cpu": format_cpu(wanted.reserved_cpus)} if wanted.reserved_cpus else {}
-    floor |= {"memory": format_memory(wanted.reserved_bytes)} if wanted.reserved_bytes else {}
-    return drop_empty({"limits": ceiling, "requests": floor})
+    amounts = read_limits(service, report)
+    limits = {"cpu": format_cpu(amounts.cpus)} if amounts.cpus else {}
+    limits |= {"memory": format_memory(amounts.memory_bytes)} if amounts.memory_bytes else {}
+    limits |= {"nvidia.com/gpu": str(amounts.gpus)} if amounts.gpus else {}
+    requests = {"cpu": format_cpu(amounts.reserved_cpus)} if amounts.reserved_cpus else {}
+    requests |= {"memory": format_memory(amounts.reserved_bytes)} if amounts.reserved_bytes else {}
+    return drop_empty({"limits": limits, "requests": requests})
 
 
 def _convert_probes(report: ConversionReport, service: ComposeService) -> Manifest:
@@ -160,35 +172,35 @@ def _convert_probes(report: ConversionReport, service: ComposeService) -> Manife
     check = find_health_check(service, report)
     if check is None:
         return {}
-    every = check.interval or INTERVAL_NS
-    timeout = check.timeout or TIMEOUT_NS
-    if every % NANOS or timeout % NANOS:
-        report.changed(service.name, "healthcheck", "rounded up to whole seconds")
+    interval = check.interval or DEFAULT_INTERVAL_NS
+    timeout = check.timeout or DEFAULT_TIMEOUT_NS
+    if interval % NANOS or timeout % NANOS:
+        report.add_changed(service.name, "healthcheck", "rounded up to whole seconds")
     common = {
         "exec": {"command": _convert_test(check)},
         "timeoutSeconds": to_whole_seconds(timeout),
     }
-    retries = max(1, check.retries if check.retries is not None else RETRIES)
-    steady = {**common, "periodSeconds": to_whole_seconds(every), "failureThreshold": retries}
-    probes: Manifest = {"readinessProbe": steady, "livenessProbe": dict(steady)}
+    retries = max(1, check.retries if check.retries is not None else DEFAULT_RETRIES)
+    probe = {**common, "periodSeconds": to_whole_seconds(interval), "failureThreshold": retries}
+    probes: Manifest = {"readinessProbe": probe, "livenessProbe": dict(probe)}
     if check.start_period:
-        period = to_whole_seconds(check.start_interval or START_INTERVAL_NS)
-        patience = -(-to_whole_seconds(check.start_period) // period)
+        period = to_whole_seconds(check.start_interval or DEFAULT_START_INTERVAL_NS)
+        startup_failures = -(-to_whole_seconds(check.start_period) // period)
         probes["startupProbe"] = {
             **common,
             "periodSeconds": period,
-            "failureThreshold": patience + retries,
+            "failureThreshold": startup_failures + retries,
         }
     elif check.start_interval:
-        report.dropped(service.name, "healthcheck.start_interval", "there is no start period")
+        report.add_dropped(service.name, "healthcheck.start_interval", "there is no start period")
     return probes
 
 
 def _convert_test(check: Healthcheck) -> list[str]:
     """Convert a health check's test to the command of an exec probe."""
     if check.test[0] == "CMD-SHELL":
-        return ["/bin/sh", "-c", *_escape_words(check.test[1:])]
-    return _escape_words(check.test[1:])
+        return ["/bin/sh", "-c", *_escape_args(check.test[1:])]
+    return _escape_args(check.test[1:])
 
 
 def _convert_lifecycle(report: ConversionReport, service: ComposeService) -> Manifest:
@@ -200,13 +212,13 @@ def _convert_lifecycle(report: ConversionReport, service: ComposeService) -> Man
             if hook.command:
                 lifecycle[field] = {"exec": {"command": list(hook.command)}}
             if hook.user or hook.privileged or hook.working_dir or hook.environment:
-                report.dropped(
+                report.add_dropped(
                     service.name,
                     key,
                     "the hook runs with the container's settings and can't override them",
                 )
         if len(hooks) > 1:
-            report.dropped(
+            report.add_dropped(
                 service.name, key, "only the first hook is kept: one per type is allowed"
             )
     return lifecycle

@@ -14,7 +14,7 @@ from sampan.compose.model.attributes import ServicePort
 from sampan.compose.model.model import ComposeService
 
 NODE_PORTS = range(30000, 32768)  # what clusters allow by default
-LOOPBACK = ("127.", "::1")
+LOOPBACK_PREFIXES = ("127.", "::1")
 
 
 def list_host_ports(service: ComposeService) -> dict[tuple[int, str], ServicePort]:
@@ -29,8 +29,8 @@ def list_container_ports(service: ComposeService) -> list[tuple[int, str]]:
         numbers, _, protocol = text.partition("/")
         first, _, last = numbers.partition("-")
         if first.isdecimal():
-            every = range(int(first), int(last or first) + 1)
-            ports |= dict.fromkeys((port, (protocol or "tcp").upper()) for port in every)
+            port_range = range(int(first), int(last or first) + 1)
+            ports |= dict.fromkeys((port, (protocol or "tcp").upper()) for port in port_range)
     return list(ports)
 
 
@@ -39,7 +39,7 @@ def _get_port_key(port: ServicePort) -> tuple[int, str]:
     return port.target, (port.protocol or "tcp").upper()
 
 
-def name_port(port: int, protocol: str) -> str:
+def make_port_name(port: int, protocol: str) -> str:
     """Return a port's name in Kubernetes, such as "tcp-80"."""
     return f"{protocol.lower()}-{port}"
 
@@ -51,21 +51,21 @@ def make_services(scope: KubernetesScope, service: ComposeService) -> list[Manif
     ports = list_container_ports(service)
     if not ports and is_job(scope.project, service):
         return []
-    own = scope.services.of(service.name)
-    if own != service.name:
-        scope.report.changed(
+    label = scope.services.allocate(service.name)
+    if label != service.name:
+        scope.report.add_changed(
             service.name,
             "name",
-            f"other services must use the name {own}: names must be DNS labels",
+            f"other services must use the name {label}: names must be DNS labels",
         )
-    manifests = [_make_cluster_service(scope, service, own, ports)]
+    manifests = [_make_cluster_service(scope, service, label, ports)]
     manifests += [
         _make_cluster_service(scope, service, name, ports)
         for name in _claim_aliases(scope, service)
     ]
     published = _list_published_ports(scope, service)
     if published:
-        manifests.append(_make_published_service(scope, service, f"{own}-published", published))
+        manifests.append(_make_published_service(scope, service, f"{label}-published", published))
     return manifests
 
 
@@ -75,11 +75,11 @@ def _make_cluster_service(
     """Build a cluster-internal Service; it is headless without ports or with dnsrr."""
     headless = not ports or bool(service.deploy and service.deploy.endpoint_mode == "dnsrr")
     entries = [
-        {"name": name_port(*port), "port": port[0], "targetPort": port[0], "protocol": port[1]}
+        {"name": make_port_name(*port), "port": port[0], "targetPort": port[0], "protocol": port[1]}
         for port in ports
     ]
     address = {"clusterIP": "None"} if headless else {"type": "ClusterIP"}
-    spec = drop_empty({**address, "selector": scope.selector(service), "ports": entries})
+    spec = drop_empty({**address, "selector": scope.make_selector(service), "ports": entries})
     return _make_service(scope, service, name, spec)
 
 
@@ -87,30 +87,30 @@ def _make_published_service(
     scope: KubernetesScope, service: ComposeService, name: str, ports: list[Manifest]
 ) -> Manifest:
     """Build the Kubernetes Service that exposes the ports outside the cluster."""
-    spec = {"type": scope.service_type, "selector": scope.selector(service), "ports": ports}
+    spec = {"type": scope.service_type, "selector": scope.make_selector(service), "ports": ports}
     return _make_service(scope, service, name, spec)
 
 
 def _make_service(
     scope: KubernetesScope, service: ComposeService, name: str, spec: Manifest
 ) -> Manifest:
-    metadata = scope.metadata(name, service)
+    metadata = scope.make_metadata(name, service)
     return {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}
 
 
 def _claim_aliases(scope: KubernetesScope, service: ComposeService) -> list[str]:
     """Return the service's aliases that are free DNS labels, mark them taken, report the rest."""
-    wanted = [
+    requested = [
         alias for network in service.networks.values() if network for alias in network.aliases
     ]
-    wanted += [service.container_name] if service.container_name else []
-    taken = {scope.services.of(name) for name in scope.project.services}
+    requested += [service.container_name] if service.container_name else []
+    service_labels = {scope.services.allocate(name) for name in scope.project.services}
     alias_services = []
-    for alias in dict.fromkeys(wanted):
+    for alias in dict.fromkeys(requested):
         if alias == service.name or alias in alias_services:
             continue
-        if make_dns_label(alias) != alias or alias in taken or alias in scope.aliases:
-            scope.report.dropped(
+        if make_dns_label(alias) != alias or alias in service_labels or alias in scope.aliases:
+            scope.report.add_dropped(
                 service.name, f"networks.aliases.{alias}", "already in use, or not a DNS label"
             )
             continue
@@ -126,15 +126,17 @@ def _list_published_ports(scope: KubernetesScope, service: ComposeService) -> li
         if port.mode == "host":
             continue
         key = f"ports.{port.target}"
-        if port.host_ip.startswith(LOOPBACK):
-            scope.report.dropped(
+        if port.host_ip.startswith(LOOPBACK_PREFIXES):
+            scope.report.add_dropped(
                 service.name,
                 f"{key}.host_ip",
                 "the port is for local access only: use kubectl port-forward",
             )
             continue
         if port.host_ip not in {"", "0.0.0.0", "::"}:
-            scope.report.dropped(service.name, f"{key}.host_ip", "the cluster picks the address")
+            scope.report.add_dropped(
+                service.name, f"{key}.host_ip", "the cluster picks the address"
+            )
         entry = _convert_port(scope, service, port)
         ports.setdefault((entry["port"], entry["protocol"]), entry)
     return list(ports.values())
@@ -145,11 +147,11 @@ def _convert_port(scope: KubernetesScope, service: ComposeService, port: Service
     first = int(port.published.partition("-")[0] or target)
     key = f"ports.{target}.published"
     if "-" in port.published:
-        scope.report.changed(service.name, key, f"uses the first port of {port.published}")
+        scope.report.add_changed(service.name, key, f"uses the first port of {port.published}")
     if not port.published:
-        scope.report.changed(service.name, key, f"the random port becomes {target}")
+        scope.report.add_changed(service.name, key, f"the random port becomes {target}")
     entry: Manifest = {
-        "name": name_port(first, protocol),
+        "name": make_port_name(first, protocol),
         "port": first,
         "targetPort": target,
         "protocol": protocol,
@@ -160,5 +162,5 @@ def _convert_port(scope: KubernetesScope, service: ComposeService, port: Service
         if first in NODE_PORTS:
             entry["nodePort"] = first
         else:
-            scope.report.changed(service.name, key, "the cluster picks a port from 30000 up")
+            scope.report.add_changed(service.name, key, "the cluster picks a port from 30000 up")
     return entry

@@ -7,8 +7,8 @@ from sampan.compose.convert.report import ConversionReport, ConversionSource
 from sampan.compose.model.model import ComposeService, Project
 
 Manifest = dict[str, Any]  # JSON of the API's objects
-NAME = "app.kubernetes.io/name"
-PART_OF = "app.kubernetes.io/part-of"
+NAME_LABEL = "app.kubernetes.io/name"
+PART_OF_LABEL = "app.kubernetes.io/part-of"
 LOAD_BALANCER = "LoadBalancer"
 NODE_PORT = "NodePort"
 
@@ -30,9 +30,12 @@ class KubernetesScope:
     def project(self) -> Project:
         return self.source.project
 
-    def selector(self, service: ComposeService) -> dict[str, str]:
-        return {NAME: self.services.of(service.name), PART_OF: make_dns_label(self.project.name)}
+    def make_selector(self, service: ComposeService) -> dict[str, str]:
+        return {
+            NAME_LABEL: self.services.allocate(service.name),
+            PART_OF_LABEL: make_dns_label(self.project.name),
+        }
 
-    def metadata(self, name: str, service: ComposeService | None = None) -> Manifest:
-        part_of = {PART_OF: make_dns_label(self.project.name)}
-        return {"name": name, "labels": self.selector(service) if service else part_of}
+    def make_metadata(self, name: str, service: ComposeService | None = None) -> Manifest:
+        part_of = {PART_OF_LABEL: make_dns_label(self.project.name)}
+        return {"name": name, "labels": self.make_selector(service) if service else part_of}

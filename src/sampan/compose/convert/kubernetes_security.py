@@ -44,7 +44,9 @@ def _convert_user(service: ComposeService, report: ConversionReport) -> Manifest
         if text.isdecimal():
             security_context[key] = int(text)
         elif text:
-            report.dropped(service.name, "user", f"requires a numeric ID, not the name {text!r}")
+            report.add_dropped(
+                service.name, "user", f"requires a numeric ID, not the name {text!r}"
+            )
     return security_context
 
 
@@ -84,7 +86,7 @@ def _convert_options(service: ComposeService, report: ConversionReport) -> Manif
                 part, _, label = value.partition(":")
                 security_context.setdefault("seLinuxOptions", {})[part] = label
             case _:
-                report.dropped(service.name, "security_opt", f"no equivalent of {text}")
+                report.add_dropped(service.name, "security_opt", f"no equivalent of {text}")
     return security_context
 
 
@@ -93,12 +95,12 @@ def convert_pod_security(service: ComposeService, report: ConversionReport) -> M
     groups = [int(group) for group in service.group_add if group.isdecimal()]
     for group in service.group_add:
         if not group.isdecimal():
-            report.dropped(
+            report.add_dropped(
                 service.name, "group_add", f"requires a numeric ID, not the name {group!r}"
             )
     sysctls = [{"name": name, "value": text} for name, text in sorted(service.sysctls.items())]
     if sysctls:
-        report.changed(
+        report.add_changed(
             service.name, "sysctls", "the kubelet must allow any sysctls that it considers unsafe"
         )
     security_context: Manifest = {}
@@ -107,13 +109,13 @@ def convert_pod_security(service: ComposeService, report: ConversionReport) -> M
         if value == "host":
             security_context[field] = True
         elif value and not (key == "ipc" and value in {"private", "shareable"}):
-            report.dropped(
+            report.add_dropped(
                 service.name, key, f"unsupported namespace {value}: pods don't share namespaces"
             )
     if service.userns_mode and service.userns_mode != "host":
-        report.dropped(
+        report.add_dropped(
             service.name, "userns_mode", f"unsupported user namespace {service.userns_mode}"
         )
-    owner = _choose_fs_group(service)
-    context = drop_empty({"fsGroup": owner, "supplementalGroups": groups, "sysctls": sysctls})
+    fs_group = _choose_fs_group(service)
+    context = drop_empty({"fsGroup": fs_group, "supplementalGroups": groups, "sysctls": sysctls})
     return security_context | drop_empty({"securityContext": context})

@@ -10,7 +10,12 @@ other binds         hostPath
 config, secret      ConfigMap, Secret
 """
 
-from sampan.compose.convert.kubernetes_files import CONTENT, LARGEST, FileManifests, get_mount_path
+from sampan.compose.convert.kubernetes_files import (
+    MAX_OBJECT_BYTES,
+    OBJECT_KINDS,
+    FileManifests,
+    get_mount_path,
+)
 from sampan.compose.convert.kubernetes_scope import KubernetesScope, Manifest
 from sampan.compose.convert.names import UniqueLabels
 from sampan.compose.convert.quantities import format_memory
@@ -21,13 +26,13 @@ from sampan.compose.model.model import ComposeService, ComposeVolume
 from sampan.compose.model.scalars import Bytes
 from sampan.errors import InvalidArgument
 
-FOLDER = "data"  # the subdirectory of a claim that holds the volume's files
+CLAIM_SUBPATH = "data"  # the subdirectory of a claim that holds the volume's files
 CLAIM_SIZE = "1Gi"  # Compose has no size for volumes
 PROPAGATION = {"rshared": "Bidirectional", "rslave": "HostToContainer", "rprivate": "None"}
 PROPAGATION |= {"shared": "Bidirectional", "slave": "HostToContainer", "private": "None"}
-SHARED_MEMORY = "/dev/shm"  # noqa: S108 - the path that programs look for
-ONCE = "ReadWriteOnce"
-MANY = "ReadWriteMany"
+SHM_PATH = "/dev/shm"  # noqa: S108 - the path that programs look for
+READ_WRITE_ONCE = "ReadWriteOnce"
+READ_WRITE_MANY = "ReadWriteMany"
 
 
 class PodVolumes:
@@ -48,8 +53,8 @@ class PodVolumes:
         for text in service.tmpfs:
             self._add_tmpfs(text)
         if service.shm_size:
-            self._add_memory("shm_size", SHARED_MEMORY, int(service.shm_size))
-        for kind in CONTENT:
+            self._add_memory("shm_size", SHM_PATH, int(service.shm_size))
+        for kind in OBJECT_KINDS:
             for reference in getattr(service, kind):
                 self._add_file(kind, reference)
 
@@ -58,12 +63,12 @@ class PodVolumes:
         return [{"name": name, **volume} for name, volume in self._volumes.items()]
 
     def _report_dropped(self, key: str, reason: str) -> None:
-        self._scope.report.dropped(self._service.name, key, reason)
+        self._scope.report.add_dropped(self._service.name, key, reason)
 
     def _report_changed(self, key: str, reason: str) -> None:
-        self._scope.report.changed(self._service.name, key, reason)
+        self._scope.report.add_changed(self._service.name, key, reason)
 
-    def _add(self, seed: str, volume: Manifest, path: str, **mount: object) -> None:
+    def _add(self, name_hint: str, volume: Manifest, path: str, **mount: object) -> None:
         """Add a volume, named after `name_hint`, and its mount; report an unusable path."""
         if any(existing["mountPath"] == path for existing in self.mounts):
             self._report_dropped(f"volumes.{path}", "mounted twice at the same path")
@@ -71,7 +76,7 @@ class PodVolumes:
         if not path.startswith("/") or ":" in path:
             self._report_dropped(f"volumes.{path}", "the path is not absolute, or contains a colon")
             return
-        name = self._names.of(seed)
+        name = self._names.allocate(name_hint)
         self._volumes[name] = volume
         self.mounts.append(drop_empty({"name": name, "mountPath": path, **mount}))
 
@@ -103,78 +108,84 @@ class PodVolumes:
         New file systems have a `lost+found`, and databases want an empty directory.
         """
         options = mount.volume
-        folders = [options.subpath] if options and options.subpath else []
+        directories = [options.subpath] if options and options.subpath else []
         if not (self._scope.volumes_at_root or self._scope.project.volumes[mount.source].external):
-            folders.insert(0, FOLDER)
+            directories.insert(0, CLAIM_SUBPATH)
         if not (options and options.nocopy):
             reason = "an empty claim isn't filled with the image's files"
             self._report_changed(f"volumes.{mount.target}", reason)
         self._add(
             f"volume-{mount.source}",
-            {"persistentVolumeClaim": {"claimName": self._scope.claims.of(mount.source)}},
+            {"persistentVolumeClaim": {"claimName": self._scope.claims.allocate(mount.source)}},
             mount.target,
             readOnly=mount.read_only or None,
-            subPath="/".join(folders),
+            subPath="/".join(directories),
         )
 
     def _add_bind(self, mount: VolumeMount) -> None:
         """Add a bind mount: a small project file as a ConfigMap, else as a hostPath."""
         key = f"volumes.{mount.target}"
-        folder = f"{self._scope.project.working_dir}/"
-        content = self._scope.source.read(mount.source) if mount.source.startswith(folder) else None
-        if content is not None and len(content) <= LARGEST:
-            name, item = self._files.mounted(self._service, mount.source, content)
+        directory = f"{self._scope.project.working_dir}/"
+        content = (
+            self._scope.source.read(mount.source) if mount.source.startswith(directory) else None
+        )
+        if content is not None and len(content) <= MAX_OBJECT_BYTES:
+            name, file_key = self._files.add_mounted_file(self._service, mount.source, content)
             self._report_changed(
                 key, f"the file's current content, read-only, as the ConfigMap {name}"
             )
             volume = {"configMap": {"name": name}}
-            self._add(f"file-{mount.target}", volume, mount.target, subPath=item, readOnly=True)
+            self._add(f"file-{mount.target}", volume, mount.target, subPath=file_key, readOnly=True)
             return
         options = mount.bind
         self._report_changed(key, f"hostPath: {mount.source} must exist on every node")
-        way = options.propagation if options else ""
+        propagation = options.propagation if options else ""
         if options and options.selinux:
             self._report_dropped(f"{key}.bind.selinux", "host paths are not relabeled")
-        if way and way not in PROPAGATION:
-            self._report_dropped(f"{key}.bind.propagation", f"unsupported propagation {way}")
+        if propagation and propagation not in PROPAGATION:
+            self._report_dropped(
+                f"{key}.bind.propagation", f"unsupported propagation {propagation}"
+            )
         self._add(
             f"host-{mount.target}",
             {"hostPath": {"path": mount.source}},  # no type: it may be a file or a directory
             mount.target,
             readOnly=mount.read_only or None,
-            mountPropagation=PROPAGATION.get(way, ""),
+            mountPropagation=PROPAGATION.get(propagation, ""),
         )
 
     def _add_tmpfs(self, text: str) -> None:
         path, options = parse_tmpfs(text)
         size = 0
         try:
-            size = int(Bytes.read(options.pop("size", "0")))
+            size = int(Bytes.parse(options.pop("size", "0")))
         except InvalidArgument:
             self._report_dropped(f"tmpfs.{path}.size", "a percentage of memory is not supported")
         for name in options:
             self._report_dropped(f"tmpfs.{path}.{name}", "memory volumes have no mount options")
         self._add_memory(f"tmpfs-{path}", path, size)
 
-    def _add_memory(self, seed: str, path: str, size_bytes: int) -> None:
+    def _add_memory(self, name_hint: str, path: str, size_bytes: int) -> None:
         """Mount an in-memory emptyDir at `path`, with a name derived from `name_hint`."""
         limit = format_memory(size_bytes) if size_bytes > 0 else ""
-        self._add(seed, {"emptyDir": drop_empty({"medium": "Memory", "sizeLimit": limit})}, path)
+        self._add(
+            name_hint, {"emptyDir": drop_empty({"medium": "Memory", "sizeLimit": limit})}, path
+        )
 
     def _add_file(self, kind: str, file_reference: FileReference) -> None:
         """Mount one of the service's configs or secrets as a read-only file."""
-        name, item = self._files.reference(kind, self._service, file_reference)
+        name, file_key = self._files.add_reference(kind, self._service, file_reference)
         path = get_mount_path(kind, file_reference)
         if file_reference.uid or file_reference.gid:
             self._report_dropped(
                 f"{kind}.{file_reference.source}.uid", "files belong to root; fsGroup may help"
             )
         mode = int(file_reference.mode) if file_reference.mode is not None else None
-        items = [{"key": item, "path": item}]
+        items = [{"key": file_key, "path": file_key}]
         by_name = {"name": name} if kind == "configs" else {"secretName": name}
-        place = "configMap" if kind == "configs" else "secret"
-        volume = {place: drop_empty({**by_name, "items": items, "defaultMode": mode})}
-        self._add(f"{kind[:-1]}-{path}", volume, path, subPath=item, readOnly=True)
+        source_key = "configMap" if kind == "configs" else "secret"
+        volume = {source_key: drop_empty({**by_name, "items": items, "defaultMode": mode})}
+        self._add(f"{kind[:-1]}-{path}", volume, path, subPath=file_key, readOnly=True)
 
 
 def count_pods(scope: KubernetesScope, key: str) -> int:
@@ -182,26 +193,26 @@ def count_pods(scope: KubernetesScope, key: str) -> int:
     pod_count = 0
     for service in scope.project.services.values():
         if any(volume.type == "volume" and volume.source == key for volume in service.volumes):
-            everywhere = bool(service.deploy and service.deploy.mode.startswith("global"))
-            pod_count += 2 if everywhere else service.replicas
+            is_global = bool(service.deploy and service.deploy.mode.startswith("global"))
+            pod_count += 2 if is_global else service.replicas
     return pod_count
 
 
 def has_exclusive_claim(scope: KubernetesScope, service: ComposeService) -> bool:
     """Return whether the service has a claim that old and new pod can't mount at once."""
-    named = [
+    volume_keys = [
         volume.source for volume in service.volumes if volume.type == "volume" and volume.source
     ]
-    return any(count_pods(scope, key) <= 1 for key in named)
+    return any(count_pods(scope, key) <= 1 for key in volume_keys)
 
 
 def make_claims(scope: KubernetesScope) -> list[Manifest]:
     """Build a PersistentVolumeClaim for each volume that isn't external."""
     claims = []
     for key, volume in scope.project.volumes.items():
-        name = scope.claims.of(key)
+        name = scope.claims.allocate(key)
         if volume.external:
-            scope.report.changed(
+            scope.report.add_changed(
                 "", f"volumes.{key}.external", f"the PersistentVolumeClaim {name} must exist"
             )
             continue
@@ -210,20 +221,22 @@ def make_claims(scope: KubernetesScope) -> list[Manifest]:
 
 
 def _make_claim(scope: KubernetesScope, key: str, volume: ComposeVolume, name: str) -> Manifest:
-    where = f"volumes.{key}"
+    key_path = f"volumes.{key}"
     if volume.driver not in {"", "local"}:
-        scope.report.dropped("", f"{where}.driver", "choose a storage class for the claim instead")
-    if volume.driver_opts:
-        scope.report.dropped("", f"{where}.driver_opts", "set them in a storage class")
-    mode = ONCE if count_pods(scope, key) <= 1 else MANY
-    if mode == MANY:
-        scope.report.changed(
-            "", where, "several pods mount it: the storage class must support ReadWriteMany"
+        scope.report.add_dropped(
+            "", f"{key_path}.driver", "choose a storage class for the claim instead"
         )
-    scope.report.changed("", where, f"Compose has no sizes: the claim requests {CLAIM_SIZE}")
+    if volume.driver_opts:
+        scope.report.add_dropped("", f"{key_path}.driver_opts", "set them in a storage class")
+    mode = READ_WRITE_ONCE if count_pods(scope, key) <= 1 else READ_WRITE_MANY
+    if mode == READ_WRITE_MANY:
+        scope.report.add_changed(
+            "", key_path, "several pods mount it: the storage class must support ReadWriteMany"
+        )
+    scope.report.add_changed("", key_path, f"Compose has no sizes: the claim requests {CLAIM_SIZE}")
     return {
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
-        "metadata": scope.metadata(name) | drop_empty({"annotations": dict(volume.labels)}),
+        "metadata": scope.make_metadata(name) | drop_empty({"annotations": dict(volume.labels)}),
         "spec": {"accessModes": [mode], "resources": {"requests": {"storage": CLAIM_SIZE}}},
     }

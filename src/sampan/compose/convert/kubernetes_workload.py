@@ -20,8 +20,8 @@ from sampan.compose.convert.settings import is_job, read_restart
 from sampan.compose.model.attributes import UpdateConfig
 from sampan.compose.model.model import ComposeService
 
-_API = {"Deployment": "apps/v1", "DaemonSet": "apps/v1", "Job": "batch/v1"}
-_DEFAULT_BACKOFF = 6
+_API_VERSIONS = {"Deployment": "apps/v1", "DaemonSet": "apps/v1", "Job": "batch/v1"}
+_DEFAULT_BACKOFF_LIMIT = 6
 _UPDATE_REASONS = {
     "monitor": "new pods are monitored only by their probes",
     "max_failure_ratio": "an update waits at the first pod that isn't ready",
@@ -37,11 +37,11 @@ def make_workload(
 ) -> Manifest:
     """Build the Deployment, DaemonSet or Job that runs a service."""
     kind = _choose_kind(scope, service)
-    name = scope.services.of(service.name)
+    name = scope.services.allocate(service.name)
     labels, annotations = _split_labels(
         scope.report, service, "deploy.labels", _get_deploy_labels(service)
     )
-    metadata = scope.metadata(name, service)
+    metadata = scope.make_metadata(name, service)
     metadata["labels"] = labels | metadata["labels"]
     metadata |= drop_empty({"annotations": annotations})
     spec = (
@@ -50,18 +50,18 @@ def make_workload(
         else _make_controller_spec(scope, service, kind)
     )
     spec["template"] = _make_template(scope, files, service, kind)
-    return {"apiVersion": _API[kind], "kind": kind, "metadata": metadata, "spec": spec}
+    return {"apiVersion": _API_VERSIONS[kind], "kind": kind, "metadata": metadata, "spec": spec}
 
 
 def _choose_kind(scope: KubernetesScope, service: ComposeService) -> str:
     """Choose "Job", "DaemonSet" or "Deployment" for a service."""
     if is_job(scope.project, service):
         if service.deploy and service.deploy.mode == "global-job":
-            scope.report.dropped(service.name, "deploy.mode", "a Job doesn't run on every node")
+            scope.report.add_dropped(service.name, "deploy.mode", "a Job doesn't run on every node")
         return "Job"
     policy = read_restart(service)
     if policy.stated and policy.condition != "any":
-        scope.report.dropped(
+        scope.report.add_dropped(
             service.name, "restart", f"{policy.condition}: long-running pods always restart"
         )
     return "DaemonSet" if service.deploy and service.deploy.mode == "global" else "Deployment"
@@ -72,19 +72,21 @@ def _get_deploy_labels(service: ComposeService) -> dict[str, str]:
 
 
 def _split_labels(
-    report: ConversionReport, service: ComposeService, key: str, given: dict[str, str]
+    report: ConversionReport, service: ComposeService, key: str, compose_labels: dict[str, str]
 ) -> tuple[dict[str, str], dict[str, str]]:
     """Split Compose labels into valid labels and annotations; report invalid keys."""
     labels: dict[str, str] = {}
     annotations: dict[str, str] = {}
-    for name, text in given.items():
+    for name, text in compose_labels.items():
         if not is_label_key(name):
-            report.dropped(service.name, f"{key}.{name}", "not a valid label or annotation name")
+            report.add_dropped(
+                service.name, f"{key}.{name}", "not a valid label or annotation name"
+            )
         elif is_label_value(text):
             labels[name] = text
         else:
             annotations[name] = text
-            report.changed(
+            report.add_changed(
                 service.name, f"{key}.{name}", "became an annotation: not a valid label value"
             )
     return labels, annotations
@@ -92,7 +94,7 @@ def _split_labels(
 
 def _make_job_spec(scope: KubernetesScope, service: ComposeService) -> Manifest:
     policy = read_restart(service)
-    attempts = policy.attempts if policy.attempts is not None else _DEFAULT_BACKOFF
+    attempts = policy.attempts if policy.attempts is not None else _DEFAULT_BACKOFF_LIMIT
     count = service.replicas
     spec: Manifest = {"backoffLimit": 0 if policy.condition == "no" else attempts}
     if count != 1:
@@ -103,22 +105,25 @@ def _make_job_spec(scope: KubernetesScope, service: ComposeService) -> Manifest:
 def _make_controller_spec(scope: KubernetesScope, service: ComposeService, kind: str) -> Manifest:
     """Return the replicas, selector and update strategy of a Deployment or DaemonSet."""
     spec: Manifest = {} if kind == "DaemonSet" else {"replicas": service.replicas}
-    spec["selector"] = {"matchLabels": scope.selector(service)}
+    spec["selector"] = {"matchLabels": scope.make_selector(service)}
     update = service.deploy.update_config if service.deploy else None
-    _report_lost_policies(scope.report, service, update)
+    _report_dropped_policies(scope.report, service, update)
     if update is not None and update.delay:
         spec["minReadySeconds"] = to_whole_seconds(update.delay)
     if kind == "Deployment" and has_exclusive_claim(scope, service):
         spec["strategy"] = {"type": "Recreate"}
         if update is not None:
-            scope.report.dropped(
+            scope.report.add_dropped(
                 service.name,
                 "deploy.update_config",
                 "only one pod can mount its volume: using Recreate",
             )
     elif update is not None:
-        place = "strategy" if kind == "Deployment" else "updateStrategy"
-        spec[place] = {"type": "RollingUpdate", "rollingUpdate": _convert_rolling_update(update)}
+        strategy_key = "strategy" if kind == "Deployment" else "updateStrategy"
+        spec[strategy_key] = {
+            "type": "RollingUpdate",
+            "rollingUpdate": _convert_rolling_update(update),
+        }
     return spec
 
 
@@ -131,13 +136,13 @@ def _convert_rolling_update(update: UpdateConfig) -> Manifest:
     return {"maxSurge": 0, "maxUnavailable": count}
 
 
-def _report_lost_policies(
+def _report_dropped_policies(
     report: ConversionReport, service: ComposeService, update: UpdateConfig | None
 ) -> None:
     """Report the update, rollback and restart settings that Kubernetes can't express."""
-    report.fields(service.name, "deploy.update_config", update, _UPDATE_REASONS)
+    report.add_dropped_fields(service.name, "deploy.update_config", update, _UPDATE_REASONS)
     if update is not None and update.failure_action not in {"", "pause"}:
-        report.dropped(
+        report.add_dropped(
             service.name,
             "deploy.update_config.failure_action",
             f"{update.failure_action} is not supported: a failed update pauses",
@@ -145,13 +150,13 @@ def _report_lost_policies(
     if service.deploy is None:
         return
     if service.deploy.rollback_config is not None:
-        report.dropped(
+        report.add_dropped(
             service.name, "deploy.rollback_config", "a rollback uses the update settings"
         )
     policy = service.deploy.restart_policy
-    report.fields(service.name, "deploy.restart_policy", policy, _POLICY_REASONS)
+    report.add_dropped_fields(service.name, "deploy.restart_policy", policy, _POLICY_REASONS)
     if policy is not None and policy.max_attempts is not None:
-        report.dropped(
+        report.add_dropped(
             service.name, "deploy.restart_policy.max_attempts", "long-running pods always restart"
         )
 
@@ -165,8 +170,10 @@ def _make_template(
         if is_label_key(name):
             annotations[name] = text
         else:
-            scope.report.dropped(service.name, f"annotations.{name}", "not a valid annotation name")
-    metadata = {"labels": labels | scope.selector(service)} | drop_empty(
+            scope.report.add_dropped(
+                service.name, f"annotations.{name}", "not a valid annotation name"
+            )
+    metadata = {"labels": labels | scope.make_selector(service)} | drop_empty(
         {"annotations": annotations}
     )
     return {"metadata": metadata, "spec": _make_pod(scope, files, service, kind)}
@@ -176,7 +183,7 @@ def _make_pod(
     scope: KubernetesScope, files: FileManifests, service: ComposeService, kind: str
 ) -> Manifest:
     volumes = PodVolumes(scope, files, service)
-    name = scope.services.of(service.name)
+    name = scope.services.allocate(service.name)
     grace = service.stop_grace_period
     pod: Manifest = drop_empty({"initContainers": convert_pre_start(scope, service, name)})
     pod["containers"] = [convert_container(scope, files, service, volumes.mounts)]
@@ -186,10 +193,10 @@ def _make_pod(
     pod |= security.convert_pod_security(service, scope.report)
     pod |= convert_placement(scope, service)
     if kind == "Job":
-        ends = read_restart(service).condition == "no" or not read_restart(service).stated
-        pod["restartPolicy"] = "Never" if ends else "OnFailure"
+        never_restarts = read_restart(service).condition == "no" or not read_restart(service).stated
+        pod["restartPolicy"] = "Never" if never_restarts else "OnFailure"
     if grace is not None:
-        pod["terminationGracePeriodSeconds"] = to_whole_seconds(grace, least=0)
+        pod["terminationGracePeriodSeconds"] = to_whole_seconds(grace, minimum=0)
     if service.network_mode == "host":
         pod |= {"hostNetwork": True, "dnsPolicy": "ClusterFirstWithHostNet"}
     return pod | drop_empty({"runtimeClassName": _convert_runtime(scope.report, service)})
@@ -200,7 +207,7 @@ def _convert_runtime(report: ConversionReport, service: ComposeService) -> str:
     if not service.runtime:
         return ""
     name = make_dns_label(service.runtime)
-    report.changed(service.name, "runtime", f"the RuntimeClass {name} must exist")
+    report.add_changed(service.name, "runtime", f"the RuntimeClass {name} must exist")
     return name
 
 
@@ -208,13 +215,15 @@ def _convert_dns(report: ConversionReport, service: ComposeService) -> Manifest:
     """Return the pod's host name, host aliases and DNS settings."""
     hostname = service.hostname
     if hostname and make_dns_label(hostname) != hostname:
-        report.dropped(service.name, "hostname", "not a DNS label")
+        report.add_dropped(service.name, "hostname", "not a DNS label")
         hostname = ""
     hosts: dict[str, list[str]] = {}
     for name, addresses in service.extra_hosts.items():
         for address in addresses:
             if address == "host-gateway":
-                report.dropped(service.name, f"extra_hosts.{name}", "host-gateway is not supported")
+                report.add_dropped(
+                    service.name, f"extra_hosts.{name}", "host-gateway is not supported"
+                )
             else:
                 hosts.setdefault(address, []).append(name)
     options = []

@@ -14,10 +14,10 @@ def format_memory(size_bytes: int) -> str:
     return str(size_bytes)
 
 
-def format_cpu(fraction: float) -> str:
+def format_cpu(cpus: float) -> str:
     """Format CPUs as a Kubernetes quantity: whole ones or thousandths, at least "1m"."""
-    thousandths = max(1, round(fraction * 1000))
-    return f"{thousandths}m" if thousandths % 1000 else str(thousandths // 1000)
+    millicores = max(1, round(cpus * 1000))
+    return f"{millicores}m" if millicores % 1000 else str(millicores // 1000)
 
 
 def to_mebibytes(size_bytes: int) -> int:
@@ -25,6 +25,6 @@ def to_mebibytes(size_bytes: int) -> int:
     return max(1, math.ceil(size_bytes / MIB))
 
 
-def to_whole_seconds(duration_ns: int, least: int = 1) -> int:
+def to_whole_seconds(duration_ns: int, minimum: int = 1) -> int:
     """Round a duration up to whole seconds, but not below `minimum`."""
-    return max(least, math.ceil(duration_ns / 1_000_000_000))
+    return max(minimum, math.ceil(duration_ns / 1_000_000_000))

@@ -17,10 +17,10 @@ from sampan.lib.records import LightRecord, defaults
 
 DROPPED = "dropped"
 CHANGED = "changed"
-Read = Callable[[str], bytes | None]  # returns a file's content, or None if unavailable
+FileReader = Callable[[str], bytes | None]  # returns a file's content, or None if unavailable
 
 # Keys that configure the tooling, not the running containers.
-UNSEEN = frozenset(
+NON_RUNTIME_KEYS = frozenset(
     ("name", "extensions", "profiles", "attach", "develop", "label_file", "env_file", "scale")
 )
 
@@ -37,7 +37,7 @@ class ConversionSource(LightRecord, frozen=True, kw_only=True):
 
     project: Project
     from_env_files: Mapping[str, Mapping[str, str]] = {}
-    read: Read
+    read: FileReader
 
 
 class ConversionReport:
@@ -46,11 +46,11 @@ class ConversionReport:
     def __init__(self) -> None:
         self._entries: dict[tuple[str, str, str], ReportEntry] = {}
 
-    def dropped(self, service: str, key: str, reason: str) -> None:
+    def add_dropped(self, service: str, key: str, reason: str) -> None:
         """Record that a key of the Compose file is omitted from the manifests."""
         self._add(ReportEntry(service, key, DROPPED, reason))
 
-    def changed(self, service: str, key: str, reason: str) -> None:
+    def add_changed(self, service: str, key: str, reason: str) -> None:
         """Record that the manifests have a key in another form."""
         self._add(ReportEntry(service, key, CHANGED, reason))
 
@@ -62,44 +62,44 @@ class ConversionReport:
         return list(self._entries.values())
 
     @property
-    def lossy(self) -> bool:
+    def is_lossy(self) -> bool:
         return any(entry.kind == DROPPED for entry in self._entries.values())
 
-    def lines(self) -> list[str]:
+    def format_lines(self) -> list[str]:
         """Return one line for each entry, with unprintable characters replaced."""
         texts = (
             f"{entry.kind}: {entry.service or '(project)'}: {entry.key}: {entry.reason}"
             for entry in self.entries
         )
-        return ["".join(sign if sign.isprintable() else " " for sign in text) for text in texts]
+        return ["".join(char if char.isprintable() else " " for char in text) for text in texts]
 
-    def plain(self) -> list[dict[str, str]]:
+    def to_dicts(self) -> list[dict[str, str]]:
         """Return the entries as dicts, for JSON."""
         return [
             {"service": e.service, "key": e.key, "kind": e.kind, "reason": e.reason}
             for e in self.entries
         ]
 
-    def rest(
+    def add_unhandled(
         self,
         service: ComposeService,
         handled: Iterable[str],
         reasons: Mapping[str, str],
-        other: str,
+        default_reason: str,
     ) -> None:
         """Report as dropped every key that the service sets and that isn't in `handled`."""
-        known = UNSEEN | set(handled)
+        ignored = NON_RUNTIME_KEYS | set(handled)
         for key, default in defaults(ComposeService):
-            if key not in known and getattr(service, key) != default:
-                self.dropped(service.name, key, reasons.get(key, other))
+            if key not in ignored and getattr(service, key) != default:
+                self.add_dropped(service.name, key, reasons.get(key, default_reason))
 
-    def fields(
+    def add_dropped_fields(
         self, service: str, key: str, record: LightRecord | None, reasons: Mapping[str, str]
     ) -> None:
         """Report as dropped the fields of `record` that are set and named in `reasons`."""
         for name, reason in reasons.items():
             if record is not None and getattr(record, name) != record.__defaults__[name]:
-                self.dropped(service, f"{key}.{name}", reason)
+                self.add_dropped(service, f"{key}.{name}", reason)
 
 
 def drop_empty(tree: Mapping[str, Any]) -> dict[str, Any]:
@@ -113,7 +113,7 @@ def drop_empty(tree: Mapping[str, Any]) -> dict[str, Any]:
 
 def format_comments(report: ConversionReport) -> str:
     """Format the report's lines as `#` comments."""
-    return "".join(f"# {line}\n" for line in report.lines())
+    return "".join(f"# {line}\n" for line in report.format_lines())
 
 
 def format_documents(manifests: list[dict[str, Any]], report: ConversionReport) -> str:

@@ -17,11 +17,11 @@ from sampan.lib.records import LightRecord
 from sampan.lib.units import NANOS
 
 LIMIT_KEYS = frozenset(("cpus", "cpu_period", "cpu_quota", "mem_limit", "mem_reservation", "gpus"))
-TEST_WORDS = {"CMD", "CMD-SHELL"}
+HEALTH_TEST_KINDS = {"CMD", "CMD-SHELL"}
 # Docker's health check defaults
-INTERVAL_NS = TIMEOUT_NS = 30 * NANOS
-START_INTERVAL_NS = 5 * NANOS
-RETRIES = 3
+DEFAULT_INTERVAL_NS = DEFAULT_TIMEOUT_NS = 30 * NANOS
+DEFAULT_START_INTERVAL_NS = 5 * NANOS
+DEFAULT_RETRIES = 3
 
 
 class ServiceLimits(LightRecord, frozen=True, kw_only=True):
@@ -34,7 +34,7 @@ class ServiceLimits(LightRecord, frozen=True, kw_only=True):
     gpus: int = 0
 
 
-class Restart(LightRecord, frozen=True, kw_only=True):
+class ResolvedRestartPolicy(LightRecord, frozen=True, kw_only=True):
     """A restart policy: `condition` is no, any or on-failure; `stated` if the file sets it."""
 
     condition: str = "any"
@@ -44,66 +44,68 @@ class Restart(LightRecord, frozen=True, kw_only=True):
 
 def read_limits(service: ComposeService, report: ConversionReport) -> ServiceLimits:
     """Collect a service's CPU, memory and GPU amounts; `deploy.resources` wins."""
-    given = service.deploy.resources if service.deploy else DeployResources()
-    ceiling = given.limits or ComposeResourceAmounts()
-    floor = given.reservations or ComposeResourceAmounts()
+    deploy_resources = service.deploy.resources if service.deploy else DeployResources()
+    limits = deploy_resources.limits or ComposeResourceAmounts()
+    reservations = deploy_resources.reservations or ComposeResourceAmounts()
     quota = service.cpu_quota / (service.cpu_period or 100_000) if service.cpu_quota > 0 else 0.0
-    for name, resources in (("limits", ceiling), ("reservations", floor)):
+    for name, resources in (("limits", limits), ("reservations", reservations)):
         key = f"deploy.resources.{name}"
         if resources.pids:
-            report.dropped(service.name, f"{key}.pids", "a process limit is not supported")
+            report.add_dropped(service.name, f"{key}.pids", "a process limit is not supported")
         if resources.generic_resources:
-            report.dropped(service.name, f"{key}.generic_resources", "supported only by Swarm")
-    devices = [("deploy.resources.reservations.devices", device) for device in floor.devices]
+            report.add_dropped(service.name, f"{key}.generic_resources", "supported only by Swarm")
+    devices = [("deploy.resources.reservations.devices", device) for device in reservations.devices]
     devices += [("gpus", gpu) for gpu in service.gpus]
     return ServiceLimits(
-        cpus=float(ceiling.cpus or service.cpus or quota),
-        memory_bytes=int(ceiling.memory or service.mem_limit),
-        reserved_cpus=float(floor.cpus),
-        reserved_bytes=int(floor.memory or service.mem_reservation),
+        cpus=float(limits.cpus or service.cpus or quota),
+        memory_bytes=int(limits.memory or service.mem_limit),
+        reserved_cpus=float(reservations.cpus),
+        reserved_bytes=int(reservations.memory or service.mem_reservation),
         gpus=sum(_count_gpus(service.name, key, device, report) for key, device in devices),
     )
 
 
 def _count_gpus(service: str, key: str, request: RequestedDevices, report: ConversionReport) -> int:
     if key != "gpus" and "gpu" not in request.capabilities:
-        report.dropped(service, key, f"unsupported device type {', '.join(request.capabilities)}")
+        report.add_dropped(
+            service, key, f"unsupported device type {', '.join(request.capabilities)}"
+        )
         return 0
     if request.device_ids:
-        report.changed(
+        report.add_changed(
             service, f"{key}.device_ids", "requests this number of devices, not these IDs"
         )
         return len(request.device_ids)
     if request.count < 1:
-        report.changed(service, f"{key}.count", "can't request all devices: requesting one")
+        report.add_changed(service, f"{key}.count", "can't request all devices: requesting one")
     return max(request.count, 1)
 
 
-def read_restart(service: ComposeService) -> Restart:
+def read_restart(service: ComposeService) -> ResolvedRestartPolicy:
     """Return a service's restart policy, from `deploy.restart_policy` or `restart`."""
     policy = service.deploy.restart_policy if service.deploy else None
     if policy is not None and policy.condition:
         condition = "no" if policy.condition == "none" else policy.condition
-        return Restart(condition=condition, attempts=policy.max_attempts, stated=True)
+        return ResolvedRestartPolicy(condition=condition, attempts=policy.max_attempts, stated=True)
     name, _, count = service.restart.partition(":")
     if name in {"no", "on-failure"}:
         attempts = int(count) if count.isdecimal() else None
-        return Restart(condition=name, attempts=attempts, stated=True)
-    return Restart(stated=bool(name))
+        return ResolvedRestartPolicy(condition=name, attempts=attempts, stated=True)
+    return ResolvedRestartPolicy(stated=bool(name))
 
 
 def is_job(project: Project, service: ComposeService) -> bool:
     """Return whether the service runs to completion instead of running continuously."""
     if service.deploy and service.deploy.mode.endswith("-job"):
         return True
-    awaited = any(
-        (how := other.depends_on.get(service.name)) is not None
-        and how.condition == "service_completed_successfully"
+    is_awaited = any(
+        (dependency := other.depends_on.get(service.name)) is not None
+        and dependency.condition == "service_completed_successfully"
         for other in project.services.values()
     )
     policy = read_restart(service)
-    alone = not service.ports and not service.expose
-    return awaited or (policy.stated and policy.condition == "no" and alone)
+    has_no_ports = not service.ports and not service.expose
+    return is_awaited or (policy.stated and policy.condition == "no" and has_no_ports)
 
 
 def find_health_check(service: ComposeService, report: ConversionReport) -> Healthcheck | None:
@@ -112,13 +114,13 @@ def find_health_check(service: ComposeService, report: ConversionReport) -> Heal
     if check is None or check.disable or check.test[:1] == ("NONE",):
         return None
     if not check.test:
-        report.dropped(
+        report.add_dropped(
             service.name,
             "healthcheck",
             "the test is defined in the image, which convert does not read",
         )
         return None
-    return check if check.test[0] in TEST_WORDS and len(check.test) > 1 else None
+    return check if check.test[0] in HEALTH_TEST_KINDS and len(check.test) > 1 else None
 
 
 def report_mount_settings(
@@ -126,9 +128,15 @@ def report_mount_settings(
 ) -> None:
     """Report the options of a mount that no other orchestrator has."""
     key = f"volumes.{mount.target}"
-    report.fields(service.name, f"{key}.volume", mount.volume, {"labels": "label the volume"})
-    report.fields(service.name, f"{key}.tmpfs", mount.tmpfs, {"mode": "mode is not supported"})
-    report.fields(service.name, f"{key}.bind", mount.bind, {"recursive": "always recursive"})
+    report.add_dropped_fields(
+        service.name, f"{key}.volume", mount.volume, {"labels": "label the volume"}
+    )
+    report.add_dropped_fields(
+        service.name, f"{key}.tmpfs", mount.tmpfs, {"mode": "mode is not supported"}
+    )
+    report.add_dropped_fields(
+        service.name, f"{key}.bind", mount.bind, {"recursive": "always recursive"}
+    )
 
 
 def parse_tmpfs(text: str) -> tuple[str, dict[str, str]]:

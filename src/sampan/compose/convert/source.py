@@ -1,12 +1,12 @@
 """Loads a project to convert, keeping the variables of its env files separate.
 
-Only this module of the package reads files; the others use `ConversionSource.read`.
+Only this module of the package reads files; the others use `ConversionSource.read_regular_file`.
 """
 
 from pathlib import Path
 
 from sampan.compose.convert.report import ConversionSource
-from sampan.compose.load.consistency import check_names
+from sampan.compose.load.consistency import check_container_names
 from sampan.compose.load.environment import resolve_environment
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.lib.records import replace
@@ -17,24 +17,24 @@ def load_source(options: LoadOptions) -> ConversionSource:
     warnings: list[str] = []
     options = replace(options, resolve_environment=False, discard_label_files=True)
     project = load_project(options)
-    check_names(project)
+    check_container_names(project)
     warnings += [f'job "{name}" is left out: jobs are not converted' for name in project.jobs]
-    extra: dict[str, dict[str, str]] = {}
+    from_env_files: dict[str, dict[str, str]] = {}
     services = {}
     for name, service in project.services.items():
-        whole = resolve_environment(service, project.environment, warnings.append).environment
-        given = service.environment
-        extra[name] = {
-            key: text for key, text in whole.items() if key not in given and text is not None
+        resolved = resolve_environment(service, project.environment, warnings.append).environment
+        explicit = service.environment
+        from_env_files[name] = {
+            key: text for key, text in resolved.items() if key not in explicit and text is not None
         }
         services[name] = replace(
-            service, env_file=(), environment={key: whole[key] for key in given}
+            service, env_file=(), environment={key: resolved[key] for key in explicit}
         )
     project = replace(project, services=services, warnings=(*project.warnings, *warnings))
-    return ConversionSource(project=project, from_env_files=extra, read=read)
+    return ConversionSource(project=project, from_env_files=from_env_files, read=read_regular_file)
 
 
-def read(path: str) -> bytes | None:
+def read_regular_file(path: str) -> bytes | None:
     """Return a regular file's content, or None if it is not a readable regular file."""
     file = Path(path)
     try:

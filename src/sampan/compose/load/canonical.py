@@ -10,17 +10,17 @@ import posixpath
 from collections.abc import Callable
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, Path
+from sampan.compose.load.failures import BadKey, KeyPath
 from sampan.compose.load.rules import PathRules, format_scalar
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 from sampan.lib.portspec import BadPort, parse_published
 
 MAX_PORTS = 32_768  # per file, with ranges expanded: each port costs time and memory
 
-Step = Callable[[Any, Path, "Canonical"], Any]
+ExpansionStep = Callable[[Any, KeyPath, "LongSyntaxExpander"], Any]
 
 
-class Canonical:
+class LongSyntaxExpander:
     """One conversion of a tree to long syntax, with its warnings."""
 
     def __init__(self, *, lenient: bool = False) -> None:
@@ -28,53 +28,53 @@ class Canonical:
         self.port_count = 0
         self.warnings: list[str] = []
 
-    def below(self, value: Any, path: Path = ()) -> Any:
+    def expand(self, value: Any, path: KeyPath = ()) -> Any:
         """Convert the members of a value to long syntax in place, and return it. Raises BadKey."""
-        for step, parent, key, here in _STEPS.walk(value, path):
-            parent[key] = step(parent[key], here, self)
+        for step, parent, key, key_path in _EXPANSION_STEPS.walk(value, path):
+            parent[key] = step(parent[key], key_path, self)
         return value
 
 
-def _wrap_text(key: str) -> Step:
+def _make_wrap_step(key: str) -> ExpansionStep:
     """Return a step that turns a text into the mapping `{key: text}`."""
 
-    def step(value: Any, path: Path, run: Canonical) -> Any:
-        return {key: value} if isinstance(value, str) else run.below(value, path)
+    def step(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
+        return {key: value} if isinstance(value, str) else expander.expand(value, path)
 
     return step
 
 
-def _expand_list(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_list(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Wrap a single string in a list; return any other value unchanged."""
     return [value] if isinstance(value, str) else value
 
 
-def _expand_text(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_text(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert a scalar value to a string."""
     return value if isinstance(value, str) else format_scalar(value)
 
 
-def _expand_keys(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_keys(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert a list of names to a mapping from each name to None."""
     return dict.fromkeys(value) if isinstance(value, list) else value
 
 
-def _expand_key_values(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_key_values(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert a list of `key=value` strings to a mapping."""
     if not isinstance(value, list):
         return value
     mapping = {}
     for entry in value:
-        key, sign, text = str(entry).partition("=")
-        if not sign:
-            if run.lenient:
+        key, separator, text = str(entry).partition("=")
+        if not separator:
+            if expander.lenient:
                 return value
             raise BadKey(path, f"invalid value {entry}, expected key=value")
         mapping[key] = text
     return mapping
 
 
-def _expand_depends_on(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_depends_on(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert `depends_on` to its long form, with default `condition` and `required`."""
     if isinstance(value, list):
         value = {name: {} for name in value}
@@ -86,50 +86,50 @@ def _expand_depends_on(value: Any, path: Path, run: Canonical) -> Any:
     return value
 
 
-def _expand_env_file(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_env_file(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert `env_file` to a list of mappings with `path` and `required`."""
     env_files = []
     for entry in [value] if isinstance(value, str | dict) else value or ():
-        long = {"path": entry} if isinstance(entry, str) else entry
-        long.setdefault("required", True)
-        env_files.append(long)
+        long_form = {"path": entry} if isinstance(entry, str) else entry
+        long_form.setdefault("required", True)
+        env_files.append(long_form)
     return env_files
 
 
-def _expand_gpus(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_gpus(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert `gpus` to its long form; a string requests all GPUs."""
-    return [{"count": "all"}] if isinstance(value, str) else run.below(value, path)
+    return [{"count": "all"}] if isinstance(value, str) else expander.expand(value, path)
 
 
-def _expand_volume(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_volume(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert a volume mount's short syntax to the long one."""
     if not isinstance(value, str):
         return value
     try:
         volume = parse_volume(value)
     except BadVolume as error:
-        if run.lenient:
+        if expander.lenient:
             return value
-        raise BadKey(path, error.message, whole=True) from error
+        raise BadKey(path, error.message, omit_path=True) from error
     volume["target"] = posixpath.normpath(volume["target"])
     return volume
 
 
-def _expand_device(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_device(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert a device's `source[:target[:permissions]]` to a mapping."""
     if not isinstance(value, str):
         return value
     parts = value.split(":")
-    if len(parts) > 3 and not run.lenient:
+    if len(parts) > 3 and not expander.lenient:
         problem = f"confusing device mapping, please use long syntax: {value}"
-        raise BadKey(path, problem, whole=True)
+        raise BadKey(path, problem, omit_path=True)
     source = parts[0] if len(parts) <= 3 else ""
     target = parts[1] if 2 <= len(parts) <= 3 else ""
     permissions = parts[2] if len(parts) == 3 else "rwm"
     return {"source": source, "target": target or source, "permissions": permissions}
 
 
-def _expand_ports(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_ports(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert ports to the long syntax, with one entry for each port of a range."""
     expanded: list[Any] = []
     for index, entry in enumerate(value or ()):
@@ -139,52 +139,52 @@ def _expand_ports(value: Any, path: Path, run: Canonical) -> Any:
         try:
             ports = parse_ports(format_scalar(entry))
         except BadPort as error:
-            if run.lenient:
+            if expander.lenient:
                 return value
-            raise BadKey((*path, str(index)), error.message, whole=True) from error
+            raise BadKey((*path, str(index)), error.message, omit_path=True) from error
         expanded += ports
-        run.port_count += len(ports)
-        if run.port_count > MAX_PORTS:
+        expander.port_count += len(ports)
+        if expander.port_count > MAX_PORTS:
             problem = f"more than {MAX_PORTS} ports are published: use `network_mode: host`"
             raise BadKey((*path, str(index)), problem)
     return expanded
 
 
-def _expand_ssh(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_ssh(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Convert a list of `id=path` ssh entries to a mapping; only "default" may be bare."""
     if not isinstance(value, list):
         return value
     ssh_keys: dict[str, Any] = {}
     for entry in value:
-        key, sign, place = str(entry).partition("=")
-        if not sign and key != "default":
-            raise BadKey(path, f'invalid ssh key "{entry}"', whole=True)
-        ssh_keys[key] = place if sign else None
+        key, separator, key_file = str(entry).partition("=")
+        if not separator and key != "default":
+            raise BadKey(path, f'invalid ssh key "{entry}"', omit_path=True)
+        ssh_keys[key] = key_file if separator else None
     return ssh_keys
 
 
-def _expand_external(value: Any, path: Path, run: Canonical) -> Any:
+def _expand_external(value: Any, path: KeyPath, expander: LongSyntaxExpander) -> Any:
     """Turn the old `external: {name: x}` into `external: true` with `name: x`."""
     if not isinstance(value, dict):
         return value
-    run.below(value, path)
+    expander.expand(value, path)
     old = value.get("external")
     if isinstance(old, dict):
         value["external"] = True
         if "name" in old:
-            where = ".".join(path)
-            run.warnings.append(
-                f"{where}: external.name is deprecated. Please set name and external: true"
+            location = ".".join(path)
+            expander.warnings.append(
+                f"{location}: external.name is deprecated. Please set name and external: true"
             )
             if value.setdefault("name", old["name"]) != old["name"]:
                 raise BadKey(path, "name and external.name conflict; only use name")
     return value
 
 
-_STEPS: PathRules[Step] = PathRules(
+_EXPANSION_STEPS: PathRules[ExpansionStep] = PathRules(
     {
-        "services.*.build": _wrap_text("context"),
-        "services.*.build.secrets.*": _wrap_text("source"),
+        "services.*.build": _make_wrap_step("context"),
+        "services.*.build.secrets.*": _make_wrap_step("source"),
         "services.*.build.provenance": _expand_text,
         "services.*.build.sbom": _expand_text,
         "services.*.build.additional_contexts": _expand_key_values,
@@ -192,29 +192,29 @@ _STEPS: PathRules[Step] = PathRules(
         "services.*.depends_on": _expand_depends_on,
         "services.*.env_file": _expand_env_file,
         "services.*.label_file": _expand_list,
-        "services.*.extends": _wrap_text("service"),
+        "services.*.extends": _make_wrap_step("service"),
         "services.*.gpus": _expand_gpus,
         "services.*.networks": _expand_keys,
         "services.*.models": _expand_keys,
         "services.*.volumes.*": _expand_volume,
         "services.*.dns": _expand_list,
         "services.*.devices.*": _expand_device,
-        "services.*.secrets.*": _wrap_text("source"),
-        "services.*.configs.*": _wrap_text("source"),
+        "services.*.secrets.*": _make_wrap_step("source"),
+        "services.*.configs.*": _make_wrap_step("source"),
         "services.*.ports": _expand_ports,
-        "services.*.triggers.schedule.*": _wrap_text("cron"),
+        "services.*.triggers.schedule.*": _make_wrap_step("cron"),
         "services.*.develop.watch.*.ignore": _expand_list,
         "services.*.develop.watch.*.include": _expand_list,
         "volumes.*": _expand_external,
         "networks.*": _expand_external,
         "secrets.*": _expand_external,
         "configs.*": _expand_external,
-        "include.*": _wrap_text("path"),
+        "include.*": _make_wrap_step("path"),
     }
 )
 
 
-def drop_empty(tree: dict[str, Any]) -> None:
+def drop_empty_dns(tree: dict[str, Any]) -> None:
     """Remove the empty entries of `dns`, which come from variables that aren't set."""
     services = tree.get("services")
     for service in services.values() if isinstance(services, dict) else ():
@@ -230,7 +230,7 @@ def set_defaults(tree: Any) -> None:
             value.setdefault(name, default)
 
 
-def _choose_count(request: dict[str, Any]) -> dict[str, str]:
+def _get_default_count(request: dict[str, Any]) -> dict[str, str]:
     return {} if "device_ids" in request else {"count": "all"}
 
 
@@ -239,8 +239,8 @@ _DEFAULTS: PathRules[Callable[[dict[str, Any]], dict[str, str]]] = PathRules(
         "services.*.build": lambda _: {"context": "."},
         "services.*.secrets.*": lambda secret: {"target": f"/run/secrets/{secret.get('source')}"},
         "services.*.ports.*": lambda _: {"protocol": "tcp", "mode": "ingress"},
-        "services.*.deploy.resources.reservations.devices.*": _choose_count,
-        "services.*.gpus.*": _choose_count,
+        "services.*.deploy.resources.reservations.devices.*": _get_default_count,
+        "services.*.gpus.*": _get_default_count,
     }
 )
 

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from sampan.compose.load.template import (
     BadInterpolation,
     Lookup,
-    Report,
+    MessageCallback,
     RequiredVariableMissing,
     substitute,
 )
@@ -25,12 +25,12 @@ from sampan.lib.text.latepattern import compile_late
 _EXPORT = compile_late(r"export[ \t\v\f\r]+")
 _ESCAPE = compile_late(r'\\(?:[abcfnrtv$"\\]|0\d{0,3})')
 _CONTROLS = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
-_ESCAPED = {**_CONTROLS, '"': '"', "\\": "\\", "$": "$$"}
-_IGNORED = compile_late(r"(?:\s+|#[^\n]*)*")
+_ESCAPE_VALUES = {**_CONTROLS, '"': '"', "\\": "\\", "$": "$$"}
+_BLANKS_AND_COMMENTS = compile_late(r"(?:\s+|#[^\n]*)*")
 _NAME = compile_late(r"[\w.\[\] \t\v\f\r\x85\xa0-]*")
 _SPACES = compile_late(r"[ \t\v\f\r\x85\xa0]*")
-_REST = compile_late(r"[^\n]*")
-_PAIR = compile_late(r"\\(.)", re.DOTALL)
+_REST_OF_LINE = compile_late(r"[^\n]*")
+_ESCAPED_CHAR = compile_late(r"\\(.)", re.DOTALL)
 _QUOTED = {mark: compile_late(rf"{mark}(?:[^{mark}\\]|\\.)*{mark}", re.DOTALL) for mark in "'\""}
 
 
@@ -39,28 +39,28 @@ class BadLine(InvalidArgument):
         super().__init__(f"line {line}: {problem}")
 
 
-def read(
+def parse_env_file(
     text: str,
     file: str,
     values: dict[str, str],
     lookup: Lookup = lambda _name: None,
     *,
-    form: str = "",
-    unset: Report | None = None,
+    file_format: str = "",
+    on_unset: MessageCallback | None = None,
 ) -> None:
     """Add an env file's variables to `values`. Raises InvalidArgument.
 
     Later lines see earlier ones, and `lookup` wins over them. `on_unset` is called with each
     unknown variable.
     """
-    if form not in {"", ".env", "raw"}:
-        raise InvalidArgument(f'unsupported env_file format "{form}"')
+    if file_format not in {"", ".env", "raw"}:
+        raise InvalidArgument(f'unsupported env_file format "{file_format}"')
     text = text.removeprefix("\ufeff")
     try:
-        if form == "raw":
+        if file_format == "raw":
             _parse_raw(text, values, lookup)
         else:
-            _Parser(text, values, lookup, unset).parse()
+            _Parser(text, values, lookup, on_unset).parse()
     except (BadLine, BadInterpolation, RequiredVariableMissing) as error:
         raise InvalidArgument(f"failed to read {file}: {error.message}") from error
 
@@ -71,29 +71,29 @@ def _parse_raw(text: str, values: dict[str, str], lookup: Lookup) -> None:
         stripped = line.lstrip()
         if not stripped or stripped.startswith("#"):
             continue
-        name, sign, value = stripped.partition("=")
+        name, separator, value = stripped.partition("=")
         if not name:
             raise BadLine(number, f"no variable name on line '{stripped}'")
         if any(c in " \t" for c in name):
             raise BadLine(number, f"variable '{name}' contains whitespaces")
-        if (resolved := value if sign else lookup(name)) is not None:
+        if (resolved := value if separator else lookup(name)) is not None:
             values[name] = resolved
 
 
 class _Parser:
     def __init__(
-        self, text: str, values: dict[str, str], lookup: Lookup, unset: Report | None
+        self, text: str, values: dict[str, str], lookup: Lookup, on_unset: MessageCallback | None
     ) -> None:
         self._text = text
-        self._at = 0
+        self._position = 0
         self._values = values
         self._lookup = lookup
-        self._unset = unset
+        self._on_unset = on_unset
 
     @property
-    def _line(self) -> int:
+    def _line_number(self) -> int:
         """Return the number of the line at the current position."""
-        return self._text.count("\n", 0, self._at) + 1
+        return self._text.count("\n", 0, self._position) + 1
 
     def _look_up(self, name: str) -> str | None:
         """Return a variable's value from the outer lookup, or else from earlier lines."""
@@ -102,63 +102,67 @@ class _Parser:
 
     def parse(self) -> None:
         """Parse all assignments of the `.env` text into the parser's values."""
-        self._take(_IGNORED)
-        while self._at < len(self._text):
-            self._take(_EXPORT)
+        self._consume(_BLANKS_AND_COMMENTS)
+        while self._position < len(self._text):
+            self._consume(_EXPORT)
             name, is_bare = self._read_name()
             value = self._lookup(name) if is_bare else self._read_value()
             if value is not None:
                 self._values[name] = value
-            self._take(_IGNORED)
+            self._consume(_BLANKS_AND_COMMENTS)
 
-    def _take(self, pattern: re.Pattern[str]) -> str:
+    def _consume(self, pattern: re.Pattern[str]) -> str:
         """Consume and return what the pattern matches at the current position, if anything."""
-        match = pattern.match(self._text, self._at)
-        self._at = match.end() if match else self._at
+        match = pattern.match(self._text, self._position)
+        self._position = match.end() if match else self._position
         return match[0] if match else ""
 
     def _read_name(self) -> tuple[str, bool]:
         """Read a variable's name; return it, and whether it stands alone, without a value."""
-        start = self._at
-        name = self._take(_NAME).rstrip()
-        sign = self._text[self._at : self._at + 1]
-        if sign not in "=:\n":
+        start = self._position
+        name = self._consume(_NAME).rstrip()
+        separator = self._text[self._position : self._position + 1]
+        if separator not in "=:\n":
             line = self._text[start:].partition("\n")[0]
-            raise BadLine(self._line, f'unexpected character "{sign}" in variable name "{line}"')
+            raise BadLine(
+                self._line_number, f'unexpected character "{separator}" in variable name "{line}"'
+            )
         if " " in name:
-            raise BadLine(self._line, "key cannot contain a space")
-        self._at += len(sign)
-        return name, sign in {"", "\n"}
+            raise BadLine(self._line_number, "key cannot contain a space")
+        self._position += len(separator)
+        return name, separator in {"", "\n"}
 
     def _read_value(self) -> str:
         """Consume a `.env` value, quoted or not, and return it with variables expanded."""
-        self._take(_SPACES)
-        quote = self._text[self._at : self._at + 1]
+        self._consume(_SPACES)
+        quote = self._text[self._position : self._position + 1]
         if quote not in _QUOTED:
-            value = self._take(_REST).split(" #", 1)[0].rstrip()
-            return substitute(value, self._look_up, self._unset)
-        quoted = self._take(_QUOTED[quote])
+            value = self._consume(_REST_OF_LINE).split(" #", 1)[0].rstrip()
+            return substitute(value, self._look_up, self._on_unset)
+        quoted = self._consume(_QUOTED[quote])
         if not quoted:
-            raise BadLine(self._line, f"unterminated quoted value {self._take(_REST)}")
-        value = _PAIR.sub(lambda pair: quote if pair[1] == quote else pair[0], quoted[1:-1])
+            raise BadLine(
+                self._line_number, f"unterminated quoted value {self._consume(_REST_OF_LINE)}"
+            )
+        value = _ESCAPED_CHAR.sub(lambda pair: quote if pair[1] == quote else pair[0], quoted[1:-1])
         if quote == "'":
             return value
-        return substitute(_ESCAPE.sub(_unescape, value), self._look_up, self._unset)
+        return substitute(_ESCAPE.sub(_unescape, value), self._look_up, self._on_unset)
 
 
 def _unescape(match: re.Match[str]) -> str:
-    sign = match[0][1:]
-    if sign.startswith("0"):
-        digits = sign[1:]
-        good = len(digits) == 3 and all(d in "01234567" for d in digits)
-        return chr(int(digits, 8)) if good else match[0]
-    return _ESCAPED.get(sign, match[0])
+    escape = match[0][1:]
+    if escape.startswith("0"):
+        digits = escape[1:]
+        is_octal = len(digits) == 3 and all(d in "01234567" for d in digits)
+        return chr(int(digits, 8)) if is_octal else match[0]
+    return _ESCAPE_VALUES.get(escape, match[0])
 
 
 def chain_lookup(*sources: Mapping[str, str]) -> Lookup:
     """Return a lookup that takes a name from the first source that has it."""
 
-    def look(name: str) -> str | None:
+    def lookup(name: str) -> str | None:
         return next((source[name] for source in sources if name in source), None)
 
-    return look
+    return lookup

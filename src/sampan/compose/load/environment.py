@@ -8,8 +8,8 @@ from pathlib import Path
 
 from sampan.compose.load import dotenv
 from sampan.compose.load.failures import BadKey, FileMissing
-from sampan.compose.load.template import Lookup, Report, format_unset_warning
-from sampan.compose.load.text import read_variables_text
+from sampan.compose.load.template import Lookup, MessageCallback, format_unset_warning
+from sampan.compose.load.text import decode_env_text
 from sampan.compose.model.attributes import EnvFile
 from sampan.compose.model.model import ComposeService
 from sampan.errors import InvalidArgument
@@ -29,27 +29,29 @@ def read_env_files(files: Sequence[str], environment: Mapping[str, str]) -> dict
             raise FileMissing(f"couldn't find env file: {file}")
         if path.is_dir():
             raise InvalidArgument(f"{file} is a directory")
-        dotenv.read(_read_text(path), file, variables, dotenv.chain_lookup(environment, variables))
+        dotenv.parse_env_file(
+            _read_text(path), file, variables, dotenv.chain_lookup(environment, variables)
+        )
     return variables
 
 
 def resolve_environment(
-    service: ComposeService, environment: Mapping[str, str], warn: Report
+    service: ComposeService, environment: Mapping[str, str], warn: MessageCallback
 ) -> ComposeService:
     """Return the service with its env files merged into `environment`. Raises BadKey."""
-    own = {
+    explicit = {
         name: environment.get(name) if value is None else value
         for name, value in service.environment.items()
     }
-    given = {name: value for name, value in own.items() if value is not None}
-    variables = dict(given)
+    explicit_values = {name: value for name, value in explicit.items() if value is not None}
+    variables = dict(explicit_values)
     for file in service.env_file:
         try:
-            _read_env_file(file, variables, dotenv.chain_lookup(environment, given), warn)
+            _read_env_file(file, variables, dotenv.chain_lookup(environment, explicit_values), warn)
         except FileMissing as error:
             key = ("services", service.name, "env_file")
-            raise BadKey(key, error.message, whole=True) from error
-    return replace(service, environment={**variables, **own}, env_file=())
+            raise BadKey(key, error.message, omit_path=True) from error
+    return replace(service, environment={**variables, **explicit}, env_file=())
 
 
 def list_interpreted_variables(
@@ -65,20 +67,22 @@ def list_interpreted_variables(
     return sorted(name for name, value in values.items() if raw.environment.get(name) != value)
 
 
-def _read_env_file(file: EnvFile, variables: dict[str, str], lookup: Lookup, warn: Report) -> None:
+def _read_env_file(
+    file: EnvFile, variables: dict[str, str], lookup: Lookup, warn: MessageCallback
+) -> None:
     """Add a file's entries to `variables`. Raises FileMissing if a required file is missing."""
     path = Path(file.path)
     if not path.exists():
         if file.required:
             raise FileMissing(_format_missing("env", file.path))
         return
-    dotenv.read(
+    dotenv.parse_env_file(
         _read_text(path),
         file.path,
         variables,
         lookup,
-        form=file.format,
-        unset=lambda name: warn(format_unset_warning(name)),
+        file_format=file.format,
+        on_unset=lambda name: warn(format_unset_warning(name)),
     )
 
 
@@ -93,10 +97,10 @@ def resolve_labels(service: ComposeService, *, discard: bool) -> ComposeService:
         path = Path(file)
         if not path.exists():
             key = ("services", service.name, "label_file")
-            raise BadKey(key, _format_missing("label", file), whole=True)
+            raise BadKey(key, _format_missing("label", file), omit_path=True)
         values: dict[str, str] = {}
         texts[file] = _read_text(path)
-        dotenv.read(texts[file], file, values, dotenv.chain_lookup(labels))
+        dotenv.parse_env_file(texts[file], file, values, dotenv.chain_lookup(labels))
         labels.update(values)
     labels.update(service.labels)
     for file, text in texts.items():
@@ -105,7 +109,9 @@ def resolve_labels(service: ComposeService, *, discard: bool) -> ComposeService:
     return replace(service, labels=labels, label_file=files)
 
 
-def warn_of_empty_label_files(service: ComposeService, files: Sequence[str], warn: Report) -> None:
+def warn_of_empty_label_files(
+    service: ComposeService, files: Sequence[str], warn: MessageCallback
+) -> None:
     """Warn if a site without authentication has an empty label file.
 
     A failed `domains password >FILE` leaves such a file behind.
@@ -130,4 +136,4 @@ def _read_text(path: Path) -> str:
         content = path.read_bytes()
     except OSError as error:
         raise InvalidArgument(f"failed to read {path}: {error}") from error
-    return read_variables_text(content, str(path))
+    return decode_env_text(content, str(path))

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from sampan.errors import InvalidArgument, NotFound
 
-Path = tuple[str, ...]
+KeyPath = tuple[str, ...]
 
 
 def join_path(path: Sequence[str]) -> str:
@@ -20,8 +20,8 @@ class ComposeError(InvalidArgument):
     """An error in a Compose file, at `file`, `line` (0: unknown) and the dotted `key` (or "")."""
 
     def __init__(self, message: str, *, file: str = "", line: int = 0, key: str = "") -> None:
-        where = f"line {line}" if file in message else f"{file}, line {line}"
-        super().__init__(f"{message} ({where})" if line else message)
+        location = f"line {line}" if file in message else f"{file}, line {line}"
+        super().__init__(f"{message} ({location})" if line else message)
         self.file = file
         self.line = line
         self.key = key
@@ -31,8 +31,8 @@ class BadSyntax(ComposeError):
     """Not YAML, or YAML that Compose files may not contain."""
 
     def __init__(self, file: str, line: int, problem: str, column: int = 0) -> None:
-        where = f"line {line}" + (f", column {column}" if column else "")
-        super().__init__(f"failed to parse {file}: yaml: {where}: {problem}", file=file)
+        location = f"line {line}" + (f", column {column}" if column else "")
+        super().__init__(f"failed to parse {file}: yaml: {location}: {problem}", file=file)
         self.line = line
 
 
@@ -42,12 +42,14 @@ class BadKey(ComposeError):
     The message is the path, `separator` and `problem`; with `omit_path`, it is only `problem`.
     """
 
-    def __init__(self, path: Path, problem: str, *, joint: str = ": ", whole: bool = False) -> None:
-        self.text = problem if whole or not path else f"{join_path(path)}{joint}{problem}"
+    def __init__(
+        self, path: KeyPath, problem: str, *, separator: str = ": ", omit_path: bool = False
+    ) -> None:
+        self.text = problem if omit_path or not path else f"{join_path(path)}{separator}{problem}"
         super().__init__(self.text, key=join_path(path))
         self.path = path
 
-    def located(self, file: str, line: int, prefix: str = "") -> ComposeError:
+    def with_location(self, file: str, line: int, prefix: str = "") -> ComposeError:
         """Return this error with its file and line."""
         return ComposeError(f"{prefix}{self.text}", file=file, line=line, key=self.key)
 

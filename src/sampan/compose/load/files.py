@@ -19,12 +19,12 @@ OVERRIDE_FILES = (
     "docker-compose.override.yml",
     "docker-compose.override.yaml",
 )
-_REMOTE = ("https://", "http://", "git@", "git://", "ssh://", "oci://", "github.com/")
+_REMOTE_PREFIXES = ("https://", "http://", "git@", "git://", "ssh://", "oci://", "github.com/")
 
 
-def refuse_remote(path: str) -> None:
+def reject_remote(path: str) -> None:
     """Raise Unsupported if the path is a URL, or a Git or OCI reference."""
-    if path.startswith(_REMOTE):
+    if path.startswith(_REMOTE_PREFIXES):
         raise Unsupported(f"{path}: Compose files are read from local files only")
 
 
@@ -39,7 +39,7 @@ class ProjectFiles(LightRecord, frozen=True):
     read_env_files: tuple[str, ...]  # absolute paths, including default `.env` files
 
 
-class FileChoices(LightRecord, frozen=True, kw_only=True):
+class ProjectFileOptions(LightRecord, frozen=True, kw_only=True):
     """The options that say where a project's files are; `environment` is the process's own."""
 
     files: Sequence[str] = ()
@@ -58,8 +58,8 @@ class FileChoices(LightRecord, frozen=True, kw_only=True):
 
     def list_env_files(self) -> tuple[str, ...]:
         """Return the given env files, or else those that COMPOSE_ENV_FILES names."""
-        named = self.environment.get("COMPOSE_ENV_FILES", "").split(",")
-        return tuple(self.env_files) or tuple(filter(None, named))
+        from_environment = self.environment.get("COMPOSE_ENV_FILES", "").split(",")
+        return tuple(self.env_files) or tuple(filter(None, from_environment))
 
     def choose_directory(self, files: Sequence[str]) -> Path:
         """Return the project directory: the given one, the first file's, or the working one."""
@@ -80,63 +80,65 @@ class FileChoices(LightRecord, frozen=True, kw_only=True):
         return {**read_env_files(self.find_env_files(variables, files), variables), **variables}
 
 
-def find_project_files(given: FileChoices) -> ProjectFiles:
+def find_project_files(options: ProjectFileOptions) -> ProjectFiles:
     """Find a project's files and variables. Raises NotFound, Unsupported."""
-    for file in given.files:
-        refuse_remote(file)
-    paths = given.make_absolute(given.files)
+    for file in options.files:
+        reject_remote(file)
+    paths = options.make_absolute(options.files)
     warnings: list[str] = []
-    variables = {"PWD": str(given.base), **given.environment}
-    near_files = given.find_env_files(variables, paths)
-    variables = given.add_variables(variables, paths)
+    variables = {"PWD": str(options.base), **options.environment}
+    initial_env_files = options.find_env_files(variables, paths)
+    variables = options.add_variables(variables, paths)
     if not paths and "COMPOSE_FILE" in variables:
         separator = variables.get("COMPOSE_PATH_SEPARATOR") or ":"
-        paths = given.make_absolute(variables["COMPOSE_FILE"].split(separator))
-    paths = paths or _search(given.choose_directory(paths), warnings)
+        paths = options.make_absolute(variables["COMPOSE_FILE"].split(separator))
+    paths = paths or _find_default_files(options.choose_directory(paths), warnings)
     if not paths:
         raise NotFound("no configuration file provided: not found")
-    own_files = given.find_env_files(variables, paths)
-    variables = given.add_variables(variables, paths)
+    project_env_files = options.find_env_files(variables, paths)
+    variables = options.add_variables(variables, paths)
     for file in paths:
         if file != "-" and not Path(file).exists():
             raise FileMissing(f"open {file}: no such file or directory")
-    directory = given.choose_directory(paths)
-    read = (*near_files, *own_files)
-    return ProjectFiles(paths, directory, variables, given.list_env_files(), tuple(warnings), read)
+    directory = options.choose_directory(paths)
+    all_env_files = (*initial_env_files, *project_env_files)
+    return ProjectFiles(
+        paths, directory, variables, options.list_env_files(), tuple(warnings), all_env_files
+    )
 
 
-def _search(start: Path, warnings: list[str]) -> tuple[str, ...]:
+def _find_default_files(start: Path, warnings: list[str]) -> tuple[str, ...]:
     """Return the nearest Compose file in `start` or above it, with its override file.
 
     Appends to `warnings` if several files match. Returns () if there is no Compose file.
     """
-    for folder in (start, *start.parents):
-        main = _list_existing(folder, DEFAULT_FILES)
-        if not main:
+    for directory in (start, *start.parents):
+        main_files = _list_existing(directory, DEFAULT_FILES)
+        if not main_files:
             continue
-        over = _list_existing(folder, OVERRIDE_FILES)
-        for kind, files in (("config", main), ("override", over)):
+        overrides = _list_existing(directory, OVERRIDE_FILES)
+        for kind, files in (("config", main_files), ("override", overrides)):
             if len(files) > 1:
                 warnings.append(
                     f"Found multiple {kind} files with supported names: {', '.join(files)}"
                 )
                 warnings.append(f"Using {files[0]}")
-        return (main[0], *over[:1])
+        return (main_files[0], *overrides[:1])
     return ()
 
 
-def _list_existing(folder: Path, names: Sequence[str]) -> list[str]:
-    return [str(folder / name) for name in names if (folder / name).exists()]
+def _list_existing(directory: Path, names: Sequence[str]) -> list[str]:
+    return [str(directory / name) for name in names if (directory / name).exists()]
 
 
-def normalise_name(text: str) -> str:
+def normalise_project_name(text: str) -> str:
     """Reduce a text to a valid project name: lower-case letters, digits, `_` and `-`."""
     return re.sub(r"[^a-z0-9_-]", "", text.lower()).lstrip("_-")
 
 
-def check_name(name: str) -> str:
+def check_project_name(name: str) -> str:
     """Return a project name unchanged; raise InvalidArgument if it isn't valid."""
-    if normalise_name(name) != name:
+    if normalise_project_name(name) != name:
         raise InvalidArgument(
             f'invalid project name "{name}": must consist only of lowercase alphanumeric '
             "characters, hyphens, and underscores as well as start with a letter or number"

@@ -10,13 +10,13 @@ from typing import Any
 
 from sampan.compose.load.environment import read_env_files
 from sampan.compose.load.failures import BadKey, FileMissing
-from sampan.compose.load.files import refuse_remote
+from sampan.compose.load.files import reject_remote
 from sampan.lib.records import LightRecord
 
-_KINDS = ("services", "jobs", "volumes", "networks", "secrets", "configs", "models")
+_RESOURCE_KINDS = ("services", "jobs", "volumes", "networks", "secrets", "configs", "models")
 
 
-class Included(LightRecord, frozen=True):
+class IncludeEntry(LightRecord, frozen=True):
     """One entry of `include`: its files, their directory and their variables."""
 
     files: tuple[str, ...]
@@ -25,14 +25,14 @@ class Included(LightRecord, frozen=True):
     env_files: tuple[str, ...]
 
 
-LoadModel = Callable[[Included], dict[str, Any]]
+LoadModel = Callable[[IncludeEntry], dict[str, Any]]
 
 
 def apply_include(
     tree: dict[str, Any],
     directory: FilePath,
     environment: Mapping[str, str],
-    trail: tuple[str, ...],
+    chain: tuple[str, ...],
     load: LoadModel,
 ) -> None:
     """Replace the tree's `include` by the included objects; `chain` lists the including files."""
@@ -40,14 +40,14 @@ def apply_include(
     if entries is None:
         return
     if not isinstance(entries, list):
-        raise BadKey(("include",), "`include` must be a list", whole=True)
+        raise BadKey(("include",), "`include` must be a list", omit_path=True)
     for index, entry in enumerate(entries):
-        place = ("include", str(index))
-        included = _read_entry(entry, directory, environment, trail, place)
-        _add(load(included), tree, place)
+        key_path = ("include", str(index))
+        included = _read_entry(entry, directory, environment, chain, key_path)
+        _import_resources(load(included), tree, key_path)
 
 
-def _list_texts(value: Any) -> list[str]:
+def _to_string_list(value: Any) -> list[str]:
     """Convert a string, a list or None to a list of strings."""
     return [value] if isinstance(value, str) else [str(entry) for entry in value or ()]
 
@@ -56,44 +56,50 @@ def _read_entry(
     entry: Any,
     directory: FilePath,
     environment: Mapping[str, str],
-    trail: tuple[str, ...],
-    place: tuple[str, ...],
-) -> Included:
+    chain: tuple[str, ...],
+    key_path: tuple[str, ...],
+) -> IncludeEntry:
     """Resolve an `include` entry to files, directory and environment. Raises BadKey."""
-    long = {"path": entry} if isinstance(entry, str) else entry
-    if not isinstance(long, dict) or not long.get("path"):
-        raise BadKey(place, "missing property 'path'", joint=" ")
-    paths = _list_texts(long["path"])
+    long_form = {"path": entry} if isinstance(entry, str) else entry
+    if not isinstance(long_form, dict) or not long_form.get("path"):
+        raise BadKey(key_path, "missing property 'path'", separator=" ")
+    paths = _to_string_list(long_form["path"])
     for path in paths:
-        refuse_remote(path)
+        reject_remote(path)
     files = [str(directory / path) for path in paths]
-    if files[0] in trail:
-        steps = "\n include ".join([*trail[1:], files[0]])
-        raise BadKey(place, f"include cycle detected:\n{trail[0]}\n include {steps}", whole=True)
-    own = directory / long["project_directory"] if long.get("project_directory") else None
-    home = own or FilePath(files[0]).parent
-    env_files = [str(directory / text) for text in _list_texts(long.get("env_file"))]
-    if not env_files and (home / ".env").is_file():
-        env_files = [str(home / ".env")]
+    if files[0] in chain:
+        includes = "\n include ".join([*chain[1:], files[0]])
+        raise BadKey(
+            key_path, f"include cycle detected:\n{chain[0]}\n include {includes}", omit_path=True
+        )
+    explicit_dir = (
+        directory / long_form["project_directory"] if long_form.get("project_directory") else None
+    )
+    project_dir = explicit_dir or FilePath(files[0]).parent
+    env_files = [str(directory / text) for text in _to_string_list(long_form.get("env_file"))]
+    if not env_files and (project_dir / ".env").is_file():
+        env_files = [str(project_dir / ".env")]
     for path in files:
         if not FilePath(path).is_file():
-            raise BadKey(place, f"open {path}: no such file or directory", whole=True)
+            raise BadKey(key_path, f"open {path}: no such file or directory", omit_path=True)
     try:
         added = read_env_files(env_files, environment)
     except FileMissing as error:
-        raise BadKey(place, error.message, whole=True) from error
-    return Included(tuple(files), home, {**added, **environment}, tuple(env_files))
+        raise BadKey(key_path, error.message, omit_path=True) from error
+    return IncludeEntry(tuple(files), project_dir, {**added, **environment}, tuple(env_files))
 
 
-def _add(source: dict[str, Any], target: dict[str, Any], place: tuple[str, ...]) -> None:
+def _import_resources(
+    source: dict[str, Any], target: dict[str, Any], key_path: tuple[str, ...]
+) -> None:
     """Add an included tree's objects to `target`. Raises BadKey if both define one differently."""
-    for kind in _KINDS:
+    for kind in _RESOURCE_KINDS:
         resources = source.get(kind)
         if not resources:
             continue
-        own = target.get(kind) or {}
+        existing = target.get(kind) or {}
         for name, value in resources.items():
-            if name in own and own[name] != value:
-                raise BadKey((kind, name), "conflicts with imported resource", joint=" ")
-            own[name] = value
-        target[kind] = own
+            if name in existing and existing[name] != value:
+                raise BadKey((kind, name), "conflicts with imported resource", separator=" ")
+            existing[name] = value
+        target[kind] = existing

@@ -7,12 +7,12 @@ boolean, so that `replicas: ${N}` passes schema validation.
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, Path, join_path
+from sampan.compose.load.failures import BadKey, KeyPath, join_path
 from sampan.compose.load.rules import PathRules, list_children
 from sampan.compose.load.template import (
     BadInterpolation,
     Lookup,
-    Report,
+    MessageCallback,
     RequiredVariableMissing,
     VariableReference,
     format_unset_warning,
@@ -20,14 +20,14 @@ from sampan.compose.load.template import (
     substitute,
 )
 
-_YES = {"y", "yes", "on", "true"}
-_NO = {"n", "no", "off", "false"}
+_TRUE_WORDS = {"y", "yes", "on", "true"}
+_FALSE_WORDS = {"n", "no", "off", "false"}
 
 
 def to_bool(text: str) -> bool:
-    if text.lower() in _YES:
+    if text.lower() in _TRUE_WORDS:
         return True
-    if text.lower() in _NO:
+    if text.lower() in _FALSE_WORDS:
         return False
     raise ValueError(f"invalid boolean: {text}")
 
@@ -59,7 +59,7 @@ _CASTS: PathRules[Callable[[str], Any]] = PathRules(
 )
 
 
-def interpolate(tree: Any, lookup: Lookup, warn: Report, path: Path = ()) -> Any:
+def interpolate(tree: Any, lookup: Lookup, warn: MessageCallback, path: KeyPath = ()) -> Any:
     """Return a copy of `tree` with its variables replaced. Raises BadKey."""
     if isinstance(tree, dict):
         return {k: interpolate(v, lookup, warn, (*path, k)) for k, v in tree.items()}
@@ -74,30 +74,28 @@ def interpolate(tree: Any, lookup: Lookup, warn: Report, path: Path = ()) -> Any
             path,
             f"invalid interpolation format for {join_path(path)}.\n"
             f"You may need to escape any $ with another $.\n{error.text}",
-            whole=True,
+            omit_path=True,
         ) from error
     except RequiredVariableMissing as error:
         problem = f"error while interpolating {join_path(path)}: {error.message}"
-        raise BadKey(path, problem, whole=True) from error
+        raise BadKey(path, problem, omit_path=True) from error
     return _cast(text, path, warn)
 
 
-def _cast(text: str, path: Path, warn: Report) -> Any:
+def _cast(text: str, path: KeyPath, warn: MessageCallback) -> Any:
     """Convert text to the number or boolean that the key at `path` holds, if any. Raises BadKey."""
     cast = _CASTS.find(path)
     if cast is None:
         return text
-    if cast is to_bool and text.lower() in (_YES | _NO) - {"true", "false"}:
-        better = "true" if text.lower() in _YES else "false"
-        warn(f'"{text}" for boolean is not supported by YAML 1.2, please use `{better}`')
+    if cast is to_bool and text.lower() in (_TRUE_WORDS | _FALSE_WORDS) - {"true", "false"}:
+        canonical = "true" if text.lower() in _TRUE_WORDS else "false"
+        warn(f'"{text}" for boolean is not supported by YAML 1.2, please use `{canonical}`')
     try:
         return cast(text)
     except ValueError as error:
-        why = str(error) if cast is to_bool else f'"{text}": invalid syntax'
-        problem = (
-            f"error while interpolating {join_path(path)}: failed to cast to expected type: {why}"
-        )
-        raise BadKey(path, problem, whole=True) from error
+        reason = str(error) if cast is to_bool else f'"{text}": invalid syntax'
+        problem = f"error while interpolating {join_path(path)}: failed to cast to expected type: {reason}"
+        raise BadKey(path, problem, omit_path=True) from error
 
 
 def list_variables(tree: Any) -> Iterator[VariableReference]:

@@ -21,11 +21,11 @@ from sampan.compose.load.environment import (
 )
 from sampan.compose.load.failures import BadKey, BadSyntax, ComposeError
 from sampan.compose.load.files import (
-    FileChoices,
+    ProjectFileOptions,
     ProjectFiles,
-    check_name,
+    check_project_name,
     find_project_files,
-    normalise_name,
+    normalise_project_name,
 )
 from sampan.compose.load.normalise import normalise
 from sampan.compose.load.selection import (
@@ -35,7 +35,7 @@ from sampan.compose.load.selection import (
     select_services,
 )
 from sampan.compose.load.template import substitute
-from sampan.compose.load.trees import Notes, TreeLoader, TreeOptions
+from sampan.compose.load.trees import LoadDiagnostics, TreeLoader, TreeOptions
 from sampan.compose.model.label_checks import list_label_warnings
 from sampan.compose.model.model import (
     ComposeNetwork,
@@ -48,7 +48,7 @@ from sampan.compose.model.model import (
 from sampan.errors import InvalidArgument
 from sampan.lib.records import LightRecord, replace
 
-_KINDS: tuple[tuple[str, type], ...] = (
+_RESOURCE_TYPES: tuple[tuple[str, type], ...] = (
     ("networks", ComposeNetwork),
     ("volumes", ComposeVolume),
     ("secrets", FileObject),
@@ -57,7 +57,7 @@ _KINDS: tuple[tuple[str, type], ...] = (
 )
 
 
-class LoadOptions(FileChoices, frozen=True, kw_only=True):
+class LoadOptions(ProjectFileOptions, frozen=True, kw_only=True):
     """Options for loading a project; empty options get Docker Compose's defaults.
 
     `environment` is the process's own and is read for COMPOSE_FILE, COMPOSE_PROJECT_NAME,
@@ -87,7 +87,7 @@ class LoadedTree(LightRecord, frozen=True):
     name: str
     places: ProjectFiles
     environment: dict[str, str]
-    notes: Notes
+    notes: LoadDiagnostics
 
 
 def load_project(options: LoadOptions) -> Project:
@@ -109,7 +109,7 @@ def load_project(options: LoadOptions) -> Project:
             project = drop_unused_resources(project)
         services = _resolve_service_files(project, options, loaded.notes)
     except BadKey as error:
-        raise loaded.notes.located(error) from error
+        raise loaded.notes.locate_error(error) from error
     return replace(
         project,
         services={name: service for name, service in services.items() if service.triggers is None},
@@ -126,39 +126,45 @@ def load_project(options: LoadOptions) -> Project:
     )
 
 
-def _list_source_files(project: Project, service: ComposeService, notes: Notes) -> tuple[str, ...]:
+def _list_source_files(
+    project: Project, service: ComposeService, diagnostics: LoadDiagnostics
+) -> tuple[str, ...]:
     """Return the absolute paths of the files from which a service's containers are made."""
-    paths = {*notes.files, *service.label_file}
+    paths = {*diagnostics.files, *service.label_file}
     paths.update(file.path for file in service.env_file if Path(file.path).is_file())
-    for known, references in (
+    for declared, references in (
         (project.secrets, service.secrets),
         (project.configs, service.configs),
     ):
-        paths.update(known[use.source].file for use in references if use.source in known)
+        paths.update(
+            declared[reference.source].file
+            for reference in references
+            if reference.source in declared
+        )
     return tuple(sorted({os.path.normpath(path) for path in paths if path.startswith("/")}))
 
 
 def load_tree(options: LoadOptions) -> LoadedTree:
     """Load the files into one canonical tree, which may still contain variables."""
-    places = find_project_files(options)
-    notes = Notes()
-    notes.files.update(places.read_env_files)
-    for warning in places.warnings:
-        notes.warn(warning)
+    project_files = find_project_files(options)
+    diagnostics = LoadDiagnostics()
+    diagnostics.files.update(project_files.read_env_files)
+    for warning in project_files.warnings:
+        diagnostics.warn(warning)
     settings = TreeOptions(
         interpolate=options.interpolate,
         resolve_paths=options.resolve_paths,
         stdin=options.stdin or "",
-        home=places.environment.get("HOME", ""),
+        home=project_files.environment.get("HOME", ""),
     )
-    loader = TreeLoader(settings, notes)
-    name = _choose_name(options, places, loader)
+    loader = TreeLoader(settings, diagnostics)
+    name = _choose_name(options, project_files, loader)
     # Without interpolation, the tree must not depend on the environment at all.
-    known = places.environment if options.interpolate else {}
-    environment = {**known, "COMPOSE_PROJECT_NAME": name}
-    tree = loader.load(places.files, places.directory, environment)
+    variables = project_files.environment if options.interpolate else {}
+    environment = {**variables, "COMPOSE_PROJECT_NAME": name}
+    tree = loader.load(project_files.files, project_files.directory, environment)
     if not tree:
-        raise ComposeError("empty compose file", file=places.files[0])
+        raise ComposeError("empty compose file", file=project_files.files[0])
     if not name:
         raise InvalidArgument(
             "project name must not be empty",
@@ -168,26 +174,28 @@ def load_tree(options: LoadOptions) -> LoadedTree:
         try:
             normalise(tree, name, environment)
         except BadKey as error:
-            raise notes.located(error) from error
-    return LoadedTree(tree, name, places, environment, notes)
+            raise diagnostics.locate_error(error) from error
+    return LoadedTree(tree, name, project_files, environment, diagnostics)
 
 
-def _choose_name(options: LoadOptions, places: ProjectFiles, loader: TreeLoader) -> str:
+def _choose_name(options: LoadOptions, project_files: ProjectFiles, loader: TreeLoader) -> str:
     """Choose the project's name: from the option, environment, files or directory."""
-    given = options.project_name or places.environment.get("COMPOSE_PROJECT_NAME", "")
-    if given:
-        return check_name(given)
+    explicit_name = options.project_name or project_files.environment.get(
+        "COMPOSE_PROJECT_NAME", ""
+    )
+    if explicit_name:
+        return check_project_name(explicit_name)
     project_name = ""
-    for file in places.files:
+    for file in project_files.files:
         try:
-            for document in loader.documents(file):
+            for document in loader.get_documents(file):
                 if isinstance(document.tree, dict) and document.tree.get("name"):
                     project_name = str(document.tree["name"])
         except BadSyntax:
             break  # reported later, when the file is fully loaded
     if options.interpolate:
-        project_name = substitute(project_name, places.environment.get)
-    return normalise_name(project_name or places.directory.name)
+        project_name = substitute(project_name, project_files.environment.get)
+    return normalise_project_name(project_name or project_files.directory.name)
 
 
 def _list_profiles(options: LoadOptions, environment: Mapping[str, str]) -> list[str]:
@@ -202,18 +210,19 @@ def _decode_project(loaded: LoadedTree) -> Project:
     for kind in ("services", "jobs"):
         for name, service in sorted((tree.get(kind) or {}).items()):
             if name in services:
-                raise BadKey((kind, name), "has the name of a service", joint=" ")
+                raise BadKey((kind, name), "has the name of a service", separator=" ")
             services[name] = decode(ComposeService, service or {}, (kind, name), name=name)
-    parts: dict[str, Any] = {
+    resources: dict[str, Any] = {
         kind: {
             key: decode(record, value or {}, (kind, key))
             for key, value in sorted((tree.get(kind) or {}).items())
         }
-        for kind, record in _KINDS
+        for kind, record in _RESOURCE_TYPES
     }
     for kind in ("secrets", "configs"):
-        parts[kind] = {
-            key: _fill_content(resource, loaded, kind, key) for key, resource in parts[kind].items()
+        resources[kind] = {
+            key: _fill_content(resource, loaded, kind, key)
+            for key, resource in resources[kind].items()
         }
     return Project(
         name=loaded.name,
@@ -223,16 +232,18 @@ def _decode_project(loaded: LoadedTree) -> Project:
         environment=loaded.environment,
         services=services,
         extensions={key: value for key, value in tree.items() if key.startswith("x-")},
-        **parts,
+        **resources,
     )
 
 
-def _fill_content(part: FileObject, loaded: LoadedTree, kind: str, key: str) -> FileObject:
+def _fill_content(file_object: FileObject, loaded: LoadedTree, kind: str, key: str) -> FileObject:
     """Fill a secret's or config's content from the environment variable it names."""
-    if not part.environment:
-        return part
-    content = loaded.notes.contents.get((kind, key), loaded.environment.get(part.environment))
-    return part if content is None else replace(part, content=content)
+    if not file_object.environment:
+        return file_object
+    content = loaded.notes.contents.get(
+        (kind, key), loaded.environment.get(file_object.environment)
+    )
+    return file_object if content is None else replace(file_object, content=content)
 
 
 def _unify_replicas(project: Project) -> Project:
@@ -247,15 +258,15 @@ def _unify_replicas(project: Project) -> Project:
 
 
 def _resolve_service_files(
-    project: Project, options: LoadOptions, notes: Notes
+    project: Project, options: LoadOptions, diagnostics: LoadDiagnostics
 ) -> dict[str, ComposeService]:
     """Return the services with their label files and, if requested, env files merged in."""
     services = {}
     for name, service in project.services.items():
         label_files = service.label_file
         service = resolve_labels(service, discard=options.discard_label_files)
-        warn_of_empty_label_files(service, label_files, notes.warn)
+        warn_of_empty_label_files(service, label_files, diagnostics.warn)
         if options.resolve_environment:
-            service = resolve_environment(service, project.environment, notes.warn)
+            service = resolve_environment(service, project.environment, diagnostics.warn)
         services[name] = service
     return services

@@ -10,39 +10,39 @@ import copy
 from collections.abc import Callable, Hashable
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, Path
+from sampan.compose.load.failures import BadKey, KeyPath
 from sampan.compose.load.rules import PathRules, format_scalar, list_children
 from sampan.compose.model.volume_spec import BadVolume, parse_volume
 
-Merger = Callable[[Any, Any, Path], Any]
+Merger = Callable[[Any, Any, KeyPath], Any]
 
 
-def merge(base: dict[str, Any], over: dict[str, Any], path: Path = ()) -> dict[str, Any]:
+def merge(base: dict[str, Any], override: dict[str, Any], path: KeyPath = ()) -> dict[str, Any]:
     """Merge `override` into `base`, in place, and return `base`. Raises BadKey."""
-    for key, value in over.items():
-        here = (*path, key)
-        base[key] = _merge_value(base[key], value, here) if key in base else value
+    for key, value in override.items():
+        key_path = (*path, key)
+        base[key] = _merge_value(base[key], value, key_path) if key in base else value
     return base
 
 
-def _merge_value(base: Any, over: Any, path: Path) -> Any:
-    special = _SPECIAL.find(path)
-    if special is not None:
-        return special(base, over, path)
-    if over is None:
+def _merge_value(base: Any, override: Any, path: KeyPath) -> Any:
+    merger = _CUSTOM_MERGERS.find(path)
+    if merger is not None:
+        return merger(base, override, path)
+    if override is None:
         return base
-    if isinstance(base, dict) and isinstance(over, dict):
-        return merge(base, over, path)
-    if isinstance(base, list) and isinstance(over, list):
-        return base + over
+    if isinstance(base, dict) and isinstance(override, dict):
+        return merge(base, override, path)
+    if isinstance(base, list) and isinstance(override, list):
+        return base + override
     if isinstance(base, dict | list):
-        raise BadKey(path, f"cannot override {'.'.join(path)}", whole=True)
-    return over
+        raise BadKey(path, f"cannot override {'.'.join(path)}", omit_path=True)
+    return override
 
 
-def _replace(base: Any, over: Any, path: Path) -> Any:
+def _replace(base: Any, override: Any, path: KeyPath) -> Any:
     """Return the overriding value, as the merge rule that discards the base."""
-    return over
+    return override
 
 
 def _to_sequence(value: Any) -> list[Any]:
@@ -61,14 +61,14 @@ def _to_sequence(value: Any) -> list[Any]:
     return [value] if isinstance(value, str) else []
 
 
-def _merge_sequences(base: Any, over: Any, path: Path) -> Any:
-    return _to_sequence(base) + _to_sequence(over)
+def _merge_sequences(base: Any, override: Any, path: KeyPath) -> Any:
+    return _to_sequence(base) + _to_sequence(override)
 
 
-def _merge_hosts(base: Any, over: Any, path: Path) -> Any:
+def _merge_hosts(base: Any, override: Any, path: KeyPath) -> Any:
     """Concatenate two sets of extra hosts, skipping those that the base already has."""
     first = _to_sequence(base)
-    return first + [host for host in _to_sequence(over) if host not in first]
+    return first + [host for host in _to_sequence(override) if host not in first]
 
 
 def _to_mapping(value: Any, default: Any = None) -> dict[str, Any]:
@@ -80,51 +80,54 @@ def _to_mapping(value: Any, default: Any = None) -> dict[str, Any]:
     return {}
 
 
-def _merge_mappings(base: Any, over: Any, path: Path) -> Any:
-    return merge(_to_mapping(base), _to_mapping(over), path)
+def _merge_mappings(base: Any, override: Any, path: KeyPath) -> Any:
+    return merge(_to_mapping(base), _to_mapping(override), path)
 
 
-def _merge_dependencies(base: Any, over: Any, path: Path) -> Any:
+def _merge_dependencies(base: Any, override: Any, path: KeyPath) -> Any:
     default = {"condition": "service_started", "required": True}
-    return merge(_to_mapping(base, default), _to_mapping(over, default), path)
+    return merge(_to_mapping(base, default), _to_mapping(override, default), path)
 
 
-def _merge_build(base: Any, over: Any, path: Path) -> Any:
-    def long(value: Any) -> Any:
+def _merge_build(base: Any, override: Any, path: KeyPath) -> Any:
+    def to_long_form(value: Any) -> Any:
         return {"context": value} if isinstance(value, str) else value or {}
 
-    return merge(long(base), long(over), path)
+    return merge(to_long_form(base), to_long_form(override), path)
 
 
-def _merge_logging(base: Any, over: Any, path: Path) -> Any:
+def _merge_logging(base: Any, override: Any, path: KeyPath) -> Any:
     """Merge two `logging` sections, unless their drivers differ: then `override` wins."""
-    if not isinstance(base, dict) or not isinstance(over, dict):
-        return base if over is None else over
-    drivers = (base.get("driver"), over.get("driver"))
+    if not isinstance(base, dict) or not isinstance(override, dict):
+        return base if override is None else override
+    drivers = (base.get("driver"), override.get("driver"))
     if None in drivers or drivers[0] == drivers[1]:
-        return merge(base, over, path)
-    return over
+        return merge(base, override, path)
+    return override
 
 
-def _merge_ipam(base: Any, over: Any, path: Path) -> Any:
+def _merge_ipam(base: Any, override: Any, path: KeyPath) -> Any:
     """Merge two lists of address pools by their subnets."""
-    if not isinstance(base, list) or not isinstance(over, list):
+    if not isinstance(base, list) or not isinstance(override, list):
         raise BadKey(path, "unexpected type, expected a list")
     pools: list[dict[str, Any]] = []
 
-    def place(pool: dict[str, Any]) -> int | None:
+    def find_index(pool: dict[str, Any]) -> int | None:
         subnet = pool.get("subnet")
         return next(
             (i for i, existing in enumerate(pools) if existing.get("subnet") == subnet), None
         )
 
-    for first in map(_to_mapping, base):
-        for second in map(_to_mapping, over):
-            if second.get("subnet") != first.get("subnet") and place(second) is None:
-                pools.append(second)
+    for base_pool in map(_to_mapping, base):
+        for override_pool in map(_to_mapping, override):
+            if (
+                override_pool.get("subnet") != base_pool.get("subnet")
+                and find_index(override_pool) is None
+            ):
+                pools.append(override_pool)
                 continue
-            merged = merge(first, second, path)
-            index = place(merged)
+            merged = merge(base_pool, override_pool, path)
+            index = find_index(merged)
             if index is None:
                 pools.append(merged)
             else:
@@ -132,14 +135,14 @@ def _merge_ipam(base: Any, over: Any, path: Path) -> Any:
     return pools
 
 
-_SEQUENCES = (  # service keys: lists, or mappings that stand for lists of `key=value`
+_SEQUENCE_KEYS = (  # service keys: lists, or mappings that stand for lists of `key=value`
     *("annotations", "build.args", "build.additional_contexts", "build.labels", "deploy.labels"),
     *("dns", "dns_opt", "dns_search", "environment", "labels", "sysctls", "tmpfs"),
 )
-_REPLACED = ("command", "entrypoint", "healthcheck.test", "triggers.schedule", "ulimits.*")
-_SPECIAL: PathRules[Merger] = PathRules(
-    {f"services.*.{key}": _merge_sequences for key in _SEQUENCES}
-    | {f"services.*.{key}": _replace for key in _REPLACED}
+_REPLACED_KEYS = ("command", "entrypoint", "healthcheck.test", "triggers.schedule", "ulimits.*")
+_CUSTOM_MERGERS: PathRules[Merger] = PathRules(
+    {f"services.*.{key}": _merge_sequences for key in _SEQUENCE_KEYS}
+    | {f"services.*.{key}": _replace for key in _REPLACED_KEYS}
     | {
         "networks.*.ipam.config": _merge_ipam,
         "networks.*.labels": _merge_sequences,
@@ -158,40 +161,40 @@ _SPECIAL: PathRules[Merger] = PathRules(
 )
 
 
-def drop_redefined(tree: Any, path: Path = ()) -> Any:
+def drop_redefined(tree: Any, path: KeyPath = ()) -> Any:
     """Deduplicate lists in place: the last definition takes the position of the first."""
-    index, deeper = _UNIQUE.look(path)
+    identify, has_nested_rules = _IDENTITY_RULES.lookup(path)
     if isinstance(tree, dict):
-        for key, _, child in list_children(tree) if deeper else ():
+        for key, _, child in list_children(tree) if has_nested_rules else ():
             tree[key] = drop_redefined(child, (*path, key))
         return tree
-    index = index if isinstance(tree, list) else None
-    if index is None:
+    identify = identify if isinstance(tree, list) else None
+    if identify is None:
         return tree
     by_key: dict[Hashable, Any] = {}
     for number, entry in enumerate(tree):
-        by_key[index(entry, (*path, str(number)))] = entry
+        by_key[identify(entry, (*path, str(number)))] = entry
     return list(by_key.values())
 
 
-def _identify_by_name(entry: Any, path: Path) -> Hashable:
+def _identify_by_name(entry: Any, path: KeyPath) -> Hashable:
     """Return the name in a `name=value` entry, as its key for finding duplicates."""
     if not isinstance(entry, str):
         raise BadKey(path, f"unexpected type {type(entry).__name__}")
     return entry.partition("=")[0]
 
 
-def _identify_by_target(entry: Any, path: Path) -> Hashable:
+def _identify_by_target(entry: Any, path: KeyPath) -> Hashable:
     """Return a volume mount's target, as its key for finding duplicates."""
     if isinstance(entry, dict):
         return _get_target(entry, path, "volume")
     try:
         return str(parse_volume(entry)["target"]) if isinstance(entry, str) else ""
     except BadVolume as error:
-        raise BadKey(path, error.message, whole=True) from error
+        raise BadKey(path, error.message, omit_path=True) from error
 
 
-def _identify_by_device(entry: Any, path: Path) -> Hashable:
+def _identify_by_device(entry: Any, path: KeyPath) -> Hashable:
     """Return a device's path in the container, as its key for finding duplicates."""
     if isinstance(entry, dict):
         return _get_target(entry, path, "device")
@@ -199,25 +202,29 @@ def _identify_by_device(entry: Any, path: Path) -> Hashable:
     return str(parts[0] if len(parts) == 1 else parts[1])
 
 
-def _get_target(entry: dict[str, Any], path: Path, kind: str) -> str:
+def _get_target(entry: dict[str, Any], path: KeyPath, kind: str) -> str:
     if not isinstance(entry.get("target"), str):
-        raise BadKey(path, f"service {kind} {'.'.join(path)} is missing a mount target", whole=True)
+        raise BadKey(
+            path, f"service {kind} {'.'.join(path)} is missing a mount target", omit_path=True
+        )
     return str(entry["target"])
 
 
-def _identify_by_text(entry: Any, path: Path) -> Hashable:
+def _identify_by_text(entry: Any, path: KeyPath) -> Hashable:
     """Return an `expose` entry as text, as its key for finding duplicates."""
     if not isinstance(entry, str | int):
         raise BadKey(path, f"unsupported expose value {format_scalar(entry)}")
     return str(entry)
 
 
-def _identify_by_port(entry: Any, path: Path) -> Hashable:
+def _identify_by_port(entry: Any, path: KeyPath) -> Hashable:
     """Return a port's address, numbers and protocol, as its key for finding duplicates."""
     if not isinstance(entry, dict):
         return format_scalar(entry)
     if "target" not in entry:
-        raise BadKey(path, f"service ports {'.'.join(path)} is missing a target port", whole=True)
+        raise BadKey(
+            path, f"service ports {'.'.join(path)} is missing a target port", omit_path=True
+        )
     return (
         entry.get("host_ip", "0.0.0.0"),
         entry.get("published"),
@@ -226,38 +233,38 @@ def _identify_by_port(entry: Any, path: Path) -> Hashable:
     )
 
 
-def _make_mount_identifier(folder: str) -> Callable[[Any, Path], Hashable]:
-    """Return a function that gives a secret's or config's target, by default in `folder`."""
+def _make_mount_identifier(directory: str) -> Callable[[Any, KeyPath], Hashable]:
+    """Return a function that gives a secret's or config's target, by default in `directory`."""
 
-    def index(entry: Any, path: Path) -> Hashable:
+    def identify(entry: Any, path: KeyPath) -> Hashable:
         if isinstance(entry, str):
-            return f"{folder}/{entry}"
+            return f"{directory}/{entry}"
         if not isinstance(entry, dict):
             raise BadKey(path, f"unsupported value {format_scalar(entry)}")
-        return str(entry.get("target", f"{folder}/{entry.get('source')}"))
+        return str(entry.get("target", f"{directory}/{entry.get('source')}"))
 
-    return index
+    return identify
 
 
-def _identify_by_path(entry: Any, path: Path) -> Hashable:
+def _identify_by_path(entry: Any, path: KeyPath) -> Hashable:
     """Return an `env_file` entry's path, as its key for finding duplicates."""
     if isinstance(entry, dict):
         if "path" not in entry:
             raise BadKey(
-                path, f"environment path attribute {'.'.join(path)} is missing", whole=True
+                path, f"environment path attribute {'.'.join(path)} is missing", omit_path=True
             )
         return str(entry["path"])
     return entry if isinstance(entry, str) else ""
 
 
-_NAMED = (
-    *_SEQUENCES,
+_KEYS_UNIQUE_BY_NAME = (
+    *_SEQUENCE_KEYS,
     *("build.platform", "build.tags", "cap_add", "cap_drop", "links", "profiles"),
     *("networks.*.aliases", "networks.*.link_local_ips"),
 )
-_UNIQUE: PathRules[Callable[[Any, Path], Hashable]] = PathRules(
+_IDENTITY_RULES: PathRules[Callable[[Any, KeyPath], Hashable]] = PathRules(
     {"networks.*.labels": _identify_by_name, "networks.*.ipam.options": _identify_by_name}
-    | {f"services.*.{key}": _identify_by_name for key in _NAMED}
+    | {f"services.*.{key}": _identify_by_name for key in _KEYS_UNIQUE_BY_NAME}
     | {
         "services.*.devices": _identify_by_device,
         "services.*.configs": _make_mount_identifier(""),

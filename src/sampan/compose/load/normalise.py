@@ -8,19 +8,19 @@ from collections.abc import Mapping
 from typing import Any
 
 _NAMESPACES = ("network_mode", "ipc", "pid", "uts", "cgroup")
-_NAMED = ("networks", "volumes", "configs", "secrets")
+_NAMED_RESOURCE_KINDS = ("networks", "volumes", "configs", "secrets")
 
 
 def normalise(tree: dict[str, Any], name: str, environment: Mapping[str, str]) -> None:
     """Add a Compose tree's implied names, defaults and default network, in place."""
     tree["name"] = name
-    every = []
+    services = []
     for group in (tree.get("services") or {}, tree.get("jobs") or {}):
         for key, service in group.items():
             group[key] = service = {} if service is None else service
             _normalise_service(service, environment)
-            every.append(service)
-    _add_default_network(tree, every)
+            services.append(service)
+    _add_default_network(tree, services)
     _name_resources(tree, name)
 
 
@@ -51,10 +51,10 @@ def _normalise_service(service: dict[str, Any], environment: Mapping[str, str]) 
         if build.get("dockerfile") is None and build.get("dockerfile_inline") is None:
             build["dockerfile"] = "Dockerfile"
         if "args" in build:
-            build["args"] = fill_from_environment(build["args"], environment, keep=False)
+            build["args"] = fill_from_environment(build["args"], environment, keep_unset=False)
     if "environment" in service:
         service["environment"] = fill_from_environment(
-            service["environment"], environment, keep=True
+            service["environment"], environment, keep_unset=True
         )
     for mount in service.get("volumes") or ():
         if isinstance(mount, dict) and "target" in mount:
@@ -66,32 +66,32 @@ def _add_implied_dependencies(service: dict[str, Any]) -> None:
     """Add `depends_on` entries for links, shared namespaces and `volumes_from`."""
     dependencies: dict[str, Any] = service.get("depends_on") or {}
 
-    def need(name: str, *, restart: bool) -> None:
+    def add_dependency(name: str, *, restart: bool) -> None:
         dependencies.setdefault(
             name, {"condition": "service_started", "restart": restart, "required": True}
         )
 
     for link in service.get("links") or ():
         parts = link.split(":")
-        need(parts[0] if len(parts) == 2 else link, restart=True)
+        add_dependency(parts[0] if len(parts) == 2 else link, restart=True)
     for key in _NAMESPACES:
         value = service.get(key)
         if isinstance(value, str) and value.startswith("service:"):
-            need(value.removeprefix("service:"), restart=True)
+            add_dependency(value.removeprefix("service:"), restart=True)
     for source in service.get("volumes_from") or ():
         if not source.startswith("container:"):
-            need(source.split(":")[0], restart=False)
+            add_dependency(source.split(":")[0], restart=False)
     if dependencies:
         service["depends_on"] = dependencies
 
 
-def fill_from_environment(value: Any, environment: Mapping[str, str], *, keep: bool) -> Any:
+def fill_from_environment(value: Any, environment: Mapping[str, str], *, keep_unset: bool) -> Any:
     """Fill valueless entries from the environment; drop unset entries unless `keep_unset`."""
     if isinstance(value, dict):
         return {
             key: environment.get(key) if text is None else text
             for key, text in value.items()
-            if keep or text is not None or key in environment
+            if keep_unset or text is not None or key in environment
         }
     if not isinstance(value, list):
         return value
@@ -101,14 +101,14 @@ def fill_from_environment(value: Any, environment: Mapping[str, str], *, keep: b
             filled.append(entry)
         elif entry in environment:
             filled.append(f"{entry}={environment[entry]}")
-        elif keep:
+        elif keep_unset:
             filled.append(entry)
     return filled
 
 
 def _name_resources(tree: dict[str, Any], project: str) -> None:
     """Name each unnamed resource `PROJECT_KEY`, or `KEY` if it is external."""
-    for kind in _NAMED:
+    for kind in _NAMED_RESOURCE_KINDS:
         resources = tree.get(kind)
         for key, resource in resources.items() if isinstance(resources, dict) else ():
             resource = {} if resource is None else resource

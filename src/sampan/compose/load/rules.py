@@ -8,7 +8,7 @@ The rules for services also hold for jobs and `pre_start` hooks.
 from collections.abc import Iterator, Mapping
 from typing import Any, Generic, TypeVar
 
-from sampan.compose.load.failures import Path
+from sampan.compose.load.failures import KeyPath
 from sampan.lib.go.gofloat import format_float
 
 T = TypeVar("T")
@@ -34,28 +34,28 @@ class PathRules(Generic[T]):
         if services := self._root.below.get("services"):
             self._root.below["jobs"] = services.below["*"].below["pre_start"] = services
 
-    def find(self, path: Path) -> T | None:
+    def find(self, path: KeyPath) -> T | None:
         """Return the rule whose pattern matches this path of keys, or None."""
-        return self.look(path)[0]
+        return self.lookup(path)[0]
 
-    def walk(self, value: Any, path: Path = ()) -> Iterator[tuple[T, Any, Any, Path]]:
+    def walk(self, value: Any, path: KeyPath = ()) -> Iterator[tuple[T, Any, Any, KeyPath]]:
         """Yield (rule, parent, key, path) for each matching node, without descending into it."""
         for key, text, child in list_children(value):
-            rule, deeper = self.look((*path, text))
+            rule, has_nested_rules = self.lookup((*path, text))
             if rule is not None:
                 yield rule, value, key, (*path, text)
-            elif deeper:
+            elif has_nested_rules:
                 yield from self.walk(child, (*path, text))
 
-    def look(self, path: Path) -> tuple[T | None, bool]:
+    def lookup(self, path: KeyPath) -> tuple[T | None, bool]:
         """Return the rule at a path, or None, and whether there are rules below it."""
         node = self._root
         for key in path:
-            below = node.below
-            rule = below.get(key) or below.get("*")
-            if rule is None:
+            children = node.below
+            child = children.get(key) or children.get("*")
+            if child is None:
                 return None, False
-            node = rule
+            node = child
         return node.rule, bool(node.below)
 
 

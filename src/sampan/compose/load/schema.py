@@ -16,22 +16,22 @@ from functools import cache
 from pathlib import Path as FilePath
 from typing import Any
 
-from sampan.compose.load.failures import BadKey, Path
+from sampan.compose.load.failures import BadKey, KeyPath
 from sampan.compose.load.rules import format_scalar
 from sampan.compose.model.scalars import BadDuration, Duration
 from sampan.lib.jsontext import decode
 
-_DATA = FilePath(__file__).parent / "data"
-COMPOSE = "compose-spec.json"
-STACK = "stack-config_schema_v3.13.json"
+_DATA_DIR = FilePath(__file__).parent / "data"
+COMPOSE_SCHEMA = "compose-spec.json"
+STACK_SCHEMA = "stack-config_schema_v3.13.json"
 _NOT_FOR_JOBS = (
     *("deploy", "scale", "restart", "post_start", "pre_start", "pre_stop", "container_name"),
     *("attach", "develop", "extends", "provider", "links", "external_links"),
 )
 NOT_FOR_HOOKS = (*_NOT_FOR_JOBS, "build", "depends_on", "healthcheck", "ports", "expose")
 
-Fault = tuple[Path, str, int]  # path, message, specificity
-_TYPES: dict[str, Callable[[Any], bool]] = {
+SchemaViolation = tuple[KeyPath, str, int]  # path, message, specificity
+_TYPE_CHECKS: dict[str, Callable[[Any], bool]] = {
     "object": lambda value: isinstance(value, dict),
     "array": lambda value: isinstance(value, list),
     "string": lambda value: isinstance(value, str),
@@ -48,8 +48,8 @@ _PORT = re.compile(r"^\d+(-\d+)?(/[a-zA-Z]+)?$")
 
 @cache
 def load_schema(name: str) -> dict[str, Any]:
-    schema: dict[str, Any] = decode((_DATA / name).read_bytes())
-    if name == COMPOSE:
+    schema: dict[str, Any] = decode((_DATA_DIR / name).read_bytes())
+    if name == COMPOSE_SCHEMA:
         _add_newer_keys(schema)
     return schema
 
@@ -61,45 +61,45 @@ def _add_newer_keys(schema: dict[str, Any]) -> None:
         return {**schema["$defs"]["service"], "properties": properties, "required": required}
 
     text = {"type": "string"}
-    switch = {"type": ["boolean", "string"]}
+    boolean = {"type": ["boolean", "string"]}
     keys = schema["$defs"]["service"]["properties"]
     keys["umask"] = {"type": ["integer", "string", "null"]}
     (attachment,) = keys["networks"]["oneOf"][1]["patternProperties"].values()
-    attachment["oneOf"][0]["properties"]["use_service_name_alias"] = switch
+    attachment["oneOf"][0]["properties"]["use_service_name_alias"] = boolean
     hook = {key: rule for key, rule in keys.items() if key not in NOT_FOR_HOOKS}
-    schema["$defs"]["pre_start_hook"] = mapping(hook | {"per_replica": switch})
+    schema["$defs"]["pre_start_hook"] = mapping(hook | {"per_replica": boolean})
     choices = {"concurrency": ["forbid", "queue"], "missed_fires": ["one", "skip"]}
-    when = {"cron": text, "timezone": text} | {
+    schedule_keys = {"cron": text, "timezone": text} | {
         key: {"enum": choice} for key, choice in choices.items()
     }
-    schedule = {"type": "array", "items": {"oneOf": [text, mapping(when, "cron")]}}
+    schedule = {"type": "array", "items": {"oneOf": [text, mapping(schedule_keys, "cron")]}}
     job = {key: rule for key, rule in keys.items() if key not in _NOT_FOR_JOBS}
-    job["triggers"] = mapping({"manual": switch, "schedule": schedule})
+    job["triggers"] = mapping({"manual": boolean, "schedule": schedule})
     services = schema["properties"]["services"]
     names = dict.fromkeys(services["patternProperties"], mapping(job, "triggers"))
     schema["properties"]["jobs"] = {**services, "patternProperties": names}
 
 
-def check(tree: Any, name: str = COMPOSE, *, duplicates: bool = False) -> bool:
+def validate(tree: Any, name: str = COMPOSE_SCHEMA, *, allow_duplicates: bool = False) -> bool:
     """Validate a tree against a schema; raise BadKey for the most specific violation.
 
     `allow_duplicates` allows equal items in lists; the result says whether there were any.
     """
-    worst: Fault | None = None
-    walk = _Walk(load_schema(name), duplicates)
-    for fault in walk.faults(load_schema(name), tree, ()):
-        if worst is None or fault[2] > worst[2]:
-            worst = fault
-    if worst is not None:
-        raise BadKey(worst[0], worst[1], joint=" ")
-    return walk.forgiven
+    most_specific: SchemaViolation | None = None
+    validator = _Validator(load_schema(name), allow_duplicates)
+    for violation in validator.iter_violations(load_schema(name), tree, ()):
+        if most_specific is None or violation[2] > most_specific[2]:
+            most_specific = violation
+    if most_specific is not None:
+        raise BadKey(most_specific[0], most_specific[1], separator=" ")
+    return validator.has_duplicates
 
 
-class _Walk:
-    def __init__(self, root: dict[str, Any], duplicates: bool) -> None:
+class _Validator:
+    def __init__(self, root: dict[str, Any], allow_duplicates: bool) -> None:
         self._root = root
-        self._duplicates = duplicates
-        self.forgiven = False
+        self._allows_duplicates = allow_duplicates
+        self.has_duplicates = False
 
     def _resolve(self, schema: dict[str, Any]) -> dict[str, Any]:
         """Follow a JSON schema's `$ref` chain to the schema that it names."""
@@ -110,13 +110,15 @@ class _Walk:
             schema = target
         return schema
 
-    def faults(self, schema: dict[str, Any], value: Any, path: Path) -> Iterator[Fault]:
+    def iter_violations(
+        self, schema: dict[str, Any], value: Any, path: KeyPath
+    ) -> Iterator[SchemaViolation]:
         """Yield the path, message and specificity of each way in which `value` breaks `schema`."""
         schema = self._resolve(schema)
-        wanted = schema.get("type")
-        if wanted is not None:
-            kinds = [wanted] if isinstance(wanted, str) else wanted
-            if not any(_TYPES[kind](value) for kind in kinds):
+        expected = schema.get("type")
+        if expected is not None:
+            kinds = [expected] if isinstance(expected, str) else expected
+            if not any(_TYPE_CHECKS[kind](value) for kind in kinds):
                 yield path, f"must be a {_format_types(kinds)}", len(path)
                 return
         yield from _check_scalar(schema, value, path)
@@ -127,8 +129,8 @@ class _Walk:
         yield from self._check_alternatives(schema, value, path)
 
     def _check_mapping(
-        self, schema: dict[str, Any], value: dict[str, Any], path: Path
-    ) -> Iterator[Fault]:
+        self, schema: dict[str, Any], value: dict[str, Any], path: KeyPath
+    ) -> Iterator[SchemaViolation]:
         """Yield a mapping's schema violations: missing, invalid and unknown properties."""
         missing = [f"'{key}'" for key in schema.get("required", ()) if key not in value]
         if missing:
@@ -136,53 +138,55 @@ class _Walk:
             yield path, f"missing {noun} {', '.join(missing)}", len(path)
         properties = schema.get("properties", {})
         patterns = schema.get("patternProperties", {})
-        others = schema.get("additionalProperties", True)
+        additional = schema.get("additionalProperties", True)
         extra = []
         for key, item in value.items():
-            known = False
+            is_known = False
             if key in properties:
-                known = True
-                yield from self.faults(properties[key], item, (*path, key))
-            for pattern, below in patterns.items():
+                is_known = True
+                yield from self.iter_violations(properties[key], item, (*path, key))
+            for pattern, subschema in patterns.items():
                 if re.search(pattern, key):
-                    known = True
-                    yield from self.faults(below, item, (*path, key))
-            if known or others is True:
+                    is_known = True
+                    yield from self.iter_violations(subschema, item, (*path, key))
+            if is_known or additional is True:
                 continue
-            if others is False:
+            if additional is False:
                 extra.append(key)
             else:
-                yield from self.faults(others, item, (*path, key))
+                yield from self.iter_violations(additional, item, (*path, key))
         if extra:
             names = ", ".join(f"'{key}'" for key in extra)
             yield path, f"additional properties {names} not allowed", len(path) + 1
 
-    def _check_list(self, schema: dict[str, Any], value: list[Any], path: Path) -> Iterator[Fault]:
+    def _check_list(
+        self, schema: dict[str, Any], value: list[Any], path: KeyPath
+    ) -> Iterator[SchemaViolation]:
         """Yield a list's schema violations: invalid items and forbidden duplicates."""
         items = schema.get("items")
         if items:
             for index, item in enumerate(value):
-                yield from self.faults(items, item, (*path, str(index)))
+                yield from self.iter_violations(items, item, (*path, str(index)))
         if schema.get("uniqueItems") and (equal := _find_equal_items(value)):
-            if self._duplicates:
-                self.forgiven = True
+            if self._allows_duplicates:
+                self.has_duplicates = True
             else:
                 yield path, f"items at {equal[0]} and {equal[1]} are equal", len(path)
 
     def _check_alternatives(
-        self, schema: dict[str, Any], value: Any, path: Path
-    ) -> Iterator[Fault]:
+        self, schema: dict[str, Any], value: Any, path: KeyPath
+    ) -> Iterator[SchemaViolation]:
         """Yield a value's violations of the schema's `oneOf` and `anyOf`."""
         for keyword in ("oneOf", "anyOf"):
             branches = schema.get(keyword)
             if not branches:
                 continue
-            branch_errors = [list(self.faults(branch, value, path)) for branch in branches]
-            good = sum(not faults for faults in branch_errors)
-            if not good:
-                for faults in branch_errors:
-                    yield from faults
-            elif keyword == "oneOf" and good > 1:
+            branch_errors = [list(self.iter_violations(branch, value, path)) for branch in branches]
+            match_count = sum(not violations for violations in branch_errors)
+            if not match_count:
+                for violations in branch_errors:
+                    yield from violations
+            elif keyword == "oneOf" and match_count > 1:
                 yield path, "oneOf failed, more than one schema matched", len(path)
 
 
@@ -200,7 +204,7 @@ def _find_equal_items(items: list[Any]) -> tuple[int, int] | None:
     return None
 
 
-def _check_scalar(schema: dict[str, Any], value: Any, path: Path) -> Iterator[Fault]:
+def _check_scalar(schema: dict[str, Any], value: Any, path: KeyPath) -> Iterator[SchemaViolation]:
     """Yield a value's violations of the schema's enum, pattern, format and bounds."""
     depth = len(path)
     if "enum" in schema and value not in schema["enum"]:
@@ -213,7 +217,7 @@ def _check_scalar(schema: dict[str, Any], value: Any, path: Path) -> Iterator[Fa
         problem = _check_format(schema.get("format", ""), value)
         if problem:
             yield path, problem, depth
-    if _TYPES["number"](value):
+    if _TYPE_CHECKS["number"](value):
         low = schema.get("minimum")
         high = schema.get("maximum")
         if low is not None and value < low:
@@ -226,7 +230,7 @@ def _check_format(kind: str, value: str) -> str:
     """Return why a string isn't of the schema format `kind`, or "" if it is."""
     if kind == "duration":
         try:
-            Duration.read(value)
+            Duration.parse(value)
         except BadDuration as error:
             return f"'{value}' is not valid duration: {error.message}"
     if kind == "expose" and not _PORT.match(value):

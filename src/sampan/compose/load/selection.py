@@ -21,27 +21,29 @@ def apply_profiles(project: Project, profiles: Iterable[str]) -> Project:
     """Enable the services without profiles and those with one of these (`*`: all)."""
     active = tuple(profiles)
 
-    def on(service: ComposeService) -> bool:
+    def is_enabled(service: ComposeService) -> bool:
         return not service.profiles or "*" in active or bool(set(active) & set(service.profiles))
 
-    every = project.all_services()
+    services = project.get_all_services()
     return replace(
         project,
-        services={name: service for name, service in every.items() if on(service)},
-        disabled_services={name: service for name, service in every.items() if not on(service)},
+        services={name: service for name, service in services.items() if is_enabled(service)},
+        disabled_services={
+            name: service for name, service in services.items() if not is_enabled(service)
+        },
         profiles=active,
     )
 
 
 def enable_services(project: Project, names: Sequence[str]) -> Project:
     """Return the project with the profiles of the named services turned on."""
-    more = [
+    added_profiles = [
         profile
         for name in names
         if name not in project.services and name in project.disabled_services
         for profile in project.disabled_services[name].profiles
     ]
-    return apply_profiles(project, (*project.profiles, *more)) if names else project
+    return apply_profiles(project, (*project.profiles, *added_profiles)) if names else project
 
 
 def select_services(
@@ -53,7 +55,7 @@ def select_services(
     """
     if not names:
         return project
-    chosen: set[str] = set()
+    selected: set[str] = set()
     for name in names:
         matching = [
             service_name for service_name in project.services if fnmatchcase(service_name, name)
@@ -61,27 +63,33 @@ def select_services(
         if not matching:
             raise NoSuchService(name)
         for match in matching:
-            _collect(project, match, chosen, dependencies=dependencies)
+            _collect(project, match, selected, dependencies=dependencies)
     enabled = {}
     for name, service in project.services.items():
-        if name in chosen:
-            needed = {other: how for other, how in service.depends_on.items() if other in chosen}
+        if name in selected:
+            needed = {
+                other: dependency
+                for other, dependency in service.depends_on.items()
+                if other in selected
+            }
             enabled[name] = replace(service, depends_on=needed)
-    rest = {name: service for name, service in project.services.items() if name not in chosen}
+    deselected = {
+        name: service for name, service in project.services.items() if name not in selected
+    }
     return replace(
-        project, services=enabled, disabled_services={**project.disabled_services, **rest}
+        project, services=enabled, disabled_services={**project.disabled_services, **deselected}
     )
 
 
-def _collect(project: Project, name: str, chosen: set[str], *, dependencies: bool) -> None:
+def _collect(project: Project, name: str, selected: set[str], *, dependencies: bool) -> None:
     """Add a service's name to `selected`, and recursively those of its dependencies."""
-    if name in chosen:
+    if name in selected:
         return
-    chosen.add(name)
-    for other, how in project.services[name].depends_on.items() if dependencies else ():
+    selected.add(name)
+    for other, dependency in project.services[name].depends_on.items() if dependencies else ():
         if other in project.services:
-            _collect(project, other, chosen, dependencies=True)
-        elif how.required:
+            _collect(project, other, selected, dependencies=True)
+        elif dependency.required:
             raise NoSuchService(other)
 
 
@@ -103,8 +111,8 @@ def drop_unused_resources(project: Project) -> Project:
         "configs": {config.source for service in services for config in service.configs},
         "models": {key for service in services for key in service.models},
     }
-    kept = {
+    retained = {
         kind: {key: resource for key, resource in getattr(project, kind).items() if key in keys}
         for kind, keys in used.items()
     }
-    return replace(project, **kept)
+    return replace(project, **retained)

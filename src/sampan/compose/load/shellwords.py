@@ -23,38 +23,38 @@ def split(text: str) -> tuple[str, ...]:
     started = False
     escaped = False
     quote = ""  # the character that closes the current group: " ' ` or )
-    for sign in text:
+    for char in text:
         if escaped:
-            current = current + _CONTROLS.get(sign, sign)
+            current = current + _CONTROLS.get(char, char)
             started = True
             escaped = False
-        elif sign == "\\" and quote != "'":
+        elif char == "\\" and quote != "'":
             escaped = True
         elif quote:
-            if sign == quote:
+            if char == quote:
                 quote = ""
                 started = True
-                current += sign if sign in "`)" else ""
+                current += char if char in "`)" else ""
             else:
-                current += sign
-        elif sign in _SPACES:
+                current += char
+        elif char in _SPACES:
             if started:
                 words.append(current)
             current = ""
             started = False
-        elif sign in "'\"`":
-            quote = sign
-            current += sign if sign == "`" else ""
-        elif sign == "(" and current.endswith("$"):
+        elif char in "'\"`":
+            quote = char
+            current += char if char == "`" else ""
+        elif char == "(" and current.endswith("$"):
             quote = ")"
-            current += sign
-        elif sign in "()":
+            current += char
+        elif char in "()":
             raise BadCommandLine(text)
-        elif sign in ";&|<>":
-            started = started and not (sign == ">" and current[:1].isdecimal())
+        elif char in ";&|<>":
+            started = started and not (char == ">" and current[:1].isdecimal())
             break
         else:
-            current = current + sign
+            current = current + char
             started = True
     if quote or escaped:
         raise BadCommandLine(text)

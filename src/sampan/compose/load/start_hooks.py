@@ -9,7 +9,7 @@ from sampan.compose.model.model import ComposeService
 from sampan.lib.records import replace
 
 _NOT_INHERITED = (*NOT_FOR_HOOKS, "volumes", "volumes_from", "mac_address")
-_REPLACED = ("command", "entrypoint")
+_REPLACED_KEYS = ("command", "entrypoint")
 
 
 def list_hook_containers(service: ComposeService) -> list[ComposeService]:
@@ -26,14 +26,16 @@ def list_hook_containers(service: ComposeService) -> list[ComposeService]:
     for index, hook in enumerate(service.pre_start):
         keys = {key: value for key, value in hook.written.items() if key != "per_replica"}
         path = ("services", service.name, "pre_start", str(index))
-        own = decode(ComposeService, keys, path, name=service.name)
-        known = keys.keys() & set(own.__fields__)
-        changes = {key: _merge(key, getattr(base, key), getattr(own, key)) for key in known}
+        hook_service = decode(ComposeService, keys, path, name=service.name)
+        set_fields = keys.keys() & set(hook_service.__fields__)
+        changes = {
+            key: _merge(key, getattr(base, key), getattr(hook_service, key)) for key in set_fields
+        }
         containers.append(replace(base, **changes))
     return containers
 
 
-def _merge(key: str, base: Any, over: Any) -> Any:
+def _merge(key: str, base: Any, override: Any) -> Any:
     if isinstance(base, Mapping):
-        return {**base, **over}
-    return (*base, *over) if isinstance(base, tuple) and key not in _REPLACED else over
+        return {**base, **override}
+    return (*base, *override) if isinstance(base, tuple) and key not in _REPLACED_KEYS else override

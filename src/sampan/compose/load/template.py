@@ -12,7 +12,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.records import LightRecord
 
 Lookup = Callable[[str], str | None]
-Report = Callable[[str], None]
+MessageCallback = Callable[[str], None]
 
 _NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*")
 _OPERATORS = (":-", ":?", ":+", "-", "?", "+")
@@ -31,8 +31,8 @@ class BadInterpolation(InvalidArgument):
 
 class RequiredVariableMissing(InvalidArgument):
     def __init__(self, name: str, reason: str) -> None:
-        why = f": {reason}" if reason else ""
-        super().__init__(f"required variable {name} is missing a value{why}")
+        suffix = f": {reason}" if reason else ""
+        super().__init__(f"required variable {name} is missing a value{suffix}")
         self.name = name
 
 
@@ -55,11 +55,11 @@ def parse(text: str) -> Iterator[str | VariableReference]:
             return
         if text[start:dollar]:
             yield text[start:dollar]
-        follower = text[dollar + 1 : dollar + 2]
-        if follower == "$":
+        next_char = text[dollar + 1 : dollar + 2]
+        if next_char == "$":
             yield "$"
             start = dollar + 2
-        elif follower == "{":
+        elif next_char == "{":
             end = _find_closing_brace(text, dollar + 1)
             if end < 0:
                 raise BadInterpolation(text)
@@ -86,21 +86,23 @@ def _find_closing_brace(text: str, brace: int) -> int:
     return -1
 
 
-def _parse_braced(inner: str, whole: str) -> VariableReference:
+def _parse_braced(inner: str, template: str) -> VariableReference:
     """Parse the inside of `${...}` to name, operator and argument; errors show `template`."""
     name = _NAME.match(inner)
     if name is None:
-        raise BadInterpolation(whole)
+        raise BadInterpolation(template)
     rest = inner[name.end() :]
     if not rest:
         return VariableReference(name[0])
     for operator in _OPERATORS:
         if rest.startswith(operator):
             return VariableReference(name[0], operator, rest[len(operator) :])
-    raise BadInterpolation(whole)
+    raise BadInterpolation(template)
 
 
-def substitute(text: str, lookup: Lookup, unset: Report | None = None, depth: int = 0) -> str:
+def substitute(
+    text: str, lookup: Lookup, on_unset: MessageCallback | None = None, depth: int = 0
+) -> str:
     """Interpolate `text`, calling `on_unset` for each variable with no value and no default.
 
     Raises BadInterpolation for invalid syntax, and RequiredVariableMissing if a `?` check fails.
@@ -110,30 +112,30 @@ def substitute(text: str, lookup: Lookup, unset: Report | None = None, depth: in
     if depth > MAX_DEPTH:
         raise BadInterpolation(text)
     return "".join(
-        piece if isinstance(piece, str) else _evaluate(piece, lookup, unset, depth)
-        for piece in parse(text)
+        part if isinstance(part, str) else _evaluate(part, lookup, on_unset, depth)
+        for part in parse(text)
     )
 
 
 def _evaluate(
-    reference: VariableReference, lookup: Lookup, unset: Report | None, depth: int
+    reference: VariableReference, lookup: Lookup, on_unset: MessageCallback | None, depth: int
 ) -> str:
     """Return a variable reference's value, applying its `-`, `+` or `?` operator."""
     value = lookup(reference.name)
     operator = reference.operator
     if not operator:
-        if value is None and unset is not None:
-            unset(reference.name)
+        if value is None and on_unset is not None:
+            on_unset(reference.name)
         return value or ""
-    there = value is not None and (value != "" or ":" not in operator)
-    argument = substitute(reference.argument, lookup, unset, depth + 1)
+    is_set = value is not None and (value != "" or ":" not in operator)
+    argument = substitute(reference.argument, lookup, on_unset, depth + 1)
     match operator[-1]:
         case "-":
-            return value or "" if there else argument
+            return value or "" if is_set else argument
         case "+":
-            return argument if there else value or ""
+            return argument if is_set else value or ""
         case _:
-            if not there:
+            if not is_set:
                 raise RequiredVariableMissing(reference.name, argument)
             return value or ""
 
@@ -143,11 +145,11 @@ def list_references(text: str) -> Iterator[VariableReference]:
     if "$" not in text:
         return
     try:
-        pieces = list(parse(text))
+        parts = list(parse(text))
     except BadInterpolation:
         return
-    for piece in pieces:
-        if isinstance(piece, VariableReference):
-            yield piece
-            if piece.operator[-1:] in {"-", "+"}:
-                yield from list_references(piece.argument)
+    for part in parts:
+        if isinstance(part, VariableReference):
+            yield part
+            if part.operator[-1:] in {"-", "+"}:
+                yield from list_references(part.argument)

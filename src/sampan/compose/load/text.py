@@ -12,7 +12,7 @@ from sampan.lib.text.textfile import NotText, decode_text
 _UTF_16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
-def read_yaml_text(content: bytes, file: str) -> str:
+def decode_yaml_text(content: bytes, file: str) -> str:
     """Decode a Compose file's bytes. Raises InvalidArgument with file and line."""
     try:
         return decode_text(content)
@@ -20,7 +20,7 @@ def read_yaml_text(content: bytes, file: str) -> str:
         raise InvalidArgument(f"{file}: {error}") from error
 
 
-def read_variables_text(content: bytes, file: str) -> str:
+def decode_env_text(content: bytes, file: str) -> str:
     """Decode an env file's bytes, with all line ends as newlines. Raises InvalidArgument."""
     try:
         text = decode_text(content)

@@ -12,25 +12,25 @@ from pathlib import Path as FilePath
 from typing import Any
 
 from sampan.compose.load import schema
-from sampan.compose.load.canonical import Canonical, drop_empty, set_defaults
+from sampan.compose.load.canonical import LongSyntaxExpander, drop_empty_dns, set_defaults
 from sampan.compose.load.checks import check_tree
-from sampan.compose.load.extends import Base, apply_extends, reset
+from sampan.compose.load.extends import ServicesFile, apply_extends, apply_resets
 from sampan.compose.load.failures import BadKey, ComposeError, FileMissing
-from sampan.compose.load.files import refuse_remote
-from sampan.compose.load.include import Included, apply_include
+from sampan.compose.load.files import reject_remote
+from sampan.compose.load.include import IncludeEntry, apply_include
 from sampan.compose.load.interpolate import interpolate
 from sampan.compose.load.merge import drop_redefined, merge
 from sampan.compose.load.paths import PathResolver
-from sampan.compose.load.text import read_yaml_text
+from sampan.compose.load.text import decode_yaml_text
 from sampan.compose.load.yamltree import YamlDocument, read_documents
 from sampan.errors import InvalidArgument
 from sampan.lib.records import LightRecord
 
-_MOST_HINTS = 5
+_MAX_HINTS = 5
 MAX_FILE_BYTES = 16 * 2**20
 
 
-class Notes:
+class LoadDiagnostics:
     """The documents read so far and their warnings, each once, in order."""
 
     def __init__(self) -> None:
@@ -44,7 +44,7 @@ class Notes:
     def warnings(self) -> tuple[str, ...]:
         return tuple(self._warnings)
 
-    def add(self, document: YamlDocument) -> None:
+    def add_document(self, document: YamlDocument) -> None:
         """Remember a loaded document, so that errors can be traced to its lines."""
         self._documents.append(document)
 
@@ -52,17 +52,17 @@ class Notes:
         """Record a warning, unless the same text is recorded already."""
         self._warnings.setdefault(text)
 
-    def located(self, error: BadKey, prefix: str = "", file: str = "") -> ComposeError:
+    def locate_error(self, error: BadKey, prefix: str = "", file: str = "") -> ComposeError:
         """Return the error with its file and line, from the last document that matches best.
 
         The first few warnings become its hint, because a variable that isn't set is often the
         cause.
         """
         located_error = self._locate(error, prefix, file)
-        shown = self.warnings[:_MOST_HINTS]
-        more = len(self._warnings) - len(shown)
+        hints = self.warnings[:_MAX_HINTS]
+        omitted = len(self._warnings) - len(hints)
         located_error.hint = "\n".join(
-            (*shown, *([f"... and {more} more warnings"] if more else ()))
+            (*hints, *([f"... and {omitted} more warnings"] if omitted else ()))
         )
         return located_error
 
@@ -71,10 +71,10 @@ class Notes:
         for length in range(len(error.path), 0, -1):
             start = error.path[:length]
             for document in reversed(self._documents):
-                if start in document.marks and file in ("", document.file):
-                    return error.located(document.file, document.marks[start], prefix)
+                if start in document.lines_by_path and file in ("", document.file):
+                    return error.with_location(document.file, document.lines_by_path[start], prefix)
         last = self._documents[-1].file if self._documents else ""
-        return error.located(file or last, 0, prefix)
+        return error.with_location(file or last, 0, prefix)
 
 
 class TreeOptions(LightRecord, frozen=True, kw_only=True):
@@ -85,11 +85,11 @@ class TreeOptions(LightRecord, frozen=True, kw_only=True):
 
 
 class TreeLoader:
-    def __init__(self, options: TreeOptions, notes: Notes) -> None:
+    def __init__(self, options: TreeOptions, diagnostics: LoadDiagnostics) -> None:
         self._options = options
-        self._notes = notes
-        self._bases: dict[str, Base] = {}
-        self._read: dict[str, list[YamlDocument]] = {}
+        self._diagnostics = diagnostics
+        self._bases: dict[str, ServicesFile] = {}
+        self._documents_by_file: dict[str, list[YamlDocument]] = {}
         self._root = ""
 
     def load(
@@ -97,7 +97,7 @@ class TreeLoader:
         files: tuple[str, ...],
         directory: FilePath,
         environment: Mapping[str, str],
-        trail: tuple[str, ...] = (),
+        chain: tuple[str, ...] = (),
     ) -> dict[str, Any]:
         """Load and merge the files. `chain` lists the files that include them.
 
@@ -106,18 +106,18 @@ class TreeLoader:
         self._root = self._root or str(directory)
         tree: dict[str, Any] = {}
         for file in files:
-            for document in self._note_documents(file):
+            for document in self._register_documents(file):
                 try:
-                    tree = self._add(tree, document, directory, environment, trail)
+                    tree = self._merge_document(tree, document, directory, environment, chain)
                 except BadKey as error:
-                    raise self._notes.located(error) from error
+                    raise self._diagnostics.locate_error(error) from error
         try:
             set_defaults(tree)
             check_tree(tree)
-            if trail or self._options.resolve_paths:
+            if chain or self._options.resolve_paths:
                 PathResolver(self._get_path_base(directory), self._options.home).resolve(tree)
         except BadKey as error:
-            raise self._notes.located(error) from error
+            raise self._diagnostics.locate_error(error) from error
         return tree
 
     def _get_path_base(self, directory: FilePath) -> str:
@@ -126,21 +126,21 @@ class TreeLoader:
             return str(directory)
         return os.path.relpath(directory, self._root)
 
-    def _note_documents(self, file: str) -> list[YamlDocument]:
+    def _register_documents(self, file: str) -> list[YamlDocument]:
         """Return a file's YAML documents, and register them for locating errors."""
-        documents = self.documents(file)
-        self._notes.files.add(file)
+        documents = self.get_documents(file)
+        self._diagnostics.files.add(file)
         for document in documents:
-            self._notes.add(document)
+            self._diagnostics.add_document(document)
         return documents
 
-    def documents(self, file: str) -> list[YamlDocument]:
+    def get_documents(self, file: str) -> list[YamlDocument]:
         """Return a file's YAML documents, which are read once and must not be changed."""
-        if file not in self._read:
-            self._read[file] = list(read_documents(self.text(file), file))
-        return self._read[file]
+        if file not in self._documents_by_file:
+            self._documents_by_file[file] = list(read_documents(self.read_text(file), file))
+        return self._documents_by_file[file]
 
-    def text(self, file: str) -> str:
+    def read_text(self, file: str) -> str:
         """Read a Compose file's text, or stdin's for "-". Raises FileMissing, InvalidArgument."""
         if file == "-":
             return self._options.stdin
@@ -153,7 +153,7 @@ class TreeLoader:
             raise InvalidArgument(f"read {file}: {error.strerror}") from error
         if len(content) > MAX_FILE_BYTES:
             raise InvalidArgument(f"{file} is larger than {MAX_FILE_BYTES >> 20} MB")
-        return read_yaml_text(content, file)
+        return decode_yaml_text(content, file)
 
     def _interpolate_document(
         self, document: YamlDocument, environment: Mapping[str, str]
@@ -163,49 +163,54 @@ class TreeLoader:
         if tree is None:
             return {}, False
         if not isinstance(tree, dict):
-            raise BadKey((), f"{document.file}: top-level object must be a mapping", whole=True)
+            raise BadKey((), f"{document.file}: top-level object must be a mapping", omit_path=True)
         if self._options.interpolate:
-            tree = interpolate(tree, environment.get, self._notes.warn)
+            tree = interpolate(tree, environment.get, self._diagnostics.warn)
         else:
             tree = copy.deepcopy(tree)
-        equal = self._check(tree, document, duplicates=True)  # merging drops duplicates
-        return tree, equal
+        # Merging drops duplicates.
+        has_duplicates = self._validate(tree, document, allow_duplicates=True)
+        return tree, has_duplicates
 
-    def _check(self, tree: Any, document: YamlDocument, *, duplicates: bool = False) -> bool:
+    def _validate(
+        self, tree: Any, document: YamlDocument, *, allow_duplicates: bool = False
+    ) -> bool:
         """Validate a tree against the schema; return whether duplicates were tolerated."""
         try:
-            return schema.check(tree, duplicates=duplicates)
+            return schema.validate(tree, allow_duplicates=allow_duplicates)
         except BadKey as error:
-            raise self._notes.located(error, f"validating {document.file}: ") from error
+            raise self._diagnostics.locate_error(error, f"validating {document.file}: ") from error
 
-    def _add(
+    def _merge_document(
         self,
         tree: dict[str, Any],
         document: YamlDocument,
         directory: FilePath,
         environment: Mapping[str, str],
-        trail: tuple[str, ...],
+        chain: tuple[str, ...],
     ) -> dict[str, Any]:
         """Merge one document, with its `extends` and `include`, over `tree`; return the result."""
-        interpolated, equal = self._interpolate_document(document, environment)
-        alone = not (tree or equal or "include" in interpolated or _has_extends(interpolated))
+        interpolated, has_duplicates = self._interpolate_document(document, environment)
+        is_standalone = not (
+            tree or has_duplicates or "include" in interpolated or _has_extends(interpolated)
+        )
         resets = tuple(document.resets)
         self._extend(interpolated, document, directory, environment)
-        reset(tree, resets)
-        trail = (*trail, document.file)
+        apply_resets(tree, resets)
+        chain = (*chain, document.file)
         apply_include(
             interpolated,
             directory,
             environment,
-            trail,
-            lambda included: self._load_included(included, trail),
+            chain,
+            lambda included: self._load_included(included, chain),
         )
         merged: dict[str, Any] = drop_redefined(merge(tree, interpolated))
-        if not alone:  # otherwise the merged tree equals the validated document
-            self._check(merged, document)
+        if not is_standalone:  # otherwise the merged tree equals the validated document
+            self._validate(merged, document)
         if "version" in merged:
-            self._notes.version = str(merged.pop("version"))
-            self._notes.warn(
+            self._diagnostics.version = str(merged.pop("version"))
+            self._diagnostics.warn(
                 f"{document.file}: the attribute `version` is obsolete, it will be ignored, "
                 "please remove it to avoid potential confusion"
             )
@@ -213,23 +218,25 @@ class TreeLoader:
 
     def _make_canonical(self, tree: dict[str, Any]) -> dict[str, Any]:
         """Expand a tree's short syntax, and drop empty and redefined entries."""
-        run = Canonical(lenient=not self._options.interpolate)
-        tree = run.below(tree)
-        for warning in run.warnings:
-            self._notes.warn(warning)
-        drop_empty(tree)
+        expander = LongSyntaxExpander(lenient=not self._options.interpolate)
+        tree = expander.expand(tree)
+        for warning in expander.warnings:
+            self._diagnostics.warn(warning)
+        drop_empty_dns(tree)
         canonical: dict[str, Any] = drop_redefined(tree)
         return canonical
 
-    def _load_included(self, included: Included, trail: tuple[str, ...]) -> dict[str, Any]:
+    def _load_included(self, included: IncludeEntry, chain: tuple[str, ...]) -> dict[str, Any]:
         """Load an included project, and record its own values for its secrets and configs."""
-        self._notes.files.update(included.env_files)
-        tree = self.load(included.files, included.directory, included.environment, trail)
+        self._diagnostics.files.update(included.env_files)
+        tree = self.load(included.files, included.directory, included.environment, chain)
         for kind in ("secrets", "configs"):
             for name, value in (tree.get(kind) or {}).items():
                 variable = str((value or {}).get("environment"))
                 if variable in included.environment:
-                    self._notes.contents.setdefault((kind, name), included.environment[variable])
+                    self._diagnostics.contents.setdefault(
+                        (kind, name), included.environment[variable]
+                    )
         return tree
 
     def _extend(
@@ -244,31 +251,33 @@ class TreeLoader:
         if services is None:
             return
         if not isinstance(services, dict):
-            raise BadKey(("services",), "services must be a mapping", whole=True)
-        here = Base(document.file, services, tuple(document.resets))
-        apply_extends(here, lambda file: self._load_base(file, directory, environment))
+            raise BadKey(("services",), "services must be a mapping", omit_path=True)
+        current = ServicesFile(document.file, services, tuple(document.resets))
+        apply_extends(current, lambda file: self._load_base(file, directory, environment))
 
-    def _load_base(self, file: str, directory: FilePath, environment: Mapping[str, str]) -> Base:
+    def _load_base(
+        self, file: str, directory: FilePath, environment: Mapping[str, str]
+    ) -> ServicesFile:
         """Load the services of a file that another one extends: canonical, with absolute paths."""
-        refuse_remote(file)
-        place = str(directory / file)
-        if place not in self._bases:
+        reject_remote(file)
+        path = str(directory / file)
+        if path not in self._bases:
             tree: dict[str, Any] = {}
             resets: list[Any] = []
-            for document in self._note_documents(place):
+            for document in self._register_documents(path):
                 interpolated, _ = self._interpolate_document(document, environment)
-                reset(tree, tuple(document.resets))
+                apply_resets(tree, tuple(document.resets))
                 resets += document.resets
                 tree = self._make_canonical(drop_redefined(merge(tree, interpolated)))
             services = tree.get("services")
             if not isinstance(services, dict):
-                problem = f"cannot extend a service of {place}: no services section"
-                raise BadKey(("services",), problem, whole=True)
-            PathResolver(self._get_path_base(FilePath(place).parent), self._options.home).resolve(
+                problem = f"cannot extend a service of {path}: no services section"
+                raise BadKey(("services",), problem, omit_path=True)
+            PathResolver(self._get_path_base(FilePath(path).parent), self._options.home).resolve(
                 tree
             )
-            self._bases[place] = Base(place, services, tuple(resets))
-        return self._bases[place]
+            self._bases[path] = ServicesFile(path, services, tuple(resets))
+        return self._bases[path]
 
 
 def _has_extends(tree: dict[str, Any]) -> bool:

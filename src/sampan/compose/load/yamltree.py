@@ -19,7 +19,7 @@ from typing import Any
 
 import yaml
 
-from sampan.compose.load.failures import BadSyntax, Path, join_path
+from sampan.compose.load.failures import BadSyntax, KeyPath, join_path
 
 MAX_NODES = 500_000
 MAX_DEPTH = 200
@@ -28,7 +28,7 @@ _BOOLS = {text: text[0] in "tT" for text in ("true", "True", "TRUE", "false", "F
 _INT = re.compile(r"^[-+]?(?:0b[01_]+|0o?[0-7_]+|0x[0-9a-fA-F_]+|[1-9][0-9_]*|0)$")
 _FLOAT = re.compile(r"^[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?$")
 _SPECIAL_FLOATS = {".inf": "inf", "+.inf": "inf", "-.inf": "-inf", ".nan": "nan"}
-_TAG = "tag:yaml.org,2002:"
+_TAG_PREFIX = "tag:yaml.org,2002:"
 
 
 def _find_libyaml() -> Any:
@@ -38,7 +38,9 @@ def _find_libyaml() -> Any:
     return None
 
 
-class _Pure(yaml.reader.Reader, yaml.scanner.Scanner, yaml.parser.Parser, yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has no types
+class _PythonParser(
+    yaml.reader.Reader, yaml.scanner.Scanner, yaml.parser.Parser, yaml.composer.Composer
+):  # type: ignore[misc]  # PyYAML has no types
     """PyYAML's own parser, for installations without libyaml."""
 
     def __init__(self, text: str) -> None:
@@ -48,7 +50,7 @@ class _Pure(yaml.reader.Reader, yaml.scanner.Scanner, yaml.parser.Parser, yaml.c
         yaml.composer.Composer.__init__(self)
 
 
-class _Nodes(_find_libyaml() or _Pure):  # type: ignore[misc]  # PyYAML has no types
+class _UntaggedComposer(_find_libyaml() or _PythonParser):  # type: ignore[misc]  # PyYAML has no types
     """A composer of nodes whose tag is empty unless the document gives one."""
 
     def resolve(self, kind: object, value: object, implicit: object) -> str:
@@ -62,16 +64,16 @@ class _Nodes(_find_libyaml() or _Pure):  # type: ignore[misc]  # PyYAML has no t
         """Do nothing: PyYAML calls this hook for path resolvers, which aren't used."""
 
 
-class _Redefining(yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has no types
+class _RedefiningComposer(yaml.composer.Composer):  # type: ignore[misc]  # PyYAML has no types
     """A composer that lets a text define an anchor again; the latest definition counts.
 
-    YAML 1.2 allows that, but PyYAML rejects it. It is slower than `_Nodes`, whose anchors can't be
-    reached.
+    YAML 1.2 allows that, but PyYAML rejects it. It is slower than `_UntaggedComposer`, whose
+    anchors can't be reached.
     """
 
     def __init__(self, text: str) -> None:
         super().__init__()
-        events = _Nodes(text)
+        events = _UntaggedComposer(text)
         self.check_event = events.check_event
         self.get_event = events.get_event
         self.peek_event = events.peek_event
@@ -96,17 +98,17 @@ class YamlDocument:
     def __init__(self, file: str) -> None:
         self.file = file
         self.tree: Any = None
-        self.marks: dict[Path, int] = {}
-        self.resets: list[Path] = []
+        self.lines_by_path: dict[KeyPath, int] = {}
+        self.resets: list[KeyPath] = []
 
 
 def read_documents(text: str, file: str) -> Iterator[YamlDocument]:
     """Yield the documents of `text`. Raises BadSyntax."""
     try:
         try:
-            nodes = list(_read_nodes(_Nodes(text)))
+            nodes = list(_read_nodes(_UntaggedComposer(text)))
         except yaml.composer.ComposerError:
-            nodes = list(_read_nodes(_Redefining(text)))
+            nodes = list(_read_nodes(_RedefiningComposer(text)))
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         problem = error.problem or error.context or "not YAML"
@@ -161,13 +163,13 @@ _REMOVED = object()
 class _Builder:
     def __init__(self, document: YamlDocument) -> None:
         self._document = document
-        self._above: set[int] = set()
+        self._ancestors: set[int] = set()
 
-    def _fail(self, node: Any, problem: str) -> BadSyntax:
+    def _make_error(self, node: Any, problem: str) -> BadSyntax:
         """Build, but don't raise, a syntax error at the YAML node's line."""
         return BadSyntax(self._document.file, node.start_mark.line + 1, problem)
 
-    def build(self, node: Any, path: Path) -> Any:
+    def build(self, node: Any, path: KeyPath) -> Any:
         """Convert a YAML node to plain values, recording `!reset` and `!override` paths."""
         if node.tag == "!reset":
             self._document.resets.append(path)
@@ -176,46 +178,49 @@ class _Builder:
             self._document.resets.append(path)
         if isinstance(node, yaml.ScalarNode):
             return self._build_scalar(node)
-        if id(node) in self._above:
-            raise self._fail(node, f"anchor at {join_path(path)} contains itself")
-        if len(self._above) > MAX_DEPTH:
-            raise self._fail(node, f"values are nested or merged more than {MAX_DEPTH} deep")
-        self._above.add(id(node))
+        if id(node) in self._ancestors:
+            raise self._make_error(node, f"anchor at {join_path(path)} contains itself")
+        if len(self._ancestors) > MAX_DEPTH:
+            raise self._make_error(node, f"values are nested or merged more than {MAX_DEPTH} deep")
+        self._ancestors.add(id(node))
         try:
             if isinstance(node, yaml.SequenceNode):
                 return self._build_sequence(node, path)
             return self._build_mapping(node, path)
         finally:
-            self._above.discard(id(node))
+            self._ancestors.discard(id(node))
 
-    def _build_sequence(self, node: Any, path: Path) -> list[Any]:
+    def _build_sequence(self, node: Any, path: KeyPath) -> list[Any]:
         """Convert a YAML sequence to a list, recording each item's line."""
         sequence = []
         for index, item in enumerate(node.value):
-            here = (*path, str(index))
-            self._document.marks.setdefault(here, item.start_mark.line + 1)
-            value = self.build(item, here)
+            item_path = (*path, str(index))
+            self._document.lines_by_path.setdefault(item_path, item.start_mark.line + 1)
+            value = self.build(item, item_path)
             if value is not _REMOVED:
                 sequence.append(value)
         return sequence
 
-    def _build_mapping(self, node: Any, path: Path) -> dict[str, Any]:
+    def _build_mapping(self, node: Any, path: KeyPath) -> dict[str, Any]:
         """Convert a YAML mapping to a dict, applying `<<` merges and rejecting duplicate keys."""
         mapping: dict[str, Any] = {}
         lines: dict[str, int] = {}
         merges = []
         for key_node, value_node in node.value:
             line = key_node.start_mark.line + 1
-            if key_node.tag in {"", _TAG + "merge"} and getattr(key_node, "value", "") == "<<":
+            if (
+                key_node.tag in {"", _TAG_PREFIX + "merge"}
+                and getattr(key_node, "value", "") == "<<"
+            ):
                 merges.append(value_node)
                 continue
             key = self._build_key(key_node, path)
             if key in lines:
-                raise self._fail(
+                raise self._make_error(
                     key_node, f'mapping key "{key}" already defined at line {lines[key]}'
                 )
             lines[key] = line
-            self._document.marks.setdefault((*path, key), line)
+            self._document.lines_by_path.setdefault((*path, key), line)
             value = self.build(value_node, (*path, key))
             if value is not _REMOVED:
                 mapping[key] = value
@@ -223,24 +228,28 @@ class _Builder:
             self._merge(merge, path, mapping, lines)
         return mapping
 
-    def _merge(self, node: Any, path: Path, into: dict[str, Any], lines: dict[str, int]) -> None:
+    def _merge(
+        self, node: Any, path: KeyPath, target: dict[str, Any], lines: dict[str, int]
+    ) -> None:
         """Add the keys of a `<<` value that the mapping doesn't have itself."""
         sources = node.value if isinstance(node, yaml.SequenceNode) else [node]
         for source in sources:
             if not isinstance(source, yaml.MappingNode):
-                raise self._fail(node, "map merge requires map or sequence of maps as the value")
+                raise self._make_error(
+                    node, "map merge requires map or sequence of maps as the value"
+                )
             for key, value in self.build(source, path).items():
                 if key not in lines:
-                    into.setdefault(key, value)
+                    target.setdefault(key, value)
 
-    def _build_key(self, node: Any, path: Path) -> str:
+    def _build_key(self, node: Any, path: KeyPath) -> str:
         """Convert a YAML mapping's key; raise BadSyntax unless it is a string."""
         if not isinstance(node, yaml.ScalarNode):
-            raise self._fail(node, f"invalid map key in {join_path(path) or 'the top level'}")
+            raise self._make_error(node, f"invalid map key in {join_path(path) or 'the top level'}")
         value = self._build_scalar(node)
         if not isinstance(value, str):
-            where = f"in {join_path(path)}" if path else "at top level"
-            raise self._fail(node, f"non-string key {where}: {node.value}")
+            location = f"in {join_path(path)}" if path else "at top level"
+            raise self._make_error(node, f"non-string key {location}: {node.value}")
         return value
 
     def _build_scalar(self, node: Any) -> Any:
@@ -248,8 +257,8 @@ class _Builder:
         text: str = node.value
         if node.tag in {"", "!override"}:
             return parse_plain_scalar(text) if node.style in {None, ""} else text
-        if node.tag.startswith(_TAG):
-            kind = node.tag[len(_TAG) :]
+        if node.tag.startswith(_TAG_PREFIX):
+            kind = node.tag[len(_TAG_PREFIX) :]
             value = parse_plain_scalar(text)
             if kind == "str":
                 return text
@@ -261,7 +270,7 @@ class _Builder:
                 value
             ):
                 return value
-            raise self._fail(node, f"cannot decode `{text}` as a !!{kind}")
+            raise self._make_error(node, f"cannot decode `{text}` as a !!{kind}")
         return text
 
     def _decode_binary(self, node: Any) -> str:
@@ -269,7 +278,7 @@ class _Builder:
             content = base64.b64decode(node.value, validate=False)
             return content.decode("utf-8", "surrogateescape")
         except binascii.Error as error:
-            raise self._fail(node, "!!binary value contains invalid base64 data") from error
+            raise self._make_error(node, "!!binary value contains invalid base64 data") from error
 
 
 def parse_plain_scalar(text: str) -> str | int | float | bool | None:

@@ -28,7 +28,7 @@ class ServiceUlimit(ModelRecord, frozen=True, kw_only=True):
     soft: int = 0
     hard: int = 0
 
-    def translate(self, name: str) -> Json:
+    def to_api(self, name: str) -> Json:
         """Return the limit in the API's form."""
         return {"Name": name, "Soft": self.single or self.soft, "Hard": self.single or self.hard}
 

@@ -22,9 +22,9 @@ from sampan.lib.text.latepattern import compile_late
 
 _ESCAPES = {sign: f"\\u{ord(sign):04x}" for sign in "<>&\u2028\u2029"}
 _ESCAPED = compile_late("[<>&\u2028\u2029\udc80-\udcff]")
-_STRAY = compile_late("[\udc80-\udcff]")  # a surrogate escape of a non-UTF-8 byte
-_UNKNOWN = "\\ufffd"
-_OLD_BOOLS = {
+_SURROGATE_ESCAPE = compile_late("[\udc80-\udcff]")  # a surrogate escape of a non-UTF-8 byte
+_REPLACEMENT_ESCAPE = "\\ufffd"
+_YAML_1_1_BOOLS = {
     spelling
     for word in ("y", "yes", "on", "n", "no", "off")
     for spelling in (word, word.title(), word.upper())
@@ -35,43 +35,43 @@ _DATE = compile_late(
     r"(?:(?:[Tt]|[ ])\d{1,2}:\d{1,2}:\d{1,2}(?:\.\d+)?(?:Z|[-+]\d{2}:\d{2})?)?$"
 )
 _LAST_BMP = "\uffff"  # Go's emitter treats higher code points as unprintable
-_LONGEST_SIMPLE_KEY = 128
-_STR = "tag:yaml.org,2002:str"
-_BINARY = "tag:yaml.org,2002:binary"
+_MAX_SIMPLE_KEY_BYTES = 128
+_STR_TAG = "tag:yaml.org,2002:str"
+_BINARY_TAG = "tag:yaml.org,2002:binary"
 
 
-def to_json(value: Any, *, compact: bool = False, step: int = 2) -> str:
-    return _encode_json(value, None if compact else "", " " * step)
+def to_json(value: Any, *, compact: bool = False, indent_width: int = 2) -> str:
+    return _encode_json(value, None if compact else "", " " * indent_width)
 
 
-def _encode_json(value: Any, indent: str | None, step: str) -> str:
+def _encode_json(value: Any, indent: str | None, indent_unit: str) -> str:
     """Encode a value; `indent` is the text before this level, or None for a single line."""
     if isinstance(value, str):
         text = encode(value)
         if text.isascii() and not ("<" in text or ">" in text or "&" in text):
             return text
-        return _ESCAPED.sub(lambda match: _ESCAPES.get(match[0], _UNKNOWN), text)
+        return _ESCAPED.sub(lambda match: _ESCAPES.get(match[0], _REPLACEMENT_ESCAPE), text)
     if isinstance(value, float):
         text = format_float(value, least=-6, most=21)
         return text.replace("e-0", "e-")
     if not isinstance(value, dict | list):
         return encode(value)
-    ends = "{}" if isinstance(value, dict) else "[]"
+    brackets = "{}" if isinstance(value, dict) else "[]"
     if not value:
-        return ends
-    below = None if indent is None else indent + step
+        return brackets
+    child_indent = None if indent is None else indent + indent_unit
     if isinstance(value, dict):
         colon = ":" if indent is None else ": "
         items = [
-            f"{_encode_json(key, None, step)}{colon}{_encode_json(item, below, step)}"
+            f"{_encode_json(key, None, indent_unit)}{colon}{_encode_json(item, child_indent, indent_unit)}"
             for key, item in value.items()
         ]
     else:
-        items = [_encode_json(item, below, step) for item in value]
+        items = [_encode_json(item, child_indent, indent_unit) for item in value]
     if indent is None:
-        return ends[0] + ",".join(items) + ends[1]
-    inner = f",\n{below}".join(items)
-    return f"{ends[0]}\n{below}{inner}\n{indent}{ends[1]}"
+        return brackets[0] + ",".join(items) + brackets[1]
+    inner = f",\n{child_indent}".join(items)
+    return f"{brackets[0]}\n{child_indent}{inner}\n{indent}{brackets[1]}"
 
 
 class _Emitter(yaml.emitter.Emitter):  # type: ignore[misc]  # PyYAML has no types
@@ -90,18 +90,18 @@ class _Emitter(yaml.emitter.Emitter):  # type: ignore[misc]  # PyYAML has no typ
 
     def choose_scalar_style(self) -> Any:
         """Choose the plain style for `!!binary` scalars, and PyYAML's for all others."""
-        return "" if self.event.tag == _BINARY else super().choose_scalar_style()
+        return "" if self.event.tag == _BINARY_TAG else super().choose_scalar_style()
 
     def check_simple_key(self) -> bool:
         """Return whether a YAML key is a single line, short enough to need no `? ` marker."""
         key: str = self.event.value
-        return "\n" not in key and len(key.encode()) <= _LONGEST_SIMPLE_KEY
+        return "\n" not in key and len(key.encode()) <= _MAX_SIMPLE_KEY_BYTES
 
 
-def to_yaml(value: Any, *, sort: bool = False, step: int = 2) -> str:
+def to_yaml(value: Any, *, sort: bool = False, indent_width: int = 2) -> str:
     """Encode a value as YAML; `sort` orders keys as Go's YAML encoder does."""
     stream = io.StringIO()
-    emitter = _Emitter(stream, indent=step, width=float("inf"), allow_unicode=True)
+    emitter = _Emitter(stream, indent=indent_width, width=float("inf"), allow_unicode=True)
     emitter.emit(yaml.StreamStartEvent())
     emitter.emit(yaml.DocumentStartEvent(explicit=False))
     _emit(emitter, value, sort)
@@ -124,12 +124,12 @@ def _emit(emitter: Any, value: Any, sort: bool) -> None:
         for item in value:
             _emit(emitter, item, sort)
         emitter.emit(yaml.SequenceEndEvent())
-    elif isinstance(value, str) and not value.isascii() and _STRAY.search(value):
+    elif isinstance(value, str) and not value.isascii() and _SURROGATE_ESCAPE.search(value):
         text = base64.b64encode(value.encode("utf-8", "surrogateescape")).decode()
-        emitter.emit(yaml.ScalarEvent(None, _BINARY, (False, False), text))
+        emitter.emit(yaml.ScalarEvent(None, _BINARY_TAG, (False, False), text))
     else:
         text, style = _format_scalar(value)
-        emitter.emit(yaml.ScalarEvent(None, _STR, (True, True), text, style=style))
+        emitter.emit(yaml.ScalarEvent(None, _STR_TAG, (True, True), text, style=style))
 
 
 def _format_scalar(value: Any) -> tuple[str, str | None]:
@@ -147,8 +147,8 @@ def _choose_style(text: str) -> str | None:
     """Choose a string's YAML style: quoted if ambiguous, a block if it has newlines."""
     ambiguous = (
         not isinstance(parse_plain_scalar(text), str)
-        or text in _OLD_BOOLS
-        or any(sign > _LAST_BMP for sign in text)
+        or text in _YAML_1_1_BOOLS
+        or any(char > _LAST_BMP for char in text)
         or _BASE60.match(text)
         or _DATE.match(text)
     )
@@ -159,16 +159,16 @@ def _choose_style(text: str) -> str | None:
 
 def compare_keys(left: str, right: str) -> int:
     """Compare map keys in Go's order: numbers by value, letters after other characters."""
-    digits = False
+    is_after_digit = False
     for index, (a, b) in enumerate(zip(left, right, strict=False)):
         if a == b:
-            digits = a.isdigit()
+            is_after_digit = a.isdigit()
             continue
         if a.isalpha() and b.isalpha():
             return -1 if a < b else 1
         if a.isalpha() or b.isalpha():
-            first = a.isalpha() if digits else b.isalpha()
-            return -1 if first else 1
+            is_left_first = a.isalpha() if is_after_digit else b.isalpha()
+            return -1 if is_left_first else 1
         return _compare_numbers(left, right, index)
     return (len(left) > len(right)) - (len(left) < len(right))
 
@@ -176,7 +176,7 @@ def compare_keys(left: str, right: str) -> int:
 def _compare_numbers(left: str, right: str, index: int) -> int:
     """Order two keys by the numbers at `index`, where they differ; return -1 or 1."""
 
-    def number(text: str) -> tuple[int, int]:
+    def parse_number(text: str) -> tuple[int, int]:
         end = index
         while end < len(text) and text[end].isdigit():
             end += 1
@@ -188,8 +188,8 @@ def _compare_numbers(left: str, right: str, index: int) -> int:
             lead = "1" if left[start:index].strip("0") else ""
         return int(lead + text[index:end] or "0"), end
 
-    a = number(left)
-    b = number(right)
+    a = parse_number(left)
+    b = parse_number(right)
     if a == b:
         return -1 if left[index] < right[index] else 1
     return -1 if a < b else 1

@@ -25,7 +25,7 @@ from sampan.lib.labels import (
 )
 
 EXTENSION = "x-sampan"
-KEYS = ("update", "share-volumes")
+EXTENSION_KEYS = ("update", "share-volumes")
 
 
 def list_label_warnings(project: Project) -> Iterator[str]:
@@ -37,69 +37,69 @@ def list_label_warnings(project: Project) -> Iterator[str]:
             *_check_extensions(service.extensions),
         ]
         yield from (f'service "{name}": {text}' for text in warnings)
-    for place, resources in ((VOLUME, project.volumes), (NETWORK, project.networks)):
+    for object_type, resources in ((VOLUME, project.volumes), (NETWORK, project.networks)):
         for name, resource in resources.items():
-            for text in check_labels(resource.labels, place):
-                yield f'{place} "{name}": {text}'
+            for text in check_labels(resource.labels, object_type):
+                yield f'{object_type} "{name}": {text}'
 
 
 def list_deploy_warnings(project: Project) -> Iterator[str]:
     """Yield a warning for each Sampan label under `deploy.labels`, which only stacks apply."""
     for name, service in project.services.items():
-        own = set(map(fold, service.labels))
+        service_keys = set(map(fold, service.labels))
         for key in service.deploy.labels if service.deploy else ():
-            guard = find_guard(key)
-            if (guard or guess_key(key) is not None) and fold(key) not in own:
+            access_label = find_guard(key)
+            if (access_label or guess_key(key) is not None) and fold(key) not in service_keys:
                 yield (
-                    f'service "{name}": label {guard or key} has no effect under deploy.labels, '
+                    f'service "{name}": label {access_label or key} has no effect under deploy.labels, '
                     "which are for stacks: move it to the service's own labels"
                 )
 
 
-def mark_misplaced_guard(project: Project, service: ComposeService) -> dict[str, str]:
+def make_misplaced_label(project: Project, service: ComposeService) -> dict[str, str]:
     """Return the label that reports a misplaced socket label to the engine, or {}.
 
     Raises InvalidArgument for a misplaced login label, which no older container relies on.
     """
-    own = set(map(fold, service.labels))
-    keys = service.deploy.labels if service.deploy else {}
-    place = find_misplaced_guard(DOMAIN_LOGIN, keys, service.extensions)
-    if not place and DOMAIN in own:
-        place = find_misplaced_guard(DOMAIN_LOGIN, (), project.extensions)
-    if place and DOMAIN_LOGIN not in own:
+    service_keys = set(map(fold, service.labels))
+    deploy_keys = service.deploy.labels if service.deploy else {}
+    location = find_misplacement(DOMAIN_LOGIN, deploy_keys, service.extensions)
+    if not location and DOMAIN in service_keys:
+        location = find_misplacement(DOMAIN_LOGIN, (), project.extensions)
+    if location and DOMAIN_LOGIN not in service_keys:
         raise InvalidArgument(
-            f'service "{service.name}": label {DOMAIN_LOGIN} gives no protection under {place}',
+            f'service "{service.name}": label {DOMAIN_LOGIN} gives no protection under {location}',
             hint="move it to the service's own labels",
         )
-    if SOCKET in own:
+    if SOCKET in service_keys:
         return {}
-    place = find_misplaced_guard(SOCKET, keys, service.extensions)
-    if not place and any("sock" in volume.source for volume in service.volumes):
-        place = find_misplaced_guard(SOCKET, (), project.extensions)
-    return {MISPLACED: place} if place else {}
+    location = find_misplacement(SOCKET, deploy_keys, service.extensions)
+    if not location and any("sock" in volume.source for volume in service.volumes):
+        location = find_misplacement(SOCKET, (), project.extensions)
+    return {MISPLACED: location} if location else {}
 
 
-def find_misplaced_guard(
-    guard: str, deploy_keys: Iterable[str], extensions: Mapping[str, object]
+def find_misplacement(
+    access_label: str, deploy_keys: Iterable[str], extensions: Mapping[str, object]
 ) -> str:
     """Return where the access control label is misplaced: "deploy.labels", "x-sampan" or ""."""
-    if guard in map(find_guard, deploy_keys):
+    if access_label in map(find_guard, deploy_keys):
         return "deploy.labels"
-    if any(find_guard(PREFIX + key) == guard for key in read_own_extension(extensions)):
+    if any(find_guard(PREFIX + key) == access_label for key in read_sampan_extension(extensions)):
         return EXTENSION
     return ""
 
 
-def read_own_extension(extensions: Mapping[str, object]) -> dict[str, object]:
+def read_sampan_extension(extensions: Mapping[str, object]) -> dict[str, object]:
     """Return the content of `x-sampan` by normalized key, including keys like `x-sampan.update`."""
-    own: dict[str, object] = {}
+    settings: dict[str, object] = {}
     for name, content in extensions.items():
         head, _, key = fold(name).partition(".")
         if head == EXTENSION and key:
-            own[key] = content
+            settings[key] = content
         elif head == EXTENSION and isinstance(content, Mapping):
-            own |= {fold(str(key)): value for key, value in content.items()}
-    return own
+            settings |= {fold(str(key)): value for key, value in content.items()}
+    return settings
 
 
 def _check_extensions(extensions: Mapping[str, object]) -> Iterator[str]:
@@ -107,16 +107,16 @@ def _check_extensions(extensions: Mapping[str, object]) -> Iterator[str]:
         head = fold(name).partition(".")[0]
         if fold(name) == EXTENSION and not isinstance(content, Mapping):
             yield f"{name} has no effect: it must be a mapping such as {{update: rolling}}"
-        elif head != EXTENSION and _is_like_extension(head):
+        elif head != EXTENSION and _resembles_extension(head):
             yield f"{name} has no effect: did you mean {EXTENSION}?"
-    for key in read_own_extension(extensions):
-        if key not in KEYS and not key.startswith("update."):  # `updates.py` checks those
-            near = find_nearest(key, KEYS)
-            advice = f"did you mean {near}?" if near else f"use {' or '.join(KEYS)}"
+    for key in read_sampan_extension(extensions):
+        if key not in EXTENSION_KEYS and not key.startswith("update."):  # `updates.py` checks those
+            closest = find_nearest(key, EXTENSION_KEYS)
+            advice = f"did you mean {closest}?" if closest else f"use {' or '.join(EXTENSION_KEYS)}"
             yield f"{EXTENSION}.{key} is unknown and has no effect: {advice}"
 
 
-def _is_like_extension(name: str) -> bool:
+def _resembles_extension(name: str) -> bool:
     if name.startswith(f"{EXTENSION}-"):
-        return name.removeprefix(f"{EXTENSION}-") in KEYS
+        return name.removeprefix(f"{EXTENSION}-") in EXTENSION_KEYS
     return set(name) <= set("x-sampne") and bool(find_nearest(name, [EXTENSION], 0.85))

@@ -25,7 +25,7 @@ SOURCE_FILES = f"{PREFIX}project.sampan_files"  # Sampan: a JSON array of paths,
 SENT_FILES = f"{PREFIX}sampan_sent"  # Sampan: uploaded files' digests by target, as JSON
 FILES_DIGEST = f"{PREFIX}sampan_digest"  # Sampan: on the image that holds uploaded files
 # Set by a restore: a JSON map from referenced containers' IDs to the IDs used in the config hash.
-FORMER_IDS = f"{PREFIX}sampan_former_ids"
+PREVIOUS_IDS = f"{PREFIX}sampan_former_ids"
 VERSION = f"{PREFIX}version"
 REPLACE = f"{PREFIX}replace"
 SLUG = f"{PREFIX}slug"
@@ -93,11 +93,11 @@ def make_container_labels(
 
 
 def make_resource_labels(
-    project: str, kind: str, key: str, config_hash: str, own: Mapping[str, str]
+    project: str, kind: str, key: str, config_hash: str, user_labels: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the labels of a network (`kind` NETWORK) or of a volume (VOLUME)."""
     return {
-        **own,
+        **user_labels,
         kind: key,
         PROJECT: project,
         VERSION: COMPOSE_VERSION,

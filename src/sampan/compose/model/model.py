@@ -155,7 +155,7 @@ class ComposeService(ModelRecord, frozen=True, kw_only=True):
             return self.deploy.replicas
         return 1
 
-    def networks_by_priority(self) -> list[str]:
+    def list_networks_by_priority(self) -> list[str]:
         """Return the keys of the networks, highest priority first, equal ones by name."""
 
         def rank(key: str) -> tuple[int, str]:
@@ -223,7 +223,7 @@ class Model(ModelRecord, frozen=True, kw_only=True):
     runtime_flags: tuple[str, ...] = ()
 
 
-class SentPath(LightRecord, frozen=True, kw_only=True):
+class UploadedPath(LightRecord, frozen=True, kw_only=True):
     """A client path that is uploaded as an image; `image` is its id after the upload."""
 
     digest: str
@@ -243,7 +243,7 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     volumes: Mapping[str, ComposeVolume] = {}
     secrets: Mapping[str, FileObject] = {}
     configs: Mapping[str, FileObject] = {}
-    sent_paths: Mapping[str, SentPath] = {}  # by path; see plan/sending.py
+    sent_paths: Mapping[str, UploadedPath] = {}  # by path; see plan/sending.py
     sent_secrets: frozenset[str] = frozenset()  # keys of secrets whose files were read inline
     models: Mapping[str, Model] = {}
     extensions: Mapping[str, Any] = {}
@@ -253,7 +253,7 @@ class Project(BaseRecord, frozen=True, kw_only=True):
     version: str = ""  # the file format version, which only stacks still use
     separator: str = "-"  # within names of containers and images; Compose 1 had "_"
 
-    def all_services(self) -> dict[str, ComposeService]:
+    def get_all_services(self) -> dict[str, ComposeService]:
         """Return the services by name, including the disabled ones and the jobs."""
         return {**self.disabled_services, **self.jobs, **self.services}
 

@@ -28,7 +28,7 @@ from sampan.compose.model.model import ComposeService, FileObject, Project
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
 from sampan.lib.records import defaults, replace
 
-_ALWAYS = {
+_ALWAYS_RENDERED = {
     (WatchRule, "path"),
     (WatchRule, "action"),
     (BlkioWeight, "path"),
@@ -40,13 +40,13 @@ _ALWAYS = {
     (DependsOn, "required"),
     (EnvFile, "required"),
 }
-_ALWAYS_JSON = {
+_ALWAYS_RENDERED_IN_JSON = {
     (ComposeService, "command"),
     (ComposeService, "entrypoint"),
     (LifecycleHook, "command"),
     (StartHook, "command"),
 }
-_TITLED_JSON = (BlkioWeight, BlkioRate)  # Docker Compose's structs have no JSON tags
+_TITLE_CASE_IN_JSON = (BlkioWeight, BlkioRate)  # Docker Compose's structs have no JSON tags
 _RESOURCES = ("jobs", "networks", "volumes", "secrets", "configs")
 
 
@@ -76,8 +76,8 @@ def _render_value(value: Any, json: bool) -> Any:
     if isinstance(value, Float32):
         return _parse_number(str(value))
     if isinstance(value, ModelRecord):
-        special = _SPECIAL.get(type(value))
-        return special(value, json) if special else _render_fields(value, json)
+        renderer = _CUSTOM_RENDERERS.get(type(value))
+        return renderer(value, json) if renderer else _render_fields(value, json)
     if isinstance(value, Mapping):
         keys = sorted(value) if json else sorted(value, key=cmp_to_key(compare_keys))
         return {key: _render_value(value[key], json) for key in keys}
@@ -107,9 +107,9 @@ def _render_fields(record: ModelRecord, json: bool) -> dict[str, Any]:
         value = getattr(record, name)
         if kind is ComposeService and name == "name":
             continue
-        if not _is_shown(kind, name, value, default, json):
+        if not _is_rendered(kind, name, value, default, json):
             continue
-        key = name.title() if json and kind in _TITLED_JSON else name
+        key = name.title() if json and kind in _TITLE_CASE_IN_JSON else name
         rendered[key] = (
             _render_hosts(value) if name == "extra_hosts" else _render_value(value, json)
         )
@@ -118,9 +118,9 @@ def _render_fields(record: ModelRecord, json: bool) -> dict[str, Any]:
     return rendered
 
 
-def _is_shown(kind: type[ModelRecord], name: str, value: Any, default: Any, json: bool) -> bool:
+def _is_rendered(kind: type[ModelRecord], name: str, value: Any, default: Any, json: bool) -> bool:
     """Return whether a record's field belongs in the rendered JSON or YAML."""
-    if (kind, name) in _ALWAYS or (json and (kind, name) in _ALWAYS_JSON):
+    if (kind, name) in _ALWAYS_RENDERED or (json and (kind, name) in _ALWAYS_RENDERED_IN_JSON):
         return True
     if default is None:
         return value is not None
@@ -170,7 +170,7 @@ def _render_start_hook(record: Any, json: bool) -> Any:
     return rendered | _render_value(others, json)
 
 
-_SPECIAL: dict[type[ModelRecord], Callable[[Any, bool], Any]] = {
+_CUSTOM_RENDERERS: dict[type[ModelRecord], Callable[[Any, bool], Any]] = {
     EnvFile: _render_env_file,
     SshKey: _render_ssh,
     StartHook: _render_start_hook,

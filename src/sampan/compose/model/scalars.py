@@ -15,7 +15,7 @@ from sampan.lib.text.latepattern import compile_late
 
 _SIZE = compile_late(r"^(\d+(?:\.\d+)?)\s*([bkmgtp]?)(?:i?b)?$", re.IGNORECASE)
 _UNITS = {"": 1, "b": 1, "k": 2**10, "m": 2**20, "g": 2**30, "t": 2**40, "p": 2**50}
-_STEPS_NS = {**UNITS_NS, "d": 24 * UNITS_NS["h"], "w": 7 * 24 * UNITS_NS["h"]}
+_DURATION_UNITS_NS = {**UNITS_NS, "d": 24 * UNITS_NS["h"], "w": 7 * 24 * UNITS_NS["h"]}
 _DURATION = compile_late(r"^[-+]?(?:\d+(?:\.\d*)?(?:ns|us|µs|μs|ms|s|m|h|d|w))+$")
 
 
@@ -28,7 +28,7 @@ class Bytes(int):
     """A size in bytes; text takes Docker's units (1024 based): `64m`, `1.5gb`."""
 
     @classmethod
-    def read(cls, value: object) -> "Bytes":
+    def parse(cls, value: object) -> "Bytes":
         if isinstance(value, float) and not value.is_integer():
             raise InvalidArgument(f"invalid size: '{value}'")
         if isinstance(value, int | float):
@@ -46,13 +46,13 @@ class Duration(int):
     """Nanoseconds; text is Go's with days and weeks: `1h2m3.5s`, `1d`."""
 
     @classmethod
-    def read(cls, value: object) -> "Duration":
+    def parse(cls, value: object) -> "Duration":
         text = str(value)
         if text == "0":
             return cls(0)
         if not _DURATION.match(text):
             raise BadDuration(text)
-        return cls(parse_duration_ns(text, _STEPS_NS))
+        return cls(parse_duration_ns(text, _DURATION_UNITS_NS))
 
     @property
     def seconds(self) -> float:
@@ -66,7 +66,7 @@ class FileMode(int):
     """Permission bits; text is octal."""
 
     @classmethod
-    def read(cls, value: object) -> "FileMode":
+    def parse(cls, value: object) -> "FileMode":
         if isinstance(value, int):
             return cls(value)
         try:
@@ -82,7 +82,7 @@ class Float32(float):
     """A fraction in single precision; text is the shortest that reads back as the same."""
 
     @classmethod
-    def read(cls, value: object) -> "Float32":
+    def parse(cls, value: object) -> "Float32":
         try:
             return cls(struct.unpack("f", struct.pack("f", float(str(value))))[0])
         except ValueError as error:

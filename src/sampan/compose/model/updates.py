@@ -12,7 +12,7 @@ read from the service's labels.
 from collections.abc import Mapping
 from typing import Any
 
-from sampan.compose.model.label_checks import read_own_extension
+from sampan.compose.model.label_checks import read_sampan_extension
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
@@ -21,31 +21,31 @@ from sampan.lib.labels import SWITCH, UPDATE_SETTING, read_labels
 ORDER = "order"
 ROLLING = "rolling"
 RECREATE = "recreate"
-SHARE = "share-volumes"
+SHARE_VOLUMES = "share-volumes"
 SNAPSHOT = "snapshot"
 ATOMIC = "atomic"  # short for `order: rolling` with `on-failure: rollback`
 ON_FAILURE = "on-failure"
-_CHOICES = {
+_ALLOWED_VALUES = {
     ON_FAILURE: ("stop", "rollback"),
     ORDER: (ROLLING, "stop-first", RECREATE, ATOMIC),
-    SHARE: SWITCH,
+    SHARE_VOLUMES: SWITCH,
     SNAPSHOT: ("auto", *SWITCH),
 }
-_TIMES = ("drain", "timeout", "monitor")
+_DURATION_KEYS = ("drain", "timeout", "monitor")
 
 
 def read_update_settings(project: Project, service: ComposeService) -> dict[str, str]:
     """Return the service's update settings; {} if it has none. Raises InvalidArgument."""
-    settings = _read_level(project.extensions)
-    settings |= _read_own_labels(service)
-    settings |= _read_level(service.extensions)
+    settings = _read_extension_settings(project.extensions)
+    settings |= _read_label_settings(service)
+    settings |= _read_extension_settings(service.extensions)
     for key, text in settings.items():
-        if complaint := _find_fault(key, text):
-            raise InvalidArgument(f'service "{service.name}": x-sampan.update: {complaint}')
+        if problem := _find_setting_error(key, text):
+            raise InvalidArgument(f'service "{service.name}": x-sampan.update: {problem}')
     return settings
 
 
-def is_rolled(project: Project, service: ComposeService, *, by_default: bool) -> bool:
+def is_updated_by_engine(project: Project, service: ComposeService, *, by_default: bool) -> bool:
     """Return whether the engine updates the service, with a readiness check and rollback."""
     settings = read_update_settings(project, service)
     return settings.get(ORDER) != RECREATE and (by_default or bool(settings))
@@ -54,17 +54,19 @@ def is_rolled(project: Project, service: ComposeService, *, by_default: bool) ->
 def is_atomic(project: Project, *, by_default: bool) -> bool:
     """Return whether a failure is to roll back the whole project: any service can ask for that."""
     settings = (read_update_settings(project, service) for service in project.services.values())
-    return by_default or any(own.get(ON_FAILURE) == "rollback" for own in settings)
+    return by_default or any(
+        service_settings.get(ON_FAILURE) == "rollback" for service_settings in settings
+    )
 
 
-def read_snapshot(project: Project, service: str) -> str:
+def read_snapshot_setting(project: Project, service: str) -> str:
     """Return the service's `snapshot` update setting, by default "auto"."""
     return read_update_settings(project, project.services[service]).get(SNAPSHOT, "auto")
 
 
-def is_sharing(project: Project, service: ComposeService) -> bool:
+def shares_volumes(project: Project, service: ComposeService) -> bool:
     """Return whether two versions of the service may write to its volumes at once."""
-    return read_update_settings(project, service).get(SHARE) == "true"
+    return read_update_settings(project, service).get(SHARE_VOLUMES) == "true"
 
 
 def make_update_labels(project: Project, service: ComposeService) -> dict[str, str]:
@@ -72,25 +74,27 @@ def make_update_labels(project: Project, service: ComposeService) -> dict[str, s
     return {UPDATE_SETTING + key: text for key, text in settings.items() if text != RECREATE}
 
 
-def _read_own_labels(service: ComposeService) -> dict[str, str]:
+def _read_label_settings(service: ComposeService) -> dict[str, str]:
     """Return the settings in the labels of a service that asks for rolling updates by label."""
     labels = read_labels(service.labels)
     if labels.get(UPDATE_SETTING + ORDER) != ROLLING:
         return {}
-    settings = {key: labels.get(UPDATE_SETTING + key, "") for key in (*_CHOICES, *_TIMES)}
-    return {key: text for key, text in settings.items() if not _find_fault(key, text)}
+    settings = {
+        key: labels.get(UPDATE_SETTING + key, "") for key in (*_ALLOWED_VALUES, *_DURATION_KEYS)
+    }
+    return {key: text for key, text in settings.items() if not _find_setting_error(key, text)}
 
 
-def _read_level(extensions: Mapping[str, Any]) -> dict[str, str]:
+def _read_extension_settings(extensions: Mapping[str, Any]) -> dict[str, str]:
     """Return the update settings in one `x-sampan` block, with `atomic` expanded."""
-    own = read_own_extension(extensions)
-    update = own.get("update", {})
+    extension = read_sampan_extension(extensions)
+    update = extension.get("update", {})
     values = dict(update) if isinstance(update, Mapping) else {ORDER: update}
-    for key, value in own.items():
+    for key, value in extension.items():
         if key.startswith("update."):
             values[key.removeprefix("update.")] = value
-    if SHARE in own:
-        values[SHARE] = own[SHARE]
+    if SHARE_VOLUMES in extension:
+        values[SHARE_VOLUMES] = extension[SHARE_VOLUMES]
     labels = read_labels(
         {f"{UPDATE_SETTING}{key}": str(value).lower() for key, value in values.items()}
     )
@@ -100,15 +104,15 @@ def _read_level(extensions: Mapping[str, Any]) -> dict[str, str]:
     return settings
 
 
-def _find_fault(key: str, text: str) -> str:
+def _find_setting_error(key: str, text: str) -> str:
     """Return the error message for an invalid update setting, or "" if it is valid."""
-    if key in _CHOICES:
-        choices = ", ".join(_CHOICES[key])
-        return "" if text in _CHOICES[key] else f'{key} "{text}" is not one of {choices}'
-    if key not in _TIMES:
-        return f"{key} is not one of {', '.join([*_CHOICES, *_TIMES])}"
+    if key in _ALLOWED_VALUES:
+        choices = ", ".join(_ALLOWED_VALUES[key])
+        return "" if text in _ALLOWED_VALUES[key] else f'{key} "{text}" is not one of {choices}'
+    if key not in _DURATION_KEYS:
+        return f"{key} is not one of {', '.join([*_ALLOWED_VALUES, *_DURATION_KEYS])}"
     try:
-        is_time = parse_duration_ns(text) >= 0
+        is_duration = parse_duration_ns(text) >= 0
     except ValueError:
-        is_time = False
-    return "" if is_time else f'{key} "{text}" is not a duration such as 30s'
+        is_duration = False
+    return "" if is_duration else f'{key} "{text}" is not a duration such as 30s'

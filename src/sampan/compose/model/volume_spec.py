@@ -62,17 +62,17 @@ def _split_sections(spec: str) -> list[str]:
     sections = []
     current = ""
     depth = 0
-    for index, sign in enumerate(spec):
-        if sign == "$" and spec[index + 1 : index + 2] == "{":
+    for index, char in enumerate(spec):
+        if char == "$" and spec[index + 1 : index + 2] == "{":
             depth += 1
-        elif sign == "}" and depth:
+        elif char == "}" and depth:
             depth -= 1
-        drive = len(current) == 1 and current.isalpha()
-        if sign == ":" and not depth and not drive:
+        is_drive = len(current) == 1 and current.isalpha()
+        if char == ":" and not depth and not is_drive:
             sections.append(current)
             current = ""
         else:
-            current += sign
+            current += char
     return [*sections, current]
 
 

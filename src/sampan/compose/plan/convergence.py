@@ -11,7 +11,7 @@ from typing import Protocol
 
 from sampan.client.guards import require_access_label_support
 from sampan.compose.api import EngineApi
-from sampan.compose.apply.apply import Apply, ApplyOptions
+from sampan.compose.apply.apply import ApplyOptions, PlanExecutor
 from sampan.compose.apply.changes import ProjectChanges
 from sampan.compose.apply.conditions import (
     COMPLETED,
@@ -21,11 +21,16 @@ from sampan.compose.apply.conditions import (
 )
 from sampan.compose.apply.parallel import gather
 from sampan.compose.apply.progress import Progress
-from sampan.compose.apply.translate import check_supported, name_image
+from sampan.compose.apply.translate import check_supported, get_service_image_name
 from sampan.compose.model.model import ComposeService, Project
-from sampan.compose.model.updates import is_atomic, is_rolled, read_snapshot, read_update_settings
+from sampan.compose.model.updates import (
+    is_atomic,
+    is_updated_by_engine,
+    read_snapshot_setting,
+    read_update_settings,
+)
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject
-from sampan.compose.plan.images import BUILD, ImageChoice, list_other_images, plan_images
+from sampan.compose.plan.images import BUILD, ImagePlanOptions, list_auxiliary_images, plan_images
 from sampan.compose.plan.observe import ObservedImage, ObservedProject, observe, observe_images
 from sampan.compose.plan.ordering import is_awaited
 from sampan.compose.plan.plan import PlanOptions, plan_up
@@ -51,7 +56,7 @@ class ImageProvider(Protocol):
 class UpOptions(LightRecord, frozen=True, kw_only=True):
     """All options of one `up`."""
 
-    images: ImageChoice = ImageChoice()
+    images: ImagePlanOptions = ImagePlanOptions()
     plan: PlanOptions = PlanOptions()
     apply: ApplyOptions = ApplyOptions()
     is_attached: bool = False  # the client attaches to new containers before it starts them
@@ -73,7 +78,7 @@ class Convergence:
         project: Project,
         progress: Progress,
         images: ImageProvider,
-        wanted: UpOptions,
+        options: UpOptions,
     ) -> None:
         self._api = api
         # scheduled jobs need their images, networks and volumes, but no containers
@@ -81,8 +86,8 @@ class Convergence:
         self._project = replace(project, services={**project.services, **jobs})
         self._progress = progress
         self._images = images
-        plan = replace(wanted.plan, untouched=wanted.plan.untouched.union(jobs))
-        self._wanted = replace(wanted, plan=plan)
+        plan = replace(options.plan, untouched=options.plan.untouched.union(jobs))
+        self._options = replace(options, plan=plan)
         self._prepared: Project | None = None  # set once files and images are ready
         self._fetched: dict[str, ObservedImage] = {}
 
@@ -93,8 +98,8 @@ class Convergence:
             read_update_settings(self._project, service)
             require_access_label_support(self._api.client, service.labels)
         services = self._project.services.values()
-        references = [name_image(self._project, service) for service in services]
-        references += [image for service in services for image in list_other_images(service)]
+        references = [get_service_image_name(self._project, service) for service in services]
+        references += [image for service in services for image in list_auxiliary_images(service)]
         return observe(self._api, self._project, references)
 
     def _require_features(self, plan: ProjectPlan) -> None:
@@ -102,28 +107,30 @@ class Convergence:
         for action in plan.actions:
             if action.kind is ActionKind.REPLACE:
                 self._api.client.require(ROLLING_UPDATES, "a rolling update")
-                if is_atomic(self._project, by_default=self._wanted.plan.atomic):
+                if is_atomic(self._project, by_default=self._options.plan.atomic):
                     self._api.client.require(PROJECT_CHANGES, "an atomic update")
             is_update = action.kind in {ActionKind.REPLACE, ActionKind.RECREATE}
             if (
                 is_update
                 and action.container
-                and read_snapshot(self._project, action.key) == "true"
+                and read_snapshot_setting(self._project, action.key) == "true"
             ):
                 self._api.client.require(DATA_ROLLBACK, "a snapshot before an update")
 
-    def _get_image_choice(self) -> ImageChoice:
+    def _get_image_choice(self) -> ImagePlanOptions:
         """Return the options for pulling and building, stamped with the current time."""
-        return replace(self._wanted.images, now_s=time.time())
+        return replace(self._options.images, now_s=time.time())
 
-    def foresee(self) -> DryRun:
+    def plan_dry_run(self) -> DryRun:
         """Plan the images and the rest without changing anything."""
         project, observed = observe_files(self._api, self._project, self._observe())
         images = plan_images(project, observed.images, self._get_image_choice())
-        is_stored = self._api.client.has_feature(PROJECT_CHANGES)
-        return DryRun(tuple(images), self._plan_up(project, observed, is_stored=is_stored))
+        stores_changes = self._api.client.has_feature(PROJECT_CHANGES)
+        return DryRun(
+            tuple(images), self._plan_up(project, observed, stores_changes=stores_changes)
+        )
 
-    def plan(self, changes: ProjectChanges | None = None) -> tuple[Apply, ProjectPlan]:
+    def plan(self, changes: ProjectChanges | None = None) -> tuple[PlanExecutor, ProjectPlan]:
         """Pull and build the images, then return the plan for the rest, with its executor.
 
         Also uploads files. With `changes`, waits for any running change before planning. A second
@@ -137,42 +144,43 @@ class Convergence:
                 changes.await_idle()
             _, observed = observe_files(self._api, self._project, self._observe())
         project = self._prepared
-        options = self._wanted.apply
+        options = self._options.apply
         if changes:
             options = replace(options, command="")  # the caller records the change
-            if self._list_rolled():  # another deploy may have moved the tags since our build
+            # Another deploy may have moved the tags since our build.
+            if self._list_engine_updated():
                 observed = replace(observed, images={**observed.images, **self._fetched})
-        apply = Apply(self._api, project, observed, self._progress, options)
-        return apply, self._plan_up(project, observed, is_stored=changes is not None)
+        executor = PlanExecutor(self._api, project, observed, self._progress, options)
+        return executor, self._plan_up(project, observed, stores_changes=changes is not None)
 
     def _prepare(self) -> tuple[Project, ObservedProject | None]:
         """Upload files and fetch images; return the project and its state, or None if stale."""
         project, observed = observe_files(self._api, self._project, self._observe())
         if project.sent_paths:
-            from sampan.compose.apply.sent_files import send_files
+            from sampan.compose.apply.sent_files import upload_files
 
-            project = send_files(self._api, project, self._progress)
+            project = upload_files(self._api, project, self._progress)
         actions = plan_images(self._project, observed.images, self._get_image_choice())
         if actions:
             self._fetch_images(actions)
             self._fetched = observe_images(self._api, [action.name for action in actions])
         return project, None if actions or project.sent_paths else observed
 
-    def _list_rolled(self) -> set[str]:
+    def _list_engine_updated(self) -> set[str]:
         services = self._project.services
-        rolling = self._wanted.plan.rolling
+        rolling = self._options.plan.rolling
         return {
             name
             for name in services
-            if is_rolled(self._project, services[name], by_default=rolling)
+            if is_updated_by_engine(self._project, services[name], by_default=rolling)
         }
 
     def _plan_for_engine(self, project: Project, observed: ObservedProject) -> ProjectPlan:
         """Plan a deploy with update settings, for the engine if it can perform all steps."""
-        options = self._wanted.plan
+        options = self._options.plan
         plan = plan_up(project, observed, replace(options, units=True))
         kinds = {ActionKind.REPLACE}
-        if not self._wanted.is_attached:
+        if not self._options.is_attached:
             kinds |= {ActionKind.CREATE, ActionKind.RECREATE}
         if not any(
             action.subject is Subject.CONTAINER and action.kind in kinds for action in plan.actions
@@ -188,26 +196,26 @@ class Convergence:
         return replace(plan, warnings=(*plan.warnings, warning))
 
     def _plan_up(
-        self, project: Project, observed: ObservedProject, *, is_stored: bool
+        self, project: Project, observed: ObservedProject, *, stores_changes: bool
     ) -> ProjectPlan:
         """Return the plan with warnings and an update preview; check engine support for it."""
-        if is_stored and self._wanted.plan.start and self._list_rolled():
+        if stores_changes and self._options.plan.start and self._list_engine_updated():
             plan = self._plan_for_engine(project, observed)
         else:
-            plan = plan_up(project, observed, self._wanted.plan)
+            plan = plan_up(project, observed, self._options.plan)
         self._require_features(plan)
-        restart_warnings = list_restart_warnings(project, self._wanted.plan.untouched)
+        restart_warnings = list_restart_warnings(project, self._options.plan.untouched)
         warnings = (*observed.warnings, *plan.warnings, *restart_warnings)
         plan = replace(plan, warnings=(*warnings, *self._list_stale_warnings(observed)))
         if any(action.kind is ActionKind.REPLACE for action in plan.actions):
-            from sampan.compose.plan.forecast import add_forecast  # few plans have updates
+            from sampan.compose.plan.forecast import add_update_preview  # few plans have updates
 
-            return add_forecast(self._api, project, observed, plan)
+            return add_update_preview(self._api, project, observed, plan)
         return plan
 
     def _list_stale_warnings(self, observed: ObservedProject) -> list[str]:
         """Return a warning for each image that needs the `--build` which the user left out."""
-        choice = self._wanted.images
+        choice = self._options.images
         services = [service for service in self._project.services.values() if service.build]
         if choice.build or choice.no_build or not services:
             return []
@@ -217,7 +225,7 @@ class Convergence:
 
         warnings = []
         for service in services:
-            image = observed.images.get(name_image(self._project, service))
+            image = observed.images.get(get_service_image_name(self._project, service))
             if image and (choice.pull or service.pull_policy) != BUILD:
                 warnings.append(find_stale_warning(self._project, service, image))
         return list(filter(None, warnings))
@@ -236,7 +244,7 @@ class Convergence:
                 failed.add(action.name)
 
         if pulls:
-            gather([partial(pull, action) for action in pulls], self._wanted.apply.parallel)
+            gather([partial(pull, action) for action in pulls], self._options.apply.parallel)
         builds = [
             self._project.services[action.key]
             for action in actions
@@ -255,7 +263,7 @@ def _explain_client_step(action: PlanAction) -> str:
     return ""
 
 
-def wait_running(
+def wait_until_running(
     api: EngineApi,
     project: Project,
     progress: Progress,
@@ -263,10 +271,10 @@ def wait_running(
     timeout_s: float,
 ) -> None:
     """Wait until every service is running or healthy, or completed if another depends on that."""
-    waiting = ConditionWaiter(api, progress, timeout_s)
+    waiter = ConditionWaiter(api, progress, timeout_s)
     gather(
         [
-            partial(waiting.until, members.get(name, []), choose_final_condition(project, name))
+            partial(waiter.wait_until, members.get(name, []), choose_final_condition(project, name))
             for name in project.services
         ]
     )

@@ -4,12 +4,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from posixpath import normpath
 
-from sampan.compose.apply.injection import encode_content, is_unset, list_injected
-from sampan.compose.apply.mounts import describe_sent_files, get_config_target, get_secret_target
+from sampan.compose.apply.injection import encode_content, is_variable_unset, list_injected
+from sampan.compose.apply.mounts import get_config_target, get_secret_target, make_uploads_label
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
-from sampan.compose.apply.translate import name_image
+from sampan.compose.apply.translate import get_service_image_name
 from sampan.compose.model.hashes import hash_bytes
-from sampan.compose.model.labels import FORMER_IDS, SENT_FILES, VERSION
+from sampan.compose.model.labels import PREVIOUS_IDS, SENT_FILES, VERSION
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
 from sampan.compose.plan.images import list_mounted_images
@@ -23,31 +23,38 @@ from sampan.lib.records import replace
 VOLUME = "volume"
 
 
-def explain_kept_image(
+def list_image_tag_warnings(
     project: Project, service: ComposeService, container: ObservedContainer
 ) -> list[str]:
     """Return the engine's warning for a service that an automatic update has given another tag."""
     from sampan.oci.tags import compare_images
 
-    same = [other for other in project.all_services().values() if other.image == service.image]
-    leaders = [service] if UPDATE in read_labels(container.labels) else same
-    rules = [read_labels(leader.labels).get(UPDATE, "") for leader in leaders]
+    same_image = [
+        other for other in project.get_all_services().values() if other.image == service.image
+    ]
+    rule_sources = [service] if UPDATE in read_labels(container.labels) else same_image
+    rules = [read_labels(source.labels).get(UPDATE, "") for source in rule_sources]
     with suppress(InvalidArgument):  # an image's id
-        if text := compare_images(name_image(project, service), container.reference, rules)[1]:
+        if text := compare_images(
+            get_service_image_name(project, service), container.reference, rules
+        )[1]:
             return [f"service {service.name} {text}"]
     return []
 
 
-def _map_to_former_ids(
+def _map_to_previous_ids(
     ids: Mapping[str, Sequence[str]], container: ObservedContainer
 ) -> dict[str, list[str]]:
     """Return the services' container ids as they were before this container was restored."""
-    former = None
+    previous = None
     with suppress(NotJson):
-        former = decode(container.labels.get(FORMER_IDS, "{}"))
-    if not isinstance(former, dict):
-        former = {}
-    return {name: [str(former.get(now, now)) for now in present] for name, present in ids.items()}
+        previous = decode(container.labels.get(PREVIOUS_IDS, "{}"))
+    if not isinstance(previous, dict):
+        previous = {}
+    return {
+        name: [str(previous.get(current_id, current_id)) for current_id in current_ids]
+        for name, current_ids in ids.items()
+    }
 
 
 def _has_hash_of(container: ObservedContainer, service: ComposeService) -> bool:
@@ -76,7 +83,7 @@ class ContainerComparison:
         self._project = project
         self._observed = observed
         # A recreated network reconnects its containers, so they need no recreation.
-        self._renewed = {
+        self._new_resources = {
             (action.subject, action.key)
             for action in resources
             if action.kind is ActionKind.CREATE
@@ -84,7 +91,7 @@ class ContainerComparison:
         }
         self.replaced: set[str] = set()
 
-    def reason(self, service: ComposeService, container: ObservedContainer) -> str:
+    def find_recreate_reason(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return why the container must be replaced, or "" if nothing has changed."""
         return (
             self._compare_shared(service)
@@ -108,35 +115,37 @@ class ContainerComparison:
 
     def _compare_configuration(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return a reason to recreate if the configuration's hash differs, else ""."""
-        uses = (service.network_mode, service.ipc, service.pid)
-        if service.volumes_from or any(mode.startswith(SERVICE_MODE) for mode in uses):
-            known = {
-                other: [other_container.id for other_container in self._observed.of_service(other)]
+        modes = (service.network_mode, service.ipc, service.pid)
+        if service.volumes_from or any(mode.startswith(SERVICE_MODE) for mode in modes):
+            ids_by_service = {
+                other: [
+                    other_container.id for other_container in self._observed.list_replicas(other)
+                ]
                 for other in list_references(service)
             }
-            if any(not resource for resource in known.values()):
+            if any(not ids for ids in ids_by_service.values()):
                 return "it shares namespaces or volumes with a container that was removed"
-            restored = resolve_references(service, _map_to_former_ids(known, container))
+            restored = resolve_references(service, _map_to_previous_ids(ids_by_service, container))
             if _has_hash_of(container, restored):
                 return ""
-            service = resolve_references(service, known)
+            service = resolve_references(service, ids_by_service)
         if _has_hash_of(container, service):
             return ""
         return "its configuration changed"
 
     def _compare_image(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return a reason to recreate if the service's image has changed, else ""."""
-        wanted = self._observed.images.get(name_image(self._project, service))
-        if wanted is None or wanted.id == container.image_label:
+        image = self._observed.images.get(get_service_image_name(self._project, service))
+        if image is None or image.id == container.image_label:
             return ""
         return "its image changed"
 
     def _compare_mounted_images(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return a reason to recreate if a mounted image has changed, else ""."""
-        present = {name for name in container.volumes if name.startswith("sha256:")}
+        mounted_ids = {name for name in container.volumes if name.startswith("sha256:")}
         for name in list_mounted_images(service):
-            wanted = self._observed.images.get(name)
-            if present and wanted is not None and wanted.id not in present:
+            image = self._observed.images.get(name)
+            if mounted_ids and image is not None and image.id not in mounted_ids:
                 return f"image {name}, which it mounts, changed"
         return ""
 
@@ -144,7 +153,7 @@ class ContainerComparison:
         """Return a reason to recreate if the files uploaded by the client differ, else ""."""
         if not self._observed.knows_files:
             return ""
-        if describe_sent_files(self._project, service) == container.labels.get(SENT_FILES, ""):
+        if make_uploads_label(self._project, service) == container.labels.get(SENT_FILES, ""):
             return ""
         return "its files changed"
 
@@ -155,7 +164,7 @@ class ContainerComparison:
             digest = copies.get(normpath(target))
             if (
                 digest
-                and not is_unset(self._project, file)
+                and not is_variable_unset(self._project, file)
                 and digest != hash_bytes(encode_content(file))
             ):
                 return f"{kind} {reference.source} changed"
@@ -177,10 +186,10 @@ class ContainerComparison:
         if service.network_mode:
             return ""
         for key in service.networks:
-            if (Subject.NETWORK, key) in self._renewed:
+            if (Subject.NETWORK, key) in self._new_resources:
                 return f"network {key} is new"
             network = self._observed.networks.get(self._project.networks[key].name)
-            if network is None or not container.running:
+            if network is None or not container.is_running:
                 continue
             if network.id not in container.networks:
                 return f"it isn't on network {key}"
@@ -191,9 +200,9 @@ class ContainerComparison:
         for volume in service.volumes:
             if volume.type != VOLUME or not volume.source:
                 continue
-            if (Subject.VOLUME, volume.source) in self._renewed:
+            if (Subject.VOLUME, volume.source) in self._new_resources:
                 return f"volume {volume.source} is new"
-            known = self._project.volumes.get(volume.source)
-            if known is not None and known.name not in container.volumes:
+            declared = self._project.volumes.get(volume.source)
+            if declared is not None and declared.name not in container.volumes:
                 return f"volume {volume.source} isn't mounted"
         return ""

@@ -14,10 +14,10 @@ from functools import partial
 
 from sampan.client.errors import EngineError
 from sampan.compose.api import EngineApi, Json
-from sampan.compose.apply.lifecycle import ProjectContainerVerbs
+from sampan.compose.apply.lifecycle import ProjectContainerOperations
 from sampan.compose.apply.parallel import UNLIMITED, gather
 from sampan.compose.apply.progress import StepReporter
-from sampan.compose.apply.translate import name_image
+from sampan.compose.apply.translate import get_service_image_name
 from sampan.compose.model.labels import FILES_DIGEST, HOOK, ONEOFF, PROJECT, SERVICE
 from sampan.compose.model.model import Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
@@ -49,7 +49,7 @@ class DownOptions(LightRecord, frozen=True, kw_only=True):
     parallel: int = UNLIMITED
 
 
-class Present(LightRecord, frozen=True, kw_only=True):
+class RemovalCandidates(LightRecord, frozen=True, kw_only=True):
     """The existing objects that `down` may remove: networks, volumes and images by name."""
 
     containers: tuple[ObservedContainer, ...] = ()
@@ -58,9 +58,9 @@ class Present(LightRecord, frozen=True, kw_only=True):
     images: tuple[str, ...] = ()
 
 
-def find_present(
+def find_removal_candidates(
     api: EngineApi, name: str, project: Project | None, options: DownOptions
-) -> Present:
+) -> RemovalCandidates:
     """Ask the engine for the project's containers, and for what the selected services use."""
     label = [f"{PROJECT}={name}"]
     networks = [read_network(network) for network in api.list_networks(label)]
@@ -85,14 +85,14 @@ def find_present(
         volumes = [volume for volume in volumes if volume.name in volume_names]
     images: list[str] = []
     if options.images:
-        known = project or _select_from_labels(name, containers, options)
-        images = list_removable_images(known, api.list_images(label), options)
+        known_project = project or _select_from_labels(name, containers, options)
+        images = list_removable_images(known_project, api.list_images(label), options)
     inspected = gather([lambda image=image: api.find_image(image) for image in images])
-    return Present(
+    return RemovalCandidates(
         containers=containers,
         networks=tuple(network.name for network in networks),
         volumes=tuple(volume.name for volume in volumes),
-        images=tuple(name for name, there in zip(images, inspected, strict=True) if there),
+        images=tuple(name for name, details in zip(images, inspected, strict=True) if details),
     )
 
 
@@ -103,8 +103,10 @@ def _select_from_labels(
     project = read_project_from_labels(name, containers)
     if not options.services:
         return project
-    named = {key: service for key, service in project.services.items() if key in options.services}
-    return replace(project, services=named, disabled_services=project.services)
+    selected = {
+        key: service for key, service in project.services.items() if key in options.services
+    }
+    return replace(project, services=selected, disabled_services=project.services)
 
 
 def list_removable_images(
@@ -113,7 +115,7 @@ def list_removable_images(
     """Return the images that services name or had built; `built` have the project's label."""
     enabled = project.list_enabled()
     images = [
-        name_image(project, service)
+        get_service_image_name(project, service)
         for service in enabled
         if options.images == ALL or not service.image
     ]
@@ -121,7 +123,7 @@ def list_removable_images(
         owner = image["Labels"].get(SERVICE)
         if FILES_DIGEST in image["Labels"]:
             is_removable = not options.services
-        elif owner in project.all_services():
+        elif owner in project.get_all_services():
             is_removable = any(service.name == owner for service in enabled)
         else:
             is_removable = options.remove_orphans
@@ -134,22 +136,26 @@ def _add_default_tag(name: str) -> str:
     return name if ":" in name.rpartition("/")[2] else f"{name}:latest"
 
 
-def plan_down(project: Project | None, present: Present, options: DownOptions) -> ProjectPlan:
+def plan_down(
+    project: Project | None, candidates: RemovalCandidates, options: DownOptions
+) -> ProjectPlan:
     """Plan the removals, skipping inactive profiles unless `project` is None. Pure."""
-    chosen = [item for item in present.containers if is_selected(project, item.service, options)]
+    selected = [
+        item for item in candidates.containers if is_selected(project, item.service, options)
+    ]
     orphans: tuple[ObservedContainer, ...] = ()
     if project is not None:
-        others = tuple(item for item in present.containers if item not in chosen)
+        others = tuple(item for item in candidates.containers if item not in selected)
         orphans = find_orphans(project, ObservedProject(containers=others))
     actions = [
         _make_removal(Subject.CONTAINER, container.name, container=container)
-        for container in (*chosen, *(orphans if options.remove_orphans else ()))
+        for container in (*selected, *(orphans if options.remove_orphans else ()))
     ]
     after = collect_ids(actions)
-    actions += [_make_removal(Subject.NETWORK, name, after) for name in present.networks]
+    actions += [_make_removal(Subject.NETWORK, name, after) for name in candidates.networks]
     if options.volumes:
-        actions += [_make_removal(Subject.VOLUME, name, after) for name in present.volumes]
-    actions += [_make_removal(Subject.IMAGE, name, after) for name in present.images]
+        actions += [_make_removal(Subject.VOLUME, name, after) for name in candidates.volumes]
+    actions += [_make_removal(Subject.IMAGE, name, after) for name in candidates.images]
     return ProjectPlan(actions=tuple(actions), orphans=() if options.remove_orphans else orphans)
 
 
@@ -176,24 +182,28 @@ def _make_removal(
     )
 
 
-class Down(LightRecord, frozen=True):
+class DownExecutor(LightRecord, frozen=True):
     """The execution of a plan of removals."""
 
-    verbs: ProjectContainerVerbs
+    verbs: ProjectContainerOperations
     options: DownOptions
 
     def run(self, plan: ProjectPlan) -> None:
         """Remove the containers, then the other objects. Raises the first failure."""
         containers = [action.container for action in plan.actions if action.container is not None]
         limit = self.options.parallel
-        self.verbs.act_in_order(containers, self._remove_container, reverse=True, limit=limit)
+        self.verbs.run_in_dependency_order(
+            containers, self._remove_container, reverse=True, limit=limit
+        )
         removals: Mapping[Subject, tuple[str, Callable[[str], None]]] = {
             Subject.NETWORK: ("Network", self.verbs.api.remove_network),
             Subject.VOLUME: ("Volume", self.verbs.api.remove_volume),
             Subject.IMAGE: ("Image", self.verbs.api.remove_image),
         }
-        rest: Sequence[PlanAction] = [a for a in plan.actions if a.container is None]
-        gather([partial(self._remove, *removals[a.subject], a.name) for a in rest], limit)
+        resource_actions: Sequence[PlanAction] = [a for a in plan.actions if a.container is None]
+        gather(
+            [partial(self._remove, *removals[a.subject], a.name) for a in resource_actions], limit
+        )
 
     def _remove_container(self, container: ObservedContainer) -> None:
         self.verbs.stop(container)

@@ -2,7 +2,7 @@
 
 from sampan.compose.api import EngineApi, Json
 from sampan.compose.apply.conditions import COMPLETED
-from sampan.compose.apply.translate import CreateInputs, make_create_body, name_image
+from sampan.compose.apply.translate import CreateInputs, get_service_image_name, make_create_body
 from sampan.compose.model.model import Project
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan
 from sampan.compose.plan.observe import ObservedProject
@@ -11,7 +11,7 @@ from sampan.lib.ids import describe_volume
 from sampan.lib.records import replace
 
 
-def add_forecast(
+def add_update_preview(
     api: EngineApi, project: Project, observed: ObservedProject, plan: ProjectPlan
 ) -> ProjectPlan:
     """Return the plan with preview lines and warnings about downtime, volumes and bind mounts.
@@ -20,26 +20,26 @@ def add_forecast(
     """
     lines: list[str] = []
     warnings: list[str] = []
-    unsaved: dict[str, dict[str, str]] = {}  # why there is no snapshot, by mount and service
+    skip_reasons: dict[str, dict[str, str]] = {}  # why there is no snapshot, by mount and service
     updates = {action.key: action for action in plan.actions if action.kind is ActionKind.REPLACE}
     for service, action in updates.items():
-        forecast = _ask(api, project, observed, action)
-        if not (forecast and forecast["Pause"]):
+        preview = _fetch_preview(api, project, observed, action)
+        if not (preview and preview["Pause"]):
             continue
-        lines.append(f"downtime service   {service}: {forecast['Pause']}")
+        lines.append(f"downtime service   {service}: {preview['Pause']}")
         migrations = _list_migrations(project, plan, service)
-        limit = f", but not what {' and '.join(migrations)} wrote before" if migrations else ""
-        for place in forecast["Places"]:
-            name = describe_volume(place["Place"])
-            if place["Obstacle"]:
-                unsaved.setdefault(name, {})[service] = place["Obstacle"]
-            elif place["IsAutomatic"]:
-                lines.append(f"restore  data      {name}: if {service} fails{limit}")
+        caveat = f", but not what {' and '.join(migrations)} wrote before" if migrations else ""
+        for mount in preview["Places"]:
+            name = describe_volume(mount["Place"])
+            if mount["Obstacle"]:
+                skip_reasons.setdefault(name, {})[service] = mount["Obstacle"]
+            elif mount["IsAutomatic"]:
+                lines.append(f"restore  data      {name}: if {service} fails{caveat}")
             else:
                 lines.append(f"keep     data      {name}: if {service} fails, until you restore it")
-                if place["IsNews"]:
-                    warnings.append(_advise_on_bind(name, service))
-    for name, reasons in unsaved.items():
+                if mount["IsNews"]:
+                    warnings.append(_format_bind_warning(name, service))
+    for name, reasons in skip_reasons.items():
         services = " or ".join(reasons)
         reason = next(iter(reasons.values()))
         warnings.append(f"{name} can't be restored if {services} fails: {reason}")
@@ -48,30 +48,34 @@ def add_forecast(
     return replace(plan, forecast=tuple(lines), warnings=(*plan.warnings, *warnings))
 
 
-def _ask(
+def _fetch_preview(
     api: EngineApi, project: Project, observed: ObservedProject, action: PlanAction
 ) -> Json | None:
     """Request the engine's preview of one update; return None if it is unavailable."""
     assert action.container is not None  # an update always replaces an existing container
     service = project.services[action.key]
-    image = observed.images.get(name_image(project, service))
+    image = observed.images.get(get_service_image_name(project, service))
     inputs = CreateInputs(
         number=action.number,
         name=action.name,
         image_volumes=image.volumes if image else frozenset(),
     )
-    return api.forecast_update(action.container.id, make_create_body(project, service, inputs))
+    return api.preview_update(action.container.id, make_create_body(project, service, inputs))
 
 
 def _list_migrations(project: Project, plan: ProjectPlan, service: str) -> list[str]:
     """List what runs before a service's update: changed services that it waits for, and hooks."""
     changed = {action.key for action in plan.changes}
-    needs = project.services[service].depends_on
-    awaited = [name for name in needs if needs[name].condition == COMPLETED and name in changed]
+    dependencies = project.services[service].depends_on
+    awaited = [
+        name
+        for name in dependencies
+        if dependencies[name].condition == COMPLETED and name in changed
+    ]
     return [*awaited, "pre_start"] if project.services[service].pre_start else awaited
 
 
-def _advise_on_bind(path: str, service: str) -> str:
+def _format_bind_warning(path: str, service: str) -> str:
     return (
         f"{path} gets a snapshot, but isn't restored automatically if {service} fails. "
         "If nothing else "

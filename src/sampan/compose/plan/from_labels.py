@@ -15,18 +15,20 @@ from sampan.compose.plan.observe import ObservedContainer
 def read_project_from_labels(name: str, containers: Iterable[ObservedContainer]) -> Project:
     """Return a project whose services have only their images and dependencies."""
     containers = tuple(containers)
-    there = {container.service for container in containers}
+    service_names = {container.service for container in containers}
     services: dict[str, ComposeService] = {}
-    folder = ""
+    directory = ""
     for container in containers:
-        needs = parse_dependencies(container.labels.get(DEPENDENCIES, ""))
-        folder = container.labels.get(WORKING_DIR, "")
+        dependencies = parse_dependencies(container.labels.get(DEPENDENCIES, ""))
+        directory = container.labels.get(WORKING_DIR, "")
         services[container.service] = ComposeService(
             name=container.service,
             image=container.reference,
             depends_on={
-                other: DependsOn(condition=condition, restart=restart, required=other in there)
-                for other, (condition, restart) in needs.items()
+                dependency: DependsOn(
+                    condition=condition, restart=restart, required=dependency in service_names
+                )
+                for dependency, (condition, restart) in dependencies.items()
             },
         )
-    return Project(name=name, working_dir=Path(folder), services=services)
+    return Project(name=name, working_dir=Path(directory), services=services)

@@ -6,29 +6,29 @@ from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, SOCKET, SOCKET_LEVELS, read_
 
 Bindings = Mapping[str, Sequence[Mapping[str, str]] | None]  # a HostConfig's PortBindings
 
-_EVERY_ADDRESS = frozenset(("", "0.0.0.0", "::"))
+_WILDCARD_ADDRESSES = frozenset(("", "0.0.0.0", "::"))
 
 
-def list_weakened_labels(present: Mapping[str, str], former: Mapping[str, str]) -> list[str]:
+def list_weakened_labels(current: Mapping[str, str], previous: Mapping[str, str]) -> list[str]:
     """Describe the access that the previous labels allow and the current labels deny."""
-    present = read_labels(present)
-    former = read_labels(former)
-    losses = []
-    if DOMAIN_LOGIN in present and DOMAIN in former:
-        if DOMAIN_LOGIN not in former:
-            losses.append("its site requires no password")
-        elif returning := _split_logins(former) - _split_logins(present):
-            users = sorted(login.partition(":")[0] for login in returning)
-            losses.append(f"its site accepts the previous password of {', '.join(users)} again")
-    if _rank_socket(former) > _rank_socket(present):
-        level = former.get(SOCKET, "unrestricted, if it mounts one")
-        losses.append(f"its socket access level becomes {level}")
-    return losses
+    current = read_labels(current)
+    previous = read_labels(previous)
+    warnings = []
+    if DOMAIN_LOGIN in current and DOMAIN in previous:
+        if DOMAIN_LOGIN not in previous:
+            warnings.append("its site requires no password")
+        elif restored := _split_logins(previous) - _split_logins(current):
+            users = sorted(login.partition(":")[0] for login in restored)
+            warnings.append(f"its site accepts the previous password of {', '.join(users)} again")
+    if _rank_socket(previous) > _rank_socket(current):
+        level = previous.get(SOCKET, "unrestricted, if it mounts one")
+        warnings.append(f"its socket access level becomes {level}")
+    return warnings
 
 
-def list_reopened_ports(present: Bindings, former: Bindings) -> list[str]:
+def list_reopened_ports(current: Bindings, previous: Bindings) -> list[str]:
     """Describe the ports that only the previous version publishes on all host addresses."""
-    reopened = _list_open_ports(former) - _list_open_ports(present)
+    reopened = _list_open_ports(previous) - _list_open_ports(current)
     return [f"port {port} is no longer restricted to one host address" for port in sorted(reopened)]
 
 
@@ -46,5 +46,5 @@ def _list_open_ports(bindings: Bindings) -> set[str]:
     return {
         port
         for port, published in bindings.items()
-        if any(binding.get("HostIp", "") in _EVERY_ADDRESS for binding in published or ())
+        if any(binding.get("HostIp", "") in _WILDCARD_ADDRESSES for binding in published or ())
     }

@@ -7,7 +7,7 @@ An image that one service builds isn't missing for others that name it.
 
 from collections.abc import Mapping
 
-from sampan.compose.apply.translate import name_image
+from sampan.compose.apply.translate import get_service_image_name
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.model.scalars import Duration
 from sampan.compose.plan.actions import ActionKind, PlanAction, Subject
@@ -22,11 +22,11 @@ MISSING = "missing"
 NEVER = "never"
 BUILD = "build"
 REFRESH = "refresh"
-_PERIODS_S = {"daily": 86_400, "weekly": 7 * 86_400}
-_EVERY = "every_"
+_REFRESH_PERIODS_S = {"daily": 86_400, "weekly": 7 * 86_400}
+_EVERY_PREFIX = "every_"
 
 
-class ImageChoice(LightRecord, frozen=True, kw_only=True):
+class ImagePlanOptions(LightRecord, frozen=True, kw_only=True):
     """The image-related flags; `pull` overrides the services' policies unless it is empty."""
 
     pull: str = ""
@@ -36,7 +36,7 @@ class ImageChoice(LightRecord, frozen=True, kw_only=True):
 
 
 def plan_images(
-    project: Project, images: Mapping[str, ObservedImage], choice: ImageChoice
+    project: Project, images: Mapping[str, ObservedImage], options: ImagePlanOptions
 ) -> list[PlanAction]:
     """Return the pulls and builds that the services need.
 
@@ -44,23 +44,23 @@ def plan_images(
     """
     actions: dict[str, PlanAction] = {}
     services = project.services.values()
-    builders = [
-        service for service in services if service.build is not None and not choice.no_build
+    buildable = [
+        service for service in services if service.build is not None and not options.no_build
     ]
-    for service in builders:  # even with zero replicas: other services may need the image
-        for action in _plan_service_image(project, service, images, choice):
+    for service in buildable:  # even with zero replicas: other services may need the image
+        for action in _plan_service_image(project, service, images, options):
             actions.setdefault(action.id, action)
-    built = {name_image(project, service) for service in builders}
-    required = {action.name for action in actions.values() if action.kind is ActionKind.BUILD}
-    required -= {action.name for action in actions.values() if action.kind is ActionKind.PULL}
+    built = {get_service_image_name(project, service) for service in buildable}
+    build_only = {action.name for action in actions.values() if action.kind is ActionKind.BUILD}
+    build_only -= {action.name for action in actions.values() if action.kind is ActionKind.PULL}
     for service in services:
-        if service in builders or service.replicas == 0 or service.image in required:
+        if service in buildable or service.replicas == 0 or service.image in build_only:
             continue
-        for action in _plan_service_image(project, service, images, choice):
+        for action in _plan_service_image(project, service, images, options):
             actions.setdefault(action.id, replace(action, optional=service.image in built))
     for service in services:
-        for image in list_other_images(service):
-            if image not in images and image not in required:
+        for image in list_auxiliary_images(service):
+            if image not in images and image not in build_only:
                 pull = _make_action(
                     ActionKind.PULL,
                     service,
@@ -76,7 +76,7 @@ def list_mounted_images(service: ComposeService) -> list[str]:
     return [volume.source for volume in service.volumes if volume.type == "image"]
 
 
-def list_other_images(service: ComposeService) -> list[str]:
+def list_auxiliary_images(service: ComposeService) -> list[str]:
     """Return the images that a service needs besides its own: mounted ones, and those of hooks."""
     return [
         *list_mounted_images(service),
@@ -88,22 +88,28 @@ def _plan_service_image(
     project: Project,
     service: ComposeService,
     images: Mapping[str, ObservedImage],
-    choice: ImageChoice,
+    options: ImagePlanOptions,
 ) -> list[PlanAction]:
     """Plan the pull, the build, both or neither that a service's image needs."""
-    reference = name_image(project, service)
-    known = images.get(reference)
-    buildable = service.build is not None and not choice.no_build
-    policy = choice.pull or service.pull_policy or MISSING
-    if buildable and (choice.build or policy == BUILD):
+    reference = get_service_image_name(project, service)
+    local_image = images.get(reference)
+    buildable = service.build is not None and not options.no_build
+    policy = options.pull or service.pull_policy or MISSING
+    if buildable and (options.build or policy == BUILD):
         return [_make_action(ActionKind.BUILD, service, reference, "a build was requested")]
-    pull = _explain_pull(service, policy, known, choice.now_s) if service.image else ""
+    pull_reason = (
+        _explain_pull(service, policy, local_image, options.now_s) if service.image else ""
+    )
     actions = []
-    if pull:
-        actions.append(_make_action(ActionKind.PULL, service, reference, pull, optional=buildable))
-    if buildable and known is None:
-        why = "it can't be pulled" if pull else "it isn't available locally"
-        actions.append(_make_action(ActionKind.BUILD, service, reference, why, optional=bool(pull)))
+    if pull_reason:
+        actions.append(
+            _make_action(ActionKind.PULL, service, reference, pull_reason, optional=buildable)
+        )
+    if buildable and local_image is None:
+        reason = "it can't be pulled" if pull_reason else "it isn't available locally"
+        actions.append(
+            _make_action(ActionKind.BUILD, service, reference, reason, optional=bool(pull_reason))
+        )
     return actions
 
 
@@ -127,18 +133,18 @@ def _make_action(
 
 
 def _explain_pull(
-    service: ComposeService, policy: str, known: ObservedImage | None, now_s: float
+    service: ComposeService, policy: str, local_image: ObservedImage | None, now_s: float
 ) -> str:
     """Return why the service's image must be pulled, or "" if it needn't."""
     if policy == ALWAYS:
         return "the pull policy is always"
     if policy in {NEVER, BUILD}:
         return ""
-    if known is None:
+    if local_image is None:
         return "it isn't available locally"
     period_s = _get_refresh_period_s(service, policy)
-    if period_s and now_s - _get_pull_time_s(known) > period_s:
-        return f"it was pulled more than {policy.removeprefix(_EVERY)} ago"
+    if period_s and now_s - _get_pull_time_s(local_image) > period_s:
+        return f"it was pulled more than {policy.removeprefix(_EVERY_PREFIX)} ago"
     return ""
 
 
@@ -149,12 +155,12 @@ def _get_refresh_period_s(service: ComposeService, policy: str) -> float:
     """
     if policy in {MISSING, "if_not_present"}:
         return 0
-    if policy in _PERIODS_S:
-        return _PERIODS_S[policy]
+    if policy in _REFRESH_PERIODS_S:
+        return _REFRESH_PERIODS_S[policy]
     if policy == REFRESH:
-        return Duration.read(service.pull_refresh_after).seconds
-    if policy.startswith(_EVERY):
-        return Duration.read(policy.removeprefix(_EVERY)).seconds
+        return Duration.parse(service.pull_refresh_after).seconds
+    if policy.startswith(_EVERY_PREFIX):
+        return Duration.parse(policy.removeprefix(_EVERY_PREFIX)).seconds
     raise InvalidArgument(f'service "{service.name}": unknown pull_policy "{policy}"')
 
 

@@ -37,11 +37,11 @@ class ObservedContainer(LightRecord, frozen=True, kw_only=True):
     labels: Mapping[str, str] = {}
 
     @property
-    def running(self) -> bool:
+    def is_running(self) -> bool:
         return self.state == RUNNING
 
     @property
-    def alive(self) -> bool:
+    def is_alive(self) -> bool:
         """Return whether the container is not stopped; paused and restarting count as alive."""
         return self.state not in {"created", "exited", "dead"}
 
@@ -96,7 +96,7 @@ class ObservedProject(LightRecord, frozen=True, kw_only=True):
     knows_files: bool = False  # the engine reported which paths are missing on its host
     warnings: tuple[str, ...] = ()  # about files that aren't uploaded
 
-    def of_service(self, service: str) -> list[ObservedContainer]:
+    def list_replicas(self, service: str) -> list[ObservedContainer]:
         """Return a service's containers without one-off ones, lowest number first."""
         containers = [c for c in self.containers if c.service == service and not c.oneoff]
         return sorted(containers, key=lambda container: container.number)
@@ -105,13 +105,13 @@ class ObservedProject(LightRecord, frozen=True, kw_only=True):
 def read_container(summary: Json) -> ObservedContainer:
     """Parse one entry of the engine's container list; hook containers count as one-off."""
     labels = summary.get("Labels") or {}
-    attached = (summary.get("NetworkSettings") or {}).get("Networks") or {}
+    endpoints = (summary.get("NetworkSettings") or {}).get("Networks") or {}
     mounts = summary.get("Mounts") or ()
     number = labels.get(names.NUMBER, "")
-    known = [str(name).removeprefix("/") for name in summary.get("Names") or ()]
+    container_names = [str(name).removeprefix("/") for name in summary.get("Names") or ()]
     return ObservedContainer(
         id=summary["Id"],
-        name=next((name for name in known if "/" not in name), ""),
+        name=next((name for name in container_names if "/" not in name), ""),
         service=labels.get(names.SERVICE, ""),
         number=int(number) if number.isdecimal() else 0,
         oneoff=labels.get(names.ONEOFF, "").lower() == "true" or names.HOOK in labels,
@@ -121,7 +121,7 @@ def read_container(summary: Json) -> ObservedContainer:
         image=summary.get("ImageID", ""),
         image_label=labels.get(names.IMAGE, ""),
         reference=summary.get("Image", ""),
-        networks=frozenset(str(point.get("NetworkID") or "") for point in attached.values()),
+        networks=frozenset(str(endpoint.get("NetworkID") or "") for endpoint in endpoints.values()),
         volumes=frozenset(str(mount.get("Name") or "") for mount in mounts),
         labels=labels,
     )
@@ -131,11 +131,15 @@ def list_containers(
     api: EngineApi, project: str, *, oneoff: bool = False, all_states: bool = True
 ) -> tuple[ObservedContainer, ...]:
     """Return the project's containers, sorted; one-off ones only with `oneoff`."""
-    wanted = [f"{names.PROJECT}={project}"]
+    label_filters = [f"{names.PROJECT}={project}"]
     if not oneoff:
-        wanted.append(f"{names.ONEOFF}=False")
-    containers = map(read_container, api.list_containers(wanted, all_states=all_states))
-    return tuple(sorted(containers, key=lambda item: (item.service, item.number, item.name)))
+        label_filters.append(f"{names.ONEOFF}=False")
+    containers = map(read_container, api.list_containers(label_filters, all_states=all_states))
+    return tuple(
+        sorted(
+            containers, key=lambda container: (container.service, container.number, container.name)
+        )
+    )
 
 
 def read_network(network: Json) -> ObservedNetwork:
@@ -165,11 +169,11 @@ def read_image(image: Json) -> ObservedImage:
 
 def observe_images(api: EngineApi, references: Iterable[str]) -> dict[str, ObservedImage]:
     """Return the images that exist on the engine, by reference."""
-    wanted = list(dict.fromkeys(references))
-    inspected = gather([partial(api.find_image, reference) for reference in wanted])
+    unique = list(dict.fromkeys(references))
+    inspected = gather([partial(api.find_image, reference) for reference in unique])
     return {
         reference: read_image(image)
-        for reference, image in zip(wanted, inspected, strict=True)
+        for reference, image in zip(unique, inspected, strict=True)
         if image is not None
     }
 
@@ -183,19 +187,21 @@ def observe(api: EngineApi, project: Project, images: Sequence[str]) -> Observed
         lambda: observe_images(api, images),
         lambda: api.list_updating(project.name),
     ]
-    networks, volumes, containers, known_images, updating = gather(requests)
+    networks, volumes, containers, local_images, updating = gather(requests)
     return ObservedProject(
         containers=containers,
         networks={item["Name"]: read_network(item) for item in networks if item},
         volumes={item["Name"]: read_volume(item) for item in volumes if item},
-        images=known_images,
+        images=local_images,
         updating=frozenset(updating),
     )
 
 
-def check_migrations_ended(present: Iterable[ObservedContainer], awaited: Collection[str]) -> None:
+def check_migrations_finished(
+    containers: Iterable[ObservedContainer], awaited: Collection[str]
+) -> None:
     """Raise Conflict while a hook or an `awaited` service runs: a change would interrupt it."""
-    for container in present:
+    for container in containers:
         is_awaited = container.service in awaited and not container.oneoff
         if container.state == RUNNING and (is_awaited or names.HOOK in container.labels):
             raise Conflict(

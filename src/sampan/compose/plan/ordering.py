@@ -40,23 +40,23 @@ def list_dependencies(service: ComposeService) -> list[str]:
 
 def order_services(services: Mapping[str, ComposeService]) -> list[str]:
     """Return the services' names, dependencies first. Raises DependencyCycle."""
-    done: list[str] = []
+    ordered: list[str] = []
     path: list[str] = []
 
     def visit(name: str) -> None:
-        if name in done or name not in services:
+        if name in ordered or name not in services:
             return
         if name in path:
             raise DependencyCycle([*path[path.index(name) :], name])
         path.append(name)
-        for needed in list_dependencies(services[name]):
-            visit(needed)
+        for dependency in list_dependencies(services[name]):
+            visit(dependency)
         path.pop()
-        done.append(name)
+        ordered.append(name)
 
     for name in services:
         visit(name)
-    return done
+    return ordered
 
 
 def scale_services(project: Project, counts: Mapping[str, int]) -> Project:
@@ -72,7 +72,7 @@ def scale_services(project: Project, counts: Mapping[str, int]) -> Project:
 def is_awaited(project: Project, name: str) -> bool:
     """Return whether another service waits for this service to complete successfully."""
     for service in project.services.values():
-        how = service.depends_on.get(name)
-        if how is not None and how.condition == COMPLETED:
+        dependency = service.depends_on.get(name)
+        if dependency is not None and dependency.condition == COMPLETED:
             return True
     return False

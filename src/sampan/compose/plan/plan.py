@@ -16,13 +16,17 @@ import re
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 
-from sampan.compose.apply.translate import name_replica
+from sampan.compose.apply.translate import make_replica_name
 from sampan.compose.model.labels import HOOK
 from sampan.compose.model.model import ComposeService, Project
-from sampan.compose.model.updates import is_rolled, is_sharing
+from sampan.compose.model.updates import is_updated_by_engine, shares_volumes
 from sampan.compose.plan.actions import ActionKind, PlanAction, ProjectPlan, Subject, collect_ids
-from sampan.compose.plan.differences import ContainerComparison, explain_kept_image
-from sampan.compose.plan.observe import ObservedContainer, ObservedProject, check_migrations_ended
+from sampan.compose.plan.differences import ContainerComparison, list_image_tag_warnings
+from sampan.compose.plan.observe import (
+    ObservedContainer,
+    ObservedProject,
+    check_migrations_finished,
+)
 from sampan.compose.plan.ordering import (
     SERVICE_MODE,
     is_awaited,
@@ -69,39 +73,41 @@ def plan_up(project: Project, observed: ObservedProject, options: PlanOptions) -
     resources = plan_resources(project, observed, recreate_volumes=options.recreate_volumes)
     check_replaced_volumes(project, observed, resources.actions)
     orphans = find_orphans(project, observed)
-    maker = _Maker(project, observed, options, resources.actions)
+    builder = _PlanBuilder(project, observed, options, resources.actions)
     for name in order_services(project.services):
         if name not in options.untouched:
-            maker.add_service(project.services[name])
-    if maker.has_rolling_updates():
+            builder.add_service(project.services[name])
+    if builder.has_rolling_updates():
         awaited = [name for name in project.services if is_awaited(project, name)]
-        check_migrations_ended(observed.containers, awaited)
-    stops = maker.stop_dependents()
-    gone = orphans if options.remove_orphans else ()
+        check_migrations_finished(observed.containers, awaited)
+    stops = builder.stop_dependents()
+    removed_orphans = orphans if options.remove_orphans else ()
     removals = [
-        _act_on(container, ActionKind.REMOVE, "its service is no longer defined")
-        for container in gone
+        _make_container_action(container, ActionKind.REMOVE, "its service is no longer defined")
+        for container in removed_orphans
     ]
-    actions = [*removals, *(action for action in maker.actions if action.id in stops)]
+    actions = [*removals, *(action for action in builder.actions if action.id in stops)]
     actions += [replace(action, after=action.after | stops) for action in resources.actions]
-    actions += [action for action in maker.actions if action.id not in stops]
-    actions = _wait_for_names(actions)
+    actions += [action for action in builder.actions if action.id not in stops]
+    actions = _order_name_reuse(actions)
     if options.start:
-        actions += maker.starts(collect_ids(removals))
+        actions += builder.plan_starts(collect_ids(removals))
     actions = add_network_restarts(project, observed, actions)
-    left = () if options.remove_orphans else orphans
-    warnings = (*resources.warnings, *dict.fromkeys(maker.warnings))
-    return ProjectPlan(actions=tuple(actions), orphans=left, warnings=warnings)
+    kept_orphans = () if options.remove_orphans else orphans
+    warnings = (*resources.warnings, *dict.fromkeys(builder.warnings))
+    return ProjectPlan(actions=tuple(actions), orphans=kept_orphans, warnings=warnings)
 
 
-def plan_starts(project: Project, idle: Sequence[ObservedContainer]) -> ProjectPlan:
+def plan_starts(project: Project, stopped: Sequence[ObservedContainer]) -> ProjectPlan:
     """Plan only the starts of these containers, dependencies first."""
-    maker = _Maker(project, ObservedProject(), PlanOptions(), ())
-    maker.actions = [_act_on(container, ActionKind.KEEP, "") for container in idle]
-    return ProjectPlan(actions=tuple(maker.starts(frozenset())))
+    builder = _PlanBuilder(project, ObservedProject(), PlanOptions(), ())
+    builder.actions = [
+        _make_container_action(container, ActionKind.KEEP, "") for container in stopped
+    ]
+    return ProjectPlan(actions=tuple(builder.plan_starts(frozenset())))
 
 
-def _wait_for_names(actions: list[PlanAction]) -> list[PlanAction]:
+def _order_name_reuse(actions: list[PlanAction]) -> list[PlanAction]:
     """Order each creation after the action that frees the container's name."""
     holders = {
         action.container.name: action
@@ -136,19 +142,19 @@ def _is_waiting_for(waits: Mapping[str, str], start: str, end: str) -> bool:
 
 def find_orphans(project: Project, observed: ObservedProject) -> tuple[ObservedContainer, ...]:
     """Return the containers of undefined services, and exited one-off containers."""
-    known = project.all_services()
+    services = project.get_all_services()
     return tuple(
         container
         for container in observed.containers
         if (
             container.state in {"exited", "dead"}
             if container.oneoff and HOOK not in container.labels
-            else container.service not in known
+            else container.service not in services
         )
     )
 
 
-def _act_on(
+def _make_container_action(
     container: ObservedContainer, kind: ActionKind, reason: str, name: str = ""
 ) -> PlanAction:
     """Return an action on an existing container; `name` is its name after the action."""
@@ -163,7 +169,7 @@ def _act_on(
     )
 
 
-class _Maker:
+class _PlanBuilder:
     """A collector of one plan's actions, service by service in dependency order."""
 
     def __init__(
@@ -176,21 +182,22 @@ class _Maker:
         self._project = project
         self._observed = observed
         self._options = options
-        self._made: dict[str, list[PlanAction]] = {}  # creations and replacements by service
-        self._kept: dict[str, list[PlanAction]] = {}
-        self._resources = collect_ids(resources)
+        self._creations: dict[str, list[PlanAction]] = {}  # creations and replacements by service
+        self._keep_actions: dict[str, list[PlanAction]] = {}
+        self._resource_action_ids = collect_ids(resources)
         self._replaced_networks = {
             action.key
             for action in resources
             if action.subject is Subject.NETWORK and action.kind is ActionKind.RECREATE
         }
-        self._difference = ContainerComparison(project, observed, resources)
+        self._comparison = ContainerComparison(project, observed, resources)
         self._replaced_volumes = {
             action.name
             for action in resources
             if action.subject is Subject.VOLUME and action.kind is ActionKind.RECREATE
         }
-        self._rolled: dict[str, list[PlanAction]] = {}  # by service; ordered with the starts
+        # By service; ordered with the starts.
+        self._rolling_actions: dict[str, list[PlanAction]] = {}
         self.actions: list[PlanAction] = []
         self.warnings: list[str] = []
 
@@ -200,32 +207,33 @@ class _Maker:
         Raises InvalidArgument if a service with `container_name` has several replicas, and Conflict
         if another command is updating one of its containers.
         """
-        wanted = service.replicas
-        if wanted > 1 and service.container_name:
+        replicas = service.replicas
+        if replicas > 1 and service.container_name:
             raise InvalidArgument(
                 f'WARNING: The "{service.name}" service is using the custom container name '
                 f'"{service.container_name}". Docker requires each container to have a unique '
                 "name. Remove the custom name to scale the service"
             )
-        existing = self._observed.of_service(service.name)
+        existing = self._observed.list_replicas(service.name)
         reasons = {
             container.id: self._explain_recreation(service, container) for container in existing
         }
         existing.sort(key=lambda container: (bool(reasons[container.id]), container.number))
-        scaled = f"the service is scaled to {wanted}"
+        scale_reason = f"the service is scaled to {replicas}"
         removals = [
-            _act_on(container, ActionKind.REMOVE, scaled) for container in existing[wanted:]
+            _make_container_action(container, ActionKind.REMOVE, scale_reason)
+            for container in existing[replicas:]
         ]
         self.actions += removals
-        for container in existing[:wanted]:
+        for container in existing[:replicas]:
             self._add_existing(service, container, reasons[container.id], collect_ids(removals))
         highest = max((container.number for container in existing), default=0)
-        for number in range(highest + 1, highest + 1 + wanted - len(existing)):
-            name = name_replica(self._project, service, number)
+        for number in range(highest + 1, highest + 1 + replicas - len(existing)):
+            name = make_replica_name(self._project, service, number)
             self._add_creation(service, ActionKind.CREATE, name, "it doesn't exist", number=number)
 
     def has_rolling_updates(self) -> bool:
-        return bool(self._rolled)
+        return bool(self._rolling_actions)
 
     def _explain_recreation(self, service: ComposeService, container: ObservedContainer) -> str:
         """Return why the container must be recreated, or "" if it can be kept.
@@ -245,62 +253,68 @@ class _Maker:
             )
         if policy is Recreate.FORCE:
             return "recreation is forced"
-        return self._difference.reason(service, container)
+        return self._comparison.find_recreate_reason(service, container)
 
     def _add_existing(
         self,
         service: ComposeService,
         container: ObservedContainer,
         reason: str,
-        removals: frozenset[str],
+        removal_ids: frozenset[str],
     ) -> None:
         """Plan to update or recreate a container if there is a `reason`, or else to keep it.
 
         A container that still has an interim name is renamed. May add warnings.
         """
-        name = name_replica(self._project, service, container.number)
+        name = make_replica_name(self._project, service, container.number)
         if reason and container.image_label not in {"", container.image}:
-            self.warnings += explain_kept_image(self._project, service, container)
-        if reason and self._choose_rolling(service, container, name):
-            rolled = _act_on(container, ActionKind.REPLACE, reason)
-            self._rolled.setdefault(service.name, []).append(rolled)
-            self._difference.replaced.add(service.name)
+            self.warnings += list_image_tag_warnings(self._project, service, container)
+        if reason and self._should_roll(service, container, name):
+            update = _make_container_action(container, ActionKind.REPLACE, reason)
+            self._rolling_actions.setdefault(service.name, []).append(update)
+            self._comparison.replaced.add(service.name)
             return
         if reason:
             self._add_creation(service, ActionKind.RECREATE, name, reason, container=container)
             return
         if re.fullmatch(rf"[0-9a-f]{{12}}_{re.escape(name)}", container.name):  # an interim name
-            rename = _act_on(
+            rename = _make_container_action(
                 container, ActionKind.RENAME, "a previous replacement was interrupted", name
             )
             # The old container may still exist and hold the name.
-            self.actions.append(replace(rename, after=removals))
-        kept = _act_on(container, ActionKind.KEEP, f"it is up to date and {container.state}", name)
-        self.actions.append(kept)
-        self._kept.setdefault(service.name, []).append(kept)
+            self.actions.append(replace(rename, after=removal_ids))
+        keep = _make_container_action(
+            container, ActionKind.KEEP, f"it is up to date and {container.state}", name
+        )
+        self.actions.append(keep)
+        self._keep_actions.setdefault(service.name, []).append(keep)
 
-    def _choose_rolling(
+    def _should_roll(
         self, service: ComposeService, container: ObservedContainer, name: str
     ) -> bool:
         """Return whether to use a rolling update; warn if one is requested but impossible."""
-        is_asked = is_rolled(self._project, service, by_default=self._options.rolling)
-        if not (is_asked and container.running and self._options.start):
+        is_requested = is_updated_by_engine(
+            self._project, service, by_default=self._options.rolling
+        )
+        if not (is_requested and container.is_running and self._options.start):
             return False
-        sharing = (replace(other, links=()) for other in self._project.all_services().values())
-        sharers = [other.name for other in sharing if service.name in list_references(other)]
+        without_links = (
+            replace(other, links=()) for other in self._project.get_all_services().values()
+        )
+        sharers = [other.name for other in without_links if service.name in list_references(other)]
         if self._options.units and service.replicas == 1:
             sharers = [
                 name
                 for name in sharers
-                if name not in self._project.services and self._observed.of_service(name)
+                if name not in self._project.services and self._observed.list_replicas(name)
             ]
         obstacles = {
             "its container gets a different name": name != container.name,
-            "its network is replaced": service.name in self._list_cut_off(),
+            "its network is replaced": service.name in self._list_disconnected(),
             "its volume is replaced": bool(self._replaced_volumes & container.volumes),
             "its replicas write to the same volume, and share-volumes isn't set": (
-                len(self._observed.of_service(service.name)) > 1
-                and not is_sharing(self._project, service)
+                len(self._observed.list_replicas(service.name)) > 1
+                and not shares_volumes(self._project, service)
                 and any(
                     volume.source
                     and not volume.read_only
@@ -310,14 +324,16 @@ class _Maker:
                 )
             ),
             "other services share its namespaces or volumes": bool(sharers),
-            "it shares resources with a replaced service": not self._made.keys().isdisjoint(
+            "it shares resources with a replaced service": not self._creations.keys().isdisjoint(
                 list_references(replace(service, links=()))
             ),
         }
-        why = next((text for text, holds in obstacles.items() if holds), "")
-        if why:
-            self.warnings.append(f"{service.name} is recreated without a rolling update: {why}")
-        return not why
+        obstacle = next((text for text, applies in obstacles.items() if applies), "")
+        if obstacle:
+            self.warnings.append(
+                f"{service.name} is recreated without a rolling update: {obstacle}"
+            )
+        return not obstacle
 
     def _add_creation(
         self,
@@ -330,9 +346,9 @@ class _Maker:
         container: ObservedContainer | None = None,
     ) -> None:
         """Plan a container's creation or recreation, after everything that it refers to."""
-        after = set(self._resources)
+        after = set(self._resource_action_ids)
         for other in list_references(service):
-            after |= collect_ids(self._made.get(other, ()))
+            after |= collect_ids(self._creations.get(other, ()))
         action = PlanAction(
             kind=kind,
             subject=Subject.CONTAINER,
@@ -344,10 +360,10 @@ class _Maker:
             after=frozenset(after),
         )
         self.actions.append(action)
-        self._made.setdefault(service.name, []).append(action)
-        self._difference.replaced.add(service.name)
+        self._creations.setdefault(service.name, []).append(action)
+        self._comparison.replaced.add(service.name)
 
-    def _list_cut_off(self) -> set[str]:
+    def _list_disconnected(self) -> set[str]:
         """Return the services on a replaced network, and those that share their namespaces."""
         disconnected: set[str] = set()
         for name in order_services(self._project.services):
@@ -363,26 +379,26 @@ class _Maker:
 
         Returns the IDs of the stop actions. Also plans the restarts that follow rolling updates.
         """
-        cut_off = self._list_cut_off()
+        disconnected = self._list_disconnected()
         replaced = {
             name
-            for name, actions in self._made.items()
+            for name, actions in self._creations.items()
             if any(action.kind is ActionKind.RECREATE for action in actions)
         }
         stops: list[PlanAction] = []
-        for name, kept in self._kept.items():
+        for name, keep_actions in self._keep_actions.items():
             service = self._project.services[name]
             causes = [
                 other
-                for other, how in service.depends_on.items()
-                if how.restart and other in replaced
+                for other, dependency in service.depends_on.items()
+                if dependency.restart and other in replaced
             ]
-            causes += ["its network"] if name in cut_off else []
+            causes += ["its network"] if name in disconnected else []
             if not causes:
                 self._restart_after_rolling(service)
                 continue
-            for action in kept:
-                if action.container is not None and action.container.running:
+            for action in keep_actions:
+                if action.container is not None and action.container.is_running:
                     reason = f"it restarts with {causes[0]}"
                     stops.append(replace(action, kind=ActionKind.STOP, reason=reason))
         if not stops:
@@ -393,39 +409,46 @@ class _Maker:
             for action in self.actions
             if not (action.kind is ActionKind.KEEP and action.name in stopped)
         ]
-        before = collect_ids(stops)
+        stop_ids = collect_ids(stops)
         self.actions = stops + [
-            replace(action, after=action.after | before)
+            replace(action, after=action.after | stop_ids)
             if action.kind is ActionKind.RECREATE
             else action
             for action in self.actions
         ]
-        return before
+        return stop_ids
 
     def _restart_after_rolling(self, service: ComposeService) -> None:
         """Plan restarts of a service's running containers, after a dependency's rolling update."""
-        needs = service.depends_on.items()
-        cause = next((other for other, how in needs if how.restart and other in self._rolled), "")
-        for action in self._kept[service.name] if cause else ():
-            if action.container is not None and action.container.running:
+        dependencies = service.depends_on.items()
+        cause = next(
+            (
+                other
+                for other, dependency in dependencies
+                if dependency.restart and other in self._rolling_actions
+            ),
+            "",
+        )
+        for action in self._keep_actions[service.name] if cause else ():
+            if action.container is not None and action.container.is_running:
                 self.actions.remove(action)
-                self._rolled.setdefault(service.name, []).append(
+                self._rolling_actions.setdefault(service.name, []).append(
                     replace(action, kind=ActionKind.RESTART, reason=f"it restarts with {cause}")
                 )
 
-    def starts(self, gone: frozenset[str]) -> list[PlanAction]:
+    def plan_starts(self, removal_ids: frozenset[str]) -> list[PlanAction]:
         """Return the starts and rolling updates, after all other actions, dependencies first."""
-        created = collect_ids(
+        prerequisites = collect_ids(
             action for action in self.actions if action.kind is not ActionKind.KEEP
         )
-        created |= self._resources | gone
+        prerequisites |= self._resource_action_ids | removal_ids
         by_service: dict[str, list[PlanAction]] = {}
         for action in self.actions:
             if _needs_start(action):
                 by_service.setdefault(action.key, []).append(action)
         start_actions: dict[str, list[PlanAction]] = {}
         for name in order_services(self._project.services):
-            after = set(created)
+            after = set(prerequisites)
             for other in list_dependencies(self._project.services[name]):
                 after |= collect_ids(start_actions.get(other, ()))
             start_actions[name] = [
@@ -437,7 +460,7 @@ class _Maker:
                 )
                 for action in by_service.get(name, ())
             ]
-            for action in self._rolled.get(name, ()):
+            for action in self._rolling_actions.get(name, ()):
                 start_actions[name].append(
                     replace(action, after=collect_ids(start_actions[name]) | after)
                 )
@@ -456,5 +479,5 @@ def _needs_start(action: PlanAction) -> bool:
     if action.subject is not Subject.CONTAINER:
         return False
     if action.kind is ActionKind.KEEP:
-        return action.container is not None and not action.container.running
+        return action.container is not None and not action.container.is_running
     return action.kind in {ActionKind.CREATE, ActionKind.RECREATE, ActionKind.STOP}

@@ -13,7 +13,7 @@ from sampan.compose.plan.observe import ObservedNetwork, ObservedProject, Observ
 from sampan.errors import Conflict, NotFound
 from sampan.lib.records import LightRecord
 
-BUILT_IN = frozenset({"none", "host", "bridge", "default"})
+PREDEFINED_NETWORKS = frozenset({"none", "host", "bridge", "default"})
 
 
 class ResourcePlan(LightRecord, frozen=True):
@@ -34,14 +34,14 @@ def plan_resources(
     for key, network in project.networks.items():
         observed_network = observed.networks.get(network.name)
         if network.external:
-            if observed_network is None and network.name not in BUILT_IN:
+            if observed_network is None and network.name not in PREDEFINED_NETWORKS:
                 raise NotFound(
                     f"network {network.name} declared as external, but could not be found"
                 )
         elif observed_network and (warning := _check_network_owner(project, key, observed_network)):
             warnings.append(warning)
         else:
-            actions += _plan(
+            actions += _plan_resource(
                 Subject.NETWORK, key, network.name, observed_network, hash_network(network)
             )
     for key, volume in project.volumes.items():
@@ -52,22 +52,24 @@ def plan_resources(
         elif existing and (warning := _check_volume_owner(project, existing)):
             warnings.append(warning)
         elif existing is None or recreate_volumes:
-            actions += _plan(Subject.VOLUME, key, volume.name, existing, hash_volume(volume))
+            actions += _plan_resource(
+                Subject.VOLUME, key, volume.name, existing, hash_volume(volume)
+            )
     return ResourcePlan(tuple(actions), tuple(warnings))
 
 
-def _plan(
+def _plan_resource(
     subject: Subject,
     key: str,
     name: str,
     existing: ObservedNetwork | ObservedVolume | None,
-    hashed: str,
+    config_hash: str,
 ) -> list[PlanAction]:
     """Plan to create a network or volume, or to recreate it if its config hash differs."""
     if existing is None:
         kind = ActionKind.CREATE
         reason = "it doesn't exist"
-    elif existing.labels.get(CONFIG_HASH, hashed) != hashed:
+    elif existing.labels.get(CONFIG_HASH, config_hash) != config_hash:
         kind = ActionKind.RECREATE
         reason = "its configuration changed"
     else:
@@ -80,9 +82,9 @@ def _check_network_owner(project: Project, key: str, existing: ObservedNetwork) 
     owner = existing.labels.get(PROJECT)
     label = existing.labels.get(NETWORK, "")
     if owner != project.name:
-        made = f'for project "{project.name}"' if owner else "by compose"
+        origin = f'for project "{project.name}"' if owner else "by compose"
         return (
-            f"a network with name {existing.name} exists but was not created {made}.\n"
+            f"a network with name {existing.name} exists but was not created {origin}.\n"
             "Set `external: true` to use an existing network"
         )
     if label != key:
@@ -98,7 +100,7 @@ def _check_volume_owner(project: Project, existing: ObservedVolume) -> str:
     owner = existing.labels.get(PROJECT)
     if owner == project.name:
         return ""
-    other = f'created for project "{owner}" (expected "{project.name}")'
-    made = "not created by Docker Compose" if owner is None else other
+    other_project = f'created for project "{owner}" (expected "{project.name}")'
+    origin = "not created by Docker Compose" if owner is None else other_project
     hint = "Use `external: true` to use an existing volume"
-    return f'volume "{existing.name}" already exists but was {made}. {hint}'
+    return f'volume "{existing.name}" already exists but was {origin}. {hint}'

@@ -10,10 +10,10 @@ from sampan.lib.records import replace
 
 def list_restart_warnings(project: Project, untouched: Collection[str]) -> list[str]:
     """Return a warning for each long-running dependency that is missing a restart policy."""
-    whole_project = replace(project, services=project.all_services())
+    full_project = replace(project, services=project.get_all_services())
     warnings = []
     for name, dependency in project.services.items():
-        if _has_restart_policy(dependency) or is_awaited(whole_project, name):
+        if _has_restart_policy(dependency) or is_awaited(full_project, name):
             continue
         dependents = [
             service.name

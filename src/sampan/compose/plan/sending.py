@@ -31,7 +31,7 @@ CONFIG = "config"
 READ_ONLY = "read-only"
 WRITABLE = "writable"
 _PLACEHOLDERS = frozenset({".gitkeep", ".keep", ".gitignore", ".hgkeep", ".empty", ".placeholder"})
-_LACKING = "the engine's host does not have"
+_MISSING_ON_HOST = "the engine's host does not have"
 
 
 class PathUse(LightRecord, frozen=True):
@@ -43,7 +43,7 @@ class PathUse(LightRecord, frozen=True):
     creates_source: bool = False  # the engine creates a missing directory
 
 
-class Sending(LightRecord, frozen=True, kw_only=True):
+class UploadPlan(LightRecord, frozen=True, kw_only=True):
     """The paths to upload as images, the secret paths to copy, and the warnings."""
 
     mounted: frozenset[str] = frozenset()
@@ -79,39 +79,39 @@ def observe_files(
     """Query the engine about the project's host paths, and return the updated project and state.
 
     The returned project includes the local files to upload, which are read here. Raises the errors
-    of `plan_sending`.
+    of `plan_uploads`.
     """
     paths = list_host_paths(project)
-    holders = [
+    container_ids = [
         container.id
         for container in observed.containers
         if (service := project.services.get(container.service))
         and (service.secrets or service.configs)
     ]
-    facts = api.describe_files(paths, holders) if paths or holders else None
-    if facts is None:
-        return project, replace(observed, warnings=_warn_of_older_engine(api, project, paths))
-    sending = plan_sending(project, facts["Absent"], facts["Missing"], observed.containers)
-    if sending.mounted or sending.copied:
+    response = api.describe_files(paths, container_ids) if paths or container_ids else None
+    if response is None:
+        return project, replace(observed, warnings=_list_old_engine_warnings(api, project, paths))
+    uploads = plan_uploads(project, response["Absent"], response["Missing"], observed.containers)
+    if uploads.mounted or uploads.copied:
         from sampan.compose.apply.sent_files import read_files  # slow to load
 
-        project = read_files(project, sending.mounted, sending.copied)
+        project = read_files(project, uploads.mounted, uploads.copied)
     observed = replace(
         observed,
-        copies=facts["Copies"],
-        stale=facts["Stale"],
+        copies=response["Copies"],
+        stale=response["Stale"],
         knows_files=True,
-        warnings=sending.warnings,
+        warnings=uploads.warnings,
     )
     return project, observed
 
 
-def _warn_of_older_engine(
+def _list_old_engine_warnings(
     api: EngineApi, project: Project, paths: Iterable[str]
 ) -> tuple[str, ...]:
     """Return a warning if a remote engine can't say whether it has the project's files."""
-    own = [path for path in paths if Path(path).is_relative_to(project.working_dir)]
-    if api.client.endpoint.path or not any(map(has_content, own)):
+    project_paths = [path for path in paths if Path(path).is_relative_to(project.working_dir)]
+    if api.client.endpoint.path or not any(map(has_content, project_paths)):
         return ()
     return (
         (
@@ -121,19 +121,19 @@ def _warn_of_older_engine(
     )
 
 
-def plan_sending(
+def plan_uploads(
     project: Project,
     absent: Collection[str],
     missing: Collection[str],
     containers: Collection[ObservedContainer],
-) -> Sending:
+) -> UploadPlan:
     """Decide which of the paths that are `absent` on the engine's host to upload.
 
     Absent paths that aren't `missing` are empty directories. Raises InvalidArgument for a writable
     file, or if a previously uploaded file no longer exists. Raises Unsupported for a secret that
     cannot be copied.
     """
-    _refuse_lost_files(project, absent, containers)
+    _check_lost_files(project, absent, containers)
     mounted = set()
     copied = set()
     warnings = []
@@ -141,8 +141,8 @@ def plan_sending(
         for use in list_path_uses(project, service):
             if use.source not in absent or not has_content(use.source):
                 continue
-            exists_there = use.source not in missing
-            if (exists_there or use.creates_source) and _has_only_placeholders(use.source):
+            exists_remotely = use.source not in missing
+            if (exists_remotely or use.creates_source) and _has_only_placeholders(use.source):
                 continue
             if use.kind == SECRET:
                 _check_secret(service, use)
@@ -154,10 +154,10 @@ def plan_sending(
                 )
             else:
                 mounted.add(use.source)
-                is_directory = exists_there and Path(use.source).is_dir()
-                if is_directory and not _was_sent(service, use, containers):
-                    warnings.append(_warn_of_hidden_directory(use))
-    return Sending(
+                is_directory = exists_remotely and Path(use.source).is_dir()
+                if is_directory and not _was_uploaded(service, use, containers):
+                    warnings.append(_format_hidden_directory_warning(use))
+    return UploadPlan(
         mounted=frozenset(mounted),
         copied=frozenset(copied),
         warnings=tuple(dict.fromkeys(warnings)),
@@ -185,7 +185,7 @@ def _has_only_placeholders(path: str) -> bool:
         return False
 
 
-def _was_sent(
+def _was_uploaded(
     service: ComposeService, use: PathUse, containers: Iterable[ObservedContainer]
 ) -> bool:
     """Return whether a container of the service already mounts an upload at this target."""
@@ -196,7 +196,7 @@ def _was_sent(
     )
 
 
-def _warn_of_hidden_directory(use: PathUse) -> str:
+def _format_hidden_directory_warning(use: PathUse) -> str:
     return (
         f"{use.source} is an empty directory on the engine's host, so a copy from this machine "
         "is mounted instead. To mount the engine's directory, put a file into it and run `up` again"
@@ -212,7 +212,7 @@ def _find_obstacle(project: Project, service: ComposeService, use: PathUse) -> s
         return "it is outside the project directory"
     if use.kind == WRITABLE and not path.is_dir():
         raise InvalidArgument(
-            f'service "{service.name}": {_LACKING} {path}, and a writable file is never uploaded',
+            f'service "{service.name}": {_MISSING_ON_HOST} {path}, and a writable file is never uploaded',
             hint="add :ro to the mount to upload it, or put the file on that host",
         )
     if use.kind == WRITABLE:
@@ -222,41 +222,43 @@ def _find_obstacle(project: Project, service: ComposeService, use: PathUse) -> s
     return ""
 
 
-def _find_writer(project: Project, folder: Path) -> str:
+def _find_writer(project: Project, directory: Path) -> str:
     """Return a service that can write to the directory through a bind mount, or "".
 
     Mounts of the directory, of paths below it, and of its parents within the project count.
     """
-    for service in project.all_services().values():
+    for service in project.get_all_services().values():
         for volume in service.volumes:
             source = Path(volume.source)
             if volume.type != BIND or volume.read_only:
                 continue
-            is_above = folder.is_relative_to(source) and source.is_relative_to(project.working_dir)
-            if is_above or source.is_relative_to(folder):
+            is_parent = directory.is_relative_to(source) and source.is_relative_to(
+                project.working_dir
+            )
+            if is_parent or source.is_relative_to(directory):
                 return service.name
     return ""
 
 
 def _check_secret(service: ComposeService, use: PathUse) -> None:
     """Raise Unsupported if a secret cannot be copied into the service's containers."""
-    in_memory = [text.partition(":")[0] for text in service.tmpfs]
-    in_memory += [volume.target for volume in service.volumes if volume.type == "tmpfs"]
+    tmpfs_targets = [text.partition(":")[0] for text in service.tmpfs]
+    tmpfs_targets += [volume.target for volume in service.volumes if volume.type == "tmpfs"]
     obstacles = {
         "a directory can't be copied": Path(use.source).is_dir(),
         "it can't be copied into a read-only container": service.read_only,
         "it can't be copied into a scheduled job": bool(service.schedule),
-        "a tmpfs would hide the copy": any(map(Path(use.target).is_relative_to, in_memory)),
+        "a tmpfs would hide the copy": any(map(Path(use.target).is_relative_to, tmpfs_targets)),
     }
-    for obstacle, holds in obstacles.items():
-        if holds:
+    for obstacle, applies in obstacles.items():
+        if applies:
             raise Unsupported(
-                f'service "{service.name}": {_LACKING} the secret {use.source}, and {obstacle}',
+                f'service "{service.name}": {_MISSING_ON_HOST} the secret {use.source}, and {obstacle}',
                 hint="put the secret on that host, and use its path there",
             )
 
 
-def _refuse_lost_files(
+def _check_lost_files(
     project: Project, absent: Collection[str], containers: Iterable[ObservedContainer]
 ) -> None:
     """Raise InvalidArgument if an empty directory would replace a previously uploaded file."""
@@ -264,9 +266,9 @@ def _refuse_lost_files(
         service = project.services.get(container.service)
         if service is None or container.oneoff:
             continue
-        sent = decode(container.labels.get(SENT_FILES, "{}"))
+        uploaded = decode(container.labels.get(SENT_FILES, "{}"))
         for use in list_path_uses(project, service):
-            if use.target in sent and use.source in absent and not Path(use.source).exists():
+            if use.target in uploaded and use.source in absent and not Path(use.source).exists():
                 raise InvalidArgument(
                     f'service "{service.name}": {use.source} is neither on this machine nor on '
                     f"the engine's host, but {container.name} has a copy at {use.target}",

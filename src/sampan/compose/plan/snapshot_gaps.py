@@ -4,7 +4,7 @@ import re
 from collections.abc import Collection, Mapping
 
 from sampan.compose.model.model import ComposeService, Project
-from sampan.compose.model.updates import read_snapshot
+from sampan.compose.model.updates import read_snapshot_setting
 from sampan.lib.labels import DOMAIN, read_labels
 
 
@@ -15,19 +15,23 @@ def list_snapshot_warnings(
 
     `mounted` has, by service, the volumes of its container, including those of its image.
     """
-    services = project.all_services()
-    saved = [name for name in updated if read_snapshot(project, name) == "true"]
-    covered = {needed for name in saved for needed in _list_needed(services, name)}
-    saved_data: set[str] = set()
+    services = project.get_all_services()
+    snapshotted = [name for name in updated if read_snapshot_setting(project, name) == "true"]
+    covered = {
+        dependency
+        for name in snapshotted
+        for dependency in _list_dependency_closure(services, name)
+    }
+    covered_data: set[str] = set()
     for name in covered & services.keys():
-        saved_data |= _list_data(services[name], mounted)
+        covered_data |= _list_data_sources(services[name], mounted)
     warnings = []
-    for name in saved:
+    for name in snapshotted:
         for other in services.values():
-            has_data = _list_data(other, mounted) - saved_data
-            is_dependent = name in _list_needed(services, other.name)
-            is_left_out = has_data and other.name not in covered and not is_dependent
-            if is_left_out and _may_use(services[name], other):
+            uncovered_data = _list_data_sources(other, mounted) - covered_data
+            is_dependent = name in _list_dependency_closure(services, other.name)
+            is_excluded = uncovered_data and other.name not in covered and not is_dependent
+            if is_excluded and _may_use(services[name], other):
                 warnings.append(
                     f"the snapshot for the update of {name} won't include the data of "
                     f"{other.name}, so `rollback --with-data` won't restore it. If {name} uses "
@@ -36,16 +40,20 @@ def list_snapshot_warnings(
     return warnings
 
 
-def _list_needed(services: Mapping[str, ComposeService], name: str) -> list[str]:
+def _list_dependency_closure(services: Mapping[str, ComposeService], name: str) -> list[str]:
     """Return a service and its direct and indirect dependencies."""
     reached = [name]
     for current in reached:
         if current in services:
-            reached += [needed for needed in services[current].depends_on if needed not in reached]
+            reached += [
+                dependency
+                for dependency in services[current].depends_on
+                if dependency not in reached
+            ]
     return reached
 
 
-def _list_data(service: ComposeService, mounted: Mapping[str, Collection[str]]) -> set[str]:
+def _list_data_sources(service: ComposeService, mounted: Mapping[str, Collection[str]]) -> set[str]:
     """Return the volumes and the writable bind mounts of a service."""
     sources = {
         mount.source or f"{service.name}:{mount.target}"
@@ -59,8 +67,10 @@ def _list_data(service: ComposeService, mounted: Mapping[str, Collection[str]]) 
 def _may_use(service: ComposeService, other: ComposeService) -> bool:
     """Return whether a service names the other as a host, or is the only public one of the two."""
     settings = [*service.environment.values(), *(service.command or ())]
-    words = {word for text in settings for word in re.split(r"[^\w.-]+", text or "")}
-    is_named = other.name in words or (bool(other.container_name) and other.container_name in words)
+    tokens = {token for text in settings for token in re.split(r"[^\w.-]+", text or "")}
+    is_named = other.name in tokens or (
+        bool(other.container_name) and other.container_name in tokens
+    )
     return is_named or (_is_public(service) and not _is_public(other))
 
 

@@ -55,7 +55,9 @@ def _list_sources(project: Project, service: ComposeService) -> Iterator[tuple[s
     dockerfile = context / (build.dockerfile or "Dockerfile")
     if not build.dockerfile_inline:
         yield dockerfile.name, dockerfile.stat().st_mtime_ns
-    copied = _list_copied(build.dockerfile_inline or dockerfile.read_text("utf-8"), build.target)
+    copied = _list_copy_sources(
+        build.dockerfile_inline or dockerfile.read_text("utf-8"), build.target
+    )
     exempt = _list_exempt_paths(project, service, context)
     if not copied or any(map(context.is_relative_to, exempt)):
         return
@@ -67,7 +69,7 @@ def _list_sources(project: Project, service: ComposeService) -> Iterator[tuple[s
             yield entry.name, (context / entry.name).stat().st_mtime_ns
 
 
-def _list_copied(text: str, target: str) -> list[str]:
+def _list_copy_sources(text: str, target: str) -> list[str]:
     """Return the paths and patterns that the target's stages copy from the build context."""
     dockerfile = parse_dockerfile(text)
     bases = [stage.base.base for stage in dockerfile.stages]
@@ -83,7 +85,7 @@ def _list_exempt_paths(project: Project, service: ComposeService, context: Path)
     """Return the Compose files, environment files and bind mount sources, which need no rebuild."""
     paths = [Path(file) for file in project.files]
     paths += [project.working_dir / file for file in (".env", *project.env_files)]
-    for other in project.all_services().values():
+    for other in project.get_all_services().values():
         sources = [Path(volume.source) for volume in other.volumes if volume.type == "bind"]
         if other.name != service.name:  # such as a database's directory, but not the whole context
             sources = [source for source in sources if not context.is_relative_to(source)]

@@ -15,7 +15,7 @@ from sampan.compose.plan.ordering import SERVICE_MODE, list_dependencies, order_
 from sampan.errors import Conflict
 from sampan.lib.records import replace
 
-_STARTS = frozenset({ActionKind.START, ActionKind.REPLACE, ActionKind.RESTART})
+_START_KINDS = frozenset({ActionKind.START, ActionKind.REPLACE, ActionKind.RESTART})
 
 
 def check_replaced_volumes(
@@ -39,7 +39,7 @@ def add_network_restarts(
     networks = _list_recreated(actions, Subject.NETWORK)
     if not networks:
         return list(actions)
-    services = project.all_services()
+    services = project.get_all_services()
     network_ids = {observed.networks[network.name].id for network in networks}
     changed = {
         action.container.id
@@ -69,8 +69,8 @@ def add_network_restarts(
         replace(action, after=action.after | before_networks) if action in networks else action
         for action in actions
     ]
-    starts = [action for action in actions if action.kind in _STARTS]
-    preparations = [action for action in actions if action.kind not in _STARTS]
+    starts = [action for action in actions if action.kind in _START_KINDS]
+    preparations = [action for action in actions if action.kind not in _START_KINDS]
     resumes = [
         replace(
             stop,
@@ -98,7 +98,7 @@ def _list_affected(
     running = [
         container
         for container in observed.containers
-        if container.running and not (container.oneoff or container.is_job_run)
+        if container.is_running and not (container.oneoff or container.is_job_run)
     ]
     owners = {container.service for container in running if container.networks & network_ids}
     for name in order_services(services):
@@ -108,19 +108,21 @@ def _list_affected(
     return [container for container in running if container.service in owners]
 
 
-def _list_needed(services: Mapping[str, ComposeService], name: str) -> set[str]:
+def _list_transitive_dependencies(services: Mapping[str, ComposeService], name: str) -> set[str]:
     """Return a service's direct and indirect dependencies; an orphan has none."""
-    needed: set[str] = set()
+    dependencies: set[str] = set()
     for dependency in list_dependencies(services[name]) if name in services else ():
-        needed |= {dependency, *_list_needed(services, dependency)}
-    return needed
+        dependencies |= {dependency, *_list_transitive_dependencies(services, dependency)}
+    return dependencies
 
 
 def _order_stop(
     stop: PlanAction, stops: Sequence[PlanAction], services: Mapping[str, ComposeService]
 ) -> PlanAction:
     """Return the stop, ordered after the stops of the services that depend on its service."""
-    dependents = [other for other in stops if stop.key in _list_needed(services, other.key)]
+    dependents = [
+        other for other in stops if stop.key in _list_transitive_dependencies(services, other.key)
+    ]
     return replace(stop, after=stop.after | collect_ids(dependents))
 
 
@@ -137,9 +139,9 @@ def _order_starts(
     independent: list[PlanAction] = []
     dependent: list[PlanAction] = []
     for resume in resumes:
-        needed = _list_needed(services, resume.key)
-        after = collect_ids(action for action in (*starts, *resumes) if action.key in needed)
-        group = dependent if needed & started else independent
+        dependencies = _list_transitive_dependencies(services, resume.key)
+        after = collect_ids(action for action in (*starts, *resumes) if action.key in dependencies)
+        group = dependent if dependencies & started else independent
         group.append(replace(resume, after=resume.after | after))
     starts = [replace(start, after=start.after | collect_ids(independent)) for start in starts]
     return [*independent, *starts, *dependent]

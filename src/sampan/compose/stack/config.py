@@ -9,12 +9,12 @@ from typing import Any
 from sampan.compose.model.model import Project
 from sampan.compose.model.render import render_project
 
-VERSION = "3.13"  # the newest schema version, which supports every key
-SECRETS = "/run/secrets"
-Tree = dict[str, Any]  # a mapping that will be serialized as YAML
+STACK_FILE_VERSION = "3.13"  # the newest schema version, which supports every key
+SECRETS_DIR = "/run/secrets"
+YamlMapping = dict[str, Any]  # a mapping that will be serialized as YAML
 
 
-def render_stack(project: Project, version: str) -> Tree:
+def render_stack(project: Project, version: str) -> YamlMapping:
     """Return the project in the stack file format; `version` is the file's version, or ""."""
     rendered = render_project(project)
     rendered.pop("name", None)
@@ -24,10 +24,10 @@ def render_stack(project: Project, version: str) -> Tree:
         for key, value in rendered.get(kind, {}).items():
             if value.get("external"):
                 rendered[kind][key] = {"name": key, **value}
-    return {"version": version or VERSION, **rendered}
+    return {"version": version or STACK_FILE_VERSION, **rendered}
 
 
-def _reshape_service(service: Tree) -> None:
+def _reshape_service(service: YamlMapping) -> None:
     """Rewrite a rendered service in place to the forms that `stack config` prints."""
     if hosts := service.get("extra_hosts"):
         service["extra_hosts"] = [host.replace("=", ":", 1) for host in hosts]
@@ -35,17 +35,17 @@ def _reshape_service(service: Tree) -> None:
         if str(port.get("published", "")).isdecimal():
             port["published"] = int(port["published"])
     for secret in service.get("secrets", ()):
-        if secret.get("target") == f"{SECRETS}/{secret['source']}":
+        if secret.get("target") == f"{SECRETS_DIR}/{secret['source']}":
             del secret["target"]
     for volume in service.get("volumes", ()):
         _reshape_mount(volume)
     resources = (service.get("deploy") or {}).get("resources") or {}
-    for part in resources.values():
-        if "cpus" in part:
-            part["cpus"] = str(part["cpus"])
+    for amounts in resources.values():
+        if "cpus" in amounts:
+            amounts["cpus"] = str(amounts["cpus"])
 
 
-def _reshape_mount(volume: Tree) -> None:
+def _reshape_mount(volume: YamlMapping) -> None:
     """Rewrite a rendered mount in place to the form that `stack config` prints."""
     volume.get("bind", {}).pop("create_host_path", None)
     tmpfs = volume.get("tmpfs", {})

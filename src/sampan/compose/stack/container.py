@@ -9,8 +9,8 @@ from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 from sampan.lib.units import parse_size_bytes
 
-NAMESPACE = "com.docker.stack.namespace"
-FILE_MODE = 0o444
+NAMESPACE_LABEL = "com.docker.stack.namespace"
+DEFAULT_FILE_MODE = 0o444
 
 
 def prefix_with_stack(project: Project, name: str) -> str:
@@ -18,19 +18,19 @@ def prefix_with_stack(project: Project, name: str) -> str:
 
 
 def add_stack_label(project: Project, labels: Mapping[str, str]) -> dict[str, str]:
-    return {**labels, NAMESPACE: project.name}
+    return {**labels, NAMESPACE_LABEL: project.name}
 
 
-def drop_unset(value: Json) -> Json:
+def drop_unset(document: Json) -> Json:
     """Return the document without None and empty lists, also inside its TaskTemplate."""
-    pruned = {key: part for key, part in value.items() if part is not None and part != []}
+    pruned = {key: field for key, field in document.items() if field is not None and field != []}
     if "TaskTemplate" in pruned:
         pruned["TaskTemplate"] = drop_unset(pruned["TaskTemplate"])
     return pruned
 
 
 def make_container_spec(
-    project: Project, service: ComposeService, files: Callable[[str, str], str]
+    project: Project, service: ComposeService, get_file_id: Callable[[str, str], str]
 ) -> Json:
     """Build a swarm ContainerSpec; `get_file_id(kind, name)` returns a secret's or config's ID.
     Raises InvalidArgument for a `security_opt` that swarm services do not support.
@@ -64,7 +64,7 @@ def make_container_spec(
         "Sysctls": dict(service.sysctls) or None,
         "CapabilityAdd": sorted(service.cap_add),
         "CapabilityDrop": sorted(service.cap_drop),
-        "Ulimits": [limit.translate(name) for name, limit in sorted(service.ulimits.items())],
+        "Ulimits": [limit.to_api(name) for name, limit in sorted(service.ulimits.items())],
         "OomScoreAdj": service.oom_score_adj or None,
         "Privileged": service.privileged or None,
         "Devices": [
@@ -72,8 +72,8 @@ def make_container_spec(
             for device in service.devices
         ],
         "Privileges": _translate_privileges(service),
-        "Secrets": _translate_files(project, service, "secret", files),
-        "Configs": _translate_files(project, service, "config", files),
+        "Secrets": _translate_files(project, service, "secret", get_file_id),
+        "Configs": _translate_files(project, service, "config", get_file_id),
     }
     return drop_unset(spec)
 
@@ -123,7 +123,7 @@ def _translate_mount(project: Project, volume: VolumeMount) -> Json:
     if volume.source:
         mount_spec["Source"] = volume.source
     if volume.type == "volume" and volume.source:
-        _add_volume(project, volume, mount_spec)
+        _apply_named_volume(project, volume, mount_spec)
     if volume.bind is not None and volume.bind.propagation:
         mount_spec["BindOptions"] = {"Propagation": volume.bind.propagation}
     if volume.tmpfs is not None and volume.tmpfs.size:
@@ -143,41 +143,46 @@ def _translate_tmpfs(entry: str) -> Json:
     return {"Type": "tmpfs", "Target": target} | ({"TmpfsOptions": limits} if limits else {})
 
 
-def _add_volume(project: Project, volume: VolumeMount, mount_spec: Json) -> None:
+def _apply_named_volume(project: Project, volume: VolumeMount, mount_spec: Json) -> None:
     """Set a named volume's real name and its options in the swarm mount `mount_spec`."""
-    known = project.volumes.get(volume.source)
-    if known is None:
+    definition = project.volumes.get(volume.source)
+    if definition is None:
         return
-    mount_spec["Source"] = known.name or prefix_with_stack(project, volume.source)
+    mount_spec["Source"] = definition.name or prefix_with_stack(project, volume.source)
     options: Json = {}
     if volume.volume is not None and volume.volume.nocopy:
         options["NoCopy"] = True
     if volume.volume is not None and volume.volume.subpath:
         options["Subpath"] = volume.volume.subpath
-    if not known.external:
-        options["Labels"] = add_stack_label(project, known.labels)
-        if known.driver or known.driver_opts:
-            options["DriverConfig"] = {"Name": known.driver, "Options": dict(known.driver_opts)}
+    if not definition.external:
+        options["Labels"] = add_stack_label(project, definition.labels)
+        if definition.driver or definition.driver_opts:
+            options["DriverConfig"] = {
+                "Name": definition.driver,
+                "Options": dict(definition.driver_opts),
+            }
     if options:
         mount_spec["VolumeOptions"] = options
 
 
 def _translate_files(
-    project: Project, service: ComposeService, kind: str, files: Callable[[str, str], str]
+    project: Project, service: ComposeService, kind: str, get_file_id: Callable[[str, str], str]
 ) -> list[Json]:
     """Convert a service's secrets or configs to swarm references, sorted by target."""
     references = service.secrets if kind == "secret" else service.configs
-    known = project.secrets if kind == "secret" else project.configs
+    definitions = project.secrets if kind == "secret" else project.configs
     translated = []
     for reference in references:
-        name = known[reference.source].name or prefix_with_stack(project, reference.source)
+        name = definitions[reference.source].name or prefix_with_stack(project, reference.source)
         default = reference.source if kind == "secret" else f"/{reference.source}"
         target = {
             "Name": reference.target or default,
             "UID": reference.uid or "0",
             "GID": reference.gid or "0",
-            "Mode": FILE_MODE if reference.mode is None else int(reference.mode),
+            "Mode": DEFAULT_FILE_MODE if reference.mode is None else int(reference.mode),
         }
-        word = kind.capitalize()
-        translated.append({"File": target, f"{word}ID": files(kind, name), f"{word}Name": name})
+        prefix = kind.capitalize()
+        translated.append(
+            {"File": target, f"{prefix}ID": get_file_id(kind, name), f"{prefix}Name": name}
+        )
     return sorted(translated, key=lambda reference: str(reference["File"]["Name"]))

@@ -10,13 +10,13 @@ from typing import Any
 from sampan.compose.model.attributes import Json
 from sampan.lib.units import NANOS
 
-POLICY: Json = {
+DEFAULT_UPDATE_POLICY: Json = {
     "Parallelism": 1,
     "FailureAction": "pause",
     "Monitor": 5 * NANOS,
     "Order": "stop-first",
 }
-_POLICIES = ("UpdateConfig", "RollbackConfig")
+_POLICY_KEYS = ("UpdateConfig", "RollbackConfig")
 # keyed by (parent field, field)
 DEFAULTS = {
     ("ContainerSpec", "Isolation"): "default",
@@ -28,7 +28,7 @@ DEFAULTS = {
     ("Ports", "Protocol"): "tcp",
     ("Ports", "PublishMode"): "ingress",
 }
-WORDS = {
+DISPLAY_NAMES = {
     "Args": "command",
     "Command": "entrypoint",
     "Dir": "working directory",
@@ -36,65 +36,71 @@ WORDS = {
     "NanoCPUs": "cpus",
     "MemoryBytes": "memory",
 }
-VALUES_SHOWN = frozenset({"Image", "Replicas", "MaxConcurrent", "TotalCompletions", "Parallelism"})
-SCALES = "org.sampan.scale.cpu"
-STACK_IMAGE = "com.docker.stack.image"  # changes with the image
-TASK = "TaskTemplate"
-_FOLDERS = {"Secrets": "/run/secrets/", "Configs": "/"}  # base directories of relative targets
+FIELDS_WITH_VALUES = frozenset(
+    {"Image", "Replicas", "MaxConcurrent", "TotalCompletions", "Parallelism"}
+)
+AUTOSCALE_LABEL = "org.sampan.scale.cpu"
+STACK_IMAGE_LABEL = "com.docker.stack.image"  # changes with the image
+TASK_TEMPLATE = "TaskTemplate"
+# Base directories of relative targets.
+_TARGET_BASE_DIRS = {"Secrets": "/run/secrets/", "Configs": "/"}
 
 
-def list_differences(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> list[str]:
+def list_differences(current: Mapping[str, Any], desired: Mapping[str, Any]) -> list[str]:
     """Describe each difference between two specs; values that may be secret aren't shown."""
-    return list(dict.fromkeys(_compare((), _normalise_spec(held), _normalise_spec(wanted))))
+    return list(dict.fromkeys(_compare((), _normalise_spec(current), _normalise_spec(desired))))
 
 
-def has_same_tasks(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
+def has_same_tasks(current: Mapping[str, Any], desired: Mapping[str, Any]) -> bool:
     """Return whether both specs have equivalent task templates."""
-    return bool(_normalise_spec(held).get(TASK) == _normalise_spec(wanted).get(TASK))
+    return bool(
+        _normalise_spec(current).get(TASK_TEMPLATE) == _normalise_spec(desired).get(TASK_TEMPLATE)
+    )
 
 
-def must_replace_tasks(held: Mapping[str, Any], wanted: Mapping[str, Any]) -> bool:
+def must_replace_tasks(current: Mapping[str, Any], desired: Mapping[str, Any]) -> bool:
     """Return whether the running tasks are replaced when the service gets the desired spec."""
-    before = _normalise_spec(held)
-    after = _normalise_spec(wanted)
-    return any(before.get(part) != after.get(part) for part in (TASK, "EndpointSpec"))
+    before = _normalise_spec(current)
+    after = _normalise_spec(desired)
+    return any(before.get(key) != after.get(key) for key in (TASK_TEMPLATE, "EndpointSpec"))
 
 
 def _normalise_spec(spec: Mapping[str, Any]) -> Json:
     """Strip a service spec of defaults and other fields that a comparison ignores."""
-    policies = {key: _normalise_policy(spec.get(key) or {}) for key in _POLICIES}
-    labels = {key: text for key, text in (spec.get("Labels") or {}).items() if key != STACK_IMAGE}
+    policies = {key: _normalise_policy(spec.get(key) or {}) for key in _POLICY_KEYS}
+    labels = {
+        key: text for key, text in (spec.get("Labels") or {}).items() if key != STACK_IMAGE_LABEL
+    }
     normalised: Json = _drop_defaults("", {**spec, **policies, "Labels": labels})
-    normalised.get(TASK, {}).get("ContainerSpec", {}).pop("ImageID", None)  # the manager sets it
-    if SCALES in labels:  # autoscaled: the file's replica count is ignored
+    # The manager sets it.
+    normalised.get(TASK_TEMPLATE, {}).get("ContainerSpec", {}).pop("ImageID", None)
+    if AUTOSCALE_LABEL in labels:  # autoscaled: the file's replica count is ignored
         normalised.get("Mode", {}).get("Replicated", {}).pop("Replicas", None)
     return normalised
 
 
 def _normalise_policy(policy: Mapping[str, Any]) -> Json:
     """Fill an update policy with defaults; of zero values only a parallelism of 0 is kept."""
-    return POLICY | {key: part for key, part in policy.items() if part or key == "Parallelism"}
+    return DEFAULT_UPDATE_POLICY | {
+        key: value for key, value in policy.items() if value or key == "Parallelism"
+    }
 
 
-def _drop_defaults(inside: str, value: Any) -> Any:
+def _drop_defaults(parent: str, value: Any) -> Any:
     """Drop empty and default values, and sort the lists whose order is not significant."""
     if isinstance(value, Mapping):
-        parts = {key: _drop_defaults(key, value[key]) for key in sorted(value)}  # for `repr` below
-        if inside in _FOLDERS and (file := parts.get("File")):
-            file["Name"] = file.get("Name", "").removeprefix(_FOLDERS[inside])
+        fields = {key: _drop_defaults(key, value[key]) for key in sorted(value)}  # for `repr` below
+        if parent in _TARGET_BASE_DIRS and (file := fields.get("File")):
+            file["Name"] = file.get("Name", "").removeprefix(_TARGET_BASE_DIRS[parent])
         return {
-            key: part
-            for key, part in parts.items()
-            if part not in (None, "", 0, False, [], {}) and part != DEFAULTS.get((inside, key))
+            key: item
+            for key, item in fields.items()
+            if item not in (None, "", 0, False, [], {}) and item != DEFAULTS.get((parent, key))
         }
     if isinstance(value, list | tuple):
-        parts_of_list = [_drop_defaults(inside, part) for part in value]
-        return (
-            parts_of_list
-            if inside in {"Args", "Command", "Test"}
-            else sorted(parts_of_list, key=repr)
-        )
-    if isinstance(value, str) and inside in {"CapabilityAdd", "CapabilityDrop"}:
+        items = [_drop_defaults(parent, item) for item in value]
+        return items if parent in {"Args", "Command", "Test"} else sorted(items, key=repr)
+    if isinstance(value, str) and parent in {"CapabilityAdd", "CapabilityDrop"}:
         return value.upper().removeprefix("CAP_")
     return value
 
@@ -108,18 +114,18 @@ def _compare(path: tuple[str, ...], before: Any, after: Any) -> Iterator[str]:
         old = _to_mapping(before)
         new = _to_mapping(after)
         changed = sorted(key for key in old.keys() | new.keys() if old.get(key) != new.get(key))
-        yield f"{_name_member(path)} {', '.join(changed)}"
+        yield f"{_format_field_name(path)} {', '.join(changed)}"
     elif isinstance(before, dict) and isinstance(after, dict):
         for key in sorted(before.keys() | after.keys()):
             yield from _compare((*path, key), before.get(key), after.get(key))
     elif isinstance(before, dict) or isinstance(after, dict):
-        whole = {**(before or {}), **(after or {})}
-        for key in sorted(whole):
+        merged = {**(before or {}), **(after or {})}
+        for key in sorted(merged):
             yield from _compare((*path, key), (before or {}).get(key), (after or {}).get(key))
-    elif name in VALUES_SHOWN:
-        yield f"{_name_member(path)} {before or 0} -> {after or 0}"
+    elif name in FIELDS_WITH_VALUES:
+        yield f"{_format_field_name(path)} {before or 0} -> {after or 0}"
     else:
-        yield _name_member(path)
+        yield _format_field_name(path)
 
 
 def _to_mapping(value: Any) -> dict[str, str]:
@@ -129,18 +135,18 @@ def _to_mapping(value: Any) -> dict[str, str]:
     return {text.partition("=")[0]: text for text in value or ()}
 
 
-def _name_member(path: tuple[str, ...]) -> str:
+def _format_field_name(path: tuple[str, ...]) -> str:
     """Return a field's display name, such as `update order` for UpdateConfig.Order."""
     name = path[-1]
-    text = WORDS.get(name) or "".join(
-        f" {letter.lower()}" if letter.isupper() and place else letter.lower()
-        for place, letter in enumerate(name)
+    text = DISPLAY_NAMES.get(name) or "".join(
+        f" {letter.lower()}" if letter.isupper() and index else letter.lower()
+        for index, letter in enumerate(name)
     )
-    inside = path[-2] if len(path) > 1 else ""
-    if inside in _POLICIES:
-        return f"{inside.removesuffix('Config').lower()} {text}"
-    if inside == "ContainerSpec" and name == "Labels":
+    parent = path[-2] if len(path) > 1 else ""
+    if parent in _POLICY_KEYS:
+        return f"{parent.removesuffix('Config').lower()} {text}"
+    if parent == "ContainerSpec" and name == "Labels":
         return "container labels"
-    if inside in {"Limits", "Reservations", "RestartPolicy", "Healthcheck", "LogDriver"}:
-        return f"{inside.removesuffix('Policy').removesuffix('Driver').lower()} {text}"
+    if parent in {"Limits", "Reservations", "RestartPolicy", "Healthcheck", "LogDriver"}:
+        return f"{parent.removesuffix('Policy').removesuffix('Driver').lower()} {text}"
     return text

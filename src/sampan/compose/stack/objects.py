@@ -8,9 +8,9 @@ from sampan.client.api import Client, encode_filters
 from sampan.client.exchange import quote
 from sampan.compose.api import Json
 from sampan.compose.model.model import ComposeNetwork, FileObject, Project
-from sampan.compose.stack.container import NAMESPACE, add_stack_label, prefix_with_stack
+from sampan.compose.stack.container import NAMESPACE_LABEL, add_stack_label, prefix_with_stack
 from sampan.compose.stack.differences import has_same_tasks
-from sampan.compose.stack.spec import IMAGE, make_service_spec
+from sampan.compose.stack.spec import IMAGE_LABEL, make_service_spec
 from sampan.errors import InvalidArgument
 
 GLOBAL_NETWORKS = frozenset({"host", "none", "bridge"})
@@ -19,29 +19,29 @@ PinImage = Callable[[Json], str]  # pins a spec's image to a digest; returns a w
 
 def list_stack_objects(client: Client, kind: str, name: str) -> list[Json]:
     """Return the objects of one kind (`services`, `networks`, ...) with the stack's label."""
-    query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
+    query = encode_filters({"label": [f"{NAMESPACE_LABEL}={name}"]})
     objects: list[Json] = client.get(f"/{kind}", query)
     return objects
 
 
-def list_unwanted_services(client: Client, project: Project) -> list[Json]:
+def list_orphaned_services(client: Client, project: Project) -> list[Json]:
     """Return the stack's services that its files no longer define."""
-    wanted = {prefix_with_stack(project, name) for name in project.services}
-    there = list_stack_objects(client, "services", project.name)
-    return [service for service in there if service["Spec"]["Name"] not in wanted]
+    desired = {prefix_with_stack(project, name) for name in project.services}
+    deployed = list_stack_objects(client, "services", project.name)
+    return [service for service in deployed if service["Spec"]["Name"] not in desired]
 
 
 def list_missing_networks(client: Client, project: Project) -> dict[str, ComposeNetwork]:
     """Return the networks to create, by name. Raises InvalidArgument for a missing external one."""
     used = {key for service in project.services.values() for key in service.networks}
-    there = {network["Name"] for network in list_stack_objects(client, "networks", project.name)}
+    existing = {network["Name"] for network in list_stack_objects(client, "networks", project.name)}
     missing = {}
     for key in sorted(used):
         network = project.networks[key]
         name = network.name or prefix_with_stack(project, key)
         if network.external:
             _check_external(client, name)
-        elif name not in there:
+        elif name not in existing:
             missing[name] = network
     return missing
 
@@ -123,7 +123,7 @@ def pair_services(
     client: Client,
     project: Project,
     policy: str,
-    identify: Callable[[str, str], str],
+    get_file_id: Callable[[str, str], str],
     pin_image: PinImage,
 ) -> Iterator[tuple[Json, Json | None, str]]:
     """Yield each service's desired spec, the existing service or None, and a warning or "".
@@ -131,32 +131,32 @@ def pair_services(
     `policy` controls when images are pinned to a digest. `get_file_id` returns a secret's or
     config's ID. In the existing service's spec, network IDs are replaced with names.
     """
-    there = {
+    deployed = {
         service_object["Spec"]["Name"]: service_object
         for service_object in list_stack_objects(client, "services", project.name)
     }
-    networks = (
-        {network["Id"]: network["Name"] for network in client.get("/networks")} if there else {}
+    network_names = (
+        {network["Id"]: network["Name"] for network in client.get("/networks")} if deployed else {}
     )
     for service in project.services.values():
-        spec = make_service_spec(project, service, identify)
-        held = there.get(spec["Name"])
-        note = ""
-        same = False
-        if held is not None:
+        spec = make_service_spec(project, service, get_file_id)
+        existing = deployed.get(spec["Name"])
+        warning = ""
+        has_same_image = False
+        if existing is not None:
             # `stack deploy` has no --force, so keep the existing counter.
-            forced = held["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
-            spec["TaskTemplate"]["ForceUpdate"] = forced
-            same = held["Spec"]["Labels"].get(IMAGE) == service.image
-        if policy == "always" or (policy == "changed" and not same):
-            note = pin_image(spec)
-        elif held is not None and same:
-            image = held["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
+            force_update = existing["Spec"]["TaskTemplate"].get("ForceUpdate", 0)
+            spec["TaskTemplate"]["ForceUpdate"] = force_update
+            has_same_image = existing["Spec"]["Labels"].get(IMAGE_LABEL) == service.image
+        if policy == "always" or (policy == "changed" and not has_same_image):
+            warning = pin_image(spec)
+        elif existing is not None and has_same_image:
+            image = existing["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
             spec["TaskTemplate"]["ContainerSpec"]["Image"] = image
-        if held is not None:
-            for network in held["Spec"]["TaskTemplate"].get("Networks") or ():
-                network["Target"] = networks.get(network["Target"], network["Target"])
-            if has_same_tasks(held["Spec"], spec):
+        if existing is not None:
+            for network in existing["Spec"]["TaskTemplate"].get("Networks") or ():
+                network["Target"] = network_names.get(network["Target"], network["Target"])
+            if has_same_tasks(existing["Spec"], spec):
                 # An equivalent spec written by another client must not cause new tasks.
-                spec["TaskTemplate"] = held["Spec"]["TaskTemplate"]
-        yield spec, held, note
+                spec["TaskTemplate"] = existing["Spec"]["TaskTemplate"]
+        yield spec, existing, warning

@@ -11,51 +11,51 @@ from sampan.compose.stack.differences import list_differences, must_replace_task
 from sampan.compose.stack.objects import (
     PinImage,
     list_missing_networks,
-    list_unwanted_services,
+    list_orphaned_services,
     pair_files,
     pair_services,
 )
 
 KEEP = "keep"
-ON_UPDATE = "org.sampan.on-update"  # this label allows new content in a secret or config
-NEW = "it doesn't exist"
-SAME = "nothing changed"
+ON_UPDATE_LABEL = "org.sampan.on-update"  # this label allows new content in a secret or config
+REASON_MISSING = "it doesn't exist"
+REASON_UNCHANGED = "nothing changed"
 
-Line = tuple[str, str, str, str]  # action, object kind, name, reason
+PlanRow = tuple[str, str, str, str]  # action, object kind, name, reason
 
 
 def plan_stack(
     client: Client, project: Project, policy: str, pin_image: PinImage, *, prune: bool
-) -> Iterator[Line]:
+) -> Iterator[PlanRow]:
     """Yield (action, kind, name, reason) for each object of a stack's deployment."""
-    for service in list_unwanted_services(client, project):
+    for service in list_orphaned_services(client, project):
         reason = "it is no longer in the Compose files"
         if prune:
             yield "remove", "service", service["Spec"]["Name"], reason
         else:
             yield KEEP, "service", service["Spec"]["Name"], f"{reason}; --prune removes it"
     for name in list_missing_networks(client, project):
-        yield "create", "network", name, NEW
+        yield "create", "network", name, REASON_MISSING
     for kind in ("secret", "config"):
         for body, existing in pair_files(client, project, kind):
             yield _plan_file(client, kind, body, existing)
     yield from _plan_services(client, project, policy, pin_image)
 
 
-def _plan_file(client: Client, kind: str, body: Json, existing: Json | None) -> Line:
+def _plan_file(client: Client, kind: str, body: Json, existing: Json | None) -> PlanRow:
     """Decide whether a secret or config is created, updated or kept, with the reason."""
     name = body["Name"]
     if existing is None:
-        return "create", kind, name, NEW
-    if _has_other_content(client, kind, body, existing):
-        why = "" if ON_UPDATE in body["Labels"] else f"; that needs {ON_UPDATE}"
-        return "update", kind, name, f"its content changed{why}"
+        return "create", kind, name, REASON_MISSING
+    if _has_different_content(client, kind, body, existing):
+        requirement = "" if ON_UPDATE_LABEL in body["Labels"] else f"; that needs {ON_UPDATE_LABEL}"
+        return "update", kind, name, f"its content changed{requirement}"
     if (existing["Spec"].get("Labels") or {}) != body["Labels"]:
         return "update", kind, name, "its labels changed"
-    return KEEP, kind, name, SAME
+    return KEEP, kind, name, REASON_UNCHANGED
 
 
-def _has_other_content(client: Client, kind: str, body: Json, existing: Json) -> bool:
+def _has_different_content(client: Client, kind: str, body: Json, existing: Json) -> bool:
     """Return whether a config or secret in the swarm differs from the one in `body`.
 
     Secrets can't be read. So an update from version 0 is sent, which always fails: with 400 if the
@@ -73,34 +73,34 @@ def _has_other_content(client: Client, kind: str, body: Json, existing: Json) ->
 
 def _plan_services(
     client: Client, project: Project, policy: str, pin_image: PinImage
-) -> Iterator[Line]:
+) -> Iterator[PlanRow]:
     """Yield whether each service of the stack is created, updated or kept, and why."""
 
-    def identify(kind: str, name: str) -> str:
+    def get_file_id(kind: str, name: str) -> str:
         """Return a secret's or config's id, or "" if it is yet to be created."""
         return str((client.find(f"/{kind}s/{quote(name)}") or {}).get("ID", ""))
 
-    for spec, held, _ in pair_services(client, project, policy, identify, pin_image):
-        if held is None:
-            yield "create", "service", spec["Name"], NEW
+    for spec, existing, _ in pair_services(client, project, policy, get_file_id, pin_image):
+        if existing is None:
+            yield "create", "service", spec["Name"], REASON_MISSING
             continue
-        before = held["Spec"]
+        before = existing["Spec"]
         differences = list_differences(before, spec)
-        has_new_image = _has_new_image(client, held, spec)
+        has_new_image = _has_new_image(client, existing, spec)
         if has_new_image:
             differences.insert(0, "the manager has a different image with this tag")
         if differences:
             is_replaced = has_new_image or must_replace_tasks(before, spec)
-            what = "tasks are replaced" if is_replaced else "tasks keep running"
-            yield "update", "service", spec["Name"], f"{'; '.join(differences)} ({what})"
+            effect = "tasks are replaced" if is_replaced else "tasks keep running"
+            yield "update", "service", spec["Name"], f"{'; '.join(differences)} ({effect})"
         else:
-            yield KEEP, "service", spec["Name"], SAME
+            yield KEEP, "service", spec["Name"], REASON_UNCHANGED
 
 
-def _has_new_image(client: Client, held: Json, wanted: Json) -> bool:
+def _has_new_image(client: Client, existing: Json, desired: Json) -> bool:
     """Return whether the service keeps its image name, but would get another image id."""
-    held_image = held["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
-    if wanted["TaskTemplate"]["ContainerSpec"]["Image"] != held_image:
+    current_image = existing["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
+    if desired["TaskTemplate"]["ContainerSpec"]["Image"] != current_image:
         return False
-    answer = client.find(f"/sampan/services/{held['ID']}/image")  # other engines answer 404
-    return bool(answer and answer["HasNewImage"])
+    response = client.find(f"/sampan/services/{existing['ID']}/image")  # other engines answer 404
+    return bool(response and response["HasNewImage"])

@@ -20,8 +20,8 @@ from sampan.compose.stack.container import (
 )
 from sampan.errors import InvalidArgument
 
-IMAGE = "com.docker.stack.image"
-UNSUPPORTED = (
+IMAGE_LABEL = "com.docker.stack.image"
+UNSUPPORTED_KEYS = (
     "annotations",
     "blkio_config",
     "cgroup",
@@ -67,15 +67,15 @@ def find_unsupported_key(tree: Mapping[str, Any]) -> BadKey | None:
     if tree.get("jobs"):
         return BadKey(("jobs",), "a stack's jobs are services with `deploy.mode: replicated-job`")
     for name, service in (tree.get("services") or {}).items():
-        for key in UNSUPPORTED:
+        for key in UNSUPPORTED_KEYS:
             if (service or {}).get(key):
                 problem = "isn't supported by swarm services"
-                return BadKey(("services", name, key), problem, joint=" ")
+                return BadKey(("services", name, key), problem, separator=" ")
     return None
 
 
 def make_service_spec(
-    project: Project, service: ComposeService, files: Callable[[str, str], str]
+    project: Project, service: ComposeService, get_file_id: Callable[[str, str], str]
 ) -> Json:
     """Return a swarm service's spec.
 
@@ -87,12 +87,12 @@ def make_service_spec(
             f"invalid image reference for service {service.name}: no image specified"
         )
     deploy = service.deploy
-    labels = {**(deploy.labels if deploy else {}), IMAGE: service.image}
+    labels = {**(deploy.labels if deploy else {}), IMAGE_LABEL: service.image}
     spec: Json = {
         "Name": prefix_with_stack(project, service.name),
         "Labels": add_stack_label(project, labels),
         "TaskTemplate": {
-            "ContainerSpec": make_container_spec(project, service, files),
+            "ContainerSpec": make_container_spec(project, service, get_file_id),
             "Resources": _translate_resources(service),
             "RestartPolicy": _translate_restart(service),
             "Placement": _translate_placement(service),
@@ -159,13 +159,13 @@ def _translate_restart(service: ComposeService) -> Json | None:
             "Window": policy.window,
         }
         return {key: value for key, value in restart_policy.items() if value is not None}
-    word, _, attempts = service.restart.partition(":")
-    if not word:
+    condition, _, attempts = service.restart.partition(":")
+    if not condition:
         return None
-    if word == "on-failure":
+    if condition == "on-failure":
         limit = {"MaxAttempts": int(attempts)} if attempts.isdecimal() else {}
         return {"Condition": "on-failure", **limit}
-    return {"Condition": "none" if word in {"no", "false"} else "any"}
+    return {"Condition": "none" if condition in {"no", "false"} else "any"}
 
 
 def _translate_placement(service: ComposeService) -> Json | None:
@@ -185,7 +185,7 @@ def _translate_placement(service: ComposeService) -> Json | None:
 
 def _translate_networks(project: Project, service: ComposeService) -> list[Json]:
     attachments = []
-    for key in service.networks_by_priority():
+    for key in service.list_networks_by_priority():
         attachment = service.networks[key]
         network = project.networks[key]
         aliases = list(attachment.aliases) if attachment else []
@@ -206,14 +206,14 @@ def _translate_log_driver(service: ComposeService) -> Json | None:
 
 def _translate_mode(service: ComposeService) -> Json:
     deploy = service.deploy
-    word = deploy.mode if deploy else ""
+    mode = deploy.mode if deploy else ""
     job = {"MaxConcurrent": service.replicas, "TotalCompletions": service.replicas}
     modes: dict[str, Json] = {
         "global": {"Global": {}},
         "global-job": {"GlobalJob": {}},
         "replicated-job": {"ReplicatedJob": job},
     }
-    return modes.get(word, {"Replicated": {"Replicas": service.replicas}})
+    return modes.get(mode, {"Replicated": {"Replicas": service.replicas}})
 
 
 def _translate_policy(config: UpdateConfig | None) -> Json | None:

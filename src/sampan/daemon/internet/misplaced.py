@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from sampan.compose.load.text import read_yaml_text
+from sampan.compose.load.text import decode_yaml_text
 from sampan.compose.load.yamltree import YamlDocument, read_documents
-from sampan.compose.model.label_checks import find_misplaced_guard
+from sampan.compose.model.label_checks import find_misplacement
 from sampan.errors import SampanError
 
 _MOST_BYTES = 1 << 20
@@ -23,7 +23,7 @@ def read_misplaced_guard(files: Sequence[str], service: str, guard: str) -> str:
     place = ""
     for name in files:
         with suppress(OSError, ValueError, SampanError):
-            for document in read_documents(read_yaml_text(_read_plain_file(name), name), name):
+            for document in read_documents(decode_yaml_text(_read_plain_file(name), name), name):
                 if _resets(document, service):
                     place = ""
                 place = _find_in_tree(document.tree, service, guard) or place
@@ -53,7 +53,7 @@ def _find_in_tree(tree: object, service: str, guard: str) -> str:
     written = _get_mapping(_get_mapping(tree, "services"), service)
     labels = _get_mapping(written, "deploy").get("labels")
     keys = [str(entry) for entry in labels] if isinstance(labels, list | dict) else []
-    return find_misplaced_guard(guard, [key.partition("=")[0] for key in keys], written)
+    return find_misplacement(guard, [key.partition("=")[0] for key in keys], written)
 
 
 def _get_mapping(tree: object, key: str) -> Mapping[str, Any]:

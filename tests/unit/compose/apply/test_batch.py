@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.client.errors import EngineError
-from sampan.compose.apply.batch import find_pairs, follow
+from sampan.compose.apply.batch import follow_batch, plan_batch
 from sampan.compose.apply.containers import ProjectContainers
 from sampan.compose.model.attributes import DependsOn, FileReference
 from sampan.compose.model.model import FileObject
@@ -14,7 +14,7 @@ STARTED = DependsOn(condition="service_started")
 
 
 def pairs_of(project, observed=None, **options):
-    return find_pairs(project, up(project, observed or ObservedProject(), **options))
+    return plan_batch(project, up(project, observed or ObservedProject(), **options))
 
 
 @pytest.fixture
@@ -63,10 +63,10 @@ def test_progress_is_told_as_step_by_step(pairs):
     containers = ProjectContainers(())
     names = ("p-db-1", "p-web-1")
     news = [*map(made, names), *({"Name": name, "Started": True} for name in names)]
-    assert follow(iter(news), pairs, progress, containers) == ["careful", "careful"]
+    assert follow_batch(iter(news), pairs, progress, containers) == ["careful", "careful"]
     assert progress[:4] == ["db-1 Creating", "web-1 Creating", "db-1 Created", "db-1 Starting"]
     assert progress[4:] == ["web-1 Created", "db-1 Started", "web-1 Starting", "web-1 Started"]
-    assert containers.ids() == {"db": ["id of p-db-1"], "web": ["id of p-web-1"]}
+    assert containers.map_ids() == {"db": ["id of p-db-1"], "web": ["id of p-web-1"]}
 
 
 def test_a_failure_is_raised_after_all_has_ended(pairs):
@@ -74,5 +74,5 @@ def test_a_failure_is_raised_after_all_has_ended(pairs):
     failure = {"Name": "p-db-1", "Error": {"Status": 409, "Message": "no"}}
     news = iter([made("p-db-1"), failure, made("p-web-1")])
     with pytest.raises(EngineError, match="no"):
-        follow(news, pairs, progress, ProjectContainers(()))
+        follow_batch(news, pairs, progress, ProjectContainers(()))
     assert progress[-2:] == ["db-1 Error", "web-1 Created"]

@@ -72,7 +72,7 @@ class Answers:
         return ""
 
     def wait(self, containers=(DB,), **how):
-        ConditionWaiter(self, self).dependencies(
+        ConditionWaiter(self, self).wait_for_dependencies(
             "web", {"db": DependsOn(**how)}, {"db": containers}
         )
         return self.events

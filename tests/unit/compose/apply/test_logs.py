@@ -20,9 +20,9 @@ def test_prefixes_are_aligned():
     out = io.StringIO()
     printer = LogPrinter(out)
     printer.register(["a-1", "longer-1"])
-    printer.line("a-1", "text")
-    printer.line("longer-1", "text")
-    printer.note("a-1", "exited with code 0")
+    printer.print_line("a-1", "text")
+    printer.print_line("longer-1", "text")
+    printer.print_status("a-1", "exited with code 0")
     assert out.getvalue() == "a-1       | text\nlonger-1  | text\na-1 exited with code 0\n"
 
 
@@ -30,7 +30,7 @@ def test_each_name_keeps_its_colour():
     out = io.StringIO()
     printer = LogPrinter(out, coloured=True)
     for name in ("a", "b", "a"):
-        printer.line(name, "")
+        printer.print_line(name, "")
     first, second, third = out.getvalue().splitlines()
     assert first == third
     assert first.partition("a")[0] != second.partition("b")[0]
@@ -38,7 +38,7 @@ def test_each_name_keeps_its_colour():
 
 def test_no_prefix_on_demand():
     out = io.StringIO()
-    LogPrinter(out, prefixed=False).line("a", "text")
+    LogPrinter(out, prefixed=False).print_line("a", "text")
     assert out.getvalue() == "text\n"
 
 
@@ -46,8 +46,8 @@ def test_standard_error_and_hooks_of_a_container():
     out = io.StringIO()
     errors = io.StringIO()
     printer = LogPrinter(out, errors)
-    printer.line("web-1", "text")
-    printer.line("web-1", "oops", error=True)
-    printer.line("web-1 ->", "migrating")
+    printer.print_line("web-1", "text")
+    printer.print_line("web-1", "oops", error=True)
+    printer.print_line("web-1 ->", "migrating")
     assert out.getvalue() == "web-1  | text\nweb-1 ->  | migrating\n"
     assert errors.getvalue() == "web-1  | oops\n"

@@ -13,9 +13,9 @@ def test_the_end_of_the_events_ends_the_wait():
     api.client.iter_objects.return_value = [{"Action": "start"}]
     monitor = ProjectMonitor(api, "shop")
     monitor.listen()
-    assert monitor.take_next(10).kind == STARTED
+    assert monitor.get_next(10).kind == STARTED
     with pytest.raises(Unavailable, match="the daemon closed the connection"):
-        monitor.take_next(10)
+        monitor.get_next(10)
 
 
 def test_a_start_that_takes_longer_than_the_grace_is_awaited():
@@ -25,5 +25,5 @@ def test_a_start_that_takes_longer_than_the_grace_is_awaited():
         return {"State": {"Running": container == "slow"}}
 
     monitor = ProjectMonitor(Mock(inspect_container=inspect), "shop")
-    assert monitor.take_after_ends(["stopped"], 0.01) is None
-    assert monitor.take_after_ends(["stopped", "slow"], 0.01).container == "slow"
+    assert monitor.get_next_after_exits(["stopped"], 0.01) is None
+    assert monitor.get_next_after_exits(["stopped", "slow"], 0.01).container == "slow"

@@ -31,7 +31,7 @@ def test_a_service_that_was_changed_again_does_not_follow_its_migration():
     )
     rollback = Rollback(api, "shop", ["migrate"], with_data=True)
     assert rollback.versions.keys() == {"migrate", "web"}
-    assert rollback.left_ahead == {"worker"}
+    assert rollback.not_rolled_back == {"worker"}
 
 
 @pytest.mark.parametrize(
@@ -47,12 +47,12 @@ def test_a_restart_by_policy_before_the_stop_is_no_other_command(
         list_containers=lambda *_, **__: [{"Id": "web", "Labels": make_labels("web")}],
         find_image=bool,
         inspect_container=lambda _: inspected,
-        return_data=lambda *_: {},
+        restore_data=lambda *_: {},
     )
     rollback = Rollback(api, "shop", ["web"], with_data=True)
-    rollback.return_data(dry_run=False)
+    rollback.restore_data(dry_run=False)
     inspected.update(RestartCount=restarts, State={"StartedAt": "later", "Running": is_running})
-    assert rollback._has_run_again(*rollback.replaced) == is_by_client
+    assert rollback._was_restarted(*rollback.replaced) == is_by_client
 
 
 def test_a_pruned_migration_is_refused_with_the_way_on():

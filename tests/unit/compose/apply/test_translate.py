@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from sampan.compose.apply.oneoff import OneOff, apply_choices, make_oneoff_body
+from sampan.compose.apply.oneoff import OneOffOptions, apply_run_options, make_oneoff_body
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
-from sampan.compose.apply.translate import CreateInputs, NotHonoured, make_create_body
+from sampan.compose.apply.translate import CreateInputs, UnsupportedServiceKey, make_create_body
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.errors import NotFound, Unsupported
 from sampan.lib.records import replace
@@ -168,7 +168,7 @@ def test_devices_are_paths_or_requests():
 )
 def test_what_can_not_be_honoured_is_refused_by_name(keys):
     key = keys.partition(":")[0]
-    with pytest.raises(NotHonoured, match=rf'service "web": {key}\S* is not supported'):
+    with pytest.raises(UnsupportedServiceKey, match=rf'service "web": {key}\S* is not supported'):
         body_of(keys)
 
 
@@ -186,11 +186,11 @@ def test_a_one_off_container_has_its_own_command_and_no_ports():
     project, service = load(
         "restart: always, container_name: box, command: serve, ports: [80:80], volumes: [named:/v]"
     )
-    choices = OneOff(
+    choices = OneOffOptions(
         command=["env"], environment={"Z": "9"}, volumes=["./x:/v:ro"], ports=["81:81"], remove=True
     )
     around = CreateInputs(slug="a" * 64, name="p-web-run-aaaaaaaaaaaa", aliases=False)
-    body = make_oneoff_body(project, apply_choices(service, choices, "/w"), choices, around)
+    body = make_oneoff_body(project, apply_run_options(service, choices, "/w"), choices, around)
     host = body["HostConfig"]
     assert (body["Cmd"], body["Env"], body["StdinOnce"]) == (["env"], ["Z=9"], True)
     assert (host["AutoRemove"], host["RestartPolicy"]["Name"]) == (True, "no")
@@ -203,5 +203,7 @@ def test_a_one_off_container_has_its_own_command_and_no_ports():
 
 
 def test_an_entrypoint_from_the_command_line_drops_the_command():
-    changed = apply_choices(load("command: serve")[1], OneOff(entrypoint="sh -c 'a b'"), "/w")
+    changed = apply_run_options(
+        load("command: serve")[1], OneOffOptions(entrypoint="sh -c 'a b'"), "/w"
+    )
     assert (changed.entrypoint, changed.command) == (("sh", "-c", "a b"), ())

@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.compose.convert.ecs import convert_to_ecs
-from sampan.compose.convert.ecs_container import HANDLED, REASONS
+from sampan.compose.convert.ecs_container import DROP_REASONS, HANDLED_KEYS
 from sampan.compose.convert.source import load_source
 from sampan.compose.load.load import LoadOptions
 from sampan.compose.model.model import ComposeService
@@ -27,8 +27,8 @@ def convert_single(convert, keys):
 
 
 def test_every_handled_and_explained_key_is_a_key():
-    assert set(ComposeService.__fields__) >= HANDLED | set(REASONS)
-    assert not HANDLED & set(REASONS)
+    assert set(ComposeService.__fields__) >= HANDLED_KEYS | set(DROP_REASONS)
+    assert not HANDLED_KEYS & set(DROP_REASONS)
 
 
 def test_conditions_and_links(convert):
@@ -55,7 +55,7 @@ def test_conditions_and_links(convert):
         "retries": 3,
     }
     assert ("db", "healthcheck") in keys_of(report, "changed")
-    assert not report.lossy
+    assert not report.is_lossy
 
 
 def test_ports_keep_their_numbers(convert):
@@ -99,12 +99,12 @@ def test_linux_parameters(convert):
         "maxSwap": 64,
         "tmpfs": [{"containerPath": "/run", "size": 8, "mountOptions": ["noexec"]}],
     }
-    assert not report.lossy
+    assert not report.is_lossy
 
 
 def test_an_anonymous_volume_is_named_after_its_place(convert):
     web, report = convert_single(convert, "volumes: [/anonymous]")
-    assert (web["mountPoints"][0]["sourceVolume"], report.lossy) == ("web-anonymous", False)
+    assert (web["mountPoints"][0]["sourceVolume"], report.is_lossy) == ("web-anonymous", False)
 
 
 def test_secrets_come_as_variables_and_are_reported(convert):

@@ -4,7 +4,7 @@ import base64
 
 import pytest
 
-from sampan.compose.convert.kubernetes import HANDLED, REASONS, convert_to_kubernetes
+from sampan.compose.convert.kubernetes import DROP_REASONS, HANDLED_KEYS, convert_to_kubernetes
 from sampan.compose.convert.names import UniqueLabels, escape_dollars, make_dns_label
 from sampan.compose.convert.source import load_source
 from sampan.compose.load.load import LoadOptions
@@ -41,8 +41,8 @@ def keys_of(report, kind="dropped"):
 
 
 def test_every_handled_and_explained_key_is_a_key():
-    assert set(ComposeService.__fields__) >= HANDLED | set(REASONS)
-    assert not HANDLED & set(REASONS)
+    assert set(ComposeService.__fields__) >= HANDLED_KEYS | set(DROP_REASONS)
+    assert not HANDLED_KEYS & set(DROP_REASONS)
 
 
 def test_words_keep_what_kubernetes_would_expand(convert):
@@ -103,7 +103,7 @@ volumes: {vol: , theirs: {external: true}}"""
     def paths(**options):
         manifests, report = convert(text, **options)
         pod = pod_of(manifests, "db")
-        assert (pod["securityContext"], report.lossy) == ({"fsGroup": 999}, False)
+        assert (pod["securityContext"], report.is_lossy) == ({"fsGroup": 999}, False)
         assert ("db", "volumes./d") in keys_of(report, "changed")  # isn't filled from the image
         assert ("db", "volumes./f") not in keys_of(report, "changed")
         return [mount.get("subPath") for mount in pod["containers"][0]["volumeMounts"]]
@@ -139,7 +139,7 @@ def test_secrets_and_configs_are_mounted_as_files(convert, tmp_path):
     paths = [(m["mountPath"], m["subPath"]) for m in pod["containers"][0]["volumeMounts"]]
     assert paths == [("/etc/c", "c"), ("/run/secrets/s", "s"), ("/run/secrets/t", "t")]
     assert pod["volumes"][0]["configMap"]["defaultMode"] == 0o440
-    assert not report.lossy
+    assert not report.is_lossy
 
 
 def test_a_secret_without_content_is_asked_for(convert):
@@ -149,7 +149,7 @@ def test_a_secret_without_content_is_asked_for(convert):
     )
     assert not [name for kind, name in manifests if kind == "Secret"]
     assert keys_of(report) == {("", "secrets.s")}
-    assert any("their-own must exist" in line for line in report.lines())
+    assert any("their-own must exist" in line for line in report.format_lines())
 
 
 def test_a_file_of_the_project_goes_along_and_other_paths_stay(convert, tmp_path):
@@ -272,7 +272,7 @@ def test_names_become_dns_labels_and_stay_apart(convert):
     assert make_dns_label("9lives") == "x-9lives"
     assert len(make_dns_label("a" * 100)) <= 63
     names = UniqueLabels()
-    assert [names.of("a"), names.of("a"), names.of("A")] == ["a", "a", "a-2"]
+    assert [names.allocate("a"), names.allocate("a"), names.allocate("A")] == ["a", "a", "a-2"]
 
 
 def test_aliases_are_services_too(convert):

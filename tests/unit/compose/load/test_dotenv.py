@@ -10,7 +10,7 @@ OUTSIDE = {"OUT": "outside", "BOTH": "outer"}
 
 def read(text, form=""):
     variables = {}
-    dotenv.read(text, "f.env", variables, OUTSIDE.get, form=form)
+    dotenv.parse_env_file(text, "f.env", variables, OUTSIDE.get, file_format=form)
     return variables
 
 
@@ -61,5 +61,5 @@ def test_unknown_forms_are_refused():
 
 def test_unset_variables_are_reported():
     names = []
-    dotenv.read("A=$NOPE\n", "f", {}, unset=names.append)
+    dotenv.parse_env_file("A=$NOPE\n", "f", {}, on_unset=names.append)
     assert names == ["NOPE"]

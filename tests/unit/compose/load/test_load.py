@@ -4,7 +4,7 @@ import pytest
 
 from sampan.compose.load.failures import ComposeError
 from sampan.compose.load.load import LoadOptions, load_project
-from sampan.compose.load.schema import COMPOSE, load_schema
+from sampan.compose.load.schema import COMPOSE_SCHEMA, load_schema
 from sampan.compose.load.selection import NoSuchService
 from sampan.compose.model import model
 from sampan.compose.model.attributes import Deploy, Healthcheck, LifecycleHook
@@ -208,7 +208,7 @@ def keys_of(schema, rule):
     ],
 )
 def test_records_have_every_key_of_the_schema(rule, record):
-    schema = load_schema(COMPOSE)
+    schema = load_schema(COMPOSE_SCHEMA)
     fields = set(record.__fields__)
     missing = keys_of(schema, schema["$defs"][rule]) - fields
     assert missing <= ({"extends"} if record is model.ComposeService else set())

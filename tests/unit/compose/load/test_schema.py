@@ -10,10 +10,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from sampan.compose.load.failures import BadKey
-from sampan.compose.load.schema import COMPOSE, STACK, check, load_schema
+from sampan.compose.load.schema import COMPOSE_SCHEMA, STACK_SCHEMA, load_schema, validate
 from unit.compose.test_load_fuzz import places
 
-VALIDATOR = jsonschema.Draft202012Validator(load_schema(COMPOSE))
+VALIDATOR = jsonschema.Draft202012Validator(load_schema(COMPOSE_SCHEMA))
 GOOD = {
     "services": {
         "web": {
@@ -35,9 +35,9 @@ SHAPES = st.sampled_from([None, 1.5, [], {}, ["a", "a"], [1, {"a": 2}], {"a": No
 VALUES = st.booleans() | st.integers(-2, 5) | st.text("ab:/", max_size=3) | SHAPES
 
 
-def verdict(tree, schema=COMPOSE):
+def verdict(tree, schema=COMPOSE_SCHEMA):
     try:
-        check(tree, schema)
+        validate(tree, schema)
     except BadKey:
         return False
     return True
@@ -64,7 +64,7 @@ def test_equal_items_are_duplicates_but_not_those_with_swapped_values():
 def test_the_most_specific_fault_is_told():
     tree = {"services": {"web": {"build": {"contxt": "."}}}}
     with pytest.raises(BadKey) as caught:
-        check(tree)
+        validate(tree)
     assert caught.value.path == ("services", "web", "build")
     assert caught.value.text == "services.web.build additional properties 'contxt' not allowed"
 
@@ -79,4 +79,4 @@ def test_the_most_specific_fault_is_told():
     ],
 )
 def test_stacks_have_a_schema_of_their_own(service, good):
-    assert verdict({"version": "3.13", "services": {"web": service}}, STACK) is good
+    assert verdict({"version": "3.13", "services": {"web": service}}, STACK_SCHEMA) is good

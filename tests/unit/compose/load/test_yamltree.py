@@ -28,7 +28,7 @@ def test_explicit_keys_win_over_merged_ones_and_earlier_sources_over_later():
 
 def test_lines_are_known_for_keys_and_entries():
     document = read("services:\n  web:\n    ports:\n      - 80\n      - 81\n")
-    assert document.marks["services", "web", "ports", "1"] == 5
+    assert document.lines_by_path["services", "web", "ports", "1"] == 5
 
 
 def test_reset_takes_away_and_override_stays_and_both_are_reported():

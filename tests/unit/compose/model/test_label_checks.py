@@ -5,7 +5,7 @@ import os
 import pytest
 
 from sampan.compose.load.load import LoadOptions, load_project
-from sampan.compose.model.label_checks import list_deploy_warnings, mark_misplaced_guard
+from sampan.compose.model.label_checks import list_deploy_warnings, make_misplaced_label
 from sampan.compose.model.updates import read_update_settings
 from sampan.daemon.internet.misplaced import read_misplaced_guard
 from sampan.errors import InvalidArgument
@@ -50,7 +50,7 @@ def test_our_labels_under_deploy_get_a_warning(load):
     project = load("deploy: {labels: {org.sampan.domain: shop.test, traefik.enable: 'true'}}")
     (warning,) = list_deploy_warnings(project)
     assert "org.sampan.domain has no effect under deploy.labels" in warning
-    assert mark_misplaced_guard(project, project.services["web"]) == {}
+    assert make_misplaced_label(project, project.services["web"]) == {}
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_our_labels_under_deploy_get_a_warning(load):
 )
 def test_the_client_and_the_engine_both_find_a_misplaced_guard(load, tmp_path, line, place):
     project = load(line)
-    assert mark_misplaced_guard(project, project.services["web"]) == {MISPLACED: place}
+    assert make_misplaced_label(project, project.services["web"]) == {MISPLACED: place}
     assert read_misplaced_guard([str(tmp_path / "compose.yaml")], "web", SOCKET) == place
 
 
@@ -106,7 +106,7 @@ def test_a_login_that_would_not_count_is_refused_without_its_value(key):
 def test_a_misplaced_login_is_refused(load):
     project = load("deploy: {labels: {org.sampan.domain.login: 'ann:hunter2'}}")
     with pytest.raises(InvalidArgument, match=r"gives no protection under deploy\.labels"):
-        mark_misplaced_guard(project, project.services["web"])
+        make_misplaced_label(project, project.services["web"])
 
 
 def test_an_empty_label_file_of_an_open_site_gets_a_warning(load, tmp_path):

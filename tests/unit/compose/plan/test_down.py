@@ -1,7 +1,12 @@
 """What `down` takes away."""
 
 from sampan.compose.model.labels import SERVICE
-from sampan.compose.plan.down import DownOptions, Present, list_removable_images, plan_down
+from sampan.compose.plan.down import (
+    DownOptions,
+    RemovalCandidates,
+    list_removable_images,
+    plan_down,
+)
 from sampan.lib.records import replace
 
 from .test_plan import container_of, project_of, service_of
@@ -9,7 +14,9 @@ from .test_plan import container_of, project_of, service_of
 DEBUG = service_of("debug", profiles=("dev",))
 PROJECT = project_of(service_of("web", image=""), disabled_services={"debug": DEBUG})
 NAMES = ("web", "debug", "gone")
-PRESENT = Present(containers=tuple(container_of(service_of(name), id=name) for name in NAMES))
+PRESENT = RemovalCandidates(
+    containers=tuple(container_of(service_of(name), id=name) for name in NAMES)
+)
 
 
 def removed(known, **options):

@@ -10,7 +10,7 @@ from sampan.compose.model.hashes import hash_network
 from sampan.compose.model.labels import CONFIG_HASH, NETWORK, PROJECT, VERSION
 from sampan.compose.model.model import ComposeNetwork, ComposeService, ComposeVolume, Project
 from sampan.compose.plan.actions import ActionKind, ProjectPlan, Subject
-from sampan.compose.plan.down import DownOptions, Present, plan_down
+from sampan.compose.plan.down import DownOptions, RemovalCandidates, plan_down
 from sampan.compose.plan.observe import (
     ObservedContainer,
     ObservedImage,
@@ -272,7 +272,7 @@ def test_untouched_services_only_get_their_networks():
 def test_down_takes_containers_before_the_rest_and_leaves_orphans():
     web = service_of("web")
     gone = service_of("gone")
-    present = Present(
+    present = RemovalCandidates(
         containers=(container_of(web), container_of(gone)),
         networks=("p_default",),
         volumes=("p_v",),

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
-from sampan.compose.model.labels import FORMER_IDS
+from sampan.compose.model.labels import PREVIOUS_IDS
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.differences import ContainerComparison
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject
@@ -19,8 +19,8 @@ def test_the_hash_counts_with_the_former_id(label, stays):
     config_hash = hash_resolved_service(resolve_references(app, {"vpn": ["old"]}))
     vpn = ObservedContainer(id="new", name="p-vpn-1", service="vpn")
     restored = ObservedContainer(
-        id="a", name="p-app-1", service="app", config_hash=config_hash, labels={FORMER_IDS: label}
+        id="a", name="p-app-1", service="app", config_hash=config_hash, labels={PREVIOUS_IDS: label}
     )
     project = Project(name="p", working_dir=Path("/"), services={"app": app})
     comparison = ContainerComparison(project, ObservedProject(containers=(vpn, restored)), ())
-    assert (comparison.reason(app, restored) == "") == stays
+    assert (comparison.find_recreate_reason(app, restored) == "") == stays

@@ -13,8 +13,8 @@ from typing import Any
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.cli.output import align_columns
-from sampan.compose.apply.translate import name_image
-from sampan.compose.load.consistency import check_names
+from sampan.compose.apply.translate import get_service_image_name
+from sampan.compose.load.consistency import check_container_names
 from sampan.compose.load.interpolate import list_variables
 from sampan.compose.load.load import load_project, load_tree
 from sampan.compose.model.encode import to_json, to_yaml
@@ -107,7 +107,7 @@ def _load_checked(context: ComposeContext, flags: Flags, names: list[str]) -> Pr
     """Load the Compose project and, unless `--no-consistency`, check its names."""
     project = _load_project(context, flags, names)
     if not flags.on("no-consistency"):
-        check_names(project)
+        check_container_names(project)
     return project
 
 
@@ -175,7 +175,7 @@ def _list_lines(
     project = _load_project(
         context, flags, selected, environment=list_flag in {"hash", "environment"}
     )
-    all_services = project.all_services().values()
+    all_services = project.get_all_services().values()
     enabled = sorted(project.list_enabled(), key=lambda service: service.name)
     listers: dict[str, Callable[[], list[str]]] = {
         "services": lambda: order_services(project.services),
@@ -190,7 +190,7 @@ def _list_lines(
         "profiles": lambda: sorted(
             {profile for service in all_services for profile in service.profiles}
         ),
-        "images": lambda: [name_image(project, service) for service in enabled],
+        "images": lambda: [get_service_image_name(project, service) for service in enabled],
         "environment": lambda: sorted(f"{key}={text}" for key, text in project.environment.items()),
     }
     return listers[list_flag]()
@@ -211,13 +211,13 @@ def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) ->
     variables = dict(sorted(variables.items()))
     match flags.text("format"):
         case "json":
-            context.println(to_json(variables, step=4) + "\n")
+            context.println(to_json(variables, indent_width=4) + "\n")
         case "yaml":
             lowercased = {
                 name: {k.lower(): v for k, v in variable.items()}
                 for name, variable in variables.items()
             }
-            context.cli.out(to_yaml(lowercased, step=4))
+            context.cli.out(to_yaml(lowercased, indent_width=4))
         case _:
             rows = [["NAME", "REQUIRED", "DEFAULT VALUE", "ALTERNATE VALUE"]]
             for name, row in variables.items():

@@ -54,9 +54,9 @@ class ComposeContext:
     @cached_property
     def variables(self) -> Mapping[str, str]:
         """Return the environment plus the project's `.env`, for `-e NAME` and COMPOSE_ settings."""
-        from sampan.compose.load.files import FileChoices
+        from sampan.compose.load.files import ProjectFileOptions
 
-        choices = FileChoices(**self._read_file_choices())
+        choices = ProjectFileOptions(**self._read_file_choices())
         try:
             return choices.add_variables(self.environment, choices.files)
         except SampanError:
@@ -93,9 +93,9 @@ class ComposeContext:
     @cached_property
     def _stdin_text(self) -> str:
         """Return the Compose file's text from stdin, read only once."""
-        from sampan.compose.load.text import read_yaml_text
+        from sampan.compose.load.text import decode_yaml_text
 
-        return read_yaml_text(sys.stdin.buffer.read(), "-")
+        return decode_yaml_text(sys.stdin.buffer.read(), "-")
 
     def get_project(
         self,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from sampan.cli.command import Exit
 from sampan.cli.commands.compose.main import CHANGES_STATUS
-from sampan.compose.apply.apply import Apply, ApplyOptions
-from sampan.compose.load.consistency import check_names
+from sampan.compose.apply.apply import ApplyOptions, PlanExecutor
+from sampan.compose.load.consistency import check_container_names
 from sampan.compose.plan.convergence import Convergence, UpOptions
-from sampan.compose.plan.images import ImageChoice
+from sampan.compose.plan.images import ImagePlanOptions
 from sampan.compose.plan.ordering import scale_services
 from sampan.compose.plan.plan import PlanOptions, Recreate
 from sampan.lib.text.flags import Flag, Flags
@@ -88,7 +88,7 @@ def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str])
     if flags.on("always-recreate-deps"):
         dependency_policy = Recreate.FORCE
     return UpOptions(
-        images=ImageChoice(
+        images=ImagePlanOptions(
             pull="" if pull == "policy" else pull,
             build=flags.on("build"),
             no_build=flags.on("no-build"),
@@ -133,7 +133,7 @@ def make_convergence(
     """Create the object that brings a project's containers to their desired state."""
     from sampan.cli.commands.compose.image_provider import CliImages
 
-    check_names(project)
+    check_container_names(project)
     quiet, quiet_build = (
         flags.on("quiet") or flags.on(f"quiet-{step}") for step in ("pull", "build")
     )
@@ -147,7 +147,7 @@ def converge(
     display: StepDisplay,
     options: UpOptions,
     flags: Flags,
-) -> Apply:
+) -> PlanExecutor:
     """Plan and apply the desired state, and return the Apply, which tracks the containers."""
     apply, plan = make_convergence(context, project, display, options, flags).plan()
     print_warnings(context, plan)
@@ -158,7 +158,7 @@ def converge(
 def print_dry_run(context: ComposeContext, project: Project, options: UpOptions) -> int:
     """Print the plan without changing anything; return 0 if there is nothing to do, else 2."""
     with context.open_display() as display:
-        preview = make_convergence(context, project, display, options, Flags(())).foresee()
+        preview = make_convergence(context, project, display, options, Flags(())).plan_dry_run()
     for action in (*preview.images, *preview.plan.actions):
         context.println(str(action))
     for line in preview.plan.forecast:

@@ -5,14 +5,14 @@ from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import should_remove_orphans
 from sampan.cli.commands.compose.main import CHANGES_STATUS, ComposeSubcommand
 from sampan.cli.commands.compose.selection import check_services
-from sampan.compose.apply.lifecycle import ProjectContainerVerbs
+from sampan.compose.apply.lifecycle import ProjectContainerOperations
 from sampan.compose.model.model import Project
 from sampan.compose.plan.down import (
     ALL,
     LOCAL,
-    Down,
+    DownExecutor,
     DownOptions,
-    find_present,
+    find_removal_candidates,
     is_selected,
     plan_down,
 )
@@ -42,7 +42,9 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
     if not context.dry_run:
         _remove_jobs(context, project, options)
     selection = context.find_project(names, with_dependencies=False) if names else project
-    plan = plan_down(selection, find_present(context.api, name, selection, options), options)
+    plan = plan_down(
+        selection, find_removal_candidates(context.api, name, selection, options), options
+    )
     if context.dry_run:
         for action in plan.actions:
             context.println(str(action))
@@ -50,15 +52,15 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
     if not plan.actions and not names and project is None:
         context.warn(f'Warning: No resource found to remove for project "{name}".')
     with context.open_display() as display:
-        operations = ProjectContainerVerbs(context.api, display, project, options.timeout_s)
-        Down(operations, options).run(plan)
+        operations = ProjectContainerOperations(context.api, display, project, options.timeout_s)
+        DownExecutor(operations, options).run(plan)
     return 0
 
 
 def _remove_jobs(context: ComposeContext, project: Project | None, options: DownOptions) -> None:
     """Remove the scheduled jobs that `down` covers, first, so that they start nothing new."""
     may_have_jobs = project is None or any(
-        service.schedule for service in project.all_services().values()
+        service.schedule for service in project.get_all_services().values()
     )
     if not (may_have_jobs or options.remove_orphans):
         return
@@ -66,7 +68,7 @@ def _remove_jobs(context: ComposeContext, project: Project | None, options: Down
 
     jobs = ProjectJobs(context, context.get_project_name())
     for key in jobs.list_keys(required=False):
-        is_orphan = project is not None and key not in project.all_services()
+        is_orphan = project is not None and key not in project.get_all_services()
         if is_selected(project, key, options) or (is_orphan and options.remove_orphans):
             with context.open_display() as display:
                 jobs.remove(key, display)

@@ -1,4 +1,4 @@
-"""`events`: the events of a project's containers."""
+"""`stream_events`: the events of a project's containers."""
 
 import time
 from typing import Any
@@ -67,7 +67,7 @@ def run_compose_events(context: ComposeContext, flags: Flags, names: list[str]) 
 
     check_services(context, names)
     filters = {"label": [f"{PROJECT}={context.get_project_name()}"], "type": ["container"]}
-    response = context.api.events(encode_filters(filters) + read_time_query(flags))
+    response = context.api.stream_events(encode_filters(filters) + read_time_query(flags))
     for event in context.cli.client.iter_objects(response):
         if _is_selected(event, names):
             context.println(_format_json(event) if flags.on("json") else _format_line(event))

@@ -20,17 +20,17 @@ from sampan.cli.commands.compose.main import INTERRUPTED_STATUS
 from sampan.cli.commands.compose.releases.deploy import Deployment
 from sampan.client.api import Hijacked
 from sampan.compose.api import Query
-from sampan.compose.apply.apply import Apply
+from sampan.compose.apply.apply import PlanExecutor
 from sampan.compose.apply.conditions import AwaitedContainer
 from sampan.compose.apply.containers import ProjectContainers
-from sampan.compose.apply.lifecycle import ProjectContainerVerbs
+from sampan.compose.apply.lifecycle import ProjectContainerOperations
 from sampan.compose.apply.logs import STDERR, LogPrinter, copy_logs, make_logs_query, read_streams
 from sampan.compose.apply.monitor import (
-    ENDED,
+    EXITED,
     STARTED,
     ContainerChange,
     ProjectMonitor,
-    has_ended_for_good,
+    has_exited_permanently,
 )
 from sampan.compose.apply.parallel import gather
 from sampan.compose.model.model import Project
@@ -109,7 +109,7 @@ class AttachedUp:
                 plan = ProjectPlan()
                 containers = list_containers(self._context.api, self._project.name)
                 apply.containers = ProjectContainers(
-                    container for container in containers if container.alive
+                    container for container in containers if container.is_alive
                 )
             self._attach_and_start(apply, plan)
         except KeyboardInterrupt:
@@ -120,9 +120,9 @@ class AttachedUp:
             self._monitor.close()
         return self._status if self._exit_code_from_status is None else self._exit_code_from_status
 
-    def _attach_and_start(self, apply: Apply, plan: ProjectPlan) -> None:
+    def _attach_and_start(self, apply: PlanExecutor, plan: ProjectPlan) -> None:
         """Attach to the containers, start them, and wait until they exit."""
-        members = [m for replicas in apply.containers.members().values() for m in replicas]
+        members = [m for replicas in apply.containers.group_by_service().values() for m in replicas]
         members = [member for member in members if member.service in self._project.services]
         self._short_names = {
             member.id: strip_project(member.name, self._project.name) for member in members
@@ -133,11 +133,11 @@ class AttachedUp:
         self._running = {m.id: m.service for m in members if m.service in self._watched_services}
         starts = _keep_actions(plan, ActionKind.START)
         self._pending_starts = {
-            apply.containers.find(action.key, action.name) for action in starts.actions
+            apply.containers.resolve_id(action.key, action.name) for action in starts.actions
         }
-        apply.heard = self._print_hook_line
+        apply.on_hook_output = self._print_hook_line
         with self._context.open_display() as display:
-            apply.progress_to(display)
+            apply.set_progress(display)
             apply.run(_keep_actions(plan, ActionKind.START, ActionKind.RESUME))
         start_watcher()
         self._handle_events()
@@ -161,7 +161,7 @@ class AttachedUp:
             self._start_output_thread(member.id, names[member.id], lines)
 
     def _print_hook_line(self, container: str, line: str) -> None:
-        self._printer.line(f"{self._short_names.get(container, container[:12])} ->", line)
+        self._printer.print_line(f"{self._short_names.get(container, container[:12])} ->", line)
 
     def _start_output_thread(
         self, container: str, name: str, lines: Iterable[tuple[int, str]]
@@ -170,7 +170,7 @@ class AttachedUp:
 
         def copy() -> None:
             for stream, line in lines:
-                self._printer.line(name, line, error=stream == STDERR)
+                self._printer.print_line(name, line, error=stream == STDERR)
 
         self._readers[container] = OutputThread(copy)
 
@@ -197,9 +197,9 @@ class AttachedUp:
         """Handle events until no watched container runs, or an exit aborts the command."""
         while True:
             if self._running:
-                event = self._monitor.take_next(None)
+                event = self._monitor.get_next(None)
             else:
-                event = self._monitor.take_after_ends(self._exit_times, RESTART_GRACE_S)
+                event = self._monitor.get_next_after_exits(self._exit_times, RESTART_GRACE_S)
             if event is None:
                 return
             if event.kind == STARTED:
@@ -234,10 +234,10 @@ class AttachedUp:
         if reader is not None:
             reader.join(JOIN_TIMEOUT_S)
         name = strip_project(event.name, self._project.name)
-        is_final = has_ended_for_good(self._context.api, event.container)
+        is_final = has_exited_permanently(self._context.api, event.container)
         restarting = "" if is_final else " (restarting)"
         if event.service in self._attached_services:
-            self._printer.note(name, f"exited with code {event.status}{restarting}")
+            self._printer.print_status(name, f"exited with code {event.status}{restarting}")
             self._print_diagnosis(event)
         if not is_final:
             self._readers.pop(event.container, None)
@@ -307,25 +307,27 @@ class AttachedUp:
                 event = self._monitor.queue.get(timeout=RESTART_GRACE_S)
             except Empty:
                 return
-            if event.kind != ENDED:
+            if event.kind != EXITED:
                 continue
             if self._running.pop(event.container, "") in self._attached_services:
                 name = strip_project(event.name, self._project.name)
-                self._printer.note(name, f"exited with code {event.status}")
+                self._printer.print_status(name, f"exited with code {event.status}")
 
     def _stop_all(self) -> None:
         containers = self._list_containers_to_stop()
         timeout_s = self._options.apply.stop_timeout_s
         with self._context.open_display("Stopping") as display:
-            operations = ProjectContainerVerbs(
+            operations = ProjectContainerOperations(
                 self._context.api, display, self._project, timeout_s, self._print_hook_line
             )
-            operations.act_in_order(containers, operations.stop, reverse=True)
+            operations.run_in_dependency_order(containers, operations.stop, reverse=True)
 
     def _kill_all(self) -> None:
         with self._context.open_display("Killing") as display:
-            operations = ProjectContainerVerbs(self._context.api, display, self._project)
-            alive = [container for container in self._list_containers_to_stop() if container.alive]
+            operations = ProjectContainerOperations(self._context.api, display, self._project)
+            alive = [
+                container for container in self._list_containers_to_stop() if container.is_alive
+            ]
             gather([partial(operations.kill, container, "SIGKILL") for container in alive])
 
 
@@ -362,7 +364,7 @@ def start_log_reader(
 ) -> OutputThread:
     """Start a thread that prints the container's log, prefixing each line with `name`."""
     return OutputThread(
-        partial(copy_logs, context.api, container, query, partial(printer.line, name))
+        partial(copy_logs, context.api, container, query, partial(printer.print_line, name))
     )
 
 

@@ -38,7 +38,7 @@ class CliImages(LightRecord, frozen=True):
 
     def pull(self, service: ComposeService, reference: str) -> None:
         """Pull an image and report the progress under the service's name. Raises SampanError."""
-        reporter = StepReporter(self.display, service.name, near=True)
+        reporter = StepReporter(self.display, service.name, is_compact=True)
         reporter.working("Pulling")
         try:
             self._stream_pull(service, reference)
@@ -59,7 +59,7 @@ class CliImages(LightRecord, frozen=True):
         response = request_pull(self.context.cli, name, tag or "latest", platform)
         for message in read_progress(self.context, response):
             if message.get("id") and not (self.quiet or message.get("progressDetail")):
-                reporter = StepReporter(self.display, str(message["id"]), near=True)
+                reporter = StepReporter(self.display, str(message["id"]), is_compact=True)
                 reporter.done(str(message.get("status", "")))
 
     def build(self, services: Sequence[ComposeService]) -> None:

@@ -1,6 +1,6 @@
 """A project's scheduled jobs on the engine, where each is called PROJECT.JOB.
 
-The containers of the last runs are kept, so that `logs` and `run` can show their output.
+The containers of the last runs are kept, so that `stream_logs` and `run` can show their output.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -15,7 +15,7 @@ from sampan.compose.apply.logs import STDERR, make_logs_query, read_streams
 from sampan.compose.apply.progress import Progress, report_step
 from sampan.compose.apply.references import resolve_references
 from sampan.compose.apply.target import encode_bytes
-from sampan.compose.apply.translate import CreateInputs, NotHonoured, make_create_body
+from sampan.compose.apply.translate import CreateInputs, UnsupportedServiceKey, make_create_body
 from sampan.compose.model import labels
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.plan.observe import list_containers
@@ -167,7 +167,7 @@ class ProjectJobs:
         cli = self._context.cli
         with suppress(SampanError):  # the container was removed, or its log driver stores no logs
             framed = not api.inspect_container(container)["Config"]["Tty"]
-            chunks = api.logs(container, make_logs_query(follow=True)).iter_chunks()
+            chunks = api.stream_logs(container, make_logs_query(follow=True)).iter_chunks()
             for stream, line in read_streams(chunks, framed=framed):
                 (cli.err if stream == STDERR else cli.out)(f"{line}\n")
 
@@ -183,7 +183,7 @@ class JobChanges(ProjectJobs):
         self._scheduled = [job for job in project.jobs.values() if job.schedule]
         for job in self._scheduled:
             check_scheduled_job(project, job)
-        services = project.all_services()
+        services = project.get_all_services()
         keys = self.list_keys(required=bool(self._scheduled))
         orphans = [key for key in keys if key not in services or not services[key].schedule]
         self._removed = orphans if remove_orphans else []
@@ -211,12 +211,16 @@ class JobChanges(ProjectJobs):
 
 
 def check_scheduled_job(project: Project, job: ComposeService) -> None:
-    """Validate the schedule, and raise NotHonoured for settings that the engine cannot apply."""
+    """Validate the schedule, and raise UnsupportedServiceKey for settings that the engine cannot
+    apply.
+    """
     if len(job.schedule) > 1:
-        raise NotHonoured(job.name, "triggers.schedule", "can have one entry only")
+        raise UnsupportedServiceKey(job.name, "triggers.schedule", "can have one entry only")
     parse_schedule(job.schedule[0].cron)  # the engine validates the time zone
     for kind, file, *_ in list_injected(project, job):
-        raise NotHonoured(job.name, f'{kind} "{file.name}"', "needs `file` in a scheduled job")
+        raise UnsupportedServiceKey(
+            job.name, f'{kind} "{file.name}"', "needs `file` in a scheduled job"
+        )
 
 
 def _make_spec(

@@ -9,13 +9,13 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import CHANGES_STATUS, ComposeSubcommand
 from sampan.cli.commands.compose.selection import list_service_containers, load_project_or_labels
-from sampan.compose.apply.apply import Apply, ApplyOptions
+from sampan.compose.apply.apply import ApplyOptions, PlanExecutor
 from sampan.compose.apply.conditions import ConditionWaiter
 from sampan.compose.apply.containers import ProjectContainers
-from sampan.compose.apply.lifecycle import ProjectContainerVerbs
+from sampan.compose.apply.lifecycle import ProjectContainerOperations
 from sampan.compose.load.selection import enable_services, select_services
 from sampan.compose.model.model import Project
-from sampan.compose.plan.convergence import wait_running
+from sampan.compose.plan.convergence import wait_until_running
 from sampan.compose.plan.observe import ObservedContainer, ObservedProject, list_containers
 from sampan.compose.plan.ordering import order_services
 from sampan.compose.plan.plan import plan_starts
@@ -36,11 +36,11 @@ def _print_dry_run(
 @contextmanager
 def _open_operations(
     context: ComposeContext, flags: Flags, title: str
-) -> Iterator[ProjectContainerVerbs]:
+) -> Iterator[ProjectContainerOperations]:
     """Yield the operations on containers, with their progress shown under `title`."""
     timeout_s = flags.number("timeout") if flags.given("timeout") else None
     with context.open_display(title) as display:
-        yield ProjectContainerVerbs(context.api, display, context.find_project(), timeout_s)
+        yield ProjectContainerOperations(context.api, display, context.find_project(), timeout_s)
 
 
 def _run_pause_or_unpause(
@@ -51,7 +51,9 @@ def _run_pause_or_unpause(
     if context.dry_run:
         return _print_dry_run(context, action, containers)
     with _open_operations(context, flags, f"{action.capitalize()[:-1]}ing") as operations:
-        operations.act_in_order(containers, getattr(operations, action), limit=context.parallel)
+        operations.run_in_dependency_order(
+            containers, getattr(operations, action), limit=context.parallel
+        )
     return 0
 
 
@@ -59,10 +61,12 @@ def run_compose_stop(context: ComposeContext, flags: Flags, names: list[str]) ->
     containers = list_service_containers(context, names)
     if context.dry_run:
         return _print_dry_run(
-            context, "stop", [container for container in containers if container.running]
+            context, "stop", [container for container in containers if container.is_running]
         )
     with _open_operations(context, flags, "Stopping") as operations:
-        operations.act_in_order(containers, operations.stop, reverse=True, limit=context.parallel)
+        operations.run_in_dependency_order(
+            containers, operations.stop, reverse=True, limit=context.parallel
+        )
     return 0
 
 
@@ -93,19 +97,21 @@ def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -
         if service.replicas:
             raise Exit(1, f'service "{service.name}" has no container to start')
     startable = _drop_job_runs(context, containers, names)
-    stopped = [container for container in startable if not container.running]
+    stopped = [container for container in startable if not container.is_running]
     if context.dry_run:
         return _print_dry_run(context, "start", stopped)
     with context.open_display("Starting") as display:
         options = ApplyOptions(parallel=context.parallel)
-        apply = Apply(
+        apply = PlanExecutor(
             context.api, project, ObservedProject(containers=all_containers), display, options
         )
         apply.run(plan_starts(project, stopped))
         if flags.on("wait"):
             timeout_s = flags.number("wait-timeout")
             selected = select_services(project, names, dependencies=False)
-            wait_running(context.api, selected, display, apply.containers.members(), timeout_s)
+            wait_until_running(
+                context.api, selected, display, apply.containers.group_by_service(), timeout_s
+            )
     return 0
 
 
@@ -124,20 +130,20 @@ def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str])
         return _print_dry_run(context, "restart", containers)
     with _open_operations(context, flags, "Restarting") as operations:
         waiter = ConditionWaiter(context.api, operations.progress)
-        members = ProjectContainers(list_containers(context.api, project.name)).members()
+        members = ProjectContainers(list_containers(context.api, project.name)).group_by_service()
 
         def restart(container: ObservedContainer) -> None:
-            service = project.all_services().get(container.service)
+            service = project.get_all_services().get(container.service)
             if service is not None:
                 linked = {
                     name: dependency
                     for name, dependency in service.depends_on.items()
                     if dependency.restart
                 }
-                waiter.dependencies(service.name, linked, members)
+                waiter.wait_for_dependencies(service.name, linked, members)
             operations.restart(container)
 
-        operations.act_in_order(containers, restart, limit=context.parallel)
+        operations.run_in_dependency_order(containers, restart, limit=context.parallel)
     return 0
 
 
@@ -170,7 +176,7 @@ def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) ->
         return _print_dry_run(context, "kill", containers)
     signal = flags.text("signal")
     with _open_operations(context, flags, "Killing") as operations:
-        operations.act_in_order(
+        operations.run_in_dependency_order(
             containers, partial(operations.kill, signal=signal), limit=context.parallel
         )
     return 0
@@ -180,7 +186,7 @@ def run_compose_rm(context: ComposeContext, flags: Flags, names: list[str]) -> i
     """Remove stopped containers, prompting unless --force is set. --stop includes running ones."""
     containers = list_service_containers(context, names)
     if not flags.on("stop"):
-        containers = [container for container in containers if not container.alive]
+        containers = [container for container in containers if not container.is_alive]
     if not containers:
         context.err("No stopped containers\n")
         return 0
@@ -195,10 +201,12 @@ def run_compose_rm(context: ComposeContext, flags: Flags, names: list[str]) -> i
             return 0
     with _open_operations(context, flags, "Removing") as operations:
         if flags.on("stop"):
-            alive = [container for container in containers if container.alive]
-            operations.act_in_order(alive, operations.stop, reverse=True, limit=context.parallel)
+            alive = [container for container in containers if container.is_alive]
+            operations.run_in_dependency_order(
+                alive, operations.stop, reverse=True, limit=context.parallel
+            )
         remove = partial(operations.remove, volumes=flags.on("volumes"))
-        operations.act_in_order(containers, remove, limit=context.parallel)
+        operations.run_in_dependency_order(containers, remove, limit=context.parallel)
     return 0
 
 

@@ -1,4 +1,4 @@
-"""`images`, `volumes`, `top` and `wait` of a project, and `ls` of all projects."""
+"""`images`, `volumes`, `list_processes` and `wait` of a project, and `ls` of all projects."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -170,7 +170,8 @@ VOLUMES = ComposeSubcommand(
 def run_compose_top(context: ComposeContext, _flags: Flags, names: list[str]) -> None:
     containers = list_service_containers(context, names, all_states=False, oneoff=True)
     process_lists = gather(
-        [partial(context.api.top, container.id) for container in containers], context.parallel
+        [partial(context.api.list_processes, container.id) for container in containers],
+        context.parallel,
     )
     titles: list[str] = []
     for process_list in process_lists:

@@ -13,7 +13,7 @@ from sampan.compose.apply.monitor import (
     STARTED,
     ContainerChange,
     ProjectMonitor,
-    has_ended_for_good,
+    has_exited_permanently,
 )
 from sampan.compose.plan.observe import ObservedContainer
 from sampan.lib.text.flags import Flag, Flags
@@ -39,7 +39,7 @@ class ProjectLogFollower:
         self._monitor.listen()
         for container in containers:
             self._start_reader(container.id, container.short_name, self._query)
-            if container.running:
+            if container.is_running:
                 self._running.add(container.id)
         self._handle_events(services)
         for reader in self._readers.values():
@@ -55,9 +55,9 @@ class ProjectLogFollower:
         """Handle the starts and exits of the services' containers until none runs."""
         while True:
             if self._running:
-                event = self._monitor.take_next(None)
+                event = self._monitor.get_next(None)
             else:
-                event = self._monitor.take_after_ends(self._exit_times, RESTART_GRACE_S)
+                event = self._monitor.get_next_after_exits(self._exit_times, RESTART_GRACE_S)
             if event is None:
                 return
             if services and event.service not in services:
@@ -66,7 +66,7 @@ class ProjectLogFollower:
                 self._handle_start(event)
                 continue
             self._exit_times[event.container] = event.moment
-            if has_ended_for_good(self._context.api, event.container):
+            if has_exited_permanently(self._context.api, event.container):
                 self._running.discard(event.container)
 
     def _handle_start(self, event: ContainerChange) -> None:

@@ -9,19 +9,19 @@ from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.convergence import converge, read_up_options
 from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import ComposeSubcommand
-from sampan.compose.apply.apply import Apply
+from sampan.compose.apply.apply import PlanExecutor
 from sampan.compose.apply.conditions import ConditionWaiter
 from sampan.compose.apply.hooks import run_hooks
-from sampan.compose.apply.injection import inject
+from sampan.compose.apply.injection import inject_files
 from sampan.compose.apply.oneoff import (
     SLUG_BYTES,
-    OneOff,
-    apply_choices,
+    OneOffOptions,
+    apply_run_options,
     make_oneoff_body,
     name_oneoff_container,
 )
 from sampan.compose.apply.references import hash_resolved_service, resolve_references
-from sampan.compose.apply.translate import CreateInputs, choose_platform, name_image
+from sampan.compose.apply.translate import CreateInputs, choose_platform, get_service_image_name
 from sampan.compose.load.selection import NoSuchService
 from sampan.compose.model.model import Project
 from sampan.compose.plan.observe import observe_images
@@ -68,10 +68,10 @@ def _should_allocate_tty(flags: Flags) -> bool:
     return use_tty
 
 
-def _read_oneoff_options(context: ComposeContext, flags: Flags, args: list[str]) -> OneOff:
+def _read_oneoff_options(context: ComposeContext, flags: Flags, args: list[str]) -> OneOffOptions:
     """Convert the flags and command of `compose run` to a one-off container's settings."""
     detached = flags.on("detach")
-    return OneOff(
+    return OneOffOptions(
         command=args,
         entrypoint=flags.text("entrypoint") if flags.given("entrypoint") else None,
         environment=_read_environment(context, flags),
@@ -94,7 +94,9 @@ def _read_oneoff_options(context: ComposeContext, flags: Flags, args: list[str])
 class OneOffRun:
     """The steps of one `compose run` invocation."""
 
-    def __init__(self, context: ComposeContext, flags: Flags, name: str, options: OneOff) -> None:
+    def __init__(
+        self, context: ComposeContext, flags: Flags, name: str, options: OneOffOptions
+    ) -> None:
         self._context = context
         self._flags = flags
         self._options = options
@@ -109,9 +111,9 @@ class OneOffRun:
         }
         service = replace(service, depends_on=dependencies)
         base = str(self._project.working_dir)
-        self._service = apply_choices(service, options, base)
+        self._service = apply_run_options(service, options, base)
 
-    def prepare(self) -> Apply:
+    def prepare(self) -> PlanExecutor:
         """Bring up images, networks, volumes and dependencies, and wait for their conditions."""
         name = self._service.name
         up_options = read_up_options(self._context, self._flags, [])
@@ -125,7 +127,9 @@ class OneOffRun:
             apply = converge(self._context, project, display, up_options, self._flags)
             if not self._flags.on("no-deps"):
                 waiter = ConditionWaiter(self._context.api, display)
-                waiter.dependencies(name, self._service.depends_on, apply.containers.members())
+                waiter.wait_for_dependencies(
+                    name, self._service.depends_on, apply.containers.group_by_service()
+                )
         return apply
 
     def create(self) -> str:
@@ -133,15 +137,15 @@ class OneOffRun:
         apply = self.prepare()
         slug = os.urandom(SLUG_BYTES).hex()
         name = self._options.name or name_oneoff_container(self._project, self._service, slug)
-        reference = name_image(self._project, self._service)
+        reference = get_service_image_name(self._project, self._service)
         image = observe_images(self._context.api, [reference]).get(reference)
-        service = resolve_references(self._service, apply.containers.ids())
+        service = resolve_references(self._service, apply.containers.map_ids())
         inputs = CreateInputs(
             slug=slug,
             name=name,
             config_hash=hash_resolved_service(service),
             image=image.id if image else "",
-            links=apply.containers.names(),
+            links=apply.containers.map_names(),
             aliases=self._options.use_aliases,
         )
         body = make_oneoff_body(apply.project, service, self._options, inputs)
@@ -150,7 +154,7 @@ class OneOffRun:
         for warning in response.get("Warnings") or ():
             self._context.warn(warning)
         container = str(response["Id"])
-        inject(self._context.api, apply.project, service, container)
+        inject_files(self._context.api, apply.project, service, container)
         return container
 
     def start(self, container: str) -> None:
@@ -203,7 +207,7 @@ def run_compose_run(context: ComposeContext, flags: Flags, args: list[str]) -> i
 
 
 def _run_jobs(
-    context: ComposeContext, flags: Flags, project: Project, name: str, options: OneOff
+    context: ComposeContext, flags: Flags, project: Project, name: str, options: OneOffOptions
 ) -> int:
     """Run a job after the jobs that it depends on, and stop at the first nonzero exit status.
 
@@ -218,7 +222,9 @@ def _run_jobs(
         if job.triggers and job.triggers.manual is False:
             raise Exit(1, f'job "{key}" has `manual: false`: only its schedule runs it')
     for key in order_services(project.jobs):
-        one_off = OneOffRun(context, flags, key, options if key == name else OneOff(stdin=False))
+        one_off = OneOffRun(
+            context, flags, key, options if key == name else OneOffOptions(stdin=False)
+        )
         if project.jobs[key].schedule:
             from sampan.cli.commands.compose.jobs import ProjectJobs
 

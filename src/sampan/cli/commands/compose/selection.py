@@ -15,7 +15,7 @@ def check_services(context: ComposeContext, names: Sequence[str]) -> None:
     project = context.find_project()
     if project is None:
         return
-    services = project.all_services()
+    services = project.get_all_services()
     for name in names:
         if name not in services:
             raise NoSuchService(name)

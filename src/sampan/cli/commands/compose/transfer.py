@@ -42,7 +42,7 @@ def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) ->
         to_pull: dict[str, ComposeService] = {}
         service_images = {service.image for service in project.list_enabled()}
         for service in project.list_enabled():
-            reporter = StepReporter(display, service.name, near=True)
+            reporter = StepReporter(display, service.name, is_compact=True)
             if reason := _explain_skip(context, flags, service):
                 reporter.done(f"Skipped {reason}".strip())
             elif service.image in to_pull:
@@ -119,9 +119,11 @@ def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) ->
         calls = []
         for service in project.list_enabled():
             if service.build is None or not service.image:
-                StepReporter(display, service.name, near=True).done("Skipped")
+                StepReporter(display, service.name, is_compact=True).done("Skipped")
             elif flags.on("ignore-missing") and not context.api.find_image(service.image):
-                StepReporter(display, service.name, near=True).done("Skipped - Image is missing")
+                StepReporter(display, service.name, is_compact=True).done(
+                    "Skipped - Image is missing"
+                )
             elif not context.dry_run:
                 calls.append(partial(_push_service_image, context, display, service, flags))
         gather(calls, context.parallel)
@@ -134,7 +136,7 @@ def _push_service_image(
 
     Raises SampanError on failure, unless --ignore-push-failures is set.
     """
-    reporter = StepReporter(display, service.name, near=True)
+    reporter = StepReporter(display, service.name, is_compact=True)
     reporter.working("Pushing")
     try:
         name, tag = split_reference(service.image)

@@ -15,9 +15,9 @@ from sampan.cli.commands.compose.display import StepDisplay
 from sampan.cli.commands.compose.main import ComposeSubcommand
 from sampan.client.api import encode_filters
 from sampan.compose.apply.hooks import run_hooks
-from sampan.compose.apply.lifecycle import ProjectContainerVerbs
+from sampan.compose.apply.lifecycle import ProjectContainerOperations
 from sampan.compose.apply.watch_rules import (
-    SYNCS,
+    SYNC_ACTIONS,
     ServiceWatchRule,
     WatchReaction,
     list_rules,
@@ -25,7 +25,7 @@ from sampan.compose.apply.watch_rules import (
 )
 from sampan.compose.model.labels import PROJECT
 from sampan.compose.model.model import Project
-from sampan.compose.plan.images import ImageChoice
+from sampan.compose.plan.images import ImagePlanOptions
 from sampan.compose.plan.observe import ObservedContainer, list_containers
 from sampan.errors import SampanError, Unsupported
 from sampan.lib.records import replace
@@ -102,7 +102,7 @@ class Watcher:
             self._context.err(f"{error.message}\n")
 
     def _is_ignored(self, path: Path) -> bool:
-        return all(rule.ignored(path) for rule in self._rules)
+        return all(rule.is_ignored(path) for rule in self._rules)
 
     def _print(self, text: str) -> None:
         """Print a line, unless the watcher is quiet."""
@@ -117,8 +117,8 @@ class Watcher:
                 self._context.warn(
                     f"{LEGACY_INITIAL_SYNC_KEY} is DEPRECATED, please use the official `initial_sync` attribute"
                 )
-            if (rule.rule.initial_sync or is_legacy) and rule.rule.action in SYNCS:
-                files = {path: rule.target(path) for path in _list_files(rule)}
+            if (rule.rule.initial_sync or is_legacy) and rule.rule.action in SYNC_ACTIONS:
+                files = {path: rule.get_target_path(path) for path in _list_files(rule)}
                 self._sync(rule.service, self._list_running_containers(rule.service), files)
 
     def _list_running_containers(self, service: str) -> list[ObservedContainer]:
@@ -157,7 +157,7 @@ class Watcher:
                 ),
             )
         if reaction.restart:
-            operations = ProjectContainerVerbs(self._context.api, StepDisplay(), self._project)
+            operations = ProjectContainerOperations(self._context.api, StepDisplay(), self._project)
             for container in containers:
                 operations.restart(container)
             self._print(f'service(s) ["{service}"] restarted')
@@ -214,7 +214,7 @@ def _build_and_start(
     context: ComposeContext, project: Project, names: list[str], title: str
 ) -> None:
     options = read_up_options(context, Flags(SHARED_FLAGS), names)
-    options = replace(options, images=ImageChoice(build=True))
+    options = replace(options, images=ImagePlanOptions(build=True))
     with context.open_display(title) as display:
         converge(context, project, display, options, Flags(()))
 
@@ -224,7 +224,7 @@ def _list_files(rule: ServiceWatchRule) -> list[Path]:
     root = rule.root
     if not root.is_dir():
         return [root] if root.exists() else []
-    return [path for path in sorted(root.rglob("*")) if rule.holds(path) and not path.is_dir()]
+    return [path for path in sorted(root.rglob("*")) if rule.matches(path) and not path.is_dir()]
 
 
 def _pack_files(files: Mapping[Path, str]) -> Iterator[bytes]:

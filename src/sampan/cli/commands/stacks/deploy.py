@@ -21,7 +21,7 @@ from sampan.client.exchange import quote
 from sampan.compose.model.model import Project
 from sampan.compose.stack.objects import (
     list_missing_networks,
-    list_unwanted_services,
+    list_orphaned_services,
     make_network_body,
     pair_files,
     pair_services,
@@ -79,7 +79,7 @@ def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
 
 def _prune_services(context: Context, project: Project) -> None:
     """Remove the stack's services that its Compose files no longer define."""
-    for service in list_unwanted_services(context.client, project):
+    for service in list_orphaned_services(context.client, project):
         context.println(f"Removing service {service['Spec']['Name']}")
         context.client.delete(service_path(service["ID"]))
 

@@ -6,7 +6,7 @@ from sampan.cli.command import Command, Exit
 from sampan.cli.context import Context
 from sampan.compose.load.environment import list_interpreted_variables
 from sampan.compose.load.load import LoadOptions, load_project, load_tree
-from sampan.compose.load.text import read_yaml_text
+from sampan.compose.load.text import decode_yaml_text
 from sampan.compose.model.encode import to_yaml
 from sampan.compose.model.model import ComposeService, Project
 from sampan.compose.stack.config import render_stack
@@ -32,7 +32,7 @@ def make_load_options(context: Context, flags: Flags, name: str) -> LoadOptions:
         files=files,
         project_name=name,
         environment=context.environment,
-        stdin=read_yaml_text(sys.stdin.buffer.read(), "-") if "-" in files else None,
+        stdin=decode_yaml_text(sys.stdin.buffer.read(), "-") if "-" in files else None,
         all_resources=True,
     )
 
@@ -45,7 +45,7 @@ def load_stack(context: Context, flags: Flags, name: str, *, normalise: bool = T
     options = make_load_options(context, flags, name)
     loaded = load_tree(replace(options, normalise=False))
     if (unsupported := find_unsupported_key(loaded.tree)) is not None:
-        raise loaded.notes.located(unsupported)
+        raise loaded.notes.locate_error(unsupported)
     project = load_project(replace(options, normalise=normalise))
     for warning in project.warnings:
         if "`version` is obsolete" not in warning:  # it is not obsolete for stacks

@@ -8,16 +8,16 @@ from sampan.cli.hints import Any
 from sampan.cli.human import make_natural_key
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
-from sampan.compose.stack.container import NAMESPACE
+from sampan.compose.stack.container import NAMESPACE_LABEL
 from sampan.compose.stack.objects import list_stack_objects
 from sampan.lib.text.flags import Flag, Flags
 
 
 def run_stack_ls(context: Context, flags: Flags, _args: list[str]) -> None:
-    query = encode_filters({"label": [NAMESPACE]})
+    query = encode_filters({"label": [NAMESPACE_LABEL]})
     counts: dict[str, int] = {}
     for service in context.client.get("/services", query):
-        name = service["Spec"]["Labels"][NAMESPACE]
+        name = service["Spec"]["Labels"][NAMESPACE_LABEL]
         counts[name] = counts.get(name, 0) + 1
     rows = sorted(counts.items(), key=lambda row: make_natural_key(row[0]))
     columns: dict[str, Any] = {
@@ -30,7 +30,7 @@ def run_stack_ls(context: Context, flags: Flags, _args: list[str]) -> None:
 
 def _add_stack_filter(flags: Flags, name: str) -> dict[str, list[str]]:
     filters = flags.filters()
-    filters["label"] = [*filters.get("label", ()), f"{NAMESPACE}={name}"]
+    filters["label"] = [*filters.get("label", ()), f"{NAMESPACE_LABEL}={name}"]
     return filters
 
 

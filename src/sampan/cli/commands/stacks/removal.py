@@ -7,7 +7,7 @@ from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.client.api import encode_filters
 from sampan.client.exchange import quote
-from sampan.compose.stack.container import NAMESPACE
+from sampan.compose.stack.container import NAMESPACE_LABEL
 from sampan.compose.stack.objects import list_stack_objects
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag, Flags
@@ -62,7 +62,7 @@ def _remove_object(context: Context, kind: str, item: dict[str, Any]) -> bool:
 
 def _wait_for_tasks(context: Context, name: str) -> None:
     """Poll until all tasks of the named stack have terminated; there is no timeout."""
-    query = encode_filters({"label": [f"{NAMESPACE}={name}"]})
+    query = encode_filters({"label": [f"{NAMESPACE_LABEL}={name}"]})
     while any(
         task["Status"].get("State") not in TERMINAL_STATES
         for task in context.client.get("/tasks", query)

@@ -11,7 +11,7 @@ from sampan.cli.commands.compose.builds.runner import (
     order_builds,
     resolve_build_args,
 )
-from sampan.compose.apply.translate import name_image
+from sampan.compose.apply.translate import get_service_image_name
 from sampan.compose.model.attributes import BuildSection
 from sampan.compose.model.encode import to_json
 from sampan.compose.model.model import ComposeService, Project
@@ -46,7 +46,7 @@ def _make_target(project: Project, service: ComposeService, build: BuildSection)
         "dockerfile-inline": inline,
         "args": dict(sorted(resolve_build_args(project, build.args).items())),
         "labels": dict(sorted(make_image_labels(project, service, build).items())),
-        "tags": [*build.tags, name_image(project, service)],
+        "tags": [*build.tags, get_service_image_name(project, service)],
         "cache-from": list(build.cache_from),
         "cache-to": list(build.cache_to),
         "target": build.target,
@@ -85,7 +85,7 @@ def _list_contexts(project: Project, build: BuildSection) -> dict[str, str]:
     for name, source in sorted(build.additional_contexts.items()):
         service_name = source.removeprefix(SERVICE_CONTEXT_PREFIX)
         is_service = (
-            source.startswith(SERVICE_CONTEXT_PREFIX) and service_name in project.all_services()
+            source.startswith(SERVICE_CONTEXT_PREFIX) and service_name in project.get_all_services()
         )
         contexts[name] = f"target:{service_name}" if is_service else source
     return contexts

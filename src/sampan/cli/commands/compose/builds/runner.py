@@ -14,7 +14,7 @@ from copy import copy
 
 from sampan.cli.command import Exit
 from sampan.compose.apply.progress import StepReporter
-from sampan.compose.apply.translate import name_image
+from sampan.compose.apply.translate import get_service_image_name
 from sampan.compose.load.normalise import fill_from_environment
 from sampan.compose.model.labels import COMPOSE_VERSION, PROJECT, SERVICE, VERSION
 from sampan.lib.text.flags import parse
@@ -50,7 +50,7 @@ def order_builds(project: Project, services: Sequence[ComposeService]) -> list[C
         if service in ordered or service.build is None:
             return
         for source in service.build.additional_contexts.values():
-            other = project.all_services().get(source.removeprefix(SERVICE_CONTEXT_PREFIX))
+            other = project.get_all_services().get(source.removeprefix(SERVICE_CONTEXT_PREFIX))
             if (
                 source.startswith(SERVICE_CONTEXT_PREFIX)
                 and other is not None
@@ -71,7 +71,7 @@ def _list_version_label_flags(
 
     With Sampan's version, an unchanged build would get a new image id and recreate the containers.
     """
-    image = context.api.find_image(name_image(project, service)) or {}
+    image = context.api.find_image(get_service_image_name(project, service)) or {}
     labels = (image.get("Config") or {}).get("Labels") or {}
     return ["--label", f"{VERSION}={labels[VERSION]}"] if VERSION in labels else []
 
@@ -97,7 +97,7 @@ def build_services(
     for service in order_builds(project, services):
         build = service.build
         assert build is not None
-        reporter = StepReporter(display, name_image(project, service))
+        reporter = StepReporter(display, get_service_image_name(project, service))
         reporter.working("Building")
         with display.suspended(), _write_inline_dockerfile(build.dockerfile_inline) as inline:
             args = list_build_flags(project, service, inline)
@@ -224,14 +224,14 @@ def make_image_labels(
 def _list_name_flags(project: Project, service: ComposeService, build: BuildSection) -> list[str]:
     """Return the `--tag`, `--label` and `--build-context` flags of a service's build."""
     args = []
-    for tag in (name_image(project, service), *build.tags):
+    for tag in (get_service_image_name(project, service), *build.tags):
         args += ["--tag", tag]
     for key, value in make_image_labels(project, service, build).items():
         args += ["--label", f"{key}={value}"]
     for name, source in build.additional_contexts.items():
-        other = project.all_services().get(source.removeprefix(SERVICE_CONTEXT_PREFIX))
+        other = project.get_all_services().get(source.removeprefix(SERVICE_CONTEXT_PREFIX))
         if source.startswith(SERVICE_CONTEXT_PREFIX) and other is not None:
-            source = f"docker-image://{name_image(project, other)}"
+            source = f"docker-image://{get_service_image_name(project, other)}"
         args += ["--build-context", f"{name}={source}"]
     return args
 
@@ -248,7 +248,7 @@ def _list_file_flags(build: BuildSection, inline: str) -> list[str]:
 
 
 def _list_repeated_flags(build: BuildSection) -> list[str]:
-    ulimits = [limit.translate(name) for name, limit in build.ulimits.items()]
+    ulimits = [limit.to_api(name) for name, limit in build.ulimits.items()]
     values: dict[str, Sequence[str]] = {
         "cache-from": build.cache_from,
         "cache-to": build.cache_to,
@@ -281,4 +281,4 @@ def _list_secret_flags(project: Project, build: BuildSection) -> list[str]:
 
 def resolve_build_args(project: Project, arguments: Mapping[str, str | None]) -> dict[str, str]:
     """Return build arguments; those without a value take the project's variable, or are dropped."""
-    return dict(fill_from_environment(dict(arguments), project.environment, keep=False))
+    return dict(fill_from_environment(dict(arguments), project.environment, keep_unset=False))

@@ -4,7 +4,7 @@ from sampan.cli.command import Exit
 from sampan.cli.commands.compose.builds.runner import build_services, resolve_build_args
 from sampan.cli.commands.compose.context import ComposeContext
 from sampan.cli.commands.compose.main import ComposeSubcommand
-from sampan.compose.apply.translate import name_image
+from sampan.compose.apply.translate import get_service_image_name
 from sampan.lib.text.flags import Flag, Flags
 
 DEFAULT_BUILDER = "default"
@@ -43,7 +43,7 @@ def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -
     if context.dry_run:
         for service in services:
             context.println(
-                f"build    image     {name_image(project, service)}: a build was requested"
+                f"build    image     {get_service_image_name(project, service)}: a build was requested"
             )
         return 2
     extra_args = [f"--{name}" for name in FORWARDED_FLAGS if flags.on(name)]

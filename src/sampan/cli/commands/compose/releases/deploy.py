@@ -12,9 +12,9 @@ from contextlib import nullcontext
 from sampan.cli.commands.compose.convergence import make_convergence, print_warnings
 from sampan.compose.apply.changes import PlanOutdated, ProjectChanges, make_change_id
 from sampan.compose.apply.target import TargetBuilder
-from sampan.compose.model.updates import is_atomic, is_rolled
+from sampan.compose.model.updates import is_atomic, is_updated_by_engine
 from sampan.compose.plan.actions import ActionKind, ProjectPlan
-from sampan.compose.plan.convergence import wait_running
+from sampan.compose.plan.convergence import wait_until_running
 from sampan.errors import SampanError
 
 TYPE_CHECKING = False
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from sampan.cli.commands.compose.display import StepDisplay
     from sampan.cli.commands.compose.jobs import JobChanges
     from sampan.compose.api import Json
-    from sampan.compose.apply.apply import Apply
+    from sampan.compose.apply.apply import PlanExecutor
     from sampan.compose.model.model import Project
     from sampan.compose.plan.convergence import UpOptions
     from sampan.lib.text.flags import Flags
@@ -61,7 +61,7 @@ class Deployment:
 
     def run(
         self, display: StepDisplay, select: Callable[[ProjectPlan], ProjectPlan] = lambda plan: plan
-    ) -> tuple[Apply, ProjectPlan]:
+    ) -> tuple[PlanExecutor, ProjectPlan]:
         """Build images, wait for any other change, then plan and apply. Return Apply and plan.
 
         If the client executes the plan, it runs only the actions that `select` returns. An outdated
@@ -70,7 +70,7 @@ class Deployment:
         context = self._context
         convergence = make_convergence(context, self._project, display, self._options, self._flags)
         changes = ProjectChanges(context.api, self._project.name, display, context.warn)
-        is_stored = bool(self._options.apply.command) and changes.read_head()
+        is_stored = bool(self._options.apply.command) and changes.refresh_head()
         for _ in range(MAX_PLAN_ATTEMPTS):
             apply, plan = convergence.plan(changes if is_stored else None)
             print_warnings(context, plan)
@@ -91,7 +91,9 @@ class Deployment:
             return apply, plan
         raise PlanOutdated(self._project.name)
 
-    def _make_request(self, changes: ProjectChanges, apply: Apply, plan: ProjectPlan) -> Json:
+    def _make_request(
+        self, changes: ProjectChanges, apply: PlanExecutor, plan: ProjectPlan
+    ) -> Json:
         project = self._project
         options = self._options
         atomic = is_atomic(project, by_default=options.plan.atomic)
@@ -100,7 +102,8 @@ class Deployment:
         checked = frozenset(
             name
             for name, service in project.services.items()
-            if is_checked and is_rolled(project, service, by_default=options.plan.rolling)
+            if is_checked
+            and is_updated_by_engine(project, service, by_default=options.plan.rolling)
         )
         builder = TargetBuilder(apply, plan)
         target = builder.build(checked)
@@ -118,25 +121,27 @@ class Deployment:
         }
 
     def _record(
-        self, changes: ProjectChanges, apply: Apply, plan: ProjectPlan
+        self, changes: ProjectChanges, apply: PlanExecutor, plan: ProjectPlan
     ) -> AbstractContextManager[None]:
         """Return a context manager that records a client-executed change on the engine."""
         request = self._make_request(changes, apply, plan)
         # The engine must see the containers and jobs that a rollback would restore.
         has_jobs = request["Target"]["Jobs"] and request["Seen"]
         is_replacing = has_jobs or any(action.kind in _REMOVING_KINDS for action in plan.actions)
-        return changes.hold(request) if is_replacing else changes.record(request)
+        return changes.hold_lock(request) if is_replacing else changes.record(request)
 
-    def _apply_from_client(self, apply: Apply, plan: ProjectPlan, display: StepDisplay) -> None:
+    def _apply_from_client(
+        self, apply: PlanExecutor, plan: ProjectPlan, display: StepDisplay
+    ) -> None:
         """Execute the plan from the client, update jobs, and wait for or check the containers."""
         options = self._options
         apply.run(plan)
         if self._jobs:
-            self._jobs.apply(apply.project, apply.containers.names(), display)
+            self._jobs.apply(apply.project, apply.containers.map_names(), display)
         if self._flags.on("wait"):
-            members = apply.containers.members()
-            wait_running(
+            members = apply.containers.group_by_service()
+            wait_until_running(
                 self._context.api, self._project, display, members, options.apply.wait_timeout_s
             )
         elif options.plan.start and not (options.is_attached or self._is_scale):
-            apply.check_new(rolling=options.plan.rolling)
+            apply.await_new_containers(rolling=options.plan.rolling)

@@ -83,7 +83,7 @@ def _list_rows(release: Json, names: list[str]) -> Iterator[Json]:
 def run_compose_history(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     project = context.get_project_name()
     changes = ProjectChanges(context.api, project, StepDisplay(), context.warn)
-    if changes.read_head():
+    if changes.refresh_head():
         releases = changes.list_releases()
     else:
         releases = list(map(_convert_change, context.api.list_changes(project)))

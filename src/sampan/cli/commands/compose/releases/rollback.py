@@ -14,7 +14,7 @@ from sampan.cli.commands.compose.main import CHANGES_STATUS, ComposeSubcommand
 from sampan.cli.commands.compose.releases.history import format_image
 from sampan.compose.api import Json
 from sampan.compose.apply.changes import PlanOutdated, ProjectChanges, make_change_id
-from sampan.compose.apply.rollback import Rollback, check_sources
+from sampan.compose.apply.rollback import Rollback, check_bind_sources
 from sampan.compose.apply.target import translate_files, translate_hooks
 from sampan.compose.plan.guards import list_reopened_ports, list_weakened_labels
 from sampan.compose.plan.observe import list_containers
@@ -33,7 +33,7 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
     if flags.given("to"):
         context.api.client.require(PROJECT_CHANGES, "rollback --to")
     changes = _open_changes(context, StepDisplay())
-    if not changes.read_head():
+    if not changes.refresh_head():
         return _roll_back_from_client(context, flags, names)
     request = _make_request(context, flags, names)
     if (
@@ -71,7 +71,7 @@ def _make_request(context: ComposeContext, flags: Flags, names: list[str]) -> Js
     hooks = {}
     archives = {}
     if project := context.find_project():
-        for name, service in project.all_services().items():
+        for name, service in project.get_all_services().items():
             hooks[name] = translate_hooks(service)
             with suppress(SampanError):  # only the history of Sampan 0.1 needs the current files
                 archives[name] = translate_files(project, service)
@@ -110,12 +110,15 @@ def _resolve_running_change(context: ComposeContext, running: Json, request: Jso
 def _check_previous(
     context: ComposeContext, previous: Mapping[str, Json], migrations: Collection[str]
 ) -> None:
-    """Warn about missing files and lost access restrictions. Raises as `check_sources` does."""
+    """Warn about missing files and lost access restrictions.
+
+    Raises as `check_bind_sources` does.
+    """
     existing = {
         container.name for container in list_containers(context.api, context.get_project_name())
     }
     inspected = {name: context.api.inspect_container(name) for name in previous if name in existing}
-    for path in check_sources(context.api, previous, inspected, migrations):
+    for path in check_bind_sources(context.api, previous, inspected, migrations):
         context.warn(f"the host no longer has {path}, which the previous version mounts")
     for name, current in inspected.items():
         previous_config = previous[name]["Config"]
@@ -171,16 +174,16 @@ def _roll_back_from_client(context: ComposeContext, flags: Flags, names: list[st
         container.name: rollback.versions[container.service] for container in rollback.replaced
     }
     _check_previous(context, previous, rollback.migrations)
-    _print_data_restores(context, rollback.return_data(dry_run=context.dry_run))
+    _print_data_restores(context, rollback.restore_data(dry_run=context.dry_run))
     reason = (
         "it was changed again after the migration, and may be incompatible with the restored data"
     )
-    for service in sorted(rollback.left_ahead - rollback.versions.keys()):
+    for service in sorted(rollback.not_rolled_back - rollback.versions.keys()):
         context.warn(f"{service} is not rolled back: {reason}")
     if context.dry_run:
         return _print_dry_run(context, previous)
     with context.open_display("Rolling back") as display:
-        rollback.replace(project, display)
+        rollback.restore_containers(project, display)
     rolled_back_images = {
         container.image
         for container in rollback.replaced
