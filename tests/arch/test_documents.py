@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from arch import settings_page
-from sampan.daemon.configuration.values import read_json
+from sampan.daemon.configuration.values import parse_json_value
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = [
@@ -117,7 +117,7 @@ def test_the_page_of_settings_is_up_to_date_and_its_examples_are_right():
     hint = "run `scripts/settings-page --write`"
     assert settings_page.made() in settings_page.PAGE.read_text(), hint
     for kind, example in settings_page.EXAMPLES.items():
-        read_json(kind, example)
+        parse_json_value(kind, example)
 
 
 def test_python_3_6_of_old_images_understands_the_examples():

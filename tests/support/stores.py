@@ -53,7 +53,7 @@ class Users:
     def use(self, image, container_id, *, running=False):
         self.by_image.setdefault(image.id, []).append(ImageUser(container_id, running))
 
-    def users_of(self, image):
+    def list_users(self, image):
         return self.by_image.get(image, [])
 
     def list_used(self):

@@ -41,10 +41,10 @@ from sampan.server.routers.build import BuildRouter
 from sampan.server.routers.buildkit import BuildKitRouter
 from sampan.server.routes import EngineRoute
 
-_SLOT_S = 30.0  # a longer step no longer counts against the default parallelism limit
+_MAX_SLOT_HOLD_S = 30.0  # a longer step no longer counts against the default parallelism limit
 
 
-class Building(Struct, frozen=True):
+class BuildWiring(Struct, frozen=True):
     """The builder's routes, and its cache for `system df`."""
 
     cache: BuildCacheUse
@@ -53,11 +53,11 @@ class Building(Struct, frozen=True):
 
 async def make_builds(
     core: Core,
-    parts: Mechanisms,
+    mechanisms: Mechanisms,
     images: ImageWiring,
     registries: Registries,
-    others: Mapping[str, Handler],
-) -> Building:
+    extra_methods: Mapping[str, Handler],
+) -> BuildWiring:
     """Wire the builder, and remove everything that builds of an earlier daemon left.
 
     `extra_methods` are gRPC methods that share the socket with BuildKit's.
@@ -65,22 +65,22 @@ async def make_builds(
     storage = core.storage
     workers = core.workers
     limit = core.config.builder.max_parallelism
-    unified = parts.layout.docker_version == "2"
-    cgroupns = core.config.default_cgroupns_mode or ("private" if unified else "host")
+    is_cgroup_v2 = mechanisms.layout.docker_version == "2"
+    cgroupns = core.config.default_cgroupns_mode or ("private" if is_cgroup_v2 else "host")
     executor = BuildExecutor(
-        networks=parts.network,
+        networks=mechanisms.network,
         find_process=make_finder(core.containers),
-        runtimes=parts.runtimes,
-        facts=parts.facts,
-        layout=parts.layout,
-        programs=parts.programs,
+        runtimes=mechanisms.runtimes,
+        facts=mechanisms.facts,
+        layout=mechanisms.layout,
+        programs=mechanisms.programs,
         workers=workers,
         root=core.instance.exec_root / "build",
         place=core.paths.step_cgroup,
         private_cgroupns=cgroupns == "private",
-        userns=parts.remapping.userns,
-        tasks=parts.tasks,
-        slots=StepSlots(limit) if limit else StepSlots(2 * (os.cpu_count() or 1), _SLOT_S),
+        userns=mechanisms.remapping.userns,
+        tasks=mechanisms.tasks,
+        slots=StepSlots(limit) if limit else StepSlots(2 * (os.cpu_count() or 1), _MAX_SLOT_HOLD_S),
     )
     cache_mounts = CacheMounts(core.instance.data_root / "cache-mounts", workers)
     copies = ContextCopies(core.instance.data_root / "contexts", workers)
@@ -105,23 +105,32 @@ async def make_builds(
     await workers.run(builds.clean)
     await workers.run(cache_mounts.remove_leftovers)
     await workers.run(copies.remove_stale)
-    use = _make_cache_use(core, cache, cache_mounts, copies)
+    cache_use = _make_cache_use(core, cache, cache_mounts, copies)
     history = BuildHistory(core.instance.data_root / "build-history", workers)
     await workers.run(history.clean)
-    return Building(
-        use, _make_routes(builds, use, core, images, parts, history=history, others=others)
+    return BuildWiring(
+        cache_use,
+        _make_routes(
+            builds,
+            cache_use,
+            core,
+            images,
+            mechanisms,
+            history=history,
+            extra_methods=extra_methods,
+        ),
     )
 
 
 def _make_routes(
     builds: Builds,
-    use: BuildCacheUse,
+    cache_use: BuildCacheUse,
     core: Core,
     images: ImageWiring,
-    parts: Mechanisms,
+    mechanisms: Mechanisms,
     *,
     history: BuildHistory,
-    others: Mapping[str, Handler],
+    extra_methods: Mapping[str, Handler],
 ) -> list[EngineRoute]:
     """Return the routes of the classic protocol and of BuildKit's."""
     storage = core.storage
@@ -135,7 +144,7 @@ def _make_routes(
         files=FilesExporter(builds=builds, sessions=sessions, workers=workers),
         deliverer=Deliverer(**storage.stores, pusher=images.pusher, sessions=sessions),
     )
-    worker = WorkerFacts(parts.network.host_gateways)
+    worker = WorkerFacts(mechanisms.network.host_gateways)
     bridge = Bridge(
         jobs=BuildJobs(builds, sessions),
         posted=posted,
@@ -144,12 +153,12 @@ def _make_routes(
         allowed=core.config.builder.entitlements,
     )
     solves = Solves(bridge=bridge, exporter=exporter, history=history)
-    services = BuildServices(solves=solves, bridge=bridge, cache=use, worker=worker)
+    services = BuildServices(solves=solves, bridge=bridge, cache=cache_use, worker=worker)
     records = RecordServices(history=history, content=storage.content, workers=workers)
-    methods = {**services.methods(), **records.methods(), **others}
+    methods = {**services.methods(), **records.methods(), **extra_methods}
     legacy = LegacyBuilds(solves=solves, posted=posted)
     return [
-        *BuildRouter(builds=builds, buildkit=legacy, cache=use).routes(),
+        *BuildRouter(builds=builds, buildkit=legacy, cache=cache_use).routes(),
         *BuildKitRouter(methods=methods, sessions=sessions).routes(),
     ]
 
@@ -159,8 +168,8 @@ def _make_cache_use(
 ) -> BuildCacheUse:
     """Wire the pruning of the cache, and start the tasks that keep it within its limit."""
     storage = core.storage
-    chosen = core.config.builder
-    use = BuildCacheUse(
+    config = core.config.builder
+    cache_use = BuildCacheUse(
         **storage.stores,
         cache=cache,
         mounts=cache_mounts,
@@ -170,10 +179,14 @@ def _make_cache_use(
         events=core.events,
         root=core.instance.data_root,
     )
-    if chosen.collects:
-        bound = chosen.kept_bytes
-        kept_bytes = choose_cache_limit(core.instance.data_root) if bound is None else bound
-        wishes = chosen.policy or (PruneWish(max_used_bytes=kept_bytes),)
-        core.background.spawn(collect_cache(use, wishes), what="build cache collection")
-        core.background.spawn(trim_cache(use), what="build cache trimming")
-    return use
+    if config.collects:
+        configured_bytes = config.kept_bytes
+        max_bytes = (
+            choose_cache_limit(core.instance.data_root)
+            if configured_bytes is None
+            else configured_bytes
+        )
+        rules = config.policy or (PruneWish(max_used_bytes=max_bytes),)
+        core.background.spawn(collect_cache(cache_use, rules), what="build cache collection")
+        core.background.spawn(trim_cache(cache_use), what="build cache trimming")
+    return cache_use

@@ -13,17 +13,25 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from sampan.daemon.instance import DATABASE, Instance
+from sampan.daemon.instance import DATABASE_NAME, Instance
 from sampan.errors import Conflict
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.files.private_roots import RootLayout, close_root
 
 # Startup deletes everything in these directories that has no record.
-_SWEPT = ("containers", "content", "snapshots", "tmp", "log-queues", "contexts", "cache-mounts")
+_SWEPT_DIRECTORIES = (
+    "containers",
+    "content",
+    "snapshots",
+    "tmp",
+    "log-queues",
+    "contexts",
+    "cache-mounts",
+)
 DATA_ROOT = RootLayout(
     mode=0o700,
-    folders=(*_SWEPT, "volumes", "build-history"),
-    files=(DATABASE,),  # SQLite gives its other files the same mode
+    folders=(*_SWEPT_DIRECTORIES, "volumes", "build-history"),
+    files=(DATABASE_NAME,),  # SQLite gives its other files the same mode
     patterns=(
         *("sampan.*", "recorder.db*", "daemon.log*", "engine-id", "alerts.json", "sockets.json"),
         *(".engine-id.*", ".alerts.json.*", ".sockets.json.*", "from-docker"),
@@ -47,7 +55,7 @@ EXEC_ROOT = RootLayout(
 )
 
 
-class ForeignFolder(Conflict):
+class ForeignDirectory(Conflict):
     def __init__(self, path: Path) -> None:
         super().__init__(
             f"failed to start daemon: {path} contains files that were not created by an engine "
@@ -58,8 +66,8 @@ class ForeignFolder(Conflict):
 
 class DaemonRootInUse(Conflict):
     def __init__(self, root: Path, owner: str) -> None:
-        who = f" (pid {owner})" if owner else ""
-        super().__init__(f"failed to start daemon: {root} is in use by another daemon{who}")
+        pid_text = f" (pid {owner})" if owner else ""
+        super().__init__(f"failed to start daemon: {root} is in use by another daemon{pid_text}")
 
 
 class PidfileTaken(Conflict):
@@ -71,16 +79,16 @@ class PidfileTaken(Conflict):
 
 
 def check_data_root(instance: Instance) -> None:
-    """Raise ForeignFolder if a first start would restrict and empty an unrelated directory."""
+    """Raise ForeignDirectory if a first start would restrict and empty an unrelated directory."""
     if instance.lock.exists() or instance.database.exists():
         return
-    for name in _SWEPT:
-        folder = instance.data_root / name
-        if folder.is_dir() and any(path.name != "lost+found" for path in folder.iterdir()):
-            raise ForeignFolder(folder)
+    for name in _SWEPT_DIRECTORIES:
+        directory = instance.data_root / name
+        if directory.is_dir() and any(path.name != "lost+found" for path in directory.iterdir()):
+            raise ForeignDirectory(directory)
 
 
-def close_roots(instance: Instance, *, is_rootless: bool) -> None:
+def restrict_roots(instance: Instance, *, is_rootless: bool) -> None:
     """Restrict other users' access to both roots, under their locks. Raises StaysOpen."""
     exec_layout = replace(EXEC_ROOT, mode=0o700) if is_rootless else EXEC_ROOT
     close_root(instance.exec_root, exec_layout, owner=os.geteuid())
@@ -92,7 +100,9 @@ class RootLock:
 
     def __init__(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        self._descriptor = _claim(path, 0o600, lambda owner: DaemonRootInUse(path.parent, owner))
+        self._descriptor = _lock_pid_file(
+            path, 0o600, lambda owner: DaemonRootInUse(path.parent, owner)
+        )
 
     def release(self) -> None:
         os.close(self._descriptor)
@@ -107,7 +117,7 @@ class Pidfile:
     def __init__(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         self._path = path
-        self._descriptor = _claim(path, 0o644, lambda owner: PidfileTaken(path, owner))
+        self._descriptor = _lock_pid_file(path, 0o644, lambda owner: PidfileTaken(path, owner))
 
     def release(self) -> None:
         """Delete the PID file, then release its lock."""
@@ -115,7 +125,7 @@ class Pidfile:
         os.close(self._descriptor)
 
 
-def _claim(path: Path, mode: int, refuse: Callable[[str], Conflict]) -> int:
+def _lock_pid_file(path: Path, mode: int, make_error: Callable[[str], Conflict]) -> int:
     """Lock a file, write our PID into it, and return its descriptor.
 
     Raises `make_error(owner)` if another process holds the lock.
@@ -127,7 +137,7 @@ def _claim(path: Path, mode: int, refuse: Callable[[str], Conflict]) -> int:
         except OSError:
             owner = os.read(descriptor, 32).decode(errors="replace").strip()
             os.close(descriptor)
-            raise refuse(owner) from None
+            raise make_error(owner) from None
         if os.fstat(descriptor).st_nlink:
             os.ftruncate(descriptor, 0)
             os.pwrite(descriptor, b"%d" % os.getpid(), 0)
@@ -141,6 +151,6 @@ def ensure_engine_id(path: Path) -> str:
         return path.read_text().strip()
     from uuid import uuid4
 
-    made = str(uuid4())
-    write_atomic(path, made.encode())
-    return made
+    engine_id = str(uuid4())
+    write_atomic(path, engine_id.encode())
+    return engine_id

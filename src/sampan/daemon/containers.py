@@ -12,8 +12,8 @@ from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.core import Core
 from sampan.daemon.internet.domains import make_domain_targets
 from sampan.daemon.internet.sockets import make_container_sockets
-from sampan.daemon.listeners import list_own_sockets
-from sampan.daemon.mechanisms import Mechanisms, make_name_settings
+from sampan.daemon.listeners import list_unix_socket_paths
+from sampan.daemon.mechanisms import Mechanisms, make_dns_settings
 from sampan.engine.auto_updates.kept_tags import KeptTags
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.create.host_binds import HostBinds
@@ -98,18 +98,18 @@ class ContainerWiring:
     """Builds the container operations in dependency order."""
 
     def __init__(
-        self, core: Core, parts: Mechanisms, pull: Callable[[Reference], Awaitable[None]]
+        self, core: Core, mechanisms: Mechanisms, pull: Callable[[Reference], Awaitable[None]]
     ) -> None:
         """`pull` fetches an image with the engine's own logins."""
         self._core = core
-        self._parts = parts
+        self._mechanisms = mechanisms
         self._shared = core.shared
-        self._hub = AttachHub()
-        self._execs = Execs(**self._shared, facts=parts.facts)
+        self._attach_hub = AttachHub()
+        self._execs = Execs(**self._shared, facts=mechanisms.facts)
         self.health = HealthChecks(
             **self._shared, execs=self._execs, get_reactions=lambda: self.stopper
         )
-        self._updater = Updater(**self._shared, layout=parts.layout, facts=parts.facts)
+        self._updater = Updater(**self._shared, layout=mechanisms.layout, facts=mechanisms.facts)
         self._features = self._make_features(pull)
         self._make_resources()
         self._make_lifecycle()
@@ -119,7 +119,7 @@ class ContainerWiring:
             rootfs=self.rootfs,
             images=core.storage.images,
             exec_ids=self._execs.ids_of,
-            apparmor_supported=parts.facts.apparmor,
+            apparmor_supported=mechanisms.facts.apparmor,
             features=self._features,
         )
         sizes = self._inspector.sizes
@@ -128,7 +128,7 @@ class ContainerWiring:
         )
         self.connections = Connections(
             **self._shared,
-            service=parts.network,
+            service=mechanisms.network,
             networking=self._networking,
             files=self._etc_files,
         )
@@ -149,15 +149,15 @@ class ContainerWiring:
         credentials = CredentialChanges(
             histories=self.replacer.histories,
             trash=self._core.trash,
-            volumes=self._parts.volume_store,
+            volumes=self._mechanisms.volume_store,
             workers=self._shared["workers"],
         )
         return Diagnoser(
             **self._shared,
             rootfs=self.rootfs,
             images=self._core.storage.images,
-            volumes=self._parts.volume_store,
-            remapping=self._parts.remapping,
+            volumes=self._mechanisms.volume_store,
+            remapping=self._mechanisms.remapping,
             credentials=credentials,
         )
 
@@ -186,8 +186,8 @@ class ContainerWiring:
         from sampan.engine.updates.undo import UpdateUndo
 
         shared = self._shared
-        verbs = self.lifecycle
-        data = UpdateData(**shared, store=self._parts.volume_store)
+        operations = self.lifecycle
+        data = UpdateData(**shared, store=self._mechanisms.volume_store)
         histories = ProjectHistories(
             **shared,
             documents=self._core.storage.documents(KIND),
@@ -195,13 +195,13 @@ class ContainerWiring:
             definitions=self.definitions,
         )
         watch = ReadinessWatch(
-            **shared, probes=self.health, data=data, features=self._features, logs=verbs.logs
+            **shared, probes=self.health, data=data, features=self._features, logs=operations.logs
         )
         undoer = UpdateUndo(
             **shared,
-            stopper=verbs.stopper,
-            remover=verbs.remover,
-            logs=verbs.logs,
+            stopper=operations.stopper,
+            remover=operations.remover,
+            logs=operations.logs,
             watch=watch,
             set_back=SetBack(**shared, data=data),
             changed_data=ChangedData(**shared, histories=histories),
@@ -210,10 +210,10 @@ class ContainerWiring:
         )
         return Replacer(
             **shared,
-            creator=verbs.creator,
-            starter=verbs.starter,
-            stopper=verbs.stopper,
-            remover=verbs.remover,
+            creator=operations.creator,
+            starter=operations.starter,
+            stopper=operations.stopper,
+            remover=operations.remover,
             undoer=undoer,
             histories=histories,
             watch=watch,
@@ -237,7 +237,7 @@ class ContainerWiring:
 
     def reconfigure(self, config: DaemonConfig) -> None:
         """Apply the reloaded container defaults. Raises InvalidArgument for a bad profile."""
-        self.lifecycle.creator.defaults = _read_defaults(config, self._parts)
+        self.lifecycle.creator.defaults = _read_defaults(config, self._mechanisms)
         self.stopper.timeout_s = config.default_stop_timeout
 
     def _make_features(self, pull: Callable[[Reference], Awaitable[None]]) -> Features:
@@ -245,26 +245,26 @@ class ContainerWiring:
         core = self._core
         listeners = SocketListeners(
             exec_root=core.instance.exec_root,
-            full=list_own_sockets(core.config.hosts),
+            full=list_unix_socket_paths(core.config.hosts),
             background=core.background,
         )
-        self.sockets = make_container_sockets(core, listeners, self._parts.remapping)
+        self.sockets = make_container_sockets(core, listeners, self._mechanisms.remapping)
         self.kept_tags = KeptTags(
             **self._shared,
             documents=core.storage.documents("update-tags"),
             images=core.storage.images,
             pull=pull,
         )
-        self._gate = UpdateGate(**self._shared, find_sandbox=self._parts.network.sandbox_path)
+        self._gate = UpdateGate(**self._shared, find_sandbox=self._mechanisms.network.sandbox_path)
         return self.kept_tags, self.sockets, make_domain_targets(core), self._gate
 
     def _make_resources(self) -> None:
         """Make the providers of a container's mounts, network and files."""
         core = self._core
-        parts = self._parts
-        remapping = self._parts.remapping
+        mechanisms = self._mechanisms
+        remapping = self._mechanisms.remapping
         self.shifted_volumes = ShiftedVolumes(
-            store=parts.volume_store, pins=core.paths.rootfs_mounts
+            store=mechanisms.volume_store, pins=core.paths.rootfs_mounts
         )
         self.rootfs = RootFilesystems(
             **self._shared,
@@ -280,35 +280,35 @@ class ContainerWiring:
             remapping=remapping,
         )
         self._networking = Networking(
-            **self._shared, service=parts.network, remapping=remapping, features=self._features
+            **self._shared, service=mechanisms.network, remapping=remapping, features=self._features
         )
-        self._etc_files = EtcFiles(paths=core.paths, names=make_name_settings(core.config))
+        self._etc_files = EtcFiles(paths=core.paths, names=make_dns_settings(core.config))
 
     def _is_shifted(self, identifier: ContainerId) -> bool:
         """Return whether the container's files have remapped owners; False until it is created."""
         container = self._core.containers.find(identifier)
-        return container is not None and self._parts.remapping.of(container.host) is not None
+        return container is not None and self._mechanisms.remapping.of(container.host) is not None
 
     def _make_lifecycle(self) -> None:
         """Create the operations that start, stop, remove and restore containers."""
         core = self._core
-        parts = self._parts
+        mechanisms = self._mechanisms
         shared = self._shared
         rootfs = self.rootfs
         restarts = Restarts()
         resources = RunResources(
             rootfs=rootfs,
             images=self._image_mounts,
-            volumes=VolumeMounts(**shared, store=parts.volume_store),
+            volumes=VolumeMounts(**shared, store=mechanisms.volume_store),
             networking=self._networking,
-            shm=SharedMemory(**shared, remapping=parts.remapping),
+            shm=SharedMemory(**shared, remapping=mechanisms.remapping),
             features=self._features,
-            tasks=parts.tasks,
-            task_files=TaskFiles(paths=core.paths, runtimes=parts.runtimes),
+            tasks=mechanisms.tasks,
+            task_files=TaskFiles(paths=core.paths, runtimes=mechanisms.runtimes),
         )
-        keeper = TrashKeeper(**shared, trash=core.trash, volumes=parts.volumes)
+        keeper = TrashKeeper(**shared, trash=core.trash, volumes=mechanisms.volumes)
         eraser = Eraser(
-            **shared, hub=self._hub, rootfs=rootfs, volumes=parts.volumes, keeper=keeper
+            **shared, hub=self._attach_hub, rootfs=rootfs, volumes=mechanisms.volumes, keeper=keeper
         )
         logs = LogReading(**shared, journal=JournalReader())
         exits = ExitHandler(
@@ -321,7 +321,7 @@ class ContainerWiring:
         )
         starter = ContainerStarter(
             **shared,
-            hub=self._hub,
+            hub=self._attach_hub,
             resources=resources,
             bundles=self._make_bundles(),
             exits=exits,
@@ -338,32 +338,32 @@ class ContainerWiring:
             stopper=stopper,
             remover=Remover(**shared, stopper=stopper, eraser=eraser),
             logs=logs,
-            stats=Stats(**shared, layout=parts.layout),
+            stats=Stats(**shared, layout=mechanisms.layout),
         )
         self.restorer = Restorer(
             **shared,
             starter=starter,
             resources=resources,
-            volumes=parts.volume_store,
+            volumes=mechanisms.volume_store,
             updater=self._updater,
         )
 
     def _make_bundles(self) -> BundleWriter:
         """Create the writer of containers' OCI bundles."""
         core = self._core
-        parts = self._parts
+        mechanisms = self._mechanisms
         ulimits = core.config.default_ulimits.items()
         return BundleWriter(
             **self._shared,
             networking=self._networking,
             files=self._etc_files,
-            facts=parts.facts,
-            seccomp=SeccompChoice(facts=parts.facts, programs=parts.programs),
-            init_path=parts.init_path,
+            facts=mechanisms.facts,
+            seccomp=SeccompChoice(facts=mechanisms.facts, programs=mechanisms.programs),
+            init_path=mechanisms.init_path,
             default_ulimits=tuple(
                 Ulimit(Name=name, Soft=soft, Hard=hard) for name, (soft, hard) in ulimits
             ),
-            remapping=parts.remapping,
+            remapping=mechanisms.remapping,
             volumes=self.shifted_volumes,
             additions=self.additions,
         )
@@ -372,21 +372,21 @@ class ContainerWiring:
     def additions(self) -> SpecAdditions:
         config = self._core.config
         return SpecAdditions(
-            runtimes=self._parts.runtimes,
-            cdi_folders=config.cdi_folders,
+            runtimes=self._mechanisms.runtimes,
+            cdi_folders=config.cdi_directories,
             time_namespaces=config.features.get("time-namespaces", True)
             and Path("/proc/self/ns/time").exists(),
         )
 
     def _make_creator(self) -> Creator:
         core = self._core
-        parts = self._parts
+        mechanisms = self._mechanisms
         return Creator(
             **self._shared,
             images=core.storage.images,
             rootfs=self.rootfs,
             image_mounts=self._image_mounts,
-            volumes=parts.volumes,
+            volumes=mechanisms.volumes,
             networking=self._networking,
             host_binds=HostBinds(
                 data_root=core.instance.data_root,
@@ -394,55 +394,57 @@ class ContainerWiring:
                 socket=next(iter(self.sockets.listeners.full), None),
             ),
             features=self._features,
-            facts=parts.facts,
-            runtimes=parts.runtimes,
-            defaults=_read_defaults(core.config, parts),
+            facts=mechanisms.facts,
+            runtimes=mechanisms.runtimes,
+            defaults=_read_defaults(core.config, mechanisms),
             hostname=socket.gethostname(),
-            warm_up=parts.tasks.warm_up,
-            remapping=parts.remapping,
+            warm_up=mechanisms.tasks.warm_up,
+            remapping=mechanisms.remapping,
         )
 
     def make_routes(self) -> list[EngineRoute]:
         shared = self._shared
-        verbs = self.lifecycle
-        creator = verbs.creator
-        starter = verbs.starter
+        operations = self.lifecycle
+        creator = operations.creator
+        starter = operations.starter
         waiter = Waiter(**shared)
-        attacher = ContainerAttacher(**shared, hub=self._hub, logs=verbs.logs)
+        attacher = ContainerAttacher(**shared, hub=self._attach_hub, logs=operations.logs)
         lifecycle = LifecycleRouter(
             creator=creator,
             verbs=self.service_verbs,
-            remover=verbs.remover,
+            remover=operations.remover,
             waiter=waiter,
             renamer=Renamer(**shared, networking=self._networking),
         )
-        top = Top(**shared, layout=self._parts.layout)
+        top = Top(**shared, layout=self._mechanisms.layout)
         inspection = InspectionRouter(
-            lister=self.lister, inspector=self._inspector, processes=top, sampler=verbs.stats
+            lister=self.lister, inspector=self._inspector, processes=top, sampler=operations.stats
         )
-        together = BatchStarter(registry=self._core.containers, creator=creator, starter=starter)
-        attendance = Attendance(creator=creator, attacher=attacher, waiter=waiter, starter=starter)
+        batch_starter = BatchStarter(
+            registry=self._core.containers, creator=creator, starter=starter
+        )
+        foreground = Attendance(creator=creator, attacher=attacher, waiter=waiter, starter=starter)
         return [
             *lifecycle.routes(),
-            *BatchRouter(together=together).routes(),
-            *RunRouter(attendance=attendance).routes(),
+            *BatchRouter(together=batch_starter).routes(),
+            *RunRouter(attendance=foreground).routes(),
             *inspection.routes(),
-            *ContainerIoRouter(attacher=attacher, logs=verbs.logs).routes(),
+            *ContainerIoRouter(attacher=attacher, logs=operations.logs).routes(),
             *ExecRouter(execs=self._execs).routes(),
         ]
 
 
-def _read_defaults(config: DaemonConfig, parts: Mechanisms) -> Defaults:
+def _read_defaults(config: DaemonConfig, mechanisms: Mechanisms) -> Defaults:
     """Return the settings that containers get unless they override them."""
     defaults = runtime_defaults()
-    unified = parts.layout.docker_version == "2"
-    cgroupns = config.default_cgroupns_mode or ("private" if unified else "host")
+    is_cgroup_v2 = mechanisms.layout.docker_version == "2"
+    cgroupns = config.default_cgroupns_mode or ("private" if is_cgroup_v2 else "host")
     return Defaults(
-        runtime=parts.runtimes.default,
+        runtime=mechanisms.runtimes.default,
         log_driver=config.log_driver,
         log_options=config.log_opts,
         cgroupns_mode=cgroupns,
-        privileged_cgroupns_mode=cgroupns if unified else "host",
+        privileged_cgroupns_mode=cgroupns if is_cgroup_v2 else "host",
         cgroup_parent=config.cgroup_parent,
         ipc_mode=config.default_ipc_mode or "private",
         shm_size_bytes=config.default_shm_size or SHM_SIZE_BYTES,

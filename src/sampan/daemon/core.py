@@ -44,7 +44,7 @@ class ContainerImageUsers:
         self._registry = registry
         self.removing = registry.image_removal
 
-    def users_of(self, image: Digest) -> Sequence[ImageUser]:
+    def list_users(self, image: Digest) -> Sequence[ImageUser]:
         return [
             ImageUser(container.id, container.state.running)
             for container in self._registry.using_image(image)
@@ -89,7 +89,7 @@ async def make_core(
     storage: Storage,
     workers: Workers,
     *,
-    groups_by_systemd: bool,
+    uses_systemd_cgroups: bool,
 ) -> Core:
     """Load the container records, and create the objects that all operations share."""
     registry = ContainerRegistry(documents=storage.documents(KIND), workers=workers)
@@ -118,7 +118,7 @@ async def make_core(
             instance.data_root,
             instance.exec_root,
             instance.cgroup_parent,
-            by_systemd=groups_by_systemd,
+            by_systemd=uses_systemd_cgroups,
         ),
         image_users=ContainerImageUsers(registry),
         collector=GarbageCollector(

@@ -22,57 +22,62 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-FIRST_AFTER_S = 60.0  # keeps collection out of startup
-GARBAGE_EVERY_S = 3600.0
-CACHE_EVERY_S = 600.0
-COUNT_AFTER_S = 10.0  # after a build
-CACHE_SHARE = 10  # the cache may use 1/CACHE_SHARE of the disk
-CACHE_MOST_BYTES = 20_000_000_000
+INITIAL_DELAY_S = 60.0  # keeps collection out of startup
+GC_INTERVAL_S = 3600.0
+CACHE_GC_INTERVAL_S = 600.0
+TRIM_DELAY_S = 10.0  # after a build
+CACHE_DISK_DIVISOR = 10  # the cache may use 1/CACHE_SHARE of the disk
+MAX_CACHE_BYTES = 20_000_000_000
 
 
 async def collect_garbage(collector: GarbageCollector, workers: Workers) -> None:
     """Remove unused blobs and snapshots once an hour, until cancelled."""
 
     async def collect() -> None:
-        done = await workers.run(collector.collect)
-        if done.blobs or done.snapshots:
-            counts = {"blobs": done.blobs, "snapshots": done.snapshots}
-            log.info(fields("garbage collected", **counts, freed_bytes=done.freed_bytes))
+        result = await workers.run(collector.collect)
+        if result.blobs or result.snapshots:
+            counts = {"blobs": result.blobs, "snapshots": result.snapshots}
+            log.info(fields("garbage collected", **counts, freed_bytes=result.freed_bytes))
 
-    complaint = "garbage collection failed"
-    await repeat(collect, every_s=GARBAGE_EVERY_S, first_after_s=FIRST_AFTER_S, complaint=complaint)
+    failure_message = "garbage collection failed"
+    await repeat(
+        collect, every_s=GC_INTERVAL_S, first_after_s=INITIAL_DELAY_S, complaint=failure_message
+    )
 
 
 def choose_cache_limit(root: Path) -> int:
     """Return the default size limit of the build cache: a tenth of the disk, 20 GB at most."""
-    return min(shutil.disk_usage(root).total // CACHE_SHARE, CACHE_MOST_BYTES)
+    return min(shutil.disk_usage(root).total // CACHE_DISK_DIVISOR, MAX_CACHE_BYTES)
 
 
-async def collect_cache(use: "BuildCacheUse", wishes: Sequence[PruneWish]) -> None:
+async def collect_cache(cache_use: "BuildCacheUse", rules: Sequence[PruneWish]) -> None:
     """Prune the build cache by each of `rules` in order, every ten minutes, until cancelled."""
 
     async def collect() -> None:
-        for wish in wishes:
-            done = await use.collect(wish)
-            if done.records:
-                count = len(done.records)
-                freed = done.freed_bytes
+        for rule in rules:
+            result = await cache_use.collect(rule)
+            if result.records:
+                count = len(result.records)
+                freed = result.freed_bytes
                 log.info(fields("build cache collected", records=count, freed_bytes=freed))
 
-    complaint = "collecting the build cache failed"
+    failure_message = "collecting the build cache failed"
     await repeat(
-        collect, every_s=CACHE_EVERY_S, first_after_s=FIRST_AFTER_S / 2, complaint=complaint
+        collect,
+        every_s=CACHE_GC_INTERVAL_S,
+        first_after_s=INITIAL_DELAY_S / 2,
+        complaint=failure_message,
     )
 
 
-async def trim_cache(use: "BuildCacheUse") -> None:
+async def trim_cache(cache_use: "BuildCacheUse") -> None:
     """Keep the number of cached steps within its limit after builds, until cancelled."""
 
     async def trim() -> None:
-        await use.cache.grown.wait()
-        await asyncio.sleep(COUNT_AFTER_S)
-        use.cache.grown.clear()
-        if count := await use.trim():
+        await cache_use.cache.grown.wait()
+        await asyncio.sleep(TRIM_DELAY_S)
+        cache_use.cache.grown.clear()
+        if count := await cache_use.trim():
             log.info(fields("build cache trimmed", records=count))
 
     await repeat(trim, every_s=0, complaint="trimming the build cache failed")

@@ -34,14 +34,14 @@ from sampan.server.routers.images import ImagesRouter
 from sampan.server.routers.transfers import TransfersRouter
 from sampan.server.routes import EngineRoute
 
-CERTIFICATES = Path("/etc/docker/certs.d")  # Docker's location, so existing certificates work
+CERTS_DIR = Path("/etc/docker/certs.d")  # Docker's location, so existing certificates work
 
 
-def _find_certificates(config: DaemonConfig, environment: dict[str, str]) -> Path:
+def _find_certs_dir(config: DaemonConfig, environment: dict[str, str]) -> Path:
     """Return the registry certificate directory; a rootless engine uses the user's own."""
     if config.rootless:
         return Path(find_base_folder("CONFIG", environment), "docker/certs.d")
-    return CERTIFICATES
+    return CERTS_DIR
 
 
 def make_registry_settings(config: DaemonConfig, environment: dict[str, str]) -> RegistrySettings:
@@ -50,7 +50,7 @@ def make_registry_settings(config: DaemonConfig, environment: dict[str, str]) ->
         mirrors=config.registry_mirrors,
         mirrors_of=config.registries,
         default=config.default_registry,
-        certs_dir=_find_certificates(config, environment),
+        certs_dir=_find_certs_dir(config, environment),
         max_downloads=config.max_concurrent_downloads,
         max_uploads=config.max_concurrent_uploads,
         max_attempts=config.max_download_attempts,
@@ -91,7 +91,7 @@ class ImageWiring:
         self,
         map_replaced: Callable[[], Mapping[str, int]],
         list_cached: Callable[[], Iterable[str]],
-        list_of_swarm: Callable[[], Iterable[str]],
+        list_swarm_images: Callable[[], Iterable[str]],
     ) -> list[EngineRoute]:
         """Return the image routes and set `pruner`. See SparedImages for the arguments."""
         events = self._events
@@ -99,21 +99,21 @@ class ImageWiring:
         users = self._core.image_users
         remover = ImageRemover(**stores, users=users, events=events, garbage=self.sweeper)
         trash = self._core.trash
-        spared = SparedImages(
+        exclusions = SparedImages(
             **stores,
             users=users,
             list_cached=list_cached,
             list_of_jobs=partial(list_job_images, self._core),
-            list_of_swarm=list_of_swarm,
+            list_of_swarm=list_swarm_images,
             map_replaced=map_replaced,
             measure_max_bytes=lambda: trash.measure_max_bytes() * (trash.measure_room_bytes() > 0),
         )
         self.pruner = ImagePruner(
-            **stores, remover=remover, spared=spared, users=users, events=events
+            **stores, remover=remover, spared=exclusions, users=users, events=events
         )
         inspector = ImageInspector(**stores, platforms=self._platforms)
         importer = Importer(**stores, archives=RemoteArchives(), tagger=self.tagger, events=events)
-        names = ImagesRouter(
+        images_router = ImagesRouter(
             listing=self.listing,
             inspector=inspector,
             tagger=self.tagger,
@@ -129,4 +129,4 @@ class ImageWiring:
             loader=self.loader,
             saver=self.saver,
         )
-        return [*names.routes(), *transfers.routes()]
+        return [*images_router.routes(), *transfers.routes()]

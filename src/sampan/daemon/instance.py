@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from sampan.daemon.configuration.config import DEFAULT_DATA_ROOT, DaemonConfig
 
-DATABASE = "sampan.db"
+DATABASE_NAME = "sampan.db"
 HASH_DIGITS = 6  # an interface name has at most 15 bytes; 16 million instances are enough
 
 
@@ -34,7 +34,7 @@ class Instance(Struct, frozen=True):
 
     @property
     def database(self) -> Path:
-        return self.data_root / DATABASE
+        return self.data_root / DATABASE_NAME
 
     @property
     def containers(self) -> Path:
@@ -59,25 +59,25 @@ class Instance(Struct, frozen=True):
         return self.exec_root / "exec.lock"
 
     @property
-    def identity(self) -> Path:
+    def engine_id_file(self) -> Path:
         """Return the path of the file that holds the engine's id."""
         return self.data_root / "engine-id"
 
     @property
-    def own_netns(self) -> Path:
+    def engine_netns(self) -> Path:
         """Return the path of a rootless engine's network namespace."""
         return self.exec_root / "netns-engine"
 
 
-def derive(config: DaemonConfig) -> Instance:
+def derive_instance(config: DaemonConfig) -> Instance:
     """Return the paths, and the names of bridge, firewall table and cgroup, for a configuration."""
     data_root = config.data_root.absolute()
     if data_root.exists():
         data_root = data_root.resolve()
-    if _is_dockers(data_root):  # for example, when Docker's daemon.json is reused
+    if _is_docker_data_root(data_root):  # for example, when Docker's daemon.json is reused
         data_root /= "sampan"
-    default = data_root == DEFAULT_DATA_ROOT
-    tag = "" if default else hashlib.sha256(str(data_root).encode()).hexdigest()[:HASH_DIGITS]
+    is_default = data_root == DEFAULT_DATA_ROOT
+    tag = "" if is_default else hashlib.sha256(str(data_root).encode()).hexdigest()[:HASH_DIGITS]
     bridge = config.bridge or (f"sampan{tag}" if tag else "sampan0")
     return Instance(
         data_root=data_root,
@@ -90,8 +90,8 @@ def derive(config: DaemonConfig) -> Instance:
     )
 
 
-def _is_dockers(data_root: Path) -> bool:
+def _is_docker_data_root(data_root: Path) -> bool:
     """Return whether the directory holds Docker's data and no Sampan data."""
     images = data_root / "image" / "overlay2"
-    is_ours = (data_root / DATABASE).exists() or (images / "layerdb" / "mounts").is_symlink()
+    is_ours = (data_root / DATABASE_NAME).exists() or (images / "layerdb" / "mounts").is_symlink()
     return images.is_dir() and not is_ours

@@ -23,7 +23,7 @@ class JobAccess(Struct, frozen=True):
     put: Callable[[str, JobSpec | None], Awaitable[None]]
 
 
-async def start_jobs(core: Core, verbs: ContainerVerbs) -> JobAccess:
+async def start_jobs(core: Core, operations: ContainerVerbs) -> JobAccess:
     """Resume any stored jobs, and return accessors that load the job service on demand."""
     service: JobService | None = None
     lock = asyncio.Lock()
@@ -31,7 +31,7 @@ async def start_jobs(core: Core, verbs: ContainerVerbs) -> JobAccess:
     async def load() -> "JobService":
         nonlocal service
         async with lock:
-            service = service or await _load(core, verbs)
+            service = service or await _load_service(core, operations)
             return service
 
     async def serve(stream: GrpcStream) -> None:
@@ -58,7 +58,7 @@ def list_job_images(core: Core) -> list[str]:
     return JobStore(documents).list_images()
 
 
-async def _load(core: Core, verbs: ContainerVerbs) -> "JobService":
+async def _load_service(core: Core, operations: ContainerVerbs) -> "JobService":
     """Import, create and start the job service."""
     from sampan.engine.jobs.runner import JobDependencies
     from sampan.engine.jobs.service import JobService
@@ -66,16 +66,16 @@ async def _load(core: Core, verbs: ContainerVerbs) -> "JobService":
     from sampan.lib.concurrency.clock import SystemClock
     from sampan.lib.cron import parse_schedule
 
-    means = JobDependencies(
+    dependencies = JobDependencies(
         **core.shared,
         store=JobStore(core.storage.documents("jobs")),
         clock=SystemClock(),
         find_next=lambda cron, zone, at_ns: parse_schedule(cron, zone).find_next_after(at_ns) or 0,
-        creator=verbs.creator,
-        starter=verbs.starter,
-        stopper=verbs.stopper,
-        remover=verbs.remover,
+        creator=operations.creator,
+        starter=operations.starter,
+        stopper=operations.stopper,
+        remover=operations.remover,
     )
-    service = JobService(means)
+    service = JobService(dependencies)
     await service.start()
     return service

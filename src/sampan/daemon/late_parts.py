@@ -9,16 +9,16 @@ import os
 from msgspec import Struct
 
 from sampan.daemon.backups import make_backups
-from sampan.daemon.building import Building, make_builds
+from sampan.daemon.building import BuildWiring, make_builds
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring, make_registry_settings
 from sampan.daemon.internet.domains import DomainWiring
-from sampan.daemon.internet.firewall import advise_on_firewall
+from sampan.daemon.internet.firewall import register_firewall_adviser
 from sampan.daemon.jobs import start_jobs
 from sampan.daemon.mechanisms import Mechanisms
-from sampan.daemon.swarm_backend import SwarmSeat
+from sampan.daemon.swarm_backend import LazySwarm
 from sampan.daemon.updates.auto_updates import UpdateWiring
 from sampan.daemon.updates.deploys import make_deploy_routes, start_deploys
 from sampan.engine.backups.coverage import BackupCoverage
@@ -67,7 +67,7 @@ from sampan.server.routes import EngineRoute, answer, refresh_before, with_body
 from sampan.volumes.place_snapshots import BINDS
 
 
-class LateEngineParts(Struct, frozen=True):
+class LazyComponents(Struct, frozen=True):
     """The engine components that are created after the API starts serving."""
 
     images: ImageWiring
@@ -85,9 +85,9 @@ class LateEngineParts(Struct, frozen=True):
         self.domains.reconfigure(config)
 
 
-async def make_late_parts(
-    core: Core, parts: Mechanisms, containers: ContainerWiring, swarm: SwarmSeat
-) -> LateEngineParts:
+async def make_lazy_components(
+    core: Core, mechanisms: Mechanisms, containers: ContainerWiring, swarm: LazySwarm
+) -> LazyComponents:
     """Create and start the lazily loaded components, and collect their routes.
 
     Also resumes jobs and deploys, and cleans up the previous daemon's builds and pauses.
@@ -97,9 +97,9 @@ async def make_late_parts(
     images = ImageWiring(core, registries)
     await containers.definitions.correct_labels()
     jobs = await start_jobs(core, containers.lifecycle)
-    builds = await make_builds(core, parts, images, registries, jobs.handlers)
-    files = _make_file_router(core, parts, containers, images.committer)
-    copier = await _start_copier(core, parts, images)
+    builds = await make_builds(core, mechanisms, images, registries, jobs.handlers)
+    files = _make_file_router(core, mechanisms, containers, images.committer)
+    copier = await _start_copier(core, mechanisms, images)
     deploys = await start_deploys(core, containers, copier, files.archives, jobs)
     updates = UpdateWiring(core, containers, images, registries, deploys)
     await updates.start()
@@ -107,16 +107,16 @@ async def make_late_parts(
     results = BackupResults(**core.shared, folder=core.instance.data_root / "backup")
     backups = make_backups(core, containers, results)
     domains = DomainWiring(core)
-    coverage = _make_coverage(core, parts, results, stored_jobs, domains)
-    pauses = BackupPauses(**core.shared, volumes=parts.volumes)
+    coverage = _make_coverage(core, mechanisms, results, stored_jobs, domains)
+    pauses = BackupPauses(**core.shared, volumes=mechanisms.volumes)
     await pauses.end_visible(results.folder / "paused.json")
-    advise_on_firewall(core)
-    recorder = _start_recorder(core, parts, containers, coverage)
+    register_firewall_adviser(core)
+    recorder = _start_recorder(core, mechanisms, containers, coverage)
     _watch_swarm(core, swarm, recorder.recorder)
-    networks = _make_networks(core, parts, swarm)
+    networks = _make_networks(core, mechanisms, swarm)
     definitions = DefinitionService(
         containers=containers.definitions,
-        volumes=parts.volumes,
+        volumes=mechanisms.volumes,
         networks=networks,
         jobs=stored_jobs,
         create_job=jobs.restore,
@@ -129,14 +129,16 @@ async def make_late_parts(
         *builds.routes,
         *_start_debugger(core, containers),
         *files.routes(),
-        *DiskUsageRouter(usage=_make_disk_usage(core, parts, containers, images, builds)).routes(),
+        *DiskUsageRouter(
+            usage=_make_disk_usage(core, mechanisms, containers, images, builds)
+        ).routes(),
         *make_login_routes(RegistryLogins(registries=registries)),
-        *make_volume_routes(parts.volumes, swarm),
+        *make_volume_routes(mechanisms.volumes, swarm),
         *make_copy_routes(copier),
         *make_deploy_routes(deploys),
         *updates.make_routes(),
         *await _start_trash(
-            core, networks, parts, images, containers, swarm=swarm, recorder=recorder.recorder
+            core, networks, mechanisms, images, containers, swarm=swarm, recorder=recorder.recorder
         ),
         *_make_cluster_routes(swarm, networks, containers),
         *domains.make_routes(),
@@ -144,23 +146,23 @@ async def make_late_parts(
         *recorder.routes(),
         *make_refusals(),
     ]
-    return LateEngineParts(images, registries, backups, updates, domains, recorder, routes)
+    return LazyComponents(images, registries, backups, updates, domains, recorder, routes)
 
 
 def _make_cluster_routes(
-    swarm: SwarmSeat, networks: LocalNetworks, containers: ContainerWiring
+    swarm: LazySwarm, networks: LocalNetworks, containers: ContainerWiring
 ) -> list[EngineRoute]:
     """Return the routes that must see the changes made through other managers."""
-    network_routes = make_network_routes(swarm.networks(networks), containers.service_verbs)
+    network_routes = make_network_routes(swarm.wrap_networks(networks), containers.service_verbs)
     swarm_routes = [*make_swarm_routes(swarm), *make_service_routes(swarm)]
     swarm_routes += make_swarm_file_routes(swarm)
     return [
         *refresh_before(swarm.refresh, network_routes),
-        *refresh_before(swarm.take_and_refresh, swarm_routes),
+        *refresh_before(swarm.load_and_refresh, swarm_routes),
     ]
 
 
-def _watch_swarm(core: Core, swarm: SwarmSeat, recorder: Recorder) -> None:
+def _watch_swarm(core: Core, swarm: LazySwarm, recorder: Recorder) -> None:
     """Connect the recorder to the swarm, and register leader and membership checks."""
     recorder.swarm.find_view = swarm.find_view
     leader = make_leader_watch(swarm.is_leaderless, swarm.standing, recorder.problems.open)
@@ -171,10 +173,10 @@ def _watch_swarm(core: Core, swarm: SwarmSeat, recorder: Recorder) -> None:
     )
 
 
-def _make_networks(core: Core, parts: Mechanisms, swarm: SwarmSeat) -> LocalNetworks:
+def _make_networks(core: Core, mechanisms: Mechanisms, swarm: LazySwarm) -> LocalNetworks:
     jobs = JobStore(core.storage.documents("jobs"))
     return LocalNetworks(
-        service=parts.network,
+        service=mechanisms.network,
         containers=core.containers,
         events=core.events,
         trash=core.trash,
@@ -184,44 +186,50 @@ def _make_networks(core: Core, parts: Mechanisms, swarm: SwarmSeat) -> LocalNetw
 
 
 def _make_coverage(
-    core: Core, parts: Mechanisms, results: BackupResults, jobs: JobStore, domains: DomainWiring
+    core: Core,
+    mechanisms: Mechanisms,
+    results: BackupResults,
+    jobs: JobStore,
+    domains: DomainWiring,
 ) -> BackupCoverage:
     """Create the backup coverage check, and register it as an adviser."""
-    guards = _list_guards(core.config)
+    security_settings = _list_security_settings(core.config)
     coverage = BackupCoverage(
         results=results,
-        volumes=parts.volumes,
+        volumes=mechanisms.volumes,
         jobs=jobs,
-        describe_server=lambda: ServerSetup(str(core.config.config_file), domains.folder, guards),
+        describe_server=lambda: ServerSetup(
+            str(core.config.config_file), domains.directory, security_settings
+        ),
     )
     core.events.advisers.append(coverage.advise)
     return coverage
 
 
-def _list_guards(config: DaemonConfig) -> dict[str, str]:
+def _list_security_settings(config: DaemonConfig) -> dict[str, str]:
     """Return the daemon's security settings that container configurations do not record."""
-    guards = {}
+    security_settings = {}
     if config.publish_mode == "firewall":
-        guards["publish-mode"] = "firewall"
+        security_settings["publish-mode"] = "firewall"
     if not config.iptables:
-        guards["iptables"] = "false"
+        security_settings["iptables"] = "false"
     elif config.ip6tables is False:
-        guards["ip6tables"] = "false"
+        security_settings["ip6tables"] = "false"
     if config.userns_remap:
-        guards["userns-remap"] = config.userns_remap
+        security_settings["userns-remap"] = config.userns_remap
     if config.ip not in ("", "0.0.0.0", "::"):
-        guards["ip"] = config.ip
+        security_settings["ip"] = config.ip
     if not config.icc:
-        guards["icc"] = "false"
+        security_settings["icc"] = "false"
     if config.no_new_privileges:
-        guards["no-new-privileges"] = "true"
+        security_settings["no-new-privileges"] = "true"
     if config.seccomp_profile not in ("", "builtin", "unconfined"):
-        guards["seccomp-profile"] = config.seccomp_profile
-    return guards
+        security_settings["seccomp-profile"] = config.seccomp_profile
+    return security_settings
 
 
 def _start_recorder(
-    core: Core, parts: Mechanisms, containers: ContainerWiring, backups: BackupCoverage
+    core: Core, mechanisms: Mechanisms, containers: ContainerWiring, backups: BackupCoverage
 ) -> RecorderRouter:
     """Start the recorder in the background, and return its router."""
 
@@ -231,7 +239,7 @@ def _start_recorder(
     recorder = Recorder(
         **core.shared,
         settings=parse_recording(core.config.recorder),
-        layout=parts.layout,
+        layout=mechanisms.layout,
         logs=containers.lifecycle.logs,
         trash=core.trash,
         histories=containers.replacer.histories,
@@ -242,18 +250,18 @@ def _start_recorder(
 
 
 def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:
-    create = with_body(EngineDefinitions, lambda _call, wanted: service.create(wanted))
+    create = with_body(EngineDefinitions, lambda _call, definitions: service.create(definitions))
     return [
         answer("GET /sampan/definitions", lambda call: service.export(call.texts("container"))),
         answer("POST /sampan/definitions", create),
     ]
 
 
-async def _start_copier(core: Core, parts: Mechanisms, images: ImageWiring) -> VolumeCopier:
+async def _start_copier(core: Core, mechanisms: Mechanisms, images: ImageWiring) -> VolumeCopier:
     """Return the volume copier, after unpausing what an earlier daemon paused for a copy."""
     copier = VolumeCopier(
         **core.shared,
-        volumes=parts.volumes,
+        volumes=mechanisms.volumes,
         pauser=Pauser(**core.shared),
         paused=core.storage.documents("paused-for-copy"),
         sweeper=images.sweeper,
@@ -265,49 +273,49 @@ async def _start_copier(core: Core, parts: Mechanisms, images: ImageWiring) -> V
 async def _start_trash(
     core: Core,
     networks: LocalNetworks,
-    parts: Mechanisms,
+    mechanisms: Mechanisms,
     images: ImageWiring,
     containers: ContainerWiring,
     *,
-    swarm: SwarmSeat,
+    swarm: LazySwarm,
     recorder: Recorder,
 ) -> list[EngineRoute]:
     """Start sweeping the trash, and return its routes."""
     remover = containers.lifecycle.remover
-    verbs = TrashVerbs(
+    operations = TrashVerbs(
         **core.shared,
         trash=core.trash,
-        volumes=parts.volumes,
+        volumes=mechanisms.volumes,
         networks=networks,
-        list_all_networks=swarm.networks(networks).list,
+        list_all_networks=swarm.wrap_networks(networks).list,
         namesakes=Namesakes(
-            **core.shared, trash=core.trash, volumes=parts.volumes, remover=remover
+            **core.shared, trash=core.trash, volumes=mechanisms.volumes, remover=remover
         ),
         sweeper=images.sweeper,
         scrub=core.storage.database.scrub,
         list_unscheduled=JobStore(core.storage.documents("jobs")).list_unscheduled,
     )
-    await verbs.settle()
+    await operations.settle()
     core.background.spawn(images.sweeper.keep_limits(), what="limits of the trash")
     core.background.spawn(images.sweeper.keep_room(), what="room on the disk")
     preview = PrunePreview(
-        containers=remover, networks=networks, volumes=parts.volumes, images=images.pruner
+        containers=remover, networks=networks, volumes=mechanisms.volumes, images=images.pruner
     )
-    return make_trash_routes(verbs, preview, recorder.forget_logs)
+    return make_trash_routes(operations, preview, recorder.forget_logs)
 
 
 def _make_disk_usage(
     core: Core,
-    parts: Mechanisms,
+    mechanisms: Mechanisms,
     containers: ContainerWiring,
     images: ImageWiring,
-    builds: Building,
+    builds: BuildWiring,
 ) -> DiskUsages:
     return DiskUsages(
         **core.storage.stores,
         containers=containers.lister,
         listing=images.listing,
-        volumes=parts.volumes,
+        volumes=mechanisms.volumes,
         cache=builds.cache,
         spared=images.pruner.spared,
         binds=core.instance.volumes / BINDS,
@@ -330,12 +338,12 @@ def _start_debugger(core: Core, containers: ContainerWiring) -> list[EngineRoute
 
 
 def _make_file_router(
-    core: Core, parts: Mechanisms, containers: ContainerWiring, committer: ImageFromContainer
+    core: Core, mechanisms: Mechanisms, containers: ContainerWiring, committer: ImageFromContainer
 ) -> ContainerFilesRouter:
     """Return the router of `cp`, `diff`, `export` and `commit`."""
     shared = core.shared
     rootfs = containers.rootfs
-    remapping = parts.remapping
+    remapping = mechanisms.remapping
     views = RootViews(
         **shared, rootfs=rootfs, remapping=remapping, volumes=containers.shifted_volumes
     )

@@ -21,12 +21,12 @@ from sampan.linux.privileges import read_privileges
 
 log = logging.getLogger(__name__)
 
-GROUPS = ("docker", "sampan")  # the first that exists owns the socket
+DEFAULT_SOCKET_GROUPS = ("docker", "sampan")  # the first that exists owns the socket
 SOCKET_MODE = 0o660
 BACKLOG = 512
 PLAIN_PORT = 2375
 TLS_PORT = 2376
-SYSTEMD_FIRST = 3  # sd_listen_fds(3)
+SD_LISTEN_FDS_START = 3  # sd_listen_fds(3)
 
 
 class Listeners(Struct, frozen=True):
@@ -65,7 +65,7 @@ def split_address(address: str, *, default_port: int = PLAIN_PORT) -> tuple[str,
     return host.strip("[]") or "127.0.0.1", port or str(default_port)
 
 
-def is_local(host: str) -> bool:
+def is_loopback_host(host: str) -> bool:
     """Return whether `host` is `localhost` or a loopback address. Other names count as remote."""
     if host == "localhost":
         return True
@@ -89,14 +89,14 @@ def open_listeners(hosts: tuple[str, ...], group: str, *, tcp_port: int = PLAIN_
                 case "tcp":
                     sockets.append(open_tcp(rest, tcp_port))
                 case _:
-                    sockets.extend(_adopt_activated())
+                    sockets.extend(_adopt_activated_sockets())
     except BaseException:
         Listeners(tuple(sockets), tuple(files)).close()
         raise
     return Listeners(tuple(sockets), tuple(files))
 
 
-def list_own_sockets(hosts: tuple[str, ...]) -> tuple[Path, ...]:
+def list_unix_socket_paths(hosts: tuple[str, ...]) -> tuple[Path, ...]:
     """Return the paths of the unix sockets among `hosts`, which must be open already."""
     sockets = []
     for host in hosts:
@@ -104,24 +104,24 @@ def list_own_sockets(hosts: tuple[str, ...]) -> tuple[Path, ...]:
             sockets.append(Path(host.removeprefix("unix://")))
         elif host.startswith("fd://"):
             for number in range(int(os.environ.get("LISTEN_FDS", "1"))):
-                with socket.socket(fileno=os.dup(SYSTEMD_FIRST + number)) as held:
-                    if held.family == socket.AF_UNIX:
-                        sockets.append(Path(held.getsockname()))
+                with socket.socket(fileno=os.dup(SD_LISTEN_FDS_START + number)) as listener:
+                    if listener.family == socket.AF_UNIX:
+                        sockets.append(Path(listener.getsockname()))
     return tuple(sockets)
 
 
 def _open_unix(path: Path, group: str) -> socket.socket:
     """Listen on a unix socket that root and `group` may use, replacing a stale one."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    _clear_stale(path)
+    _remove_stale_socket(path)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         # Nobody may connect between bind and chown.
-        before = os.umask(0o777 & ~0o600)
+        old_umask = os.umask(0o777 & ~0o600)
         try:
             listener.bind(str(path))
         finally:
-            os.umask(before)
+            os.umask(old_umask)
         if group or not read_privileges().is_rootless:  # users may share a primary group
             os.chown(path, 0, _find_group_id(group, path))
             path.chmod(SOCKET_MODE)
@@ -138,15 +138,15 @@ def _open_unix(path: Path, group: str) -> socket.socket:
     return listener
 
 
-def _clear_stale(path: Path) -> None:
+def _remove_stale_socket(path: Path) -> None:
     """Remove a stale socket file. Raises Conflict if in use, and Unavailable for a non-socket."""
     try:
         mode = path.stat().st_mode
     except FileNotFoundError:
         return
     if not stat.S_ISSOCK(mode):
-        what = "is a directory" if stat.S_ISDIR(mode) else "exists and is not a socket"
-        raise Unavailable(f"failed to load listeners: can't create unix socket {path}: {what}")
+        reason = "is a directory" if stat.S_ISDIR(mode) else "exists and is not a socket"
+        raise Unavailable(f"failed to load listeners: can't create unix socket {path}: {reason}")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(1.0)
         try:
@@ -169,10 +169,10 @@ def _find_group_id(group: str, path: Path) -> int:
                 f"failed to load listeners: could not change group {path} to {group}: "
                 f"group {group} not found"
             ) from None
-    for name in GROUPS:
+    for name in DEFAULT_SOCKET_GROUPS:
         with suppress(KeyError):
             return grp.getgrnam(name).gr_gid
-    log.warning(fields("no group for the socket, root only", tried=",".join(GROUPS)))
+    log.warning(fields("no group for the socket, root only", tried=",".join(DEFAULT_SOCKET_GROUPS)))
     return 0
 
 
@@ -187,12 +187,14 @@ def open_tcp(address: str, default_port: int = PLAIN_PORT) -> socket.socket:
         listener.listen(BACKLOG)
     except (OSError, ValueError, OverflowError) as error:
         listener.close()
-        why = SystemFailed(error).message if isinstance(error, OSError) else "invalid address"
-        raise Unavailable(f"failed to load listeners: listen tcp {address}: bind: {why}") from error
+        reason = SystemFailed(error).message if isinstance(error, OSError) else "invalid address"
+        raise Unavailable(
+            f"failed to load listeners: listen tcp {address}: bind: {reason}"
+        ) from error
     return listener
 
 
-def _adopt_activated() -> list[socket.socket]:
+def _adopt_activated_sockets() -> list[socket.socket]:
     """Return the sockets that systemd's socket activation has passed (`-H fd://`).
 
     Raises Unavailable if there are none for this process.
@@ -201,7 +203,7 @@ def _adopt_activated() -> list[socket.socket]:
     if not count or os.environ.get("LISTEN_PID") != str(os.getpid()):
         raise Unavailable("failed to load listeners: no sockets found via socket activation")
     listeners = []
-    for descriptor in range(SYSTEMD_FIRST, SYSTEMD_FIRST + count):
+    for descriptor in range(SD_LISTEN_FDS_START, SD_LISTEN_FDS_START + count):
         os.set_inheritable(descriptor, False)
         listeners.append(socket.socket(fileno=descriptor))
     return listeners

@@ -28,11 +28,11 @@ from msgspec import Struct
 
 from sampan.daemon import tls
 from sampan.daemon.background import LogRotation, detach
-from sampan.daemon.claims import Pidfile, RootLock, check_data_root, close_roots
+from sampan.daemon.claims import Pidfile, RootLock, check_data_root, restrict_roots
 from sampan.daemon.configuration import flags
 from sampan.daemon.configuration.config import DaemonConfig
-from sampan.daemon.configuration.loader import load
-from sampan.daemon.instance import Instance, derive
+from sampan.daemon.configuration.loader import load_config
+from sampan.daemon.instance import Instance, derive_instance
 from sampan.daemon.listeners import PLAIN_PORT, TLS_PORT, Listeners, open_listeners
 from sampan.errors import Internal, SampanError, Unsupported
 from sampan.lib import log as logs
@@ -52,28 +52,28 @@ log = logging.getLogger("sampan.daemon")
 EXIT_USAGE = 125  # dockerd's status for a bad command line
 EXIT_FAILURE = 1
 LOOKUP_THREADS = 256  # one unresponsive DNS server could exhaust asyncio's default pool
-NEEDS_ROOT = "sampan daemon needs root privileges, or --rootless"
-NEEDS_ACCOUNT = "sampan daemon --rootless is for non-root users, not for root"
-HINT = "run `sampan setup` to see what is missing on this machine"
+NEEDS_ROOT_MESSAGE = "sampan daemon needs root privileges, or --rootless"
+NEEDS_NON_ROOT_MESSAGE = "sampan daemon --rootless is for non-root users, not for root"
+SETUP_HINT = "run `sampan setup` to see what is missing on this machine"
 
 
 def entry(arguments: list[str] | None = None) -> int:
     """Run the daemon until a signal stops it. Returns the exit status."""
-    words = sys.argv[1:] if arguments is None else arguments
+    args = sys.argv[1:] if arguments is None else arguments
     try:
-        config = load(words)
-    except flags.HelpWanted:
+        config = load_config(args)
+    except flags.HelpRequested:
         sys.stdout.write(flags.format_usage(DaemonConfig()))
         return 0
     except flags.BadDaemonUsage as error:
         sys.stderr.write(f"{error.message}\n")
         return EXIT_USAGE
     except SampanError as error:
-        return _refuse(error)
+        return _report_config_error(error)
     if config.validate:
         return _validate(config)
     if config.rootless == (os.geteuid() == 0):
-        sys.stderr.write(f"{NEEDS_ACCOUNT if config.rootless else NEEDS_ROOT}\n")
+        sys.stderr.write(f"{NEEDS_NON_ROOT_MESSAGE if config.rootless else NEEDS_ROOT_MESSAGE}\n")
         return EXIT_FAILURE
     if sys.maxsize < 2**32:  # images and seccomp would follow the kernel, which may have 64 bits
         sys.stderr.write("sampan daemon runs on 64-bit systems only: x86-64 or arm64\n")
@@ -82,19 +82,19 @@ def entry(arguments: list[str] | None = None) -> int:
         return status
     _configure_log(config)
     try:
-        _run(config, words)
+        _run(config, args)
     except SampanError as error:
-        lacks = HINT if isinstance(error, Internal | Unsupported) else ""
-        hint = error.hint or lacks
+        default_hint = SETUP_HINT if isinstance(error, Internal | Unsupported) else ""
+        hint = error.hint or default_hint
         log.error(fields("start failed", reason=error.message, **({"hint": hint} if hint else {})))
     except OSError as error:
-        log.error(fields("start failed", reason=error, hint=HINT), exc_info=config.debug)
+        log.error(fields("start failed", reason=error, hint=SETUP_HINT), exc_info=config.debug)
     else:
         return 0
     return EXIT_FAILURE
 
 
-def _refuse(error: SampanError) -> int:
+def _report_config_error(error: SampanError) -> int:
     """Print why the settings can't be used, and return the exit status."""
     sys.stderr.write(f"{error.message}\n")
     if error.hint:
@@ -114,14 +114,14 @@ def _validate(config: DaemonConfig) -> int:
         find_runtimes(config)
         subids.check(config.userns_remap)
     except SampanError as error:
-        return _refuse(error)
+        return _report_config_error(error)
     sys.stdout.write("configuration OK\n")
     return 0
 
 
-def _run(config: DaemonConfig, words: list[str]) -> None:
+def _run(config: DaemonConfig, args: list[str]) -> None:
     """Claim the roots, sockets and PID file, and serve until a signal stops the daemon."""
-    instance = derive(config)
+    instance = derive_instance(config)
     _check_selinux(config)
     tls.check_exposure(config)
     context = tls.make_server_context(config)
@@ -132,23 +132,23 @@ def _run(config: DaemonConfig, words: list[str]) -> None:
     if config.oom_score_adjust:
         Path("/proc/self/oom_score_adj").write_text(str(config.oom_score_adjust))
     _set_proxies(config)
-    with ExitStack() as undo:
+    with ExitStack() as cleanup:
         check_data_root(instance)
         for path in (instance.lock, instance.exec_lock):
-            undo.callback(RootLock(path).release)
-        close_roots(instance, is_rootless=config.rootless)
-        _settle_privileges(config, instance)
+            cleanup.callback(RootLock(path).release)
+        restrict_roots(instance, is_rootless=config.rootless)
+        _set_up_privileges(config, instance)
         listeners = open_listeners(config.hosts, config.group, tcp_port=tcp_port)
-        undo.callback(listeners.close)
+        cleanup.callback(listeners.close)
         tls.check_exposure(config, listeners.tcp_addresses)
         pidfile = Pidfile(config.pidfile)
-        undo.callback(pidfile.release)
+        cleanup.callback(pidfile.release)
         faulthandler.register(signal.SIGUSR1, all_threads=True)
         certificates = tls.Certificates(context) if context else None
-        asyncio.run(_serve(config, instance, _ApiSockets(listeners, certificates), words))
+        asyncio.run(_serve(config, instance, _ApiSockets(listeners, certificates), args))
 
 
-def _settle_privileges(config: DaemonConfig, instance: Instance) -> None:
+def _set_up_privileges(config: DaemonConfig, instance: Instance) -> None:
     """Enter a rootless engine's namespaces; refuse a user namespace where no container can run.
 
     This comes before the engine's modules are loaded, some of which read the privileges.
@@ -158,7 +158,7 @@ def _settle_privileges(config: DaemonConfig, instance: Instance) -> None:
         from sampan.runtime import rootless
 
         os.environ["XDG_RUNTIME_DIR"] = find_runtime_folder(os.environ)  # for reloads, as uid 0
-        rootless.enter(instance.own_netns)
+        rootless.enter(instance.engine_netns)
     elif read_privileges().ids:
         check_nesting(instance.exec_root)
 
@@ -195,17 +195,17 @@ class _ApiSockets(Struct, frozen=True):
     listeners: Listeners
     tls: tls.Certificates | None
 
-    async def open(self, server: "ApiServer") -> None:
+    async def listen(self, server: "ApiServer") -> None:
         """Have the server accept connections on each socket, with TLS on TCP if set."""
         for listener in self.listeners.sockets:
             certificates = None if listener.family == socket.AF_UNIX else self.tls
-            await server.listen(listener, certificates.current if certificates else None)
+            await server.listen(listener, certificates.get_context if certificates else None)
             address = listener.getsockname()
             log.info(fields("API listening", address=address, tls=certificates is not None))
 
 
 async def _serve(
-    config: DaemonConfig, instance: Instance, api: _ApiSockets, words: list[str]
+    config: DaemonConfig, instance: Instance, api: _ApiSockets, args: list[str]
 ) -> None:
     """Run the daemon until SIGTERM or SIGINT; SIGHUP reloads with the flags `args`."""
     # Startup objects are long-lived; scanning them takes seconds with a thousand containers.
@@ -215,17 +215,17 @@ async def _serve(
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
     loop.set_default_executor(ThreadPoolExecutor(LOOKUP_THREADS, "lookup"))
-    for number in (signal.SIGTERM, signal.SIGINT):
-        handle_signal(number, partial(_stop, stop, number))
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        handle_signal(signal_number, partial(_request_stop, stop, signal_number))
     async with Daemon(config, instance) as daemon:
-        handle_signal(signal.SIGHUP, partial(_reload, daemon, words, api.tls))
-        await api.open(daemon.server)
-        await daemon.complete()
+        handle_signal(signal.SIGHUP, partial(_reload, daemon, args, api.tls))
+        await api.listen(daemon.server)
+        await daemon.finish_startup()
         gc.collect()
         gc.freeze()
         gc.enable()
-        async with tasks_beside() as beside:
-            beside.create_task(_report_ready(daemon, instance))
+        async with tasks_beside() as tasks:
+            tasks.create_task(_report_ready(daemon, instance))
             await stop.wait()
         notify("STOPPING=1")
         loop.remove_signal_handler(signal.SIGHUP)
@@ -239,18 +239,18 @@ async def _report_ready(daemon: "Daemon", instance: Instance) -> None:
     log.info(fields("daemon ready", data_root=instance.data_root, bridge=instance.bridge))
 
 
-def _stop(stop: asyncio.Event, number: int) -> None:
+def _request_stop(stop: asyncio.Event, signal_number: int) -> None:
     """Log the signal with this number and set the `stop` event."""
-    log.info(fields("stopping", signal=signal.Signals(number).name))
+    log.info(fields("stopping", signal=signal.Signals(signal_number).name))
     stop.set()
 
 
-def _reload(daemon: "Daemon", words: list[str], certificates: tls.Certificates | None) -> None:
+def _reload(daemon: "Daemon", args: list[str], certificates: tls.Certificates | None) -> None:
     """Reload the certificates, then the configuration and logging. Log any SampanError."""
     try:
-        config = load(words)
+        config = load_config(args)
         if certificates is not None:
-            certificates.reread(config)
+            certificates.reload(config)
         daemon.reload(config)
     except SampanError as error:
         log.error(fields("reload refused", reason=error.message))

@@ -32,7 +32,7 @@ from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
 
-MONITORS_END_S = 2
+MONITOR_EXIT_TIMEOUT_S = 2
 
 
 class Mechanisms(Struct, frozen=True, kw_only=True):
@@ -67,16 +67,18 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     network = NodeNetworking(
         documents=core.storage.documents("network"),
         settings=make_network_settings(config, instance),
-        share=lambda owner, udp, answer: share_answer(core.paths.task_dirs / owner, udp, answer),
+        share=lambda owner, udp, response: share_answer(
+            core.paths.task_dirs / owner, udp, response
+        ),
     )
     stack.push_async_callback(_close_network, network, layout, core)
     await network.start()
-    monitors = f"{instance.cgroup_parent}/monitors"
+    monitors_cgroup = f"{instance.cgroup_parent}/monitors"
     tasks = TaskService(
         instance.exec_root,
         layout=layout,
         workers=workers,
-        monitors=monitors,
+        monitors=monitors_cgroup,
         log_queues=instance.data_root / "log-queues",
     )
     await tasks.start()
@@ -112,19 +114,19 @@ def _list_job_volumes(core: Core) -> set[str]:
 
 async def _close_network(network: NodeNetworking, layout: CgroupLayout, core: Core) -> None:
     """Close networking; remove bridges, rules and the cgroup unless containers still run."""
-    running = any(container.state.running for container in core.containers.list_all())
-    await network.close(remove=not running)
-    if not running:
-        await core.workers.run(_remove_group, layout, core.instance.cgroup_parent)
+    has_running = any(container.state.running for container in core.containers.list_all())
+    await network.close(remove=not has_running)
+    if not has_running:
+        await core.workers.run(_remove_cgroup, layout, core.instance.cgroup_parent)
 
 
-def _remove_group(layout: CgroupLayout, group: str) -> None:
+def _remove_cgroup(layout: CgroupLayout, cgroup: str) -> None:
     """Remove the engine's cgroup, waiting up to 2 s for monitors to exit; log a failure. Blocks."""
-    for left in reversed(range(MONITORS_END_S * 20)):
+    for retries_left in reversed(range(MONITOR_EXIT_TIMEOUT_S * 20)):
         try:
-            layout.remove(group)
+            layout.remove(cgroup)
         except OSError as error:
-            if not left:  # an unrelated process is still in the cgroup
+            if not retries_left:  # an unrelated process is still in the cgroup
                 log.warning(fields("cgroup not removed", reason=error))
             time.sleep(0.05)
         else:
@@ -143,7 +145,7 @@ def list_configured_runtimes(config: DaemonConfig) -> dict[str, OciRuntime]:
     }
 
 
-def make_name_settings(config: DaemonConfig) -> NameSettings:
+def make_dns_settings(config: DaemonConfig) -> NameSettings:
     """Collect the daemon's DNS servers, search domains and options."""
     return NameSettings(config.dns, config.dns_search, config.dns_opts)
 
@@ -151,7 +153,7 @@ def make_name_settings(config: DaemonConfig) -> NameSettings:
 def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSettings:
     ids = read_privileges().ids
     return NetworkSettings(
-        own_netns=instance.own_netns if config.rootless else None,
+        own_netns=instance.engine_netns if config.rootless else None,
         sysctls=build_default_sysctls(ids) if ids else {},
         netns_root=instance.exec_root / "netns",
         bridge_name=instance.bridge or "none",
@@ -177,6 +179,6 @@ def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSe
         default_gateway=config.default_gateway,
         fixed_cidr_v6=config.fixed_cidr_v6,
         default_options=config.default_network_opts,
-        names=make_name_settings(config),
+        names=make_dns_settings(config),
         host_gateway_ips=config.host_gateway_ips,
     )

@@ -3,7 +3,7 @@
 from sampan.wire.networks import NetworkCreate
 
 
-def is_for_swarm(request: NetworkCreate) -> bool:
+def is_swarm_scoped(request: NetworkCreate) -> bool:
     """Return whether the swarm must create the network. Config-only networks are local."""
-    shared = request.Driver == "overlay" or request.Scope == "swarm" or request.Ingress
-    return bool(shared) and not request.ConfigOnly
+    is_cluster_wide = request.Driver == "overlay" or request.Scope == "swarm" or request.Ingress
+    return bool(is_cluster_wide) and not request.ConfigOnly

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from sampan.daemon.network_scope import is_for_swarm
+from sampan.daemon.network_scope import is_swarm_scoped
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import provenance
 from sampan.lib.concurrency.workers import Workers
@@ -34,65 +34,70 @@ class DaemonUpgraded(Unavailable):
         super().__init__("sampan was upgraded since this daemon started: restart the daemon first")
 
 
-class SwarmSeat:
+class LazySwarm:
     """Implements the backends of the swarm's routers."""
 
-    def __init__(self, folder: Path, workers: Workers, make: "Callable[[], SwarmWiring]") -> None:
-        """`factory` imports the swarm and may block. The path `folder` exists only on a member."""
-        self._folder = folder
+    def __init__(
+        self, directory: Path, workers: Workers, factory: "Callable[[], SwarmWiring]"
+    ) -> None:
+        """`factory` imports the swarm and may block.
+
+        The path `directory` exists only on a member.
+        """
+        self._directory = directory
         self._workers = workers
-        self._make = make
-        self._taken: SwarmWiring | None = None
+        self._factory = factory
+        self._wiring: SwarmWiring | None = None
         self._lock = asyncio.Lock()
-        self._program = provenance.read_stamp()
+        self._install_stamp = provenance.read_stamp()
 
     @property
     def is_member(self) -> bool:
-        return self._folder.exists()
+        return self._directory.exists()
 
     async def start(self) -> None:
         """Load and start the swarm if this node was a member before."""
         if self.is_member:
-            await self.take()
+            await self.ensure_loaded()
 
     async def close(self) -> None:
-        if self._taken is not None:
-            await self._taken.close()
+        if self._wiring is not None:
+            await self._wiring.close()
 
-    async def take(self) -> "SwarmWiring":
+    async def ensure_loaded(self) -> "SwarmWiring":
         """Load and start the swarm's modules, once. Raises DaemonUpgraded."""
         async with self._lock:
-            if self._taken is None:
-                if provenance.read_stamp() != self._program:
+            if self._wiring is None:
+                if provenance.read_stamp() != self._install_stamp:
                     raise DaemonUpgraded
-                swarming = await self._workers.run(self._make)
-                await swarming.start()
-                self._taken = swarming
-            return self._taken
+                wiring = await self._workers.run(self._factory)
+                await wiring.start()
+                self._wiring = wiring
+            return self._wiring
 
     # --- available without a swarm ----------------------------------------------------------------
 
     def standing(self) -> SwarmInfo:
         """Return this node's swarm status, as `/info` shows it."""
-        return self._taken.api.standing() if self._taken else SwarmInfo()
+        return self._wiring.api.standing() if self._wiring else SwarmInfo()
 
     def is_leaderless(self) -> bool:
         """Return whether this is a manager without a leader, or a member that has yet to start."""
-        return self._taken.api.node.is_leaderless() if self._taken else self.is_member
+        return self._wiring.api.node.is_leaderless() if self._wiring else self.is_member
 
     def find_view(self) -> "ClusterReader | None":
         """Return the recorder's view of the swarm, if this is a manager."""
-        return self._taken.find_view() if self._taken else None
+        return self._wiring.find_view() if self._wiring else None
 
     async def settle(self) -> None:
         """Wait until the swarm's commands work, if this is a manager that has just started."""
-        if self._taken is not None:
-            await self._taken.api.settle()
+        if self._wiring is not None:
+            await self._wiring.api.settle()
 
     async def refresh(self) -> None:
         """Wait until this manager's replica has all changes that any manager has confirmed."""
-        if self._taken is not None:
-            await self._taken.api.refresh()
+        if self._wiring is not None:
+            await self._wiring.api.refresh()
 
     def list_job_images(self) -> list[str]:
         """Return the images that nodes may fetch from this manager later.
@@ -101,7 +106,7 @@ class SwarmSeat:
         """
         with suppress(SampanError):  # not a manager
             images = []
-            for service in self.control.services.list(Filters({})) if self._taken else ():
+            for service in self.control.services.list(Filters({})) if self._wiring else ():
                 container = service.Spec.TaskTemplate.ContainerSpec
                 if container and f"{PREFIX}schedule" in (service.Spec.Labels or {}):
                     images.append(container.Image)
@@ -110,21 +115,21 @@ class SwarmSeat:
             return images
         return []
 
-    def networks(self, local: NetworksBackend) -> NetworksBackend:
+    def wrap_networks(self, local: NetworksBackend) -> NetworksBackend:
         """Wrap the node's networks in a backend that adds the swarm's, if there is one."""
-        return _Networks(self, local)
+        return _ForwardingNetworks(self, local)
 
     def has_network(self, name: str) -> bool:
         """Return whether this is a manager whose swarm has a network of this name."""
         with suppress(SampanError):
-            return bool(self._taken) and any(
+            return bool(self._wiring) and any(
                 network.name == name for network in self.control.networks.all()
             )
         return False
 
-    def find_networks(self, local: NetworksBackend) -> NetworksBackend:
+    def get_networks_backend(self, local: NetworksBackend) -> NetworksBackend:
         """Return the backend for the node's networks and, if it is loaded, the swarm's."""
-        return self._taken.networks(local) if self._taken else local
+        return self._wiring.wrap_networks(local) if self._wiring else local
 
     # --- requires a swarm -------------------------------------------------------------------------
 
@@ -134,61 +139,63 @@ class SwarmSeat:
 
         Raises Unavailable if it is not ready.
         """
-        assert self._taken is not None
-        return self._taken.api.control
+        assert self._wiring is not None
+        return self._wiring.api.control
 
-    async def take_and_refresh(self) -> None:
+    async def load_and_refresh(self) -> None:
         """Load the swarm if necessary, and wait until the local replica is current."""
-        await (await self.take()).api.refresh()
+        await (await self.ensure_loaded()).api.refresh()
 
     async def init(self, request: InitRequest) -> str:
         """Create a swarm with this node as its manager, and return the node's id."""
         read_privileges().require(Privileged.SWARM)
-        return await (await self.take()).api.init(request)
+        return await (await self.ensure_loaded()).api.init(request)
 
     async def join(self, request: JoinRequest) -> None:
         """Check that this engine's privileges allow a swarm, then load the swarm and join."""
         read_privileges().require(Privileged.SWARM)
-        await (await self.take()).api.join(request)
+        await (await self.ensure_loaded()).api.join(request)
 
     async def leave(self, *, force: bool) -> None:
-        await (await self.take()).api.leave(force=force)
+        await (await self.ensure_loaded()).api.leave(force=force)
 
     async def unlock(self, key: str) -> None:
-        await (await self.take()).api.unlock(key)
+        await (await self.ensure_loaded()).api.unlock(key)
 
     async def take_snapshot(self) -> None:
-        await (await self.take()).api.take_snapshot()
+        await (await self.ensure_loaded()).api.take_snapshot()
 
     async def send(self, name: str, node: str) -> str:
         """Copy a volume to another node, and return that node's name."""
-        return await (await self.take()).moving.send(name, node)
+        return await (await self.ensure_loaded()).moving.send(name, node)
 
 
-class _Networks:
+class _ForwardingNetworks:
     """Forwards to swarm_networks.AllNetworks, or to the node's own networks without a swarm."""
 
-    def __init__(self, seat: SwarmSeat, local: NetworksBackend) -> None:
-        self._seat = seat
+    def __init__(self, swarm: LazySwarm, local: NetworksBackend) -> None:
+        self._swarm = swarm
         self._local = local
 
-    def _all(self) -> NetworksBackend:
+    def _get_backend(self) -> NetworksBackend:
         """Return the backend to forward to: with the swarm's networks, or only local ones."""
-        return self._seat.find_networks(self._local)
+        return self._swarm.get_networks_backend(self._local)
 
     async def list(self, filters: Filters) -> Sequence[NetworkView]:
-        return await self._all().list(filters)
+        return await self._get_backend().list(filters)
 
-    async def inspect(self, text: str, *, scope: str = "", verbose: bool = False) -> NetworkView:
-        return await self._all().inspect(text, scope=scope, verbose=verbose)
+    async def inspect(
+        self, reference: str, *, scope: str = "", verbose: bool = False
+    ) -> NetworkView:
+        return await self._get_backend().inspect(reference, scope=scope, verbose=verbose)
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
-        if is_for_swarm(request):
-            await self._seat.take()  # the swarm also produces the "not a manager" error
-        return await self._all().create(request)
+        if is_swarm_scoped(request):
+            await self._swarm.ensure_loaded()  # the swarm also produces the "not a manager" error
+        return await self._get_backend().create(request)
 
-    async def remove(self, text: str) -> None:
-        await self._all().remove(text)
+    async def remove(self, reference: str) -> None:
+        await self._get_backend().remove(reference)
 
     async def prune(self, filters: Filters) -> NetworksPruned:
-        return await self._all().prune(filters)
+        return await self._get_backend().prune(filters)

@@ -11,7 +11,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from sampan.daemon.network_scope import is_for_swarm
+from sampan.daemon.network_scope import is_swarm_scoped
 from sampan.errors import NotFound, SampanError
 from sampan.server.routers.networks import NetworksBackend
 from sampan.swarm.control.control import ManagerApi
@@ -23,7 +23,7 @@ from sampan.swarm.store.interface import ObjectMissing
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate, NetworkCreated, NetworksPruned, NetworkView
 
-SWARM = "swarm"
+SWARM_SCOPE = "swarm"
 
 
 class SwarmMember(Protocol):
@@ -53,35 +53,37 @@ class AllNetworks:
         if control is None:
             return views
         networks = control.networks.all()
-        shared = [
+        swarm_views = [
             view_network(network)
             for network in networks
             if is_selected(network, filters, is_used=any(control.networks.list_tasks_in(network)))
         ]
         # Omit local copies of swarm networks: any that the store no longer has are being removed.
-        return [*shared, *(network for network in views if network.Scope != SWARM)]
+        return [*swarm_views, *(network for network in views if network.Scope != SWARM_SCOPE)]
 
-    async def inspect(self, text: str, *, scope: str = "", verbose: bool = False) -> NetworkView:
-        network = None if scope == "local" else await self._find(text, scope)
+    async def inspect(
+        self, reference: str, *, scope: str = "", verbose: bool = False
+    ) -> NetworkView:
+        network = None if scope == "local" else await self._find_swarm_network(reference, scope)
         if network is not None:
-            shared = await self._view_shared(network)
-            return self._swarm.control.networks.add_details(shared, network, verbose=verbose)
-        if scope == SWARM and text in NODE_NETWORKS and self._find_control() is not None:
+            view = await self._make_swarm_view(network)
+            return self._swarm.control.networks.add_details(view, network, verbose=verbose)
+        if scope == SWARM_SCOPE and reference in NODE_NETWORKS and self._find_control() is not None:
             # Services can refer to each node's predefined networks by name.
-            return replace(await self._local.inspect(text), Id=text, Scope=SWARM)
-        return await self._local.inspect(text, scope=scope)
+            return replace(await self._local.inspect(reference), Id=reference, Scope=SWARM_SCOPE)
+        return await self._local.inspect(reference, scope=scope)
 
-    async def _view_shared(self, network: Network) -> NetworkView:
+    async def _make_swarm_view(self, network: Network) -> NetworkView:
         """Describe a swarm network, with the containers that this node has on it."""
         try:
-            here = await self._local.inspect(network.id)
+            local_view = await self._local.inspect(network.id)
         except NotFound:
             return view_network(network)
-        return view_network(network, here.Containers)
+        return view_network(network, local_view.Containers)
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
         """Create a local or swarm network. Raises NameInUse if a swarm name exists locally."""
-        if not is_for_swarm(request):
+        if not is_swarm_scoped(request):
             return await self._local.create(request)
         networks = self._swarm.control.networks
         if await self._has_local(request.Name.strip()):
@@ -91,16 +93,16 @@ class AllNetworks:
     async def _has_local(self, name: str) -> bool:
         """Return whether one of the node's own networks has the name; the swarm's don't count."""
         networks = await self._local.list(Filters())
-        return any(network.Name == name and network.Scope != SWARM for network in networks)
+        return any(network.Name == name and network.Scope != SWARM_SCOPE for network in networks)
 
-    async def remove(self, text: str) -> None:
-        network = await self._find(text)
+    async def remove(self, reference: str) -> None:
+        network = await self._find_swarm_network(reference)
         if network is None:
-            await self._local.remove(text)
+            await self._local.remove(reference)
         else:
             await self._swarm.control.networks.remove(network)
 
-    async def _find(self, text: str, scope: str = "") -> Network | None:
+    async def _find_swarm_network(self, text: str, scope: str = "") -> Network | None:
         """Return the swarm's network with this id, name or id prefix; None also on a worker.
 
         Raises Ambiguous if this node had the name before another manager gave it to an overlay.
@@ -124,10 +126,10 @@ class AllNetworks:
             return pruned
         removed = list(pruned.NetworksDeleted or ())
         for network in control.networks.all():
-            is_wanted = filters.match_labels(network.labels) and filters.match_no_labels(
+            is_match = filters.match_labels(network.labels) and filters.match_no_labels(
                 network.labels
             )
-            if is_wanted and not network.ingress:
+            if is_match and not network.ingress:
                 with suppress(SampanError):  # it is in use
                     await control.networks.remove(network)
                     removed.append(network.name)

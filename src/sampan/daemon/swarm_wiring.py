@@ -1,7 +1,7 @@
 """The wiring of this node in a swarm.
 
 SwarmNode   this node's swarm membership: state.json, certificates, the store    <data-root>/swarm
-SwarmWork   the components of its roles: agent, dispatcher, orchestration
+SwarmRoles   the components of its roles: agent, dispatcher, orchestration
 SwarmApi    what the API's routers call
 """
 
@@ -15,7 +15,7 @@ from sampan.daemon.instance import Instance
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.daemon.swarm_networks import AllNetworks
 from sampan.daemon.tasks.controller import TaskEngine
-from sampan.daemon.tasks.duties import SwarmWork
+from sampan.daemon.tasks.duties import SwarmRoles
 from sampan.daemon.tasks.images import SharedImages
 from sampan.daemon.tasks.payloads import PayloadFiles
 from sampan.daemon.tasks.volumes import MovingVolumes
@@ -32,7 +32,7 @@ from sampan.volumes.copies import Copies
 
 LOOPBACK = "lo"
 # Container engine and libvirt bridges, which other hosts cannot reach.
-INNER = re.compile(r"br-[0-9a-f]{12}|sampan[0-9a-f]*|docker0|docker_gwbridge|virbr\d+")
+_INTERNAL_BRIDGES = re.compile(r"br-[0-9a-f]{12}|sampan[0-9a-f]*|docker0|docker_gwbridge|virbr\d+")
 
 
 class SwarmWiring:
@@ -41,17 +41,17 @@ class SwarmWiring:
     def __init__(
         self,
         core: Core,
-        parts: Mechanisms,
+        mechanisms: Mechanisms,
         images: ImageWiring,
         containers: ContainerWiring,
         system: SystemInfo,
     ) -> None:
         instance = core.instance
-        userns = parts.remapping.userns
+        userns = mechanisms.remapping.userns
         files = NodeFiles(instance.data_root / "swarm", instance.exec_root / "swarm")
         self.moving = MovingVolumes(
-            copies=Copies(instance.volumes, parts.volume_store),
-            volumes=parts.volume_store,
+            copies=Copies(instance.volumes, mechanisms.volume_store),
+            volumes=mechanisms.volume_store,
             users=core.claims.users,
             events=core.events,
             workers=core.workers,
@@ -67,25 +67,25 @@ class SwarmWiring:
                 images.loader,
                 core.workers,
             ),
-            network=parts.network,
+            network=mechanisms.network,
             connections=containers.connections,
             events=core.events,
             files=PayloadFiles(instance.exec_root / "payloads", userns.ids if userns else None),
             moving=self.moving,
             workers=core.workers,
         )
-        self._work = SwarmWork(engine, files.worker, core.config.swarm_etcd, system)
-        self.find_view = self._work.find_view
+        self._roles = SwarmRoles(engine, files.worker, core.config.swarm_etcd, system)
+        self.find_view = self._roles.find_view
         self._node = SwarmNode(
             files,
-            self._work.duties,
+            self._roles.duties,
             core.workers,
             lambda: _list_interfaces(instance),
             advertise=core.config.swarm_default_advertise_addr,
         )
         self.api = SwarmApi(
             self._node,
-            logs=self._work,
+            logs=self._roles,
             random_name=self._make_service_name,
             find_image=engine.shared.find_local,
         )
@@ -97,7 +97,7 @@ class SwarmWiring:
     async def close(self) -> None:
         await self._node.close()
 
-    def networks(self, local: NetworksBackend) -> NetworksBackend:
+    def wrap_networks(self, local: NetworksBackend) -> NetworksBackend:
         """Return a backend that combines the node's own networks with the swarm's."""
         return AllNetworks(local, self.api)
 
@@ -109,16 +109,16 @@ class SwarmWiring:
 
 def _list_interfaces(instance: Instance) -> Sequence[Interface]:
     """Return the interfaces by which other nodes could reach this one."""
-    own = (instance.veth_prefix, instance.overlay_prefix)
+    own_prefixes = (instance.veth_prefix, instance.overlay_prefix)
     with Netlink() as netlink:
         links = netlink.links()
         addresses = netlink.addresses()
     interfaces = []
     for link in links:
-        is_inner = link.name.startswith(own) or INNER.fullmatch(link.name)
-        if not link.up or is_inner or link.name == instance.bridge:
+        is_internal = link.name.startswith(own_prefixes) or _INTERNAL_BRIDGES.fullmatch(link.name)
+        if not link.up or is_internal or link.name == instance.bridge:
             continue
-        held = tuple(str(address.ip) for index, address in addresses if index == link.index)
-        if held:
-            interfaces.append(Interface(link.name, held, loopback=link.name == LOOPBACK))
+        ips = tuple(str(address.ip) for index, address in addresses if index == link.index)
+        if ips:
+            interfaces.append(Interface(link.name, ips, loopback=link.name == LOOPBACK))
     return interfaces

@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from sampan.daemon.configuration.config import DaemonConfig
-from sampan.daemon.listeners import is_local, split_address
+from sampan.daemon.listeners import is_loopback_host, split_address
 from sampan.errors import InvalidArgument
 
 
@@ -26,12 +26,12 @@ class ApiExposed(InvalidArgument):
     """A TCP address would give root on this machine to everyone who can connect."""
 
     def __init__(self, address: str, *, encrypted: bool) -> None:
-        lacks = "without client certificates" if encrypted else "without TLS"
-        explicit = "--tlsverify=false" if encrypted else "--tls=false"
+        missing = "without client certificates" if encrypted else "without TLS"
+        opt_out_flag = "--tlsverify=false" if encrypted else "--tls=false"
         super().__init__(
-            f"refusing to listen on tcp://{address} {lacks}: everyone who can connect would be "
+            f"refusing to listen on tcp://{address} {missing}: everyone who can connect would be "
             "root on this machine. Use --tlsverify with --tlscacert, --tlscert and --tlskey, "
-            f"listen on 127.0.0.1, or pass {explicit} if that is what you want"
+            f"listen on 127.0.0.1, or pass {opt_out_flag} if that is what you want"
         )
 
 
@@ -45,16 +45,16 @@ def check_exposure(config: DaemonConfig, addresses: Iterable[tuple[str, int]] = 
 
     `addresses` are those of sockets that are bound already, such as systemd's.
     """
-    encrypted = config.tls_on
+    encrypted = config.is_tls_enabled
     allowed = config.tls_verify is not None if encrypted else config.tls is False
     if allowed:
         return
     for host in config.hosts:
         scheme, _, rest = host.partition("://")
-        if scheme == "tcp" and not is_local(split_address(rest)[0]):
+        if scheme == "tcp" and not is_loopback_host(split_address(rest)[0]):
             raise ApiExposed(rest, encrypted=encrypted)
     for address, port in addresses:
-        if not is_local(address):
+        if not is_loopback_host(address):
             raise ApiExposed(f"{address}:{port}", encrypted=encrypted)
 
 
@@ -64,10 +64,10 @@ class Certificates:
     def __init__(self, context: ssl.SSLContext) -> None:
         self._context = context
 
-    def current(self) -> ssl.SSLContext:
+    def get_context(self) -> ssl.SSLContext:
         return self._context
 
-    def reread(self, config: DaemonConfig) -> None:
+    def reload(self, config: DaemonConfig) -> None:
         """Reload the certificates. On UnusableTls, the old certificates remain in use.
 
         A reload can disable neither TLS nor client verification.
@@ -85,23 +85,23 @@ class Certificates:
 
 def make_server_context(config: DaemonConfig) -> ssl.SSLContext | None:
     """Return the API's TLS context, or None if TLS is off. Raises UnusableTls."""
-    if not config.tls_on:
+    if not config.is_tls_enabled:
         return None
-    folder = Path(os.environ.get("DOCKER_CERT_PATH") or Path.home() / ".docker")
+    directory = Path(os.environ.get("DOCKER_CERT_PATH") or Path.home() / ".docker")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION
-    _load_pair(
+    _load_key_pair(
         context,
-        config.tls_cert or str(folder / "cert.pem"),
-        config.tls_key or str(folder / "key.pem"),
+        config.tls_cert or str(directory / "cert.pem"),
+        config.tls_key or str(directory / "key.pem"),
     )
     if config.tls_verify:
-        _require_clients(context, config.tls_ca or str(folder / "ca.pem"))
+        _require_client_certs(context, config.tls_ca or str(directory / "ca.pem"))
     return context
 
 
-def _load_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
+def _load_key_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
     """Load a certificate and its key from files, or raise UnusableTls."""
     try:
         context.load_cert_chain(
@@ -109,18 +109,18 @@ def _load_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
         )
     except (OSError, ValueError) as error:
         raise UnusableTls(
-            f'could not load X509 key pair (cert: "{certificate}", key: "{key}"): {_explain(error)}'
+            f'could not load X509 key pair (cert: "{certificate}", key: "{key}"): {_format_error(error)}'
         ) from error
 
 
-def _require_clients(context: ssl.SSLContext, authority: str) -> None:
+def _require_client_certs(context: ssl.SSLContext, ca_path: str) -> None:
     """Require client certificates signed by the CA in the file `ca_path`."""
     context.verify_mode = ssl.CERT_REQUIRED
     try:
-        context.load_verify_locations(_check_readable(authority))
+        context.load_verify_locations(_check_readable(ca_path))
     except OSError as error:
         raise UnusableTls(
-            f'could not read CA certificate "{authority}": {_explain(error)}'
+            f'could not read CA certificate "{ca_path}": {_format_error(error)}'
         ) from error
 
 
@@ -135,7 +135,7 @@ def _refuse_password() -> str:
     raise ValueError("encrypted private keys are not supported")
 
 
-def _explain(error: Exception) -> str:
+def _format_error(error: Exception) -> str:
     """Return an error's text, in Go's `open FILE: reason` form for a file error."""
     if isinstance(error, OSError) and error.filename is not None:
         return f"open {error.filename}: {str(error.strerror).lower()}"
@@ -147,7 +147,7 @@ def list_warnings(config: DaemonConfig) -> tuple[str, ...]:
     warnings = []
     for host in config.hosts:
         scheme, _, address = host.partition("://")
-        if scheme == "tcp" and not config.tls_on:
+        if scheme == "tcp" and not config.is_tls_enabled:
             warnings.append(f"WARNING: API is accessible on http://{address} without encryption: ")
         elif scheme == "tcp" and not config.tls_verify:
             warnings.append(

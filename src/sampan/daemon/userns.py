@@ -30,15 +30,16 @@ from sampan.store.snapshots import ShiftedView
 
 log = logging.getLogger(__name__)
 
-_PASSED = ("tasks", "oci", "build", "netns", "shm")  # the runtime enters these as containers' root
+# The runtime enters these as containers' root.
+_TRAVERSED_DIRECTORIES = ("tasks", "oci", "build", "netns", "shm")
 
 
-class ClosedFolder(InvalidArgument):
-    def __init__(self, root: Path, folder: Path) -> None:
+class InaccessibleDirectory(InvalidArgument):
+    def __init__(self, root: Path, directory: Path) -> None:
         super().__init__(
             f"userns-remap: the containers' root user is unprivileged and can't access {root}: "
-            f"{folder} has no search (x) permission for others",
-            hint=f"chmod o+x {folder}",
+            f"{directory} has no search (x) permission for others",
+            hint=f"chmod o+x {directory}",
         )
 
 
@@ -46,7 +47,7 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
     """Set up the user namespace and the shifted layers of `userns-remap`, if it is on.
 
     Registers their cleanup on `stack`. Raises the errors of `find_ids`, Unavailable,
-    NoShiftedOwners and ClosedFolder.
+    NoShiftedOwners and InaccessibleDirectory.
     """
     view = core.instance.exec_root / "shifted/snapshots"
     await core.workers.run(_remove_view, view)  # left by a killed daemon
@@ -64,8 +65,8 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
     log.info(fields("containers remapped", uid=ids.root[0], gid=ids.root[1]))
     remapping = Remapping(userns, await core.workers.run(find_flat, runtimes))
     for container in remapping.find_unfit(core.containers.list_all()):
-        why = find_conflict(container.host)
-        log.warning(fields("container stays the host's root", name=container.name, why=why))
+        reason = find_conflict(container.host)
+        log.warning(fields("container stays the host's root", name=container.name, why=reason))
     return remapping
 
 
@@ -74,11 +75,11 @@ def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
     exec_root = core.instance.exec_root
     snapshots = core.storage.snapshots
     _, gid = userns.ids.root
-    for folder in (exec_root, *exec_root.parents):
-        facts = folder.stat()
-        if not facts.st_mode & (stat.S_IXGRP if facts.st_gid == gid else stat.S_IXOTH):
-            raise ClosedFolder(exec_root, folder)
-    for name in _PASSED:
+    for directory in (exec_root, *exec_root.parents):
+        info = directory.stat()
+        if not info.st_mode & (stat.S_IXGRP if info.st_gid == gid else stat.S_IXOTH):
+            raise InaccessibleDirectory(exec_root, directory)
+    for name in _TRAVERSED_DIRECTORIES:
         (exec_root / name).mkdir(exist_ok=True)
         os.chown(exec_root / name, 0, gid)
         (exec_root / name).chmod(0o710)

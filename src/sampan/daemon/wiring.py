@@ -23,7 +23,7 @@ from sampan.daemon.configuration.config import SETTINGS, DaemonConfig
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import Core, count_objects, make_core, open_storage
 from sampan.daemon.garbage_collection import collect_garbage
-from sampan.daemon.host_shutdown import is_machine_stopping
+from sampan.daemon.host_shutdown import is_host_shutting_down
 from sampan.daemon.instance import Instance
 from sampan.daemon.internet.sockets import open_sockets, serve_sockets
 from sampan.daemon.listeners import open_tcp
@@ -33,7 +33,7 @@ from sampan.daemon.mechanisms import (
     list_configured_runtimes,
     start_mechanisms,
 )
-from sampan.daemon.swarm_backend import SwarmSeat
+from sampan.daemon.swarm_backend import LazySwarm
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.info import EngineFacts, SystemInfo, backing_filesystem, read_machine_info
 from sampan.engine.updates.compose_updates import ComposeUpdates
@@ -56,11 +56,13 @@ from sampan.server.routers.system import SystemRouter
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from sampan.daemon.late_parts import LateEngineParts
+    from sampan.daemon.late_parts import LazyComponents
     from sampan.daemon.swarm_wiring import SwarmWiring
     from sampan.server.metrics import EngineMetrics
 
-    MakeRest = Callable[[Core, Mechanisms, ContainerWiring, SwarmSeat], Awaitable[LateEngineParts]]
+    LazyComponentsFactory = Callable[
+        [Core, Mechanisms, ContainerWiring, LazySwarm], Awaitable[LazyComponents]
+    ]
 
 log = logging.getLogger(__name__)
 
@@ -77,9 +79,9 @@ class Daemon:
         self._config = config
         self._instance = instance
         self._stack = AsyncExitStack()
-        self._rest: LateEngineParts | None = None
+        self._lazy: LazyComponents | None = None
         self._archive: asyncio.Future[EventArchive] = asyncio.Future()
-        self._is_complete = asyncio.Event()
+        self._startup_finished = asyncio.Event()
 
     async def __aenter__(self) -> Self:
         async with AsyncExitStack() as stack:
@@ -101,7 +103,7 @@ class Daemon:
         workers = Workers()
         storage = await workers.run(open_storage, self._instance, workers)
         stack.push_async_callback(workers.run, storage.database.close)
-        self._driver = await workers.run(
+        self._cgroup_driver = await workers.run(
             choose_driver, config, lambda: find_runtimes(config).get("").path
         )
         core = await make_core(
@@ -109,25 +111,25 @@ class Daemon:
             self._instance,
             storage,
             workers,
-            groups_by_systemd=self._driver.name == SYSTEMD,
+            uses_systemd_cgroups=self._cgroup_driver.name == SYSTEMD,
         )
-        stack.push_async_callback(self._close_rest)
-        parts = await start_mechanisms(core, stack)
+        stack.push_async_callback(self._close_lazy_components)
+        mechanisms = await start_mechanisms(core, stack)
         stack.push_async_callback(core.background.aclose)
 
-        containers = ContainerWiring(core, parts, self._pull)
+        containers = ContainerWiring(core, mechanisms, self._pull)
         host_sockets = await open_sockets(core, containers.sockets)
         await _block_unrestored(core)
         await containers.restore()
         self._core = core
-        self._parts = parts
+        self._mechanisms = mechanisms
         self._containers = containers
         stack.push_async_callback(self._stop_containers)
-        self._swarm = SwarmSeat(
-            self._instance.data_root / "swarm" / "state.json", workers, self._make_swarming
+        self._swarm = LazySwarm(
+            self._instance.data_root / "swarm" / "state.json", workers, self._make_swarm_wiring
         )
         self._system = SystemInfo(
-            facts=await workers.run(self._collect_facts),
+            facts=await workers.run(self._collect_engine_info),
             host=read_machine_info(),
             tally=lambda: count_objects(core.containers, storage.images),
             describe_trash=core.trash.summarise,
@@ -146,7 +148,7 @@ class Daemon:
             more_follow=True,
             experimental=config.experimental,
             observe=metrics.observe if metrics else None,
-            ensure_room=self._ensure_room,
+            ensure_room=self._ensure_free_space,
         )
         stack.push_async_callback(self.server.close)
         serve_sockets(core, containers.sockets, self.server)
@@ -154,48 +156,48 @@ class Daemon:
         stack.push_async_callback(self._swarm.close)
         stack.push_async_callback(self._suspend_restore)
         if self._swarm.is_member:
-            await self.complete()  # a member's /info depends on the swarm
+            await self.finish_startup()  # a member's /info depends on the swarm
 
     def _make_system_router(self) -> SystemRouter:
         return SystemRouter(
             system=self._system,
             buildkit=self._config.features.get("buildkit", True),
-            on_client=self._parts.tasks.warm_up,
+            on_client=self._mechanisms.tasks.warm_up,
             list_devices=lambda: self._core.workers.run(self._containers.additions.list_devices),
         )
 
-    async def complete(self) -> None:
+    async def finish_startup(self) -> None:
         """Load the remaining components, start the swarm and add their routes. Idempotent."""
-        if self._rest is not None:
+        if self._lazy is not None:
             return
-        make_rest = await self._core.workers.run(_load_rest)
-        parts = self._parts, self._containers, self._swarm
-        self._rest = await make_rest(self._core, *parts)
-        self._archive.set_result(self._rest.recorder.read_events)
-        self._rest.reconfigure(self._config)  # it may have been reloaded meanwhile
-        await self._rest.backups.start(self.server.listen)
+        make_lazy = await self._core.workers.run(_import_lazy_wiring)
+        dependencies = self._mechanisms, self._containers, self._swarm
+        self._lazy = await make_lazy(self._core, *dependencies)
+        self._archive.set_result(self._lazy.recorder.read_events)
+        self._lazy.reconfigure(self._config)  # it may have been reloaded meanwhile
+        await self._lazy.backups.start(self.server.listen)
         await self._swarm.start()
-        self.server.add(self._compose.wrap(self._rest.routes))
-        self._is_complete.set()
+        self.server.add(self._compose.wrap(self._lazy.routes))
+        self._startup_finished.set()
 
     async def _pull(self, name: Reference) -> None:
         """Wait until `finish_startup` has finished, then pull the image."""
-        await self._is_complete.wait()
-        assert self._rest is not None
-        await self._rest.updates.pull(name)
+        await self._startup_finished.wait()
+        assert self._lazy is not None
+        await self._lazy.updates.pull(name)
 
-    async def _ensure_room(self) -> None:
+    async def _ensure_free_space(self) -> None:
         """Free disk space from the trash if needed.
 
         Does nothing before the lazy components load.
         """
-        if self._rest is not None:
-            await self._rest.images.sweeper.ensure_room()
+        if self._lazy is not None:
+            await self._lazy.images.sweeper.ensure_room()
 
     async def _stop_containers(self) -> None:
         """Stop the containers, unless `live-restore` is on and the host keeps running."""
         config = self._config
-        if not config.live_restore or await self._core.workers.run(is_machine_stopping):
+        if not config.live_restore or await self._core.workers.run(is_host_shutting_down):
             await self._containers.stopper.stop_all(config.shutdown_timeout)
 
     async def settle(self) -> None:
@@ -204,22 +206,22 @@ class Daemon:
 
     async def _suspend_restore(self) -> None:
         """Stop a restore's job before the API closes, which would make the restore fail."""
-        if self._rest is not None:
-            await self._rest.backups.restores.suspend()
+        if self._lazy is not None:
+            await self._lazy.backups.restores.suspend()
 
-    async def _close_rest(self) -> None:
+    async def _close_lazy_components(self) -> None:
         """Close the recorder and the registry clients, if the lazy components were loaded."""
-        if self._rest is not None:
-            await self._rest.recorder.recorder.aclose()
-            await self._rest.registries.close()
+        if self._lazy is not None:
+            await self._lazy.recorder.recorder.aclose()
+            await self._lazy.registries.close()
 
-    def _make_swarming(self) -> "SwarmWiring":
+    def _make_swarm_wiring(self) -> "SwarmWiring":
         """Import and build the parts of this node's swarm."""
         from sampan.daemon.swarm_wiring import SwarmWiring  # see swarm_backend.py
 
-        assert self._rest is not None  # only lazy components request the swarm
+        assert self._lazy is not None  # only lazy components request the swarm
         return SwarmWiring(
-            self._core, self._parts, self._rest.images, self._containers, self._system
+            self._core, self._mechanisms, self._lazy.images, self._containers, self._system
         )
 
     async def _start_metrics(
@@ -250,47 +252,49 @@ class Daemon:
         stack.push_async_callback(server.close)
         return metrics
 
-    def _collect_facts(self) -> EngineFacts:
+    def _collect_engine_info(self) -> EngineFacts:
         """Collect the engine's details for /info, creating its id file if missing. Blocks."""
         config = self._config
         instance = self._instance
-        runtimes = self._parts.runtimes
-        userns = self._parts.remapping.userns
-        known = runtimes.list()
-        default = known[runtimes.default]
+        runtimes = self._mechanisms.runtimes
+        userns = self._mechanisms.remapping.userns
+        by_name = runtimes.list()
+        default = by_name[runtimes.default]
         return EngineFacts(
-            engine_id=ensure_engine_id(instance.identity),
+            engine_id=ensure_engine_id(instance.engine_id_file),
             data_root=instance.data_root,
-            cgroup_version=self._parts.layout.docker_version,
-            cgroup_driver=self._driver.name,
+            cgroup_version=self._mechanisms.layout.docker_version,
+            cgroup_driver=self._cgroup_driver.name,
             backing_filesystem=backing_filesystem(
                 Path("/proc/self/mountinfo").read_text(), instance.data_root
             ),
             debug=config.debug,
-            apparmor=self._parts.facts.apparmor,
+            apparmor=self._mechanisms.facts.apparmor,
             logging_driver=config.log_driver,
             log_drivers=tuple(sorted(log_drivers.DRIVERS)),
             volume_drivers=tuple(Volumes.drivers()),
-            runtimes={name: (runtime.path, tuple(runtime.args)) for name, runtime in known.items()},
+            runtimes={
+                name: (runtime.path, tuple(runtime.args)) for name, runtime in by_name.items()
+            },
             default_runtime=default.name,
             component_versions={default.name: read_version(default.path)},
             commit=provenance.read_commit(),
             built=provenance.read_build_time(),
-            init_binary=Path(self._parts.init_path).name,
+            init_binary=Path(self._mechanisms.init_path).name,
             labels=config.labels,
-            cdi_folders=config.cdi_folders,
+            cdi_folders=config.cdi_directories,
             generic_resources=config.node_generic_resources,
             insecure_registries=config.insecure_registries,
             registry_mirrors=config.registry_mirrors,
             address_pools=config.default_address_pools,
             warnings=(
-                *filter(None, [runtimes.note, self._driver.warning]),
-                *self._parts.network.warnings,
-                *list_lacks(self._parts.facts.unsupported),
+                *filter(None, [runtimes.note, self._cgroup_driver.warning]),
+                *self._mechanisms.network.warnings,
+                *list_lacks(self._mechanisms.facts.unsupported),
                 *tls.list_warnings(config),
                 *(subids.list_warnings(userns.ids) if userns else ()),
             ),
-            unsupported_limits=self._parts.facts.unsupported,
+            unsupported_limits=self._mechanisms.facts.unsupported,
             experimental=config.experimental,
             live_restore=config.live_restore,
             security_options=_list_security_options(config, remapped=userns is not None),
@@ -309,13 +313,15 @@ class Daemon:
         live = {
             setting.field: getattr(config, setting.field) for setting in changed if setting.live
         }
-        self._parts.runtimes.configure(list_configured_runtimes(config), config.default_runtime)
+        self._mechanisms.runtimes.configure(
+            list_configured_runtimes(config), config.default_runtime
+        )
         self._config = replace(self._config, **live)
         self._containers.reconfigure(self._config)
-        if self._rest is not None:
-            self._rest.reconfigure(self._config)
-        facts = self._collect_facts()
-        self._system.reload(facts)
+        if self._lazy is not None:
+            self._lazy.reconfigure(self._config)
+        info = self._collect_engine_info()
+        self._system.reload(info)
         attributes = {
             "name": self._system.info().Name,
             "debug": str(config.debug).lower(),
@@ -323,26 +329,31 @@ class Daemon:
             "insecure-registries": _encode_list(config.insecure_registries),
             "registry-mirrors": _encode_list(config.registry_mirrors),
         }
-        self._core.events.publish("daemon", "reload", facts.engine_id, attributes)
-        waiting = ", ".join(setting.key for setting in changed if not setting.live)
-        log.info(fields("configuration reloaded", **{"needs_restart": waiting} if waiting else {}))
+        self._core.events.publish("daemon", "reload", info.engine_id, attributes)
+        needs_restart = ", ".join(setting.key for setting in changed if not setting.live)
+        log.info(
+            fields(
+                "configuration reloaded",
+                **{"needs_restart": needs_restart} if needs_restart else {},
+            )
+        )
 
 
 async def _block_unrestored(core: Core) -> None:
     """Block access to the data of unfinished restores. Call before restart policies act."""
-    folder = core.instance.data_root / "backup"
-    if await core.workers.run(folder.exists):  # skip these imports on engines without backups
+    directory = core.instance.data_root / "backup"
+    if await core.workers.run(directory.exists):  # skip these imports on engines without backups
         from sampan.engine.backups.restore_record import read_restores
         from sampan.engine.backups.unrestored import block_unrestored
 
-        await block_unrestored(core.claims, await core.workers.run(read_restores, folder))
+        await block_unrestored(core.claims, await core.workers.run(read_restores, directory))
 
 
-def _load_rest() -> "MakeRest":
+def _import_lazy_wiring() -> "LazyComponentsFactory":
     """Import the engine's lazy components, two fifths of its modules. Blocks."""
-    from sampan.daemon.late_parts import make_late_parts
+    from sampan.daemon.late_parts import make_lazy_components
 
-    return make_late_parts
+    return make_lazy_components
 
 
 def _list_security_options(config: DaemonConfig, *, remapped: bool) -> tuple[str, ...]:

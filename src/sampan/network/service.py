@@ -245,7 +245,7 @@ class NodeNetworking:
         await self._relays.stop(container_id)
         await self._call(self._destroy_sandbox, container_id)
         if self.attacher:
-            self.attacher.left(container_id)
+            self.attacher.notify_left(container_id)
 
     def _destroy_sandbox(self, container_id: str) -> None:
         try:
@@ -330,7 +330,7 @@ class NodeNetworking:
         if endpoint.network_name == BRIDGE:
             await self._call(self._linking.forget, container_id)
         if self.attacher:
-            self.attacher.left(container_id)
+            self.attacher.notify_left(container_id)
         return endpoint
 
     async def _ask_swarm(

@@ -147,7 +147,7 @@ class Registries:
             return [replace(endpoint, insecure=True)]
         return list_endpoints(self.settings, endpoint.host, pull=False)
 
-    async def repositories(
+    async def iter_repositories(
         self,
         reference: Reference,
         credentials: Credentials,
@@ -196,7 +196,7 @@ class Registries:
         self, reference: Reference, credentials: Credentials, *, actions: str
     ) -> "Repository":
         """Return the repository at the first endpoint that responds. Raises Unreachable."""
-        async for repository in self.repositories(reference, credentials, actions=actions):
+        async for repository in self.iter_repositories(reference, credentials, actions=actions):
             return repository
         raise AssertionError("a domain without endpoints")
 
@@ -237,7 +237,7 @@ class Repository:
     def max_attempts(self) -> int:
         return self._registries.settings.max_attempts
 
-    def url(self, path: str) -> str:
+    def build_url(self, path: str) -> str:
         """Return the URL of a path relative to the repository, or of an absolute path or URL."""
         if path.startswith(("http://", "https://")):
             return resolve_location(self.endpoint.base, path)
@@ -317,7 +317,7 @@ class Repository:
         Other origins get only anonymous tokens. New challenges and scopes are kept for later
         requests.
         """
-        url = self.url(exchange.path)
+        url = self.build_url(exchange.path)
         scopes = (*self._scopes, *exchange.scopes)
         is_own = self._is_own_url(url)
         authorize = partial(self._registries.authorizer.header, request=(exchange.method, url))

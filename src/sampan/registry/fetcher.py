@@ -98,9 +98,11 @@ async def _read(
                 if fresh:
                     yield fresh
         except (aiohttp.ClientError, OSError) as error:
-            raise unreachable("GET", repository.url(source), error) from error
+            raise unreachable("GET", repository.build_url(source), error) from error
         if left and response.content_length is None:  # an interruption would look like EOF
-            raise Unreachable(method="GET", url=repository.url(source), reason="unexpected EOF")
+            raise Unreachable(
+                method="GET", url=repository.build_url(source), reason="unexpected EOF"
+            )
         if left:  # complete but too short: a retry would return the same
             raise BlobCorrupt(digest=descriptor.digest)
 

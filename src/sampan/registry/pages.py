@@ -44,13 +44,13 @@ async def read_pages(
     Raises ErrorResponse and Unreachable; DataLoss for a cycle or too many pages, and
     InvalidArgument beyond MAX_LIST_BYTES.
     """
-    url = repository.url(path)
+    url = repository.build_url(path)
     left_bytes = MOST_BYTES
     seen = set[str]()
     while url:
         if url in seen or len(seen) == MOST_PAGES:
             raise DataLoss(
-                f"the list at {repository.url(path)} is still incomplete after {len(seen)} pages"
+                f"the list at {repository.build_url(path)} is still incomplete after {len(seen)} pages"
             )
         seen.add(url)
         page = known.get(url) if known else None

@@ -79,7 +79,7 @@ FindStored = Callable[[Digest], Awaitable[ManifestBlob | None]]
 class RepositorySources(Protocol):
     """Provides repositories: `client.Registries`, or the other nodes of a swarm."""
 
-    def repositories(
+    def iter_repositories(
         self,
         reference: Reference,
         credentials: Credentials,
@@ -134,7 +134,7 @@ class ManifestResolver:
         """
         target = reference.digest or reference.tag or "latest"
         failure: Exception | None = None
-        candidates = self._registries.repositories(
+        candidates = self._registries.iter_repositories(
             reference, credentials, actions=PULL, without=without
         )
         async for repository in candidates:
@@ -169,7 +169,7 @@ class ManifestResolver:
 
     async def tags(self, reference: Reference, *, credentials: Credentials) -> list[str]:
         """Return all tags of a repository, sorted."""
-        sources = self._registries.repositories(reference, credentials, actions=PULL)
+        sources = self._registries.iter_repositories(reference, credentials, actions=PULL)
         try:
             return sorted(await list_tags(sources))  # older registries don't sort
         except ErrorAnswer as error:

@@ -21,7 +21,7 @@ from integration.harness import busybox_rootfs
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.containers import ContainerWiring
 from sampan.daemon.core import make_core, open_storage
-from sampan.daemon.instance import derive
+from sampan.daemon.instance import derive_instance
 from sampan.daemon.mechanisms import start_mechanisms
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes
@@ -50,12 +50,12 @@ class World:
         # several processes run these tests side by side
         bip = f"10.{220 + os.getpid() % 30}.{os.getpid() // 30 % 250}.1/24"
         config = DaemonConfig(data_root=self.first / "data", exec_root=self.home / "exec", bip=bip)
-        instance = replace(derive(config), data_root=self.home / "data")
+        instance = replace(derive_instance(config), data_root=self.home / "data")
         self.stack = AsyncExitStack()
         self.workers = Workers()
         storage = open_storage(instance, self.workers)
         self.stack.callback(storage.database.close)
-        core = await make_core(config, instance, storage, self.workers, groups_by_systemd=False)
+        core = await make_core(config, instance, storage, self.workers, uses_systemd_cgroups=False)
         self.parts = parts = await start_mechanisms(core, self.stack)
         self.database, self.snapshots = storage.database, storage.snapshots
         self.images = storage.images
@@ -65,7 +65,7 @@ class World:
         wiring = ContainerWiring(core, parts, pull=None)
         self.creator, self.starter = wiring.lifecycle.creator, wiring.lifecycle.starter
         self.stopper, self.remover = wiring.stopper, wiring.lifecycle.remover
-        self.hub, self.rootfs, self.lister = wiring._hub, wiring.rootfs, wiring.lister
+        self.hub, self.rootfs, self.lister = wiring._attach_hub, wiring.rootfs, wiring.lister
         self.updater, self.restorer = wiring._updater, wiring.restorer
         self.pauser, self.waiter = Pauser(**self.shared), Waiter(**self.shared)
         self.execs = wiring._execs

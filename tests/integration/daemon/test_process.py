@@ -12,7 +12,7 @@ import time
 import pytest
 
 from integration.harness import PATIENCE, SAMPAN, eventually
-from sampan.daemon.background import LOG_SIZE
+from sampan.daemon.background import MAX_LOG_BYTES
 from sampan.linux import libc
 from support.ports import find_free_port
 from support.programs import program
@@ -95,7 +95,7 @@ def test_detached_daemon_answers_when_the_command_returns(tmp_path):
         assert second.returncode == 1
         assert "is in use by another daemon" in second.stderr
         assert "API listening" not in second.stderr  # only messages of its own start
-        os.truncate(tmp_path / "data/daemon.log", LOG_SIZE + 1)
+        os.truncate(tmp_path / "data/daemon.log", MAX_LOG_BYTES + 1)
         os.kill(pid, signal.SIGHUP)
         eventually((tmp_path / "data/daemon.log.1").exists)
     finally:
@@ -104,7 +104,7 @@ def test_detached_daemon_answers_when_the_command_returns(tmp_path):
         assert select.select([process], [], [], 60)[0]
         os.close(process)
     assert "systemd not told" not in (tmp_path / "data/daemon.log.1").read_text()
-    assert 0 < (tmp_path / "data/daemon.log").stat().st_size < LOG_SIZE
+    assert 0 < (tmp_path / "data/daemon.log").stat().st_size < MAX_LOG_BYTES
 
 
 def test_killed_daemon_leaves_nothing_in_the_way_and_a_stopped_one_no_files(start, tmp_path):

@@ -7,7 +7,7 @@ import pytest
 from sampan.backup.model import SavedTree
 from sampan.backup.server import SWARM_COPY, check_security_settings, list_swarm_omissions
 from sampan.daemon.configuration.config import DaemonConfig
-from sampan.daemon.late_parts import _list_guards
+from sampan.daemon.late_parts import _list_security_settings
 from sampan.errors import Conflict
 
 
@@ -50,7 +50,7 @@ def test_a_new_machine_may_have_another_address_of_the_same_kind(capsys):
 
 
 def make_engine(**settings):
-    return Mock(server=Mock(guards=_list_guards(DaemonConfig(**settings))))
+    return Mock(server=Mock(guards=_list_security_settings(DaemonConfig(**settings))))
 
 
 @pytest.mark.parametrize("key", ["iptables", "ip6tables"])

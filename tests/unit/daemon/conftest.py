@@ -2,7 +2,7 @@ import json
 
 import pytest
 
-from sampan.daemon.configuration.loader import load
+from sampan.daemon.configuration.loader import load_config
 
 
 @pytest.fixture
@@ -14,6 +14,6 @@ def configured(tmp_path):
             content = json.dumps(content)
         path = tmp_path / "daemon.json"
         path.write_bytes(content.encode() if isinstance(content, str) else content)
-        return load(["--config-file", str(path), *flags])
+        return load_config(["--config-file", str(path), *flags])
 
     return run

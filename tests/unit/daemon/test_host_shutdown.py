@@ -5,18 +5,18 @@ from support.programs import write_script
 
 
 def test_systemd_tells_the_end_of_the_machine_from_that_of_a_service(tmp_path, monkeypatch):
-    monkeypatch.setattr(host_shutdown, "SYSTEMD", tmp_path)
+    monkeypatch.setattr(host_shutdown, "SYSTEMD_RUN_DIR", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert not host_shutdown.is_machine_stopping()  # no systemctl: nobody knows
+    assert not host_shutdown.is_host_shutting_down()  # no systemctl: nobody knows
     for word, expected in (("stopping", True), ("running", False), ("degraded", False)):
         write_script(tmp_path / "systemctl", f"[ $1 = is-system-running ] && echo {word}; exit 1")
-        assert host_shutdown.is_machine_stopping() is expected
+        assert host_shutdown.is_host_shutting_down() is expected
 
 
 def test_openrc_tells_it_by_its_runlevel(tmp_path, monkeypatch):
-    monkeypatch.setattr(host_shutdown, "SYSTEMD", tmp_path / "none")
-    monkeypatch.setattr(host_shutdown, "OPENRC_LEVEL", tmp_path / "softlevel")
-    assert not host_shutdown.is_machine_stopping()
+    monkeypatch.setattr(host_shutdown, "SYSTEMD_RUN_DIR", tmp_path / "none")
+    monkeypatch.setattr(host_shutdown, "OPENRC_LEVEL_FILE", tmp_path / "softlevel")
+    assert not host_shutdown.is_host_shutting_down()
     for level, expected in (("default", False), ("shutdown", True), ("reboot", True)):
         (tmp_path / "softlevel").write_text(f"{level}\n")
-        assert host_shutdown.is_machine_stopping() is expected
+        assert host_shutdown.is_host_shutting_down() is expected

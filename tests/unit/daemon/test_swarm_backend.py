@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from sampan.daemon import swarm_backend
-from sampan.daemon.swarm_backend import DaemonUpgraded, SwarmSeat
+from sampan.daemon.swarm_backend import DaemonUpgraded, LazySwarm
 from sampan.lib.concurrency.workers import Workers
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate
@@ -31,13 +31,13 @@ def seat(tmp_path, made):
         made.append(AsyncMock(api=api, networks=lambda _local: make_networks("swarm")))
         return made[-1]
 
-    return SwarmSeat(tmp_path / "state.json", Workers(1), make)
+    return LazySwarm(tmp_path / "state.json", Workers(1), make)
 
 
 async def test_networks_and_info_do_without_a_swarm(seat, made):
     await seat.start()
     await seat.refresh()
-    networks = seat.networks(make_networks("own"))
+    networks = seat.wrap_networks(make_networks("own"))
     assert await networks.list(Filters()) == ["own"]
     assert await networks.create(NetworkCreate(Name="a", Driver="bridge")) == "own"
     assert seat.standing().LocalNodeState == "inactive"
@@ -46,11 +46,11 @@ async def test_networks_and_info_do_without_a_swarm(seat, made):
 
 
 async def test_what_only_a_swarm_can_answer_takes_the_seat_once(seat, made):
-    await asyncio.gather(*(seat.take_and_refresh() for _ in range(3)))
+    await asyncio.gather(*(seat.load_and_refresh() for _ in range(3)))
     assert (len(made), made[0].api.refresh.await_count) == (1, 3)
     made[0].start.assert_awaited_once_with()
     assert seat.standing().LocalNodeState == "active"
-    networks = seat.networks(make_networks("own"))
+    networks = seat.wrap_networks(make_networks("own"))
     assert await networks.create(NetworkCreate(Name="a", Driver="overlay")) == "swarm"
     await seat.close()
     made[0].close.assert_awaited_once()
@@ -65,7 +65,7 @@ async def test_a_member_takes_its_seat_at_the_start(seat, made, tmp_path):
 async def test_new_modules_aren_t_loaded_into_an_old_daemon(seat, made, monkeypatch):
     monkeypatch.setattr(swarm_backend.provenance, "read_stamp", lambda: (1, 2))
     with pytest.raises(DaemonUpgraded, match="restart the daemon"):
-        await seat.take()
+        await seat.ensure_loaded()
     assert made == []
 
 

@@ -99,8 +99,8 @@ def test_a_reload_can_add_client_certificates_but_not_drop_them(
     monkeypatch.setenv("DOCKER_CERT_PATH", str(files))
     unverified = configured(settings)
     certificates = tls.Certificates(make_server_context(unverified))
-    certificates.reread(unverified)
-    certificates.reread(configured({"tlsverify": True}))
+    certificates.reload(unverified)
+    certificates.reload(configured({"tlsverify": True}))
     with pytest.raises(UnusableTls, match="needs a restart"):
-        certificates.reread(unverified)
-    assert certificates.current().verify_mode == ssl.CERT_REQUIRED
+        certificates.reload(unverified)
+    assert certificates.get_context().verify_mode == ssl.CERT_REQUIRED

@@ -24,13 +24,13 @@ from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.units import parse_size_bytes
 from sampan.wire.filters import Filters
 
-_BOUNDS = ("defaultkeepstorage", "defaultreservedspace", "defaultmaxusedspace")
+_CACHE_LIMIT_KEYS = ("defaultkeepstorage", "defaultreservedspace", "defaultmaxusedspace")
 _ENTITLEMENTS = {
     "network-host": NETWORK_HOST,
     "security-insecure": INSECURE,
     "device": DEVICE,
 }
-_SIZES = {
+_RULE_SIZE_FIELDS = {
     "keepstorage": "reserved_bytes",
     "reservedspace": "reserved_bytes",
     "maxusedspace": "max_used_bytes",
@@ -50,22 +50,22 @@ class BuilderConfig(Struct, frozen=True):
 
 def parse_builder_config(value: Any) -> BuilderConfig:
     """Parse the `builder` object. Raises TypeError, ValueError or KeyError for a wrong value."""
-    known = _parse_object(value, {"gc", "max-parallelism", "entitlements"})
-    limit = known.get("max-parallelism", 0)
+    settings = _parse_object(value, {"gc", "max-parallelism", "entitlements"})
+    limit = settings.get("max-parallelism", 0)
     if isinstance(limit, bool) or not isinstance(limit, int) or limit < 0:
         raise TypeError
-    rules = _parse_object(known.get("gc", {}), {"enabled", "policy", *_BOUNDS})
-    collects = _parse_switch(rules.get("enabled", True))
-    sizes = [_parse_size(rules[name]) for name in _BOUNDS if name in rules]
-    policy = rules.get("policy", [])
+    gc_settings = _parse_object(settings.get("gc", {}), {"enabled", "policy", *_CACHE_LIMIT_KEYS})
+    is_gc_enabled = _parse_bool(gc_settings.get("enabled", True))
+    sizes = [_parse_size(gc_settings[name]) for name in _CACHE_LIMIT_KEYS if name in gc_settings]
+    policy = gc_settings.get("policy", [])
     if not isinstance(policy, list):
         raise TypeError
     return BuilderConfig(
         limit,
-        collects,
+        is_gc_enabled,
         sizes[-1] if sizes else None,
         tuple(map(_parse_rule, policy)),
-        _parse_entitlements(known.get("entitlements", {})),
+        _parse_entitlements(settings.get("entitlements", {})),
     )
 
 
@@ -73,7 +73,7 @@ def _parse_entitlements(value: Any) -> frozenset[str]:
     """Return the grantable entitlements; those that aren't named keep their defaults."""
     entitlements = set(DEFAULT_ALLOWED)
     for name, allowed in _parse_object(value, set(_ENTITLEMENTS)).items():
-        if _parse_switch(allowed):
+        if _parse_bool(allowed):
             entitlements.add(_ENTITLEMENTS[name])
         else:
             entitlements.discard(_ENTITLEMENTS[name])
@@ -82,12 +82,14 @@ def _parse_entitlements(value: Any) -> frozenset[str]:
 
 def _parse_rule(value: Any) -> PruneWish:
     """Parse one rule of the build cache's garbage collection policy in daemon.json."""
-    rule = _parse_object(value, {"all", "filter", *_SIZES})
-    sizes = {field: _parse_size(rule[name]) for name, field in _SIZES.items() if name in rule}
+    rule = _parse_object(value, {"all", "filter", *_RULE_SIZE_FIELDS})
+    sizes = {
+        field: _parse_size(rule[name]) for name, field in _RULE_SIZE_FIELDS.items() if name in rule
+    }
     filters = _parse_filters(rule.get("filter", []))
     ages = filters.pop("unused-for", ())
     return PruneWish(
-        everything=_parse_switch(rule.get("all", False)),
+        everything=_parse_bool(rule.get("all", False)),
         filters=Filters(filters),
         unused_for_ns=parse_duration_ns(ages[0]) if ages else 0,
         **sizes,
@@ -100,15 +102,15 @@ def _parse_filters(value: Any) -> dict[str, tuple[str, ...]]:
     if isinstance(value, dict):
         return {name: tuple(values) for name, values in value.items()}
     for text in value:
-        name, equals, wanted = text.partition("=")
-        if not equals:
+        name, separator, filter_value = text.partition("=")
+        if not separator:
             raise ValueError(text)
         name = name.strip().lower()
-        filters[name] = (*filters.get(name, ()), wanted.strip())
+        filters[name] = (*filters.get(name, ()), filter_value.strip())
     return filters
 
 
-def _parse_switch(value: Any) -> bool:
+def _parse_bool(value: Any) -> bool:
     """Return a boolean unchanged; raise TypeError for any other value."""
     if not isinstance(value, bool):
         raise TypeError

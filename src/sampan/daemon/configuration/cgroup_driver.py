@@ -45,10 +45,10 @@ def choose_driver(
         )
     if config.cgroup_driver != SYSTEMD:
         return CgroupDriver(CGROUPFS)
-    why = "the engine is rootless" if config.rootless else find_obstacle(CgroupLayout.detect())
-    if not why and not has_systemd_support(runtime := find_runtime()):
-        why = f"{runtime} was built without systemd"
-    if not why:
+    reason = "the engine is rootless" if config.rootless else find_obstacle(CgroupLayout.detect())
+    if not reason and not has_systemd_support(runtime := find_runtime()):
+        reason = f"{runtime} was built without systemd"
+    if not reason:
         return CgroupDriver(SYSTEMD)
-    log.warning(fields("the engine manages cgroups itself", why=why))
-    return CgroupDriver(CGROUPFS, f"WARNING: native.cgroupdriver=systemd has no effect: {why}")
+    log.warning(fields("the engine manages cgroups itself", why=reason))
+    return CgroupDriver(CGROUPFS, f"WARNING: native.cgroupdriver=systemd has no effect: {reason}")

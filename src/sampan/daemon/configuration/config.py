@@ -252,12 +252,12 @@ class DaemonConfig(Struct, metaclass=NoteCollector, frozen=True):
     swarm_etcd_password_file: str = setting("", "Path to the password file for the external etcd")
 
     @property
-    def tls_on(self) -> bool:
+    def is_tls_enabled(self) -> bool:
         """True with `tls`, or if `tlsverify` is given with either value."""
         return bool(self.tls) or self.tls_verify is not None
 
     @property
-    def cdi_folders(self) -> tuple[str, ...]:
+    def cdi_directories(self) -> tuple[str, ...]:
         """The CDI spec directories, or () if the feature is disabled."""
         return tuple(filter(None, self.cdi_spec_dirs)) if self.features.get("cdi", True) else ()
 

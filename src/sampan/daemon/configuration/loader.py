@@ -12,53 +12,53 @@ from pathlib import Path
 from typing import Any
 
 from sampan.daemon.configuration.config import DEFAULT_CONFIG_FILE, SETTINGS, DaemonConfig
-from sampan.daemon.configuration.dockerd_settings import FIXED_BY_KEY, RENAMED
+from sampan.daemon.configuration.dockerd_settings import FIXED_BY_KEY, RENAMED_KEYS
 from sampan.daemon.configuration.flags import parse_arguments
-from sampan.daemon.configuration.validation import check
-from sampan.daemon.configuration.values import NotTextual, quote_scalars, read_json
+from sampan.daemon.configuration.validation import validate_config
+from sampan.daemon.configuration.values import NonStringValue, parse_json_value, quote_scalars
 from sampan.daemon.listeners import add_scheme
 from sampan.errors import InvalidArgument
 from sampan.lib import user_places
 from sampan.lib.text.textfile import decode_object
 
-_PATHS = ("config_file", "data_root", "exec_root", "pidfile")
-_BY_KEY = {setting.key: setting for setting in SETTINGS if setting.key}
+_PATH_FIELDS = ("config_file", "data_root", "exec_root", "pidfile")
+_SETTINGS_BY_KEY = {setting.key: setting for setting in SETTINGS if setting.key}
 
 
 class InvalidConfig(InvalidArgument):
     """The file can't be used, or contradicts the flags."""
 
-    def __init__(self, path: Path, why: str, *, hint: str = "") -> None:
+    def __init__(self, path: Path, reason: str, *, hint: str = "") -> None:
         super().__init__(
-            f"unable to configure the Docker daemon with file {path}: {why}", hint=hint
+            f"unable to configure the Docker daemon with file {path}: {reason}", hint=hint
         )
-        self.why = why
+        self.reason = reason
 
 
 class _MissingQuotes(Exception):
     """A number or boolean in the setting `key` must be a string."""
 
-    def __init__(self, key: str, error: NotTextual) -> None:
+    def __init__(self, key: str, error: NonStringValue) -> None:
         super().__init__(f"{key}: {error}")
         self.key = key
         self.quoted = error.quoted
 
 
-def load(arguments: list[str]) -> DaemonConfig:
+def load_config(arguments: list[str]) -> DaemonConfig:
     """Return the validated configuration from the command line and daemon.json.
 
-    Raises InvalidArgument for an invalid setting or file, and HelpWanted for `--help`.
+    Raises InvalidArgument for an invalid setting or file, and HelpRequested for `--help`.
     """
-    given = parse_arguments(arguments)
-    defaults = _list_rootless_defaults() if given.get("rootless") else {}
-    path = Path({**defaults, **given}.get("config_file", DEFAULT_CONFIG_FILE))
-    from_file = _read(path, required="config_file" in given)
-    _refuse_conflicts(path, given, from_file)
-    return _combine(path, defaults, from_file, given)
+    from_flags = parse_arguments(arguments)
+    defaults = _list_rootless_defaults() if from_flags.get("rootless") else {}
+    path = Path({**defaults, **from_flags}.get("config_file", DEFAULT_CONFIG_FILE))
+    from_file = _read_file(path, required="config_file" in from_flags)
+    _reject_conflicts(path, from_flags, from_file)
+    return _merge_config(path, defaults, from_file, from_flags)
 
 
-def _combine(
-    path: Path, defaults: dict[str, Any], from_file: dict[str, Any], given: Mapping[str, Any]
+def _merge_config(
+    path: Path, defaults: dict[str, Any], from_file: dict[str, Any], from_flags: Mapping[str, Any]
 ) -> DaemonConfig:
     """Build and validate the configuration. Suggest quotes only if they would make it valid."""
     try:
@@ -66,34 +66,38 @@ def _combine(
     except _MissingQuotes as error:
         corrected = from_file | {error.key: quote_scalars(from_file[error.key])}
         try:
-            _combine(path, defaults, corrected, given)
+            _merge_config(path, defaults, corrected, from_flags)
         except InvalidArgument as remaining:
-            why = remaining.why if isinstance(remaining, InvalidConfig) else remaining.message
-            raise InvalidConfig(path, f"{error}; also, {why}", hint=remaining.hint) from error
+            reason = remaining.reason if isinstance(remaining, InvalidConfig) else remaining.message
+            raise InvalidConfig(path, f"{error}; also, {reason}", hint=remaining.hint) from error
         raise InvalidConfig(path, f"{error}: write {error.quoted}") from error
-    for name, value in given.items():
-        merges = isinstance(value, dict) and name in values
-        values[name] = {**values[name], **value} if merges else value
-    config = _build(values)
-    check(config)
+    for name, value in from_flags.items():
+        should_merge = isinstance(value, dict) and name in values
+        values[name] = {**values[name], **value} if should_merge else value
+    config = _build_config(values)
+    validate_config(config)
     return config
 
 
 def _list_rootless_defaults() -> dict[str, Any]:
     """Return the user's default paths and socket, by DaemonConfig field."""
-    runtime = user_places.find_runtime_folder(os.environ)
-    own = user_places.find_base_folder("CONFIG", os.environ)
+    runtime_dir = user_places.find_runtime_folder(os.environ)
+    config_home = user_places.find_base_folder("CONFIG", os.environ)
     return {
-        "cdi_spec_dirs": (*DaemonConfig().cdi_spec_dirs, f"{own}/cdi", f"{runtime}/cdi"),
-        "config_file": f"{own}/sampan/daemon.json",
+        "cdi_spec_dirs": (
+            *DaemonConfig().cdi_spec_dirs,
+            f"{config_home}/cdi",
+            f"{runtime_dir}/cdi",
+        ),
+        "config_file": f"{config_home}/sampan/daemon.json",
         "data_root": f"{user_places.find_base_folder('DATA', os.environ)}/sampan",
-        "exec_root": f"{runtime}/sampan",
-        "pidfile": f"{runtime}/sampan.pid",
+        "exec_root": f"{runtime_dir}/sampan",
+        "pidfile": f"{runtime_dir}/sampan.pid",
         "hosts": (f"unix://{user_places.find_user_socket(os.environ)}",),
     }
 
 
-def _read(path: Path, *, required: bool) -> dict[str, Any]:
+def _read_file(path: Path, *, required: bool) -> dict[str, Any]:
     """Return the file's settings under their current names. Raises InvalidConfig.
 
     A missing file yields {} unless it is `required`.
@@ -110,7 +114,7 @@ def _read(path: Path, *, required: bool) -> dict[str, Any]:
         data = _flatten(decode_object(content))
     except ValueError as error:
         raise InvalidConfig(path, str(error)) from error
-    _refuse_unknown(path, set(data) - set(_BY_KEY) - set(FIXED_BY_KEY))
+    _reject_unknown_keys(path, set(data) - set(_SETTINGS_BY_KEY) - set(FIXED_BY_KEY))
     return data
 
 
@@ -122,37 +126,39 @@ def _flatten(data: Mapping[str, Any]) -> dict[str, Any]:
         del data["proxies"]
     if "host-gateway-ip" in data:
         data["host-gateway-ips"] = [data.pop("host-gateway-ip")]
-    return {RENAMED.get(key, key): value for key, value in data.items()}
+    return {RENAMED_KEYS.get(key, key): value for key, value in data.items()}
 
 
-def _refuse_unknown(path: Path, unknown: Iterable[str]) -> None:
+def _reject_unknown_keys(path: Path, unknown: Iterable[str]) -> None:
     """Raise InvalidConfig if the file has unknown keys, suggesting similar ones."""
     if not (names := sorted(unknown)):
         return
     text = f"the following directives don't match any configuration option: {', '.join(names)}"
-    known = [*_BY_KEY, *FIXED_BY_KEY]
-    near = {name: difflib.get_close_matches(name, known, 1) for name in names}
-    meant = [f"{suggestions[0]} for {name}" for name, suggestions in near.items() if suggestions]
-    raise InvalidConfig(path, f"{text} (do you mean {', '.join(meant)}?)" if meant else text)
+    known_keys = [*_SETTINGS_BY_KEY, *FIXED_BY_KEY]
+    matches = {name: difflib.get_close_matches(name, known_keys, 1) for name in names}
+    hints = [f"{suggestions[0]} for {name}" for name, suggestions in matches.items() if suggestions]
+    raise InvalidConfig(path, f"{text} (do you mean {', '.join(hints)}?)" if hints else text)
 
 
-def _refuse_conflicts(path: Path, given: Mapping[str, Any], from_file: Mapping[str, Any]) -> None:
+def _reject_conflicts(
+    path: Path, from_flags: Mapping[str, Any], from_file: Mapping[str, Any]
+) -> None:
     """Raise InvalidConfig if an unmergeable setting is both a flag and in the file."""
-    both = [
-        f"{key}: (from flag: {_show(given[setting.field])}, from file: {_show(value)})"
+    conflicts = [
+        f"{key}: (from flag: {_format_go_value(from_flags[setting.field])}, from file: {_format_go_value(value)})"
         for key, value in sorted(from_file.items())
-        if (setting := _BY_KEY.get(key)) and setting.field in given
-        if not isinstance(given[setting.field], dict)  # maps are merged
+        if (setting := _SETTINGS_BY_KEY.get(key)) and setting.field in from_flags
+        if not isinstance(from_flags[setting.field], dict)  # maps are merged
     ]
-    if both:
+    if conflicts:
         raise InvalidConfig(
             path,
             "the following directives are specified both as a flag and in the configuration "
-            f"file: {', '.join(both)}",
+            f"file: {', '.join(conflicts)}",
         )
 
 
-def _show(value: Any) -> str:
+def _format_go_value(value: Any) -> str:
     """Format a value as Go prints it: `true`, `[a b]`."""
     if isinstance(value, bool):
         return str(value).lower()
@@ -166,10 +172,10 @@ def _read_values(path: Path, data: Mapping[str, Any]) -> dict[str, Any]:
     values = {}
     for key, value in data.items():
         fixed = FIXED_BY_KEY.get(key)
-        setting = fixed.setting if fixed else _BY_KEY[key]
+        setting = fixed.setting if fixed else _SETTINGS_BY_KEY[key]
         try:
-            read = read_json(setting.kind, value)
-        except NotTextual as error:
+            parsed = parse_json_value(setting.kind, value)
+        except NonStringValue as error:
             if error.quoted:
                 raise _MissingQuotes(key, error) from error
             raise InvalidConfig(path, f"{key}: {error}") from error
@@ -177,18 +183,18 @@ def _read_values(path: Path, data: Mapping[str, Any]) -> dict[str, Any]:
             kind = setting.kind.name.lower()
             raise InvalidConfig(path, f"{key} must be of type {kind}, not {value!r}") from None
         if not fixed:
-            values[setting.field] = read
-        elif why := fixed.explain_refusal(key, read):
-            raise InvalidConfig(path, why)
+            values[setting.field] = parsed
+        elif reason := fixed.explain_refusal(key, parsed):
+            raise InvalidConfig(path, reason)
     return values
 
 
-def _build(values: Mapping[str, Any]) -> DaemonConfig:
+def _build_config(values: Mapping[str, Any]) -> DaemonConfig:
     """Build the config from the settings' values, converting paths and hosts."""
-    shaped = dict(values)
-    for name in _PATHS:
-        if name in shaped:
-            shaped[name] = Path(shaped[name])
-    if "hosts" in shaped:
-        shaped["hosts"] = tuple(map(add_scheme, shaped["hosts"]))
-    return DaemonConfig(**shaped)
+    converted = dict(values)
+    for name in _PATH_FIELDS:
+        if name in converted:
+            converted[name] = Path(converted[name])
+    if "hosts" in converted:
+        converted["hosts"] = tuple(map(add_scheme, converted["hosts"]))
+    return DaemonConfig(**converted)

@@ -45,7 +45,7 @@ class Setting(Struct, frozen=True):
 
 def setting(
     default: Any,
-    about: str,
+    help_text: str,
     kind: SettingKind | None = None,
     *,
     flag: str | None = None,
@@ -58,7 +58,7 @@ def setting(
     def describe(name: str) -> Setting:
         dashed = name.replace("_", "-")
         names = (dashed if flag is None else flag, dashed if key is None else key)
-        return Setting(*names, kind or _infer_kind(default), name, about, short, live)
+        return Setting(*names, kind or _infer_kind(default), name, help_text, short, live)
 
     is_factory = isinstance(default, type)
     return NotedDefault(field(default_factory=default) if is_factory else default, describe)

@@ -4,7 +4,7 @@ import ipaddress
 import re
 
 from sampan.daemon.configuration.config import DaemonConfig
-from sampan.daemon.configuration.dockerd_settings import FEATURES
+from sampan.daemon.configuration.dockerd_settings import KNOWN_FEATURES
 from sampan.engine.domains.settings import parse_settings
 from sampan.engine.trash.rules import parse_limits
 from sampan.errors import InvalidArgument
@@ -16,7 +16,7 @@ from sampan.registry import settings as registries
 from sampan.runtime import runtimes
 from sampan.wire.services import parse_generic_resource
 
-_LEAST_ONE = ("max_concurrent_downloads", "max_concurrent_uploads", "max_download_attempts")
+_POSITIVE_FIELDS = ("max_concurrent_downloads", "max_concurrent_uploads", "max_download_attempts")
 _EXEC_OPTIONS = {"native.cgroupdriver=cgroupfs", "native.cgroupdriver=systemd"}
 _CHOICES = {
     "log_format": FORMATS,
@@ -26,7 +26,7 @@ _CHOICES = {
 }
 
 
-def check(config: DaemonConfig) -> None:
+def validate_config(config: DaemonConfig) -> None:
     """Raise InvalidArgument for the first invalid setting."""
     if config.log_level not in LEVELS:
         raise InvalidArgument(f"unable to parse logging level: {config.log_level}")
@@ -74,18 +74,21 @@ def check(config: DaemonConfig) -> None:
 
 def _check_values(config: DaemonConfig) -> None:
     """Raise InvalidArgument for an invalid number, choice, feature, address or update schedule."""
-    for name in _LEAST_ONE:
+    for name in _POSITIVE_FIELDS:
         if (number := getattr(config, name)) < 1:
             raise InvalidArgument(f"invalid {name.replace('_', ' ')}: {number}")
     for name, choices in _CHOICES.items():
         if (text := getattr(config, name)) not in choices:
-            known = ", ".join(filter(None, choices))
+            allowed = ", ".join(filter(None, choices))
             raise InvalidArgument(
-                f"invalid {name.replace('_', '-')} {text}: must be one of {known}"
+                f"invalid {name.replace('_', '-')} {text}: must be one of {allowed}"
             )
     if not -1000 <= config.oom_score_adjust <= 1000:
         raise InvalidArgument(f"invalid oom-score-adjust: {config.oom_score_adjust}")
-    if unknown := {name for name, on in config.features.items() if on} - FEATURES:
+    if (
+        unknown := {name for name, is_enabled in config.features.items() if is_enabled}
+        - KNOWN_FEATURES
+    ):
         raise InvalidArgument(f"unknown feature {', '.join(sorted(unknown))}")
     if config.metrics_addr and not re.fullmatch(r".*:[0-9]{1,5}", config.metrics_addr):
         raise InvalidArgument(f"invalid metrics-addr {config.metrics_addr}: must be HOST:PORT")
@@ -141,10 +144,10 @@ def _check_networks(config: DaemonConfig) -> None:
 
 def _check_subnet(text: str, version: int) -> None:
     try:
-        right = ipaddress.ip_network(text).version == version
+        is_valid = ipaddress.ip_network(text).version == version
     except ValueError:
-        right = False
-    if not right:
+        is_valid = False
+    if not is_valid:
         raise InvalidArgument(f"invalid CIDR address: {text}")
 
 

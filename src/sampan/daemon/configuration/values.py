@@ -14,20 +14,22 @@ from sampan.lib.units import parse_size_bytes
 from sampan.runtime.runtimes import CONTAINERD_NAMES
 
 
-def read_text(kind: SettingKind, words: Sequence[str]) -> Any:
+def parse_flag_values(kind: SettingKind, values: Sequence[str]) -> Any:
     """Convert a flag's values; the last wins for scalars. Raises ValueError, InvalidArgument."""
-    return _FROM_WORDS[kind](words) if kind in _FROM_WORDS else _FROM_WORD[kind](words[-1])
+    return (
+        _LIST_PARSERS[kind](values) if kind in _LIST_PARSERS else _SCALAR_PARSERS[kind](values[-1])
+    )
 
 
-def read_boolean(text: str) -> bool:
+def parse_boolean(text: str) -> bool:
     if text.lower() not in BOOLEANS:
         raise ValueError(text)
     return BOOLEANS[text.lower()]
 
 
-def _split_pairs(words: Sequence[str]) -> list[tuple[str, str]]:
+def _split_pairs(values: Sequence[str]) -> list[tuple[str, str]]:
     """Split each `name=value`."""
-    return [word.partition("=")[::2] for word in words]
+    return [value.partition("=")[::2] for value in values]
 
 
 def _parse_runtime(text: str) -> tuple[str, RuntimeChoice]:
@@ -60,44 +62,44 @@ def _parse_ulimit(text: str) -> tuple[int, int]:
     return int(soft), int(hard if colon else soft)
 
 
-def _parse_options(words: Sequence[str]) -> dict[str, dict[str, str]]:
+def _parse_options(values: Sequence[str]) -> dict[str, dict[str, str]]:
     """Parse each `driver=option=value`."""
     options: dict[str, dict[str, str]] = {}
-    for driver, text in _split_pairs(words):
+    for driver, text in _split_pairs(values):
         name, _, value = text.partition("=")
         options.setdefault(driver, {})[name] = value
     return options
 
 
-_FROM_WORD: dict[SettingKind, Callable[[str], Any]] = {
+_SCALAR_PARSERS: dict[SettingKind, Callable[[str], Any]] = {
     SettingKind.ANY: str,
     SettingKind.TEXT: str,
-    SettingKind.BOOLEAN: read_boolean,
+    SettingKind.BOOLEAN: parse_boolean,
     SettingKind.INTEGER: int,
     SettingKind.SIZE: parse_size_bytes,
 }
-_FROM_WORDS: dict[SettingKind, Callable[[Sequence[str]], Any]] = {
+_LIST_PARSERS: dict[SettingKind, Callable[[Sequence[str]], Any]] = {
     SettingKind.LIST: tuple,
-    SettingKind.MAP: lambda words: dict(_split_pairs(words)),
-    SettingKind.SWITCHES: lambda words: {
-        name: read_boolean(text or "true") for name, text in _split_pairs(words)
+    SettingKind.MAP: lambda values: dict(_split_pairs(values)),
+    SettingKind.SWITCHES: lambda values: {
+        name: parse_boolean(text or "true") for name, text in _split_pairs(values)
     },
-    SettingKind.RUNTIMES: lambda words: dict(map(_parse_runtime, words)),
-    SettingKind.POOLS: lambda words: tuple(map(_parse_pool, words)),
-    SettingKind.ULIMITS: lambda words: {
-        name: _parse_ulimit(text) for name, text in _split_pairs(words)
+    SettingKind.RUNTIMES: lambda values: dict(map(_parse_runtime, values)),
+    SettingKind.POOLS: lambda values: tuple(map(_parse_pool, values)),
+    SettingKind.ULIMITS: lambda values: {
+        name: _parse_ulimit(text) for name, text in _split_pairs(values)
     },
     SettingKind.OPTIONS: _parse_options,
 }
 
 
-class NotTextual(TypeError):
+class NonStringValue(TypeError):
     """A value in a string map is not a string. The message names only that item."""
 
     def __init__(self, name: str, item: Any) -> None:
-        shown = json.dumps(item)
-        super().__init__(f"{name} must be text, not {shown}")
-        self.quoted = f'"{shown}"' if isinstance(item, bool | int | float) else ""
+        item_json = json.dumps(item)
+        super().__init__(f"{name} must be text, not {item_json}")
+        self.quoted = f'"{item_json}"' if isinstance(item, bool | int | float) else ""
 
 
 def quote_scalars(value: Any) -> Any:
@@ -107,31 +109,31 @@ def quote_scalars(value: Any) -> Any:
     return json.dumps(value) if isinstance(value, bool | int | float) else value
 
 
-def read_json(kind: SettingKind, value: Any) -> Any:
+def parse_json_value(kind: SettingKind, value: Any) -> Any:
     """Convert a daemon.json value. Raises TypeError, ValueError, KeyError or InvalidArgument."""
-    return _FROM_JSON[kind](value)
+    return _JSON_PARSERS[kind](value)
 
 
-def _require_type(wanted: type) -> Callable[[Any], Any]:
+def _require_type(expected: type) -> Callable[[Any], Any]:
     """Return a function that returns a value of this type unchanged, or raises TypeError."""
 
     def check(value: Any) -> Any:
-        if not isinstance(value, wanted) or (wanted is int and isinstance(value, bool)):
+        if not isinstance(value, expected) or (expected is int and isinstance(value, bool)):
             raise TypeError
         return value
 
     return check
 
 
-_text = _require_type(str)
-_switch = _require_type(bool)
-_number = _require_type(int)
-_object = _require_type(dict)
-_array = _require_type(list)
+_require_str = _require_type(str)
+_require_bool = _require_type(bool)
+_require_int = _require_type(int)
+_require_object = _require_type(dict)
+_require_array = _require_type(list)
 
 
 def _read_size(value: Any) -> int:
-    return parse_size_bytes(value) if isinstance(value, str) else _number(value)
+    return parse_size_bytes(value) if isinstance(value, str) else _require_int(value)
 
 
 def _read_runtime(item: Any) -> RuntimeChoice:
@@ -140,56 +142,57 @@ def _read_runtime(item: Any) -> RuntimeChoice:
     if shim and shim not in CONTAINERD_NAMES:
         raise InvalidArgument(f"runtimeType can't be {shim}: there is no containerd to run shims")
     path = (item.get("options") or {}).get("BinaryName", "runc") if shim else item["path"]
-    return RuntimeChoice(_text(path), tuple(item.get("runtimeArgs") or ()))
+    return RuntimeChoice(_require_str(path), tuple(item.get("runtimeArgs") or ()))
 
 
 def _read_ulimit(item: Any) -> tuple[int, int]:
     """Return the soft and the hard limit of a ulimit object in daemon.json."""
-    known = {name.lower(): value for name, value in _object(item).items()}
-    return _number(known["soft"]), _number(known["hard"])
+    limits = {name.lower(): value for name, value in _require_object(item).items()}
+    return _require_int(limits["soft"]), _require_int(limits["hard"])
 
 
 def _read_mirrors(entry: Any) -> tuple[str, ...]:
     """Return the mirrors of a registry's entry in daemon.json; raise KeyError for other keys."""
-    if _object(entry).keys() != {"mirrors"}:
+    if _require_object(entry).keys() != {"mirrors"}:
         raise KeyError
-    return tuple(map(_text, _array(entry["mirrors"])))
+    return tuple(map(_require_str, _require_array(entry["mirrors"])))
 
 
-_LISTS_IN_MAPS = frozenset({"trusted-proxies"})  # an array, or a comma-separated string
+_LIST_VALUED_KEYS = frozenset({"trusted-proxies"})  # an array, or a comma-separated string
 
 
-def _read_texts(value: Any) -> dict[str, str]:
-    """Return a JSON object whose values must all be strings, or raise NotTextual."""
-    texts = {}
-    for name, item in _object(value).items():
-        is_list = name in _LISTS_IN_MAPS and isinstance(item, list)
-        texts[name] = ",".join(map(_text, item)) if is_list else item
-        if not isinstance(texts[name], str):
-            raise NotTextual(name, item)
-    return texts
+def _read_string_map(value: Any) -> dict[str, str]:
+    """Return a JSON object whose values must all be strings, or raise NonStringValue."""
+    strings = {}
+    for name, item in _require_object(value).items():
+        is_list = name in _LIST_VALUED_KEYS and isinstance(item, list)
+        strings[name] = ",".join(map(_require_str, item)) if is_list else item
+        if not isinstance(strings[name], str):
+            raise NonStringValue(name, item)
+    return strings
 
 
 def _make_map_reader(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
     """Return a function that applies `read` to each value of a JSON object."""
-    return lambda value: {name: read(item) for name, item in _object(value).items()}
+    return lambda value: {name: read(item) for name, item in _require_object(value).items()}
 
 
-_FROM_JSON: dict[SettingKind, Callable[[Any], Any]] = {
+_JSON_PARSERS: dict[SettingKind, Callable[[Any], Any]] = {
     SettingKind.ANY: lambda value: value,
-    SettingKind.TEXT: _text,
-    SettingKind.BOOLEAN: _switch,
-    SettingKind.INTEGER: _number,
+    SettingKind.TEXT: _require_str,
+    SettingKind.BOOLEAN: _require_bool,
+    SettingKind.INTEGER: _require_int,
     SettingKind.SIZE: _read_size,
-    SettingKind.LIST: lambda value: tuple(map(_text, _array(value))),
-    SettingKind.MAP: _read_texts,
-    SettingKind.SWITCHES: _make_map_reader(_switch),
+    SettingKind.LIST: lambda value: tuple(map(_require_str, _require_array(value))),
+    SettingKind.MAP: _read_string_map,
+    SettingKind.SWITCHES: _make_map_reader(_require_bool),
     SettingKind.RUNTIMES: _make_map_reader(_read_runtime),
     SettingKind.POOLS: lambda value: tuple(
-        (_normalize_network(_text(item["base"])), _number(item["size"])) for item in _array(value)
+        (_normalize_network(_require_str(item["base"])), _require_int(item["size"]))
+        for item in _require_array(value)
     ),
     SettingKind.ULIMITS: _make_map_reader(_read_ulimit),
-    SettingKind.OPTIONS: _make_map_reader(_read_texts),
+    SettingKind.OPTIONS: _make_map_reader(_read_string_map),
     SettingKind.BUILDER: parse_builder_config,
     SettingKind.REGISTRIES: _make_map_reader(_read_mirrors),
 }

@@ -20,34 +20,36 @@ if TYPE_CHECKING:
     from sampan.engine.domains.service import Domains
     from sampan.engine.domains.views import DomainView
 
-_CHANGES = frozenset({"create", "start", "destroy"})
-_OF_REPLICAS = ("die", "stop", "pause", "unpause", "health_status", *_CHANGES)
+_CONFIG_ACTIONS = frozenset({"create", "start", "destroy"})
+_REPLICA_ACTIONS = ("die", "stop", "pause", "unpause", "health_status", *_CONFIG_ACTIONS)
 
 
 def make_domain_targets(core: Core) -> DomainTargets:
-    return DomainTargets(**core.shared, read_misplaced=_read_misplaced)
+    return DomainTargets(**core.shared, read_misplaced=_find_misplaced_label)
 
 
-def _read_misplaced(files: Sequence[str], service: str) -> str:
-    from sampan.daemon.internet.misplaced import read_misplaced_guard  # loads YAML
+def _find_misplaced_label(files: Sequence[str], service: str) -> str:
+    from sampan.daemon.internet.misplaced import read_misplaced_label  # loads YAML
 
-    return read_misplaced_guard(files, service, DOMAIN_LOGIN)
+    return read_misplaced_label(files, service, DOMAIN_LOGIN)
 
 
 class DomainWiring:
     def __init__(self, core: Core) -> None:
         self._core = core
-        self._folder = core.instance.data_root / "domains"
+        self._directory = core.instance.data_root / "domains"
         self._domains: Domains | None = None
         self.reconfigure(core.config)
-        core.events.observers.append(self._observe)
-        core.events.watches.append(ProblemWatch("domains' files", self._find_strays))
+        core.events.observers.append(self._handle_event)
+        core.events.watches.append(ProblemWatch("domains' files", self._find_stray_files))
         if any(map(list_routes, core.containers.list_all())) or self._has_served():
             self._load()
 
     def _has_served(self) -> bool:
         """Return whether a previous daemon may have left Caddy running or protected paths."""
-        return (self._folder / "served.json").exists() or (self._folder / "guarded.json").exists()
+        return (self._directory / "served.json").exists() or (
+            self._directory / "guarded.json"
+        ).exists()
 
     def reconfigure(self, config: DaemonConfig) -> None:
         self._settings = parse_settings(
@@ -57,7 +59,7 @@ class DomainWiring:
             self._domains.reconfigure(self._settings)
 
     @property
-    def folder(self) -> str:
+    def directory(self) -> str:
         """The directory with the administrator's domain configuration files."""
         return self._settings.folder
 
@@ -83,15 +85,15 @@ class DomainWiring:
     async def describe(self) -> "list[DomainView]":
         return await self._domains.describe() if self._domains else []
 
-    async def _find_strays(self) -> list[ProblemFinding]:
+    async def _find_stray_files(self) -> list[ProblemFinding]:
         return await self._domains.find_strays() if self._domains else []
 
-    def _observe(self, event: EngineEvent) -> None:
+    def _handle_event(self, event: EngineEvent) -> None:
         """Load and wake the domain workers when a container with a domain changes."""
-        if event.action.startswith(_OF_REPLICAS) and DOMAIN in read_labels(event.attributes):
+        if event.action.startswith(_REPLICA_ACTIONS) and DOMAIN in read_labels(event.attributes):
             domains = self._load()
             domains.dispatch.wake()
-            if event.action in _CHANGES:
+            if event.action in _CONFIG_ACTIONS:
                 domains.wake()
 
     def _load(self) -> "Domains":
@@ -104,7 +106,7 @@ class DomainWiring:
 
             writes_rules = self._core.config.iptables and not read_privileges().is_rootless
             table = f"{self._core.instance.table}-domains" if writes_rules else ""
-            proxy = DomainProxy(self._folder, BriefTracking(table))
+            proxy = DomainProxy(self._directory, BriefTracking(table))
             shared = self._core.shared
             dispatch = Dispatch(**shared, folder=proxy.caddy.folder)
             self._domains = Domains(

@@ -5,12 +5,12 @@ from sampan.network.ports import exposure
 from sampan.wire.recorder.records import Advice
 
 
-def advise_on_firewall(core: Core) -> None:
+def register_firewall_adviser(core: Core) -> None:
     """Make `sampan status` list the published ports that bypass the firewall, unless rootless."""
 
     async def advise() -> list[Advice]:
-        firewall = await core.workers.run(exposure.describe_exposure, core.instance.table)
-        return [Advice(firewall, exposure.REMEDY)] if firewall else []
+        description = await core.workers.run(exposure.describe_exposure, core.instance.table)
+        return [Advice(description, exposure.REMEDY)] if description else []
 
     if not core.config.rootless:
         core.events.advisers.append(advise)

@@ -11,49 +11,49 @@ from sampan.compose.load.yamltree import YamlDocument, read_documents
 from sampan.compose.model.label_checks import find_misplacement
 from sampan.errors import SampanError
 
-_MOST_BYTES = 1 << 20
+_MAX_FILE_BYTES = 1 << 20
 
 
-def read_misplaced_guard(files: Sequence[str], service: str, guard: str) -> str:
+def read_misplaced_label(files: Sequence[str], service: str, label: str) -> str:
     """Return the wrong key under which the service has `label`, or "". Blocks.
 
     `include`, `extends` and interpolation are not applied. Missing or invalid files are skipped,
     because the client may have run on another host.
     """
-    place = ""
+    wrong_key = ""
     for name in files:
         with suppress(OSError, ValueError, SampanError):
-            for document in read_documents(decode_yaml_text(_read_plain_file(name), name), name):
-                if _resets(document, service):
-                    place = ""
-                place = _find_in_tree(document.tree, service, guard) or place
-    return place
+            for document in read_documents(decode_yaml_text(_read_regular_file(name), name), name):
+                if _resets_labels(document, service):
+                    wrong_key = ""
+                wrong_key = _find_in_tree(document.tree, service, label) or wrong_key
+    return wrong_key
 
 
-def _read_plain_file(name: str) -> bytes:
+def _read_regular_file(name: str) -> bytes:
     """Return a regular file's content; empty for a device, a pipe or a huge file."""
-    held = os.open(name, os.O_PATH | os.O_CLOEXEC)
+    path_fd = os.open(name, os.O_PATH | os.O_CLOEXEC)
     try:
-        facts = os.fstat(held)
-        if not stat.S_ISREG(facts.st_mode) or facts.st_size > _MOST_BYTES:
+        info = os.fstat(path_fd)
+        if not stat.S_ISREG(info.st_mode) or info.st_size > _MAX_FILE_BYTES:
             return b""
-        with open(f"/proc/self/fd/{held}", "rb") as file:  # noqa: PTH123
-            return file.read(facts.st_size)
+        with open(f"/proc/self/fd/{path_fd}", "rb") as file:  # noqa: PTH123
+            return file.read(info.st_size)
     finally:
-        os.close(held)
+        os.close(path_fd)
 
 
-def _resets(document: YamlDocument, service: str) -> bool:
+def _resets_labels(document: YamlDocument, service: str) -> bool:
     """Return whether the document resets the service's `deploy.labels`, a parent or a child."""
     labels = ("services", service, "deploy", "labels")
     return any(tuple(path[:4]) == labels[: len(path)] for path in document.resets)
 
 
-def _find_in_tree(tree: object, service: str, guard: str) -> str:
-    written = _get_mapping(_get_mapping(tree, "services"), service)
-    labels = _get_mapping(written, "deploy").get("labels")
+def _find_in_tree(tree: object, service: str, label: str) -> str:
+    definition = _get_mapping(_get_mapping(tree, "services"), service)
+    labels = _get_mapping(definition, "deploy").get("labels")
     keys = [str(entry) for entry in labels] if isinstance(labels, list | dict) else []
-    return find_misplacement(guard, [key.partition("=")[0] for key in keys], written)
+    return find_misplacement(label, [key.partition("=")[0] for key in keys], definition)
 
 
 def _get_mapping(tree: object, key: str) -> Mapping[str, Any]:

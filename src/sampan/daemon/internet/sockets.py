@@ -18,40 +18,44 @@ def make_container_sockets(
     core: Core, listeners: SocketListeners, remapping: Remapping
 ) -> ContainerSockets:
     """Create the container socket feature, and register its problem watch."""
-    excuses = SocketExcuses(**core.shared, full=listeners.full, read_misplaced=_read_misplaced)
-    core.events.watches.append(ProblemWatch("sockets", excuses.list_findings))
+    exemptions = SocketExcuses(
+        **core.shared, full=listeners.full, read_misplaced=_find_misplaced_label
+    )
+    core.events.watches.append(ProblemWatch("sockets", exemptions.list_findings))
     return ContainerSockets(
-        **core.shared, listeners=listeners, remapping=remapping, excuses=excuses
+        **core.shared, listeners=listeners, remapping=remapping, excuses=exemptions
     )
 
 
-def _read_misplaced(files: Sequence[str], service: str) -> str:
-    from sampan.daemon.internet.misplaced import read_misplaced_guard  # loads YAML
+def _find_misplaced_label(files: Sequence[str], service: str) -> str:
+    from sampan.daemon.internet.misplaced import read_misplaced_label  # loads YAML
 
-    return read_misplaced_guard(files, service, SOCKET)
+    return read_misplaced_label(files, service, SOCKET)
 
 
-async def open_sockets(core: Core, containers: ContainerSockets) -> HostSockets:
+async def open_sockets(core: Core, container_sockets: ContainerSockets) -> HostSockets:
     """Bind all restricted sockets. Call this before any container starts, as it may mount one.
 
     Also reloads the host sockets after each restore.
     """
-    containers.reopen()
-    of_host = HostSockets(
-        data_root=core.instance.data_root, listeners=containers.listeners, workers=core.workers
+    container_sockets.reopen()
+    host_sockets = HostSockets(
+        data_root=core.instance.data_root,
+        listeners=container_sockets.listeners,
+        workers=core.workers,
     )
-    await of_host.load()
+    await host_sockets.load()
 
     def load_restored(event: EngineEvent) -> None:
         if event.action in {"restore", "restore-failed"}:
-            core.background.spawn(of_host.load(), what="restored sockets")
+            core.background.spawn(host_sockets.load(), what="restored sockets")
 
     core.events.observers.append(load_restored)
-    return of_host
+    return host_sockets
 
 
-def serve_sockets(core: Core, containers: ContainerSockets, server: ApiServer) -> None:
+def serve_sockets(core: Core, container_sockets: ContainerSockets, server: ApiServer) -> None:
     """Serve the restricted sockets; remount and audit container sockets in the background."""
-    containers.listeners.begin(server.serve_restricted)
-    core.background.spawn(containers.remount_all(), what="sockets of containers")
-    core.background.spawn(containers.excuses.survey(), what="gaps in restricted sockets")
+    container_sockets.listeners.begin(server.serve_restricted)
+    core.background.spawn(container_sockets.remount_all(), what="sockets of containers")
+    core.background.spawn(container_sockets.excuses.survey(), what="gaps in restricted sockets")

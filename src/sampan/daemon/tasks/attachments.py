@@ -18,24 +18,24 @@ from sampan.swarm.attachments import AttachmentWanted
 from sampan.swarm.model import ContainerStatus, Task
 from sampan.swarm.peer.client import NoManager
 
-PATIENCE_S = 20.0  # for the attachment task to arrive on this node
-JOINING_S = 60.0  # for the container to join once its address is available
-LOOK_S = 10.0
-AGAIN_S = 0.1
+ATTACH_TIMEOUT_S = 20.0  # for the attachment task to arrive on this node
+JOIN_TIMEOUT_S = 60.0  # for the container to join once its address is available
+POLL_INTERVAL_S = 10.0
+RETRY_DELAY_S = 0.1
 
-Ask = Callable[[AttachmentWanted], Awaitable[str]]
+AttachCall = Callable[[AttachmentWanted], Awaitable[str]]
 
 
 class SwarmNetworkAttacher:
     """Attaches standalone containers to swarm networks, and controls the attachment tasks."""
 
-    def __init__(self, ask: Ask, sandboxes: NodeNetworking) -> None:
-        self._ask = ask
+    def __init__(self, call_manager: AttachCall, sandboxes: NodeNetworking) -> None:
+        self._call_manager = call_manager
         self._sandboxes = sandboxes
-        self._places: dict[str, OverlayAddress] = {}  # by task id
-        self._expected: dict[str, float] = {}  # event loop time, by task id
-        self._over: set[str] = set()  # completed tasks, which managers may still return
-        self._news = asyncio.Event()  # replaced whenever it is set
+        self._addresses: dict[str, OverlayAddress] = {}  # by task id
+        self._join_deadlines: dict[str, float] = {}  # event loop time, by task id
+        self._completed: set[str] = set()  # completed tasks, which managers may still return
+        self._changed = asyncio.Event()  # replaced whenever it is set
 
     # --- for networking ------------------------------------------------------------------
 
@@ -46,107 +46,107 @@ class SwarmNetworkAttacher:
 
         Raises NoSuchNetwork, or NoPlace on timeout or if no manager is reachable.
         """
-        wanted = AttachmentWanted(network=network, container_id=container_id, names=names)
+        request = AttachmentWanted(network=network, container_id=container_id, names=names)
         try:
-            async with asyncio.timeout(PATIENCE_S):
-                task_id = await self._request_task(wanted)
-                while task_id not in self._places:
-                    await self._news.wait()
+            async with asyncio.timeout(ATTACH_TIMEOUT_S):
+                task_id = await self._request_task(request)
+                while task_id not in self._addresses:
+                    await self._changed.wait()
         except NotFound as error:
             raise NoSuchNetwork(network) from error
         except (TimeoutError, NoManager) as error:
             raise NoPlace from error
-        return self._places[task_id]
+        return self._addresses[task_id]
 
-    async def _request_task(self, wanted: AttachmentWanted) -> str:
+    async def _request_task(self, request: AttachmentWanted) -> str:
         """Return the id of the attachment task; retry while managers return a completed one."""
         while True:
-            task_id = await self._ask(wanted)
-            if task_id not in self._over:
-                self._expect(task_id)
+            task_id = await self._call_manager(request)
+            if task_id not in self._completed:
+                self._set_join_deadline(task_id)
                 return task_id
-            await asyncio.sleep(AGAIN_S)
+            await asyncio.sleep(RETRY_DELAY_S)
 
-    def _expect(self, task_id: str) -> None:
+    def _set_join_deadline(self, task_id: str) -> None:
         """Set the deadline by which the attachment task's container must join its network."""
-        self._expected[task_id] = asyncio.get_running_loop().time() + JOINING_S
+        self._join_deadlines[task_id] = asyncio.get_running_loop().time() + JOIN_TIMEOUT_S
 
-    def left(self, container_id: str) -> None:
+    def notify_left(self, container_id: str) -> None:
         """Wake the waiting tasks, because the container has left one network or all."""
         self._wake_waiters()
 
     # --- for the agent -------------------------------------------------------------------
 
-    def controller(self, task: Task) -> "AttachmentController":
+    def make_controller(self, task: Task) -> "AttachmentController":
         return AttachmentController(self, task)
 
-    def note_address(self, task: Task) -> None:
+    def record_address(self, task: Task) -> None:
         """Hand the task's address to the `attach` call that waits for it."""
-        place = task.networks[0]
-        bare = [text.partition("/")[0] for text in place.addresses]
-        six = next((text for text in bare if ":" in text), "")
-        self._places[task.id] = OverlayAddress(place.network_id, bare[0], six)
+        attachment = task.networks[0]
+        ips = [text.partition("/")[0] for text in attachment.addresses]
+        ipv6 = next((text for text in ips if ":" in text), "")
+        self._addresses[task.id] = OverlayAddress(attachment.network_id, ips[0], ipv6)
         self._wake_waiters()
 
     async def wait_for_departure(self, task: Task, container_id: str) -> None:
         """Wait until the container has left the network, or has failed to join in time."""
         network_id = task.networks[0].network_id
         loop = asyncio.get_running_loop()
-        if task.id not in self._expected:
-            self._expect(task.id)  # the daemon has restarted
+        if task.id not in self._join_deadlines:
+            self._set_join_deadline(task.id)  # the daemon has restarted
         while True:
-            news = self._news
+            changed = self._changed
             if container_id in await self._sandboxes.containers_on(network_id):
-                self._expected.pop(task.id, None)
-            elif loop.time() > self._expected.get(task.id, 0.0):
-                self._over.add(task.id)
+                self._join_deadlines.pop(task.id, None)
+            elif loop.time() > self._join_deadlines.get(task.id, 0.0):
+                self._completed.add(task.id)
                 return
             with suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_S):
-                    await news.wait()
+                async with asyncio.timeout(POLL_INTERVAL_S):
+                    await changed.wait()
 
     def forget(self, task: Task) -> None:
         """Drop the address and the joining deadline of an attachment task."""
-        self._places.pop(task.id, None)
-        self._expected.pop(task.id, None)
+        self._addresses.pop(task.id, None)
+        self._join_deadlines.pop(task.id, None)
 
     def _wake_waiters(self) -> None:
-        news, self._news = self._news, asyncio.Event()
-        news.set()
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
 
 
 class AttachmentController:
     """The agent's controller of an attachment task, which has no container of its own."""
 
-    def __init__(self, attaching: SwarmNetworkAttacher, task: Task) -> None:
-        self._attaching = attaching
+    def __init__(self, attacher: SwarmNetworkAttacher, task: Task) -> None:
+        self._attacher = attacher
         self._task = task
-        attached = task.spec.NetworkAttachmentSpec
-        self._container_id = attached.ContainerID if attached else ""
+        spec = task.spec.NetworkAttachmentSpec
+        self._container_id = spec.ContainerID if spec else ""
 
     async def prepare(self) -> None:
         """Do nothing: the network has been set up already."""
 
     async def start(self) -> None:
         """Make the task's address known to the container that is waiting to join."""
-        self._attaching.note_address(self._task)
+        self._attacher.record_address(self._task)
 
     async def wait(self) -> None:
         """Wait until the container has left the network, then forget the task."""
-        self._attaching.note_address(self._task)  # also after a restart
-        await self._attaching.wait_for_departure(self._task, self._container_id)
-        self._attaching.forget(self._task)
+        self._attacher.record_address(self._task)  # also after a restart
+        await self._attacher.wait_for_departure(self._task, self._container_id)
+        self._attacher.forget(self._task)
 
     async def measure_usage(self) -> TaskUsage:
         """Return an empty usage, because an attachment task runs no process."""
         return TaskUsage()
 
-    async def renew(self) -> None:
+    async def update_files(self) -> None:
         """Do nothing: an attachment has no secrets or configs."""
 
     async def shutdown(self) -> None:
         """Forget the attachment task; its container is left alone."""
-        self._attaching.forget(self._task)
+        self._attacher.forget(self._task)
 
     remove = shutdown
 

@@ -48,7 +48,7 @@ from sampan.wire.services import PortConfig
 
 log = logging.getLogger(__name__)
 
-LOOK_S = 5.0  # polling interval, in case an event is lost
+POLL_INTERVAL_S = 5.0  # polling interval, in case an event is lost
 
 
 class TaskEngine(Struct, frozen=True, kw_only=True):
@@ -68,8 +68,8 @@ class TaskEngine(Struct, frozen=True, kw_only=True):
 def get_task_id(container: Container) -> str:
     """Return the id of the container's task, or ""; labels of its image don't count."""
     labels = container.own_labels
-    is_ours = labels.get(f"{LABEL}.task.name") == container.name
-    return labels.get(f"{LABEL}.task.id", "") if is_ours else ""
+    is_task = labels.get(f"{LABEL}.task.name") == container.name
+    return labels.get(f"{LABEL}.task.id", "") if is_task else ""
 
 
 class ContainerController(Collaborator):
@@ -79,7 +79,7 @@ class ContainerController(Collaborator):
     task: Task
     node: Callable[[], Node]
     dependencies: Dependencies
-    _renewing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _renew_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     # --- prepare ----------------------------------------------------------------------------------
 
@@ -89,7 +89,7 @@ class ContainerController(Collaborator):
         Also writes its secrets and configs. Raises NotYet while a dependency is missing.
         """
         image = container_spec.get_container_spec(self.task).Image
-        if self._find() is not None:
+        if self._find_container() is not None:
             return
         image_id = await self._pull(image)
         await self.engine.moving.fetch(self.task)
@@ -98,7 +98,7 @@ class ContainerController(Collaborator):
             self.task,
             self.node(),
             log_driver=self.dependencies.log_driver,
-            files=await self._place_files(),
+            files=await self._write_payloads(),
         )
         creator = self.engine.lifecycle.creator
         if image_id:
@@ -107,13 +107,13 @@ class ContainerController(Collaborator):
         else:
             await creator.create(request, name=self.task.name)
 
-    async def _place_files(self) -> list[PlacedFile]:
+    async def _write_payloads(self) -> list[PlacedFile]:
         """Write the task's secrets and configs. Raises PayloadMissing until they arrive."""
         return await self.engine.workers.run(
-            self.engine.files.write, self.task.id, self._render_files()
+            self.engine.files.write, self.task.id, self._render_payloads()
         )
 
-    def _render_files(self) -> list[Payload]:
+    def _render_payloads(self) -> list[Payload]:
         """Render the files of the task's secrets and configs, without writing them."""
         return render_payloads(self.task, self.dependencies, Expander(self.task, self.node()))
 
@@ -124,12 +124,12 @@ class ContainerController(Collaborator):
         registry's reason if the image is still missing.
         """
         reference = parse_tagged(image)
-        is_here = await self._is_image_present(image)
-        if is_here and reference.digest is not None:
+        is_present = await self._is_image_present(image)
+        if is_present and reference.digest is not None:
             return ""
         # Peers serve whatever the tag names now, which may differ from the task's image id.
         has_id = bool(container_spec.get_container_spec(self.task).ImageID)
-        if not is_here and not has_id and await self.engine.shared.fetch(self.task, reference):
+        if not is_present and not has_id and await self.engine.shared.fetch(self.task, reference):
             return ""
         credentials = self.dependencies.credentials(self.task.service_id)
         login = keychain.from_header(credentials or None)
@@ -145,13 +145,13 @@ class ContainerController(Collaborator):
             if not await self._is_image_present(image):
                 await self.engine.shared.fetch_archive(self.task)
             if not await self._is_image_present(image):
-                why = error.message
+                reason = error.message
                 if isinstance(error, PullDenied) and not credentials:
-                    why += (
+                    reason += (
                         " (the service has no registry credentials: pass yours with "
                         "--with-registry-auth)"
                     )
-                raise NotFound(f"image {image} can't be pulled: {why}") from error
+                raise NotFound(f"image {image} can't be pulled: {reason}") from error
         return ""
 
     async def _fetch_by_id(self, name: str) -> str:
@@ -188,15 +188,15 @@ class ContainerController(Collaborator):
     async def _check_networks(self) -> None:
         """Raise NotYet unless the task's networks and its addresses in them exist on this node."""
         network = self.engine.network
-        for place in self.task.networks:
-            name = place.network_id
+        for attachment in self.task.networks:
+            name = attachment.network_id
             if name in PREDEFINED:
                 continue
             try:
                 await network.get(name)
             except NotFound as error:
                 raise NotYet(f"network {name} isn't on this node yet") from error
-            address = next((text for text in place.addresses if ":" not in text), "")
+            address = next((text for text in attachment.addresses if ":" not in text), "")
             if address and not await network.has_place(name, address.partition("/")[0]):
                 raise NotYet(f"network {name} doesn't have the task's address on this node yet")
 
@@ -208,11 +208,11 @@ class ContainerController(Collaborator):
         First claims its moving volumes. A container is never started twice. Raises NotYet for a
         missing dependency, Internal if the start fails, and TaskExited if the container fails.
         """
-        container = self._get()
+        container = self._get_container()
         if not container.state.started_ns:
             await self._check_networks()
-            placed = self._render_files()
-            await self._place_files()  # the files do not survive a daemon restart
+            initial_payloads = self._render_payloads()
+            await self._write_payloads()  # the files do not survive a daemon restart
             await self.engine.moving.take_over(self.task)
             try:
                 await self.engine.lifecycle.starter.start(container.id)
@@ -220,15 +220,15 @@ class ContainerController(Collaborator):
                 pass  # already started
             except SampanError as error:
                 raise Internal(f"starting container failed: {error.message}") from error
-            if self._render_files() != placed:
-                await self.renew()
-        await self._follow(until_healthy=True)
+            if self._render_payloads() != initial_payloads:
+                await self.update_files()
+        await self._wait_for_state(until_healthy=True)
 
     async def wait(self) -> None:
         """Wait for the container to exit; stop it if unhealthy. Raises TaskExited on failure."""
-        await self._follow(until_healthy=False)
+        await self._wait_for_state(until_healthy=False)
 
-    async def _follow(self, *, until_healthy: bool) -> None:
+    async def _wait_for_state(self, *, until_healthy: bool) -> None:
         """Wait until the container exits or, if requested, is healthy. Stop it if unhealthy.
 
         Raises TaskExited for a non-zero exit status or an unhealthy container.
@@ -236,7 +236,7 @@ class ContainerController(Collaborator):
         cause = ""
         with self.engine.events.subscribe() as events:
             while True:
-                container = self._get()
+                container = self._get_container()
                 state = container.state
                 if not state.running:
                     if state.exit_code or cause:
@@ -249,12 +249,12 @@ class ContainerController(Collaborator):
                 if until_healthy and (state.health is None or state.health.status == "healthy"):
                     return
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_S):
+                    async with asyncio.timeout(POLL_INTERVAL_S):
                         await _wait_for_event(events, container.id)
 
     async def measure_usage(self) -> TaskUsage:
         """Return the container's total CPU time and its count of accepted connections."""
-        container = self._get()
+        container = self._get_container()
         samples = self.engine.lifecycle.stats.stream(container.id, follow=False, one_shot=True)
         cpu_ns = sum([sample.cpu_stats.cpu_usage.total_usage async for sample in samples])
         accepted = await self.engine.workers.run(count_accepted, container.state.pid)
@@ -262,10 +262,10 @@ class ContainerController(Collaborator):
 
     # --- new secrets and configs ------------------------------------------------------------------
 
-    async def renew(self) -> None:
+    async def update_files(self) -> None:
         """Update the running container's stale secrets and configs, and send their signals."""
-        async with self._renewing:
-            container = self._find()
+        async with self._renew_lock:
+            container = self._find_container()
             if container is not None and container.state.running:
                 await finish(asyncio.ensure_future(self._renew(container)))
 
@@ -274,29 +274,29 @@ class ContainerController(Collaborator):
 
         Signals are saved before the files are replaced, so a retry after a crash still sends them.
         """
-        payloads = self._render_files()
+        payloads = self._render_payloads()
         pid = container.state.pid
-        placed = self.engine.files
+        payload_files = self.engine.files
         run = self.engine.workers.run
         changed = await run(list_stale, pid, payloads)
-        signals = await run(placed.load_signals, self.task.id)
+        signals = await run(payload_files.load_signals, self.task.id)
         if changed:
-            files = await run(placed.write, self.task.id, payloads)
-            new = (payloads[number].signal for number in changed)
-            signals = list(dict.fromkeys(filter(None, (*signals, *new))))
-            await run(placed.save_signals, self.task.id, signals)
-            await run(replace_files, pid, [files[number] for number in changed])
+            files = await run(payload_files.write, self.task.id, payloads)
+            new_signals = (payloads[index].signal for index in changed)
+            signals = list(dict.fromkeys(filter(None, (*signals, *new_signals))))
+            await run(payload_files.save_signals, self.task.id, signals)
+            await run(replace_files, pid, [files[index] for index in changed])
             log.info(fields("task.files_renewed", task=self.task.id, count=len(changed)))
         for name in signals:
             await self.engine.lifecycle.stopper.kill(container.id, name)
         if signals:
-            await run(placed.save_signals, self.task.id, ())
+            await run(payload_files.save_signals, self.task.id, ())
 
     # --- end --------------------------------------------------------------------------------------
 
     async def shutdown(self) -> None:
         """Stop the container with the task's grace period, if it is running."""
-        container = self._find()
+        container = self._find_container()
         if container is None or not container.state.running:
             return
         grace_s = container_spec.get_grace_s(self.task)
@@ -305,7 +305,7 @@ class ContainerController(Collaborator):
 
     async def remove(self) -> None:
         """Force-remove the container, its anonymous volumes, and its secrets and configs."""
-        container = self._find()
+        container = self._find_container()
         if container is not None:
             with suppress(NoSuchContainer):
                 await self.engine.lifecycle.remover.remove(container.id, force=True, volumes=True)
@@ -313,7 +313,7 @@ class ContainerController(Collaborator):
 
     async def observe(self) -> ObservedTask:
         """Return the container's id, pid, exit code and host ports, if it exists."""
-        container = self._find()
+        container = self._find_container()
         if container is None:
             return ObservedTask()
         state = container.state
@@ -324,7 +324,7 @@ class ContainerController(Collaborator):
 
     def _list_host_ports(self, container: Container) -> list[PortConfig]:
         """Return the task's host-mode ports with their allocated numbers."""
-        given = {
+        host_ports = {
             (port.proto, port.container_port): port.host_port
             for port in container.ports
             if port.host_port
@@ -334,16 +334,16 @@ class ContainerController(Collaborator):
                 Name=port.Name,
                 Protocol=port.Protocol or "tcp",
                 TargetPort=port.TargetPort,
-                PublishedPort=given[port.Protocol or "tcp", port.TargetPort],
+                PublishedPort=host_ports[port.Protocol or "tcp", port.TargetPort],
                 PublishMode="host",
             )
             for port in container_spec.list_host_ports(self.task)
-            if (port.Protocol or "tcp", port.TargetPort) in given
+            if (port.Protocol or "tcp", port.TargetPort) in host_ports
         ]
 
     # --- the container ----------------------------------------------------------------------------
 
-    def _find(self) -> Container | None:
+    def _find_container(self) -> Container | None:
         """Return the task's container. Raises InvalidArgument if another one has its name."""
         container = self.engine.containers.find(self.task.name)
         if container is None or container.name != self.task.name:
@@ -352,9 +352,9 @@ class ContainerController(Collaborator):
             raise InvalidArgument(f"the container name {self.task.name} is taken")
         return container
 
-    def _get(self) -> Container:
+    def _get_container(self) -> Container:
         """Return the task's container, or raise NoSuchContainer."""
-        container = self._find()
+        container = self._find_container()
         if container is None:
             raise NoSuchContainer(self.task.name)
         return container

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.daemon.tasks.controller import TaskEngine
-from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep
+from sampan.daemon.tasks.executor import EngineExecutor, describe_engine, sweep_tasks
 from sampan.daemon.tasks.overlay_feed import OverlayFeed
 from sampan.engine.causes import SWARM, caused_by
 from sampan.engine.events import EventLog
@@ -55,28 +55,28 @@ from sampan.wire.swarm import NodeSpec
 log = logging.getLogger(__name__)
 
 
-class _Managing(Struct, frozen=True):
+class _ManagerServices(Struct, frozen=True):
     dispatcher: NodeDispatcher
     broker: LogBroker
     logs: TaskLogs
     view: ReplicaView
 
 
-class SwarmWork:
-    """Builds this daemon's components for each swarm role. `folder` is the agent's directory.
+class SwarmRoles:
+    """Builds this daemon's components for each swarm role. `directory` is the agent's directory.
 
     `system` provides the engine's description.
     """
 
     def __init__(
-        self, engine: TaskEngine, folder: Path, external: ExternalEtcd | None, system: SystemInfo
+        self, engine: TaskEngine, directory: Path, external: ExternalEtcd | None, system: SystemInfo
     ) -> None:
         self._system = system
         self._engine = engine
-        self._folder = folder
+        self._directory = directory
         self._feed = OverlayFeed(engine.network)
         self._clock = SystemClock()
-        self._managing: _Managing | None = None
+        self._manager_services: _ManagerServices | None = None
         self.duties = Duties(
             manager=self._make_manager,
             leader=self._make_leader,
@@ -91,26 +91,28 @@ class SwarmWork:
         tasks: Sequence[Task],
         options: TaskLogOptions,
         *,
-        later: Callable[[Task], bool] | None = None,
+        select_new: Callable[[Task], bool] | None = None,
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Stream the logs of tasks on any node. Raises Unavailable unless this is a manager."""
-        if self._managing is None:
+        if self._manager_services is None:
             raise Unavailable("this manager isn't ready")
-        return self._managing.logs.read(tasks, options, later=later or (lambda _: False))
+        return self._manager_services.logs.read(
+            tasks, options, later=select_new or (lambda _: False)
+        )
 
     def find_view(self) -> ReplicaView | None:
         """Return the recorder's view of the swarm, if this is a manager."""
-        return self._managing.view if self._managing else None
+        return self._manager_services.view if self._manager_services else None
 
     async def _leave(self) -> None:
         """Remove the swarm's containers, networks and files. The agent must have stopped."""
-        await sweep(self._engine, frozenset())
+        await sweep_tasks(self._engine, frozenset())
         await self._disconnect_containers()
         self._engine.network.attacher = None
         self._engine.shared.managers = None
         await self._engine.moving.leave()
         await self._feed.leave()
-        await self._engine.workers.run(partial(shutil.rmtree, self._folder, ignore_errors=True))
+        await self._engine.workers.run(partial(shutil.rmtree, self._directory, ignore_errors=True))
         await self._engine.workers.run(self._engine.files.close)
 
     async def _disconnect_containers(self) -> None:
@@ -145,25 +147,25 @@ class SwarmWork:
             *AttachmentTasks(store).routes(),
             *ImageSources(store).routes(),
             *VolumePlaces(store).routes(),
-            self._engine.shared.route_archives(store),
+            self._engine.shared.make_archive_route(store),
         ]
-        managing = _Managing(dispatcher, broker, logs, ReplicaView(store, alerts))
+        services = _ManagerServices(dispatcher, broker, logs, ReplicaView(store, alerts))
         components = [
-            Routine("dispatcher", partial(self._dispatch, managing)),
+            Routine("dispatcher", partial(self._run_dispatcher, services)),
             Routine("events", partial(_publish_events, store, self._engine.events)),
             Routine("failed updates", partial(note_failed_updates, store, self._engine.events)),
         ]
         return ManagerSide(routes, components)
 
-    async def _dispatch(self, managing: _Managing) -> None:
+    async def _run_dispatcher(self, services: _ManagerServices) -> None:
         """Run the dispatcher as the current one, and close its sessions when it stops."""
-        self._managing = managing
+        self._manager_services = services
         try:
-            await managing.dispatcher.run()
+            await services.dispatcher.run()
         finally:
-            if self._managing is managing:
-                self._managing = None
-            await run_shielded(managing.dispatcher.close, what="sessions of nodes")
+            if self._manager_services is services:
+                self._manager_services = None
+            await run_shielded(services.dispatcher.close, what="sessions of nodes")
 
     def _make_leader(self, context: ManagerContext) -> Sequence[SwarmComponent]:
         """Build the components that only the leader runs: liveness and orchestration."""
@@ -171,7 +173,7 @@ class SwarmWork:
         def list_claimants() -> list[Claimant]:
             return [
                 *_list_other_managers(context),
-                *([self._managing.dispatcher] if self._managing else []),
+                *([self._manager_services.dispatcher] if self._manager_services else []),
             ]
 
         liveness = Liveness(context.store, self._clock, list_claimants)
@@ -183,23 +185,23 @@ class SwarmWork:
         Also connects the engine's networking, image sharing and moving volumes to the managers.
         """
         network = self._engine.network
-        caller = self._engine.shared.managers = self._engine.moving.member = context.caller
-        attaching = network.attacher = SwarmNetworkAttacher(partial(caller.ask, ATTACH), network)
+        caller = self._engine.shared.managers = self._engine.moving.managers = context.caller
+        attacher = network.attacher = SwarmNetworkAttacher(partial(caller.ask, ATTACH), network)
         description = describe_engine(self._system.info())
         node = Node(id=context.node_id, spec=NodeSpec(), description=description)
-        executor = EngineExecutor(self._engine, self._system, self._feed, node, attaching)
+        executor = EngineExecutor(self._engine, self._system, self._feed, node, attacher)
         records = TaskRecords(context.folder / "tasks", self._engine.workers)
 
-        def find_own_link() -> ManagerLink | None:
-            managing = self._managing
-            if managing is None:
+        def find_local_link() -> ManagerLink | None:
+            services = self._manager_services
+            if services is None:
                 return None
-            return LocalLink(managing.dispatcher, managing.broker, context.node_id, context.address)
+            return LocalLink(services.dispatcher, services.broker, context.node_id, context.address)
 
         agent = Agent(
             executor=executor,
             worker=Worker(executor, records, self._clock),
-            managers=PeerManagers(caller.client, caller.managers, find_own_link),
+            managers=PeerManagers(caller.client, caller.managers, find_local_link),
             clock=self._clock,
             data_path_addr=context.data_path_addr,
             exchange_addr=context.exchange_addr,
@@ -212,8 +214,8 @@ class SwarmWork:
         moving = self._engine.moving
         try:
             async with TaskGroup() as group:
-                for work in (self._feed.run, network.watch_nodes, network.catch_up, moving.run):
-                    group.create_task(work())
+                for routine in (self._feed.run, network.watch_nodes, network.catch_up, moving.run):
+                    group.create_task(routine())
                 with caused_by(SWARM):
                     await agent.run()
         finally:
@@ -245,10 +247,10 @@ async def _publish_events(store: Store, events: EventLog) -> None:
     with store.watch() as commits:
         async for commit in commits:
             for client_event in filter(None, map(make_client_event, commit.events)):
-                what = (
+                event_args = (
                     client_event.type,
                     client_event.action,
                     client_event.actor_id,
                     client_event.attributes,
                 )
-                events.publish(*what, scope="swarm", time_ns=client_event.time_ns)
+                events.publish(*event_args, scope="swarm", time_ns=client_event.time_ns)

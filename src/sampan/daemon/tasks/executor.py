@@ -27,7 +27,7 @@ from sampan.wire.system import Info
 
 log = logging.getLogger(__name__)
 
-STARTED_LOOK_S = 0.2
+START_POLL_INTERVAL_S = 0.2
 
 
 class EngineExecutor(Collaborator):
@@ -37,7 +37,7 @@ class EngineExecutor(Collaborator):
     system: SystemInfo
     feed: OverlayFeed
     node: Node  # a placeholder until a manager sends the stored record
-    attaching: SwarmNetworkAttacher
+    attacher: SwarmNetworkAttacher
 
     async def describe(self) -> NodeDescription:
         """Describe this node to the managers, with its network encryption key."""
@@ -48,20 +48,20 @@ class EngineExecutor(Collaborator):
         """Remember this node's record as the managers last sent it."""
         self.node = node
 
-    async def networks(self, networks: NodeNetworks) -> None:
+    async def apply_networks(self, networks: NodeNetworks) -> None:
         """Apply the swarm's network state to this engine's networking."""
         await self.feed.apply(networks)
 
-    def controller(self, task: Task, dependencies: Dependencies) -> TaskController:
+    def create_controller(self, task: Task, dependencies: Dependencies) -> TaskController:
         if task.spec.NetworkAttachmentSpec is not None:
-            return self.attaching.controller(task)
+            return self.attacher.make_controller(task)
         return ContainerController(self.engine, task, lambda: self.node, dependencies)
 
-    async def sweep(self, keep: frozenset[str]) -> None:
+    async def remove_orphans(self, keep: frozenset[str]) -> None:
         """Remove what is left of the tasks whose ids aren't in `keep`."""
-        await sweep(self.engine, keep)
+        await sweep_tasks(self.engine, keep)
 
-    async def logs(
+    async def stream_logs(
         self, task: Task, options: TaskLogOptions
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Yield log batches; with `follow`, wait for the start first. Raises NoSuchContainer."""
@@ -69,9 +69,9 @@ class EngineExecutor(Collaborator):
         if container is None:
             raise NoSuchContainer(task.name)
         while options.follow and not container.state.started_ns:
-            await asyncio.sleep(STARTED_LOOK_S)
+            await asyncio.sleep(START_POLL_INTERVAL_S)
             container = self.engine.containers.get(task.name)
-        asked = EngineLogOptions(
+        selection = EngineLogOptions(
             stdout=options.stdout,
             stderr=options.stderr,
             follow=options.follow,
@@ -79,7 +79,7 @@ class EngineExecutor(Collaborator):
             since_ns=options.since_ns,
             until_ns=options.until_ns,
         )
-        async with aclosing(self.engine.lifecycle.logs.records(container, asked)) as batches:
+        async with aclosing(self.engine.lifecycle.logs.records(container, selection)) as batches:
             async for batch in batches:
                 yield [
                     TaskLogLine(
@@ -93,20 +93,20 @@ class EngineExecutor(Collaborator):
                 ]
 
 
-async def sweep(engine: TaskEngine, keep: frozenset[str]) -> None:
+async def sweep_tasks(engine: TaskEngine, keep: frozenset[str]) -> None:
     """Remove the containers and files of all tasks but those to keep.
 
     Anonymous volumes are removed too. A failed container removal is only logged.
     """
     for container in engine.containers.list():
-        owner = get_task_id(container)
-        if not owner or owner in keep:
+        task_id = get_task_id(container)
+        if not task_id or task_id in keep:
             continue
-        log.info(fields("task.leftover", container=container.id, task=owner))
+        log.info(fields("task.leftover", container=container.id, task=task_id))
         try:
             await engine.lifecycle.remover.remove(container.id, force=True, volumes=True)
         except SampanError as error:
-            log.warning(fields("task.leftover_stays", task=owner, why=error.message))
+            log.warning(fields("task.leftover_stays", task=task_id, why=error.message))
     await engine.workers.run(engine.files.sweep, keep)
 
 

@@ -26,9 +26,9 @@ def list_stale(pid: int, payloads: Sequence[Payload]) -> list[int]:
         # Not /proc/PID/root: the process may have called chroot.
         act_in_mounts_of(pid, lambda: roots.append(os.open("/", os.O_PATH | os.O_CLOEXEC)))
         return [
-            number
+            index
             for root in roots
-            for number, payload in enumerate(payloads)
+            for index, payload in enumerate(payloads)
             if not _has_content(root, payload)
         ]
     finally:
@@ -52,10 +52,10 @@ def replace_files(pid: int, files: Sequence[PlacedFile]) -> None:
 
     def mount() -> None:
         for tree, file in zip(trees, files, strict=True):
-            _mount_instead(tree, Path(file.target))
+            _replace_mount(tree, Path(file.target))
 
     try:
-        trees += (_clone(file.host_path) for file in files)
+        trees += (_clone_mount(file.host_path) for file in files)
         act_in_mounts_of(pid, mount)
     except OSError as error:
         raise SystemFailed(error) from error
@@ -64,7 +64,7 @@ def replace_files(pid: int, files: Sequence[PlacedFile]) -> None:
             os.close(tree)
 
 
-def _clone(path: str) -> int:
+def _clone_mount(path: str) -> int:
     """Return a descriptor of a detached, read-only bind mount of the file."""
     flags = libc.OPEN_TREE_CLONE | libc.OPEN_TREE_CLOEXEC
     tree = libc.open_tree(libc.AT_FDCWD, path, flags)
@@ -82,7 +82,7 @@ def _clone(path: str) -> int:
     return tree
 
 
-def _mount_instead(tree: int, target: Path) -> None:
+def _replace_mount(tree: int, target: Path) -> None:
     """Replace the mount at `target` with the detached mount `tree`, or else cover it."""
     flags = libc.MOVE_MOUNT_F_EMPTY_PATH
     try:

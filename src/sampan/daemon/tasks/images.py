@@ -56,14 +56,14 @@ from sampan.swarm.store.interface import Store
 
 log = logging.getLogger(__name__)
 
-PATIENCE_S = 600.0  # for the node that pulls the image from the registry
-POLL_S = 0.5
-ALLOWED_S = 60.0
-ARCHIVE = "/images/task"
-ARCHIVE_SILENCE_S = 120.0
+PEER_PULL_TIMEOUT_S = 600.0  # for the node that pulls the image from the registry
+POLL_INTERVAL_S = 0.5
+GRANT_TTL_S = 60.0
+ARCHIVE_PATH = "/images/task"
+ARCHIVE_READ_TIMEOUT_S = 120.0
 
 
-class _Shared(Struct, frozen=True):
+class _Grant(Struct, frozen=True):
     """An expiring grant of the blobs that one node may fetch for one task."""
 
     top: Descriptor
@@ -81,17 +81,17 @@ class SharedImages(Collaborator):
     loader: Loader
     workers: Workers
     managers: ManagerCaller | None = None
-    _allowed: dict[tuple[str, str], _Shared] = field(default_factory=dict)
+    _grants: dict[tuple[str, str], _Grant] = field(default_factory=dict)
 
     # --- fetching ---------------------------------------------------------------------------------
 
     async def fetch(self, task: Task, reference: Reference) -> bool:
         """Pull the task's image from other nodes; return whether that worked.
 
-        Waits up to PATIENCE_S for a node that is still pulling the image.
+        Waits up to PEER_PULL_TIMEOUT_S for a node that is still pulling the image.
         """
         loop = asyncio.get_running_loop()
-        give_up_s = loop.time() + PATIENCE_S
+        deadline = loop.time() + PEER_PULL_TIMEOUT_S
         while self.managers is not None:
             client = self.managers.client
             try:
@@ -104,20 +104,20 @@ class SharedImages(Collaborator):
             try:
                 await self._pull(client, task, reference, sources.nodes)
             except SampanError as error:
-                if not sources.soon or loop.time() > give_up_s:
+                if not sources.soon or loop.time() > deadline:
                     log.info(fields("task.image_not_shared", task=task.id, why=error.message))
                     return False
             else:
                 log.info(fields("task.image_shared", task=task.id, nodes=len(sources.nodes)))
                 return True
-            await asyncio.sleep(POLL_S * random.uniform(0.5, 1.5))  # noqa: S311 - no secret
+            await asyncio.sleep(POLL_INTERVAL_S * random.uniform(0.5, 1.5))  # noqa: S311 - no secret
         return False
 
     async def _pull(
         self, client: PeerClient, task: Task, reference: Reference, nodes: Sequence[ImageHolder]
     ) -> None:
         """Pull a task's image from the given nodes instead of its registry."""
-        resolver = ManifestResolver(_Neighbours(client, task.id, nodes))
+        resolver = ManifestResolver(_PeerRegistries(client, task.id, nodes))
         pull = self.puller.pull_reference
         await finish_pull(pull(reference, platform=None, credentials=ANONYMOUS, resolver=resolver))
 
@@ -128,13 +128,13 @@ class SharedImages(Collaborator):
         """
         if (caller := self.managers) is None:
             return ""
-        asked = ImageAsked(task=task.id, by_id=by_id)
+        request = ImageAsked(task=task.id, by_id=by_id)
         failures = []
         for address in caller.managers.list_in_order():
             try:
                 async with (
                     caller.client.download(
-                        address, ARCHIVE, asked, silence_s=ARCHIVE_SILENCE_S
+                        address, ARCHIVE_PATH, request, silence_s=ARCHIVE_READ_TIMEOUT_S
                     ) as chunks,
                     aclosing(self.loader.load(chunks, quiet=True)) as progress,
                 ):
@@ -173,16 +173,16 @@ class SharedImages(Collaborator):
     def routes(self) -> list[PeerRoute]:
         return [PeerRoute("GET", "/images/{task}/{kind}/{name}", MEMBERS, self._serve_content)]
 
-    def route_archives(self, store: Store) -> PeerRoute:
+    def make_archive_route(self, store: Store) -> PeerRoute:
         """Return the route on which a manager sends a node the image of one of its tasks."""
 
         async def send_archive(call: PeerCall) -> web.StreamResponse:
-            asked = await call.body(ImageAsked)
-            task = get_task_on(store.tables, call.node_id, asked.task)
+            request = await call.body(ImageAsked)
+            task = get_task_on(store.tables, call.node_id, request.task)
             check_private(store.tables, task)
             container = get_container_spec(task)
             name = container.Image
-            if asked.by_id:
+            if request.by_id:
                 tagged = await self.find_local(name)
                 # While the tag still names this image, the archive moves the node's tag too.
                 is_tagged = tagged is not None and tagged.id == container.ImageID
@@ -190,57 +190,55 @@ class SharedImages(Collaborator):
             async with aclosing(self.saver.save([name])) as chunks:
                 return await call.answer_stream(chunks)
 
-        return PeerRoute("POST", ARCHIVE, MEMBERS, send_archive)
+        return PeerRoute("POST", ARCHIVE_PATH, MEMBERS, send_archive)
 
     async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
         """Serve a manifest or blob of a task's image to a node that is allowed to have it."""
-        parts = call.request.match_info
-        shared = await self._get_permission(call.node_id, parts["task"])
-        name = shared.top.digest if ":" not in parts["name"] else parse_digest(parts["name"])
-        if name not in shared.digests or not await self.workers.run(self.content.has, name):
+        params = call.request.match_info
+        grant = await self._get_grant(call.node_id, params["task"])
+        name = grant.top.digest if ":" not in params["name"] else parse_digest(params["name"])
+        if name not in grant.digests or not await self.workers.run(self.content.has, name):
             raise NotFound(f"{name} isn't on this node, or isn't part of the task's image")
-        if parts["kind"] != "manifests":
+        if params["kind"] != "manifests":
             return web.FileResponse(self.content.path(name))
         descriptor = await self.workers.run(self.images.tops.descriptor, name)
-        kind = descriptor.mediaType if descriptor is not None else shared.top.mediaType
+        media_type = descriptor.mediaType if descriptor is not None else grant.top.mediaType
         body = await self.workers.run(self.content.read, name)
         return web.Response(
-            body=body, headers={"Content-Type": kind, "Docker-Content-Digest": name}
+            body=body, headers={"Content-Type": media_type, "Docker-Content-Digest": name}
         )
 
-    async def _get_permission(self, node_id: str, task_id: str) -> _Shared:
+    async def _get_grant(self, node_id: str, task_id: str) -> _Grant:
         """Return the blobs that a manager lets the node fetch. Raises Denied, NotFound.
 
-        The grant is cached for ALLOWED_S.
+        The grant is cached for GRANT_TTL_S.
         """
         now_s = asyncio.get_running_loop().time()
-        self._allowed = {
-            key: grant for key, grant in self._allowed.items() if grant.until_s > now_s
-        }
-        permission = self._allowed.get((node_id, task_id))
+        self._grants = {key: grant for key, grant in self._grants.items() if grant.until_s > now_s}
+        permission = self._grants.get((node_id, task_id))
         if permission is not None:
             return permission
         if self.managers is None:
             raise NotFound("this node isn't a member")
         image = await self.managers.ask(ALLOWED, ImageAsked(task=task_id, node=node_id))
-        top, digests = await self.workers.run(self._list_published, image)
-        permission = _Shared(top, digests, now_s + ALLOWED_S)
-        self._allowed[node_id, task_id] = permission
+        root, digests = await self.workers.run(self._list_published, image)
+        permission = _Grant(root, digests, now_s + GRANT_TTL_S)
+        self._grants[node_id, task_id] = permission
         return permission
 
     def _list_published(self, image: str) -> tuple[Descriptor, frozenset[str]]:
         """Return the root descriptor and digests. Raises NotFound for an unpublished image."""
-        top = self.images.resolve_named(image).top
-        descriptor = self.images.tops.descriptor(top) if top is not None else None
-        if top is None or descriptor is None:
+        root = self.images.resolve_named(image).top
+        descriptor = self.images.tops.descriptor(root) if root is not None else None
+        if root is None or descriptor is None:
             raise NotFound(f"{image} was never published")
-        return descriptor, frozenset(self.images.tops.walk([top]))
+        return descriptor, frozenset(self.images.tops.walk([root]))
 
 
 def parse_tagged(image: str) -> Reference:
     """Parse an image name, adding the tag `latest` if it has neither a tag nor a digest."""
-    named = parse_reference(image)
-    return named if named.digest or named.tag else named.with_tag("latest")
+    reference = parse_reference(image)
+    return reference if reference.digest or reference.tag else reference.with_tag("latest")
 
 
 async def finish_pull(pull: AsyncGenerator[object, None]) -> None:
@@ -250,43 +248,43 @@ async def finish_pull(pull: AsyncGenerator[object, None]) -> None:
             continue
 
 
-class _Neighbours(Struct, frozen=True):
+class _PeerRegistries(Struct, frozen=True):
     """The nodes to ask for an image, in the form of a resolver's registries."""
 
     client: PeerClient
     task_id: str
     nodes: Sequence[ImageHolder]
 
-    async def repositories(
+    async def iter_repositories(
         self,
         reference: Reference,
         credentials: Credentials,
         *,
         actions: str,
-        without: Collection[str] = (),
+        skip_mirrors: Collection[str] = (),
     ) -> AsyncIterator[Repository]:
-        """Yield each node as a repository, except those whose URL is in `without`."""
+        """Yield each node as a repository, except those whose URL is in `skip_mirrors`."""
         for node in self.nodes:
-            neighbour = _Neighbour(self, node, reference.path)
-            if neighbour.endpoint.base not in without:
-                yield neighbour
+            repository = _PeerRepository(self, node, reference.path)
+            if repository.endpoint.base not in skip_mirrors:
+                yield repository
 
 
-class _Neighbour(Repository):
+class _PeerRepository(Repository):
     """One task's image on another node."""
 
-    def __init__(self, among: _Neighbours, node: ImageHolder, name: str) -> None:
+    def __init__(self, peers: _PeerRegistries, node: ImageHolder, name: str) -> None:
         self.endpoint = RegistryEndpoint(f"https://{node.addr}", node.addr, mirror=True)
         self.name = name
-        self._client = among.client
-        self._task_id = among.task_id
+        self._client = peers.client
+        self._task_id = peers.task_id
         self._node = node
 
     @property
     def max_attempts(self) -> int:
         return 1
 
-    def url(self, path: str) -> str:
+    def build_url(self, path: str) -> str:
         """Return the node's URL path for a manifest or blob of the task's image."""
         return f"/images/{self._task_id}/{path}"
 
@@ -307,16 +305,16 @@ class _Neighbour(Repository):
             async with self._client.request(
                 self._node.addr,
                 "GET",
-                self.url(path),
+                self.build_url(path),
                 headers=headers,
                 server=self._node.node,
                 silence_s=SILENCE_S,
             ) as response:
                 if response.status not in expect:
-                    why = faults.decode(await response.read()).message
-                    log.debug(fields("task.image_refused", node=self._node.node, why=why))
-                    raise ErrorAnswer(status=response.status, items=(), reason=why)
+                    reason = faults.decode(await response.read()).message
+                    log.debug(fields("task.image_refused", node=self._node.node, why=reason))
+                    raise ErrorAnswer(status=response.status, items=(), reason=reason)
                 yield response
         except PeerUnreachable as error:
-            url = f"{self.endpoint.base}{self.url(path)}"
+            url = f"{self.endpoint.base}{self.build_url(path)}"
             raise Unreachable(method=method, url=url, reason=error.message) from error

@@ -19,22 +19,22 @@ from sampan.swarm.networkstate import NodeNetworks
 
 log = logging.getLogger(__name__)
 
-RETRY_S = 5.0
+RETRY_INTERVAL_S = 5.0
 
 
 class OverlayFeed:
-    def __init__(self, network: NodeNetworking, *, retry_s: float = RETRY_S) -> None:
+    def __init__(self, network: NodeNetworking, *, retry_s: float = RETRY_INTERVAL_S) -> None:
         self._network = network
         self._retry_s = retry_s
-        self._told = NodeNetworks()
+        self._desired = NodeNetworks()
         self._lock = asyncio.Lock()
         self.problems: Sequence[str] = ()
 
     async def apply(self, networks: NodeNetworks) -> None:
         """Apply `networks` to this node. Failures are logged, and retried by `run`."""
         async with self._lock:
-            self._told = networks
-            await self._apply_last(thorough=False)
+            self._desired = networks
+            await self._apply_desired(thorough=False)
 
     async def leave(self) -> None:
         """Remove the swarm's networks; a network with containers is removed after its last one."""
@@ -46,11 +46,11 @@ class OverlayFeed:
             await asyncio.sleep(self._retry_s)
             if self.problems:
                 async with self._lock:
-                    await self._apply_last(thorough=True)
+                    await self._apply_desired(thorough=True)
 
-    async def _apply_last(self, *, thorough: bool) -> None:
+    async def _apply_desired(self, *, thorough: bool) -> None:
         """Apply the latest network state from the swarm, and log each new problem."""
-        problems = await self._network.apply(make_topology(self._told), thorough=thorough)
+        problems = await self._network.apply(make_topology(self._desired), thorough=thorough)
         for problem in problems:
             if problem not in self.problems:
                 log.warning(fields("overlay.problem", reason=problem))

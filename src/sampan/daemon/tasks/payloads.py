@@ -31,8 +31,8 @@ from sampan.swarm.model import Config, Secret, Task
 from sampan.wire.services import FileTarget
 
 DEFAULT_MODE = 0o444
-SECRETS = "/run/secrets"
-SIGNALS = "signals"
+SECRETS_DIR = "/run/secrets"
+SIGNALS_FILE = "signals"
 
 
 class PayloadMissing(NotYet):
@@ -60,7 +60,7 @@ def render_payloads(task: Task, dependencies: Dependencies, expander: Expander) 
 
     Raises PayloadMissing, TemplateNotExpanded or InvalidArgument.
     """
-    return _PayloadRenderer(task, dependencies, expander).all()
+    return _PayloadRenderer(task, dependencies, expander).render_all()
 
 
 class _PayloadRenderer:
@@ -84,16 +84,16 @@ class _PayloadRenderer:
             ],
         }
 
-    def all(self) -> list[Payload]:
+    def render_all(self) -> list[Payload]:
         return [self._render(kind, *file) for kind, files in self._files.items() for file in files]
 
     def _render(self, kind: str, file: FileTarget, identifier: str, name: str) -> Payload:
         item = self._get(kind, identifier, name)
         return Payload(
-            target=posixpath.join(SECRETS if kind == "secret" else "/", file.Name),
+            target=posixpath.join(SECRETS_DIR if kind == "secret" else "/", file.Name),
             content=self._render_content(item, kind),
-            uid=_parse_number(file.UID, f"{kind} uid"),
-            gid=_parse_number(file.GID, f"{kind} gid"),
+            uid=_parse_id(file.UID, f"{kind} uid"),
+            gid=_parse_id(file.GID, f"{kind} gid"),
             mode=file.Mode & 0o7777 if file.Mode else DEFAULT_MODE,
             signal=item.signal,
         )
@@ -112,8 +112,8 @@ class _PayloadRenderer:
             data.decode("utf-8", "surrogateescape"),
             kind,
             env=env,
-            secret=partial(self._read_at, "secret"),
-            config=partial(self._read_at, "config"),
+            secret=partial(self._read_by_target, "secret"),
+            config=partial(self._read_by_target, "config"),
         )
         return text.encode("utf-8", "surrogateescape")
 
@@ -123,7 +123,7 @@ class _PayloadRenderer:
             raise PayloadMissing(kind, name)
         return file
 
-    def _read_at(self, kind: str, target: str) -> str | None:
+    def _read_by_target(self, kind: str, target: str) -> str | None:
         """Return the text of the task's secret or config with this target file name, or None."""
         for file, identifier, name in self._files[kind]:
             if file.Name == target:
@@ -145,23 +145,24 @@ class PayloadFiles:
         if not payloads:
             return []
         self._ensure_mounted()
-        folder = self._root / task_id
-        folder.mkdir(exist_ok=True)
+        directory = self._root / task_id
+        directory.mkdir(exist_ok=True)
         return [
             PlacedFile(
-                host_path=_write(folder / str(number), payload, self._ids), target=payload.target
+                host_path=_write_payload(directory / str(index), payload, self._ids),
+                target=payload.target,
             )
-            for number, payload in enumerate(payloads)
+            for index, payload in enumerate(payloads)
         ]
 
     def save_signals(self, task_id: str, signals: Iterable[str]) -> None:
         """Record the signals that the container has yet to get, in case the daemon is killed."""
-        (self._root / task_id / SIGNALS).write_text("\n".join(signals))
+        (self._root / task_id / SIGNALS_FILE).write_text("\n".join(signals))
 
     def load_signals(self, task_id: str) -> list[str]:
         """Return the names of the signals still due to a task after its files changed."""
         try:
-            return (self._root / task_id / SIGNALS).read_text().split()
+            return (self._root / task_id / SIGNALS_FILE).read_text().split()
         except FileNotFoundError:
             return []
 
@@ -172,9 +173,9 @@ class PayloadFiles:
     def sweep(self, keep: frozenset[str]) -> None:
         """Remove the files of all tasks except `keep`."""
         if self._is_mounted():
-            for folder in self._root.iterdir():
-                if folder.name not in keep:
-                    shutil.rmtree(folder, ignore_errors=True)
+            for directory in self._root.iterdir():
+                if directory.name not in keep:
+                    shutil.rmtree(directory, ignore_errors=True)
 
     def close(self) -> None:
         """Unmount the tmpfs. Running containers keep their files; others get new files at start."""
@@ -194,7 +195,7 @@ class PayloadFiles:
         mount_one(KernelMount("tmpfs", "tmpfs", options), self._root)
 
 
-def _write(path: Path, payload: Payload, ids: IdMap | None) -> str:
+def _write_payload(path: Path, payload: Payload, ids: IdMap | None) -> str:
     """Write a secret's or config's file with its owner and mode; return the path."""
     path.unlink(missing_ok=True)
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o400)
@@ -206,12 +207,12 @@ def _write(path: Path, payload: Payload, ids: IdMap | None) -> str:
     return str(path)
 
 
-def _parse_number(text: str, what: str) -> int:
+def _parse_id(text: str, description: str) -> int:
     """Parse a uid or gid, "" giving 0; `description` names it in the error."""
     try:
         return int(text or 0)
     except ValueError as error:
-        raise InvalidArgument(f"{what} {text!r} isn't a number") from error
+        raise InvalidArgument(f"{description} {text!r} isn't a number") from error
 
 
 def _decode_base64(data: str) -> bytes:

@@ -47,14 +47,15 @@ from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
 
-CONTENT = "/volumes/content"
-OFFER = "/volumes/offer"
-LOOK_S = 10.0
-SILENCE_S = 120.0  # the peer may have to write a large file to disk before reading it
-SINCE, WHOLE = b"+", b"0"  # first response byte: changes since the caller's base, or a full copy
+CONTENT_PATH = "/volumes/content"
+OFFER_PATH = "/volumes/offer"
+CLEANUP_INTERVAL_S = 10.0
+READ_TIMEOUT_S = 120.0  # the peer may have to write a large file to disk before reading it
+# First response byte: changes since the caller's base, or a full copy.
+INCREMENTAL, FULL = b"+", b"0"
 
 
-class ContentAsked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class VolumeContentRequest(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A request for a volume's content. `base` marks the copy that the caller has already; with
     `last`, no running container may write to the volume.
     """
@@ -66,11 +67,11 @@ class ContentAsked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     last: bool = False
 
 
-class Offered(msgspec.Struct, frozen=True, kw_only=True):
+class VolumeOffer(msgspec.Struct, frozen=True, kw_only=True):
     volume: str
 
 
-class NotOurVolume(InvalidArgument):
+class VolumeNameConflict(InvalidArgument):
     def __init__(self, name: str) -> None:
         super().__init__(
             f"this node already has a volume {name} with different content: remove it, or rename "
@@ -86,7 +87,7 @@ class MovingVolumes(Collaborator):
     users: DataUsers
     events: EventLog
     workers: Workers
-    member: ManagerCaller | None = None
+    managers: ManagerCaller | None = None
     _busy: set[str] = field(default_factory=set)  # volumes with an operation in progress
     _offers: set[tuple[str, str]] = field(default_factory=set)  # volume, node that may ask for it
 
@@ -95,98 +96,117 @@ class MovingVolumes(Collaborator):
     async def fetch(self, task: Task) -> None:
         """Copy the task's volumes here while its predecessor still runs; report each copy.
 
-        Raises NotYet, NotOurVolume or OSError.
+        Raises NotYet, VolumeNameConflict or OSError.
         """
         for name in map_moving_volumes(task):
-            with self._lock(name) as member:
-                place = await self._locate(member, name, task)
-                if not place.source:
+            with self._lock(name) as managers:
+                location = await self._locate(managers, name, task)
+                if not location.source:
                     continue  # the task starts with the local content
-                await self._check_ours(name)
+                await self._check_no_name_conflict(name)
                 mark = await self._receive(
-                    member, place, ContentAsked(volume=name, task=task.id, mark="")
+                    managers, location, VolumeContentRequest(volume=name, task=task.id, mark="")
                 )
                 if mark:
-                    asked = VolumeQuestion(volume=name, task=task.id, mark=mark, node=place.source)
-                    await member.ask(volume_places.COPIED, asked)
+                    request = VolumeQuestion(
+                        volume=name, task=task.id, mark=mark, node=location.source
+                    )
+                    await managers.ask(volume_places.COPIED, request)
 
     async def take_over(self, task: Task) -> None:
         """Fetch the last changes of the task's volumes and claim them. Raises NotYet, OSError."""
         for name in map_moving_volumes(task):
-            with self._lock(name) as member:
-                place = await self._locate(member, name, task)
-                mark = place.mark
-                await self._check_alone(name, task)
-                if place.source:
-                    asked = ContentAsked(volume=name, task=task.id, mark="", last=True)
-                    mark = await self._receive(member, place, asked)
-                await self._claim(member, name, task, place, mark)
+            with self._lock(name) as managers:
+                location = await self._locate(managers, name, task)
+                mark = location.mark
+                await self._check_no_other_task(name, task)
+                if location.source:
+                    request = VolumeContentRequest(volume=name, task=task.id, mark="", last=True)
+                    mark = await self._receive(managers, location, request)
+                await self._claim(managers, name, task, location, mark)
 
-    async def _locate(self, member: ManagerCaller, name: str, task: Task) -> VolumePlace:
+    async def _locate(self, managers: ManagerCaller, name: str, task: Task) -> VolumePlace:
         """Ask the managers where a task's volume is; raise NotYet if it must wait."""
-        place = await member.ask(volume_places.PLACE, VolumeQuestion(volume=name, task=task.id))
-        if place.why:
-            raise NotYet(place.why)
-        return place
+        location = await managers.ask(
+            volume_places.PLACE, VolumeQuestion(volume=name, task=task.id)
+        )
+        if location.why:
+            raise NotYet(location.why)
+        return location
 
     async def _claim(
-        self, member: ManagerCaller, name: str, task: Task, place: VolumePlace, mark: str
+        self, managers: ManagerCaller, name: str, task: Task, location: VolumePlace, mark: str
     ) -> None:
         """Claim a volume for this node, and install the received copy `mark`.
 
         Deletes a copy with another mark. Raises NotYet on a conflict or if the copy is missing.
         """
         copy = await self.workers.run(self.copies.find, name)
-        is_it = copy is not None and copy.mark == mark
-        if mark and place.mark and not is_it and await self.workers.run(self.copies.is_empty, name):
+        is_matching_copy = copy is not None and copy.mark == mark
+        if (
+            mark
+            and location.mark
+            and not is_matching_copy
+            and await self.workers.run(self.copies.is_empty, name)
+        ):
             raise NotYet(f"the copy of volume {name} that this node had is missing")
-        asked = VolumeQuestion(volume=name, task=task.id, version=place.version, mark=mark)
+        request = VolumeQuestion(volume=name, task=task.id, version=location.version, mark=mark)
         try:
-            await member.ask(volume_places.CLAIM, asked)
+            await managers.ask(volume_places.CLAIM, request)
         except OutOfDate as error:
             raise NotYet(f"volume {name} was claimed by somebody else meanwhile") from error
         except Conflict as error:
             raise NotYet(error.message) from error
         await self.workers.run(self.copies.note, name)
-        if is_it:
+        if is_matching_copy:
             await self.workers.run(self.copies.put_in_place, name)
         elif copy is not None:
             await self.workers.run(self.copies.drop_copy, name)
 
-    async def _receive(self, member: ManagerCaller, place: VolumePlace, asked: ContentAsked) -> str:
+    async def _receive(
+        self, managers: ManagerCaller, location: VolumePlace, request: VolumeContentRequest
+    ) -> str:
         """Receive a copy and return its mark, or "" if the source has no such volume.
 
         Raises NotYet if the source is unreachable or busy.
         """
-        name = asked.volume
+        name = request.volume
         mark = secrets.token_hex(16)
         base = await self.workers.run(self.copies.base, name)
-        wanted = replace(asked, mark=mark, base=base)
-        began_ns = time.monotonic_ns()
+        full_request = replace(request, mark=mark, base=base)
+        start_ns = time.monotonic_ns()
         try:
-            async with member.client.download(
-                place.addr, CONTENT, wanted, server=place.source, silence_s=SILENCE_S
+            async with managers.client.download(
+                location.addr,
+                CONTENT_PATH,
+                full_request,
+                server=location.source,
+                silence_s=READ_TIMEOUT_S,
             ) as chunks:
                 kind, rest = await _split_first_byte(chunks)
 
                 def read(source: BlockingSource) -> None:
-                    self.copies.receive(name, mark, base if kind == SINCE else "", source)
+                    self.copies.receive(name, mark, base if kind == INCREMENTAL else "", source)
 
                 await thread_streams.stream_to_thread(rest, read)
         except NotFound:
             return ""
         except (Unavailable, Conflict) as error:
-            raise NotYet(f"volume {name} on node {place.source_name}: {error.message}") from error
-        took_ms = (time.monotonic_ns() - began_ns) // 1_000_000
-        log.info(fields("volume.received", volume=name, source=place.source_name, took_ms=took_ms))
+            raise NotYet(
+                f"volume {name} on node {location.source_name}: {error.message}"
+            ) from error
+        took_ms = (time.monotonic_ns() - start_ns) // 1_000_000
+        log.info(
+            fields("volume.received", volume=name, source=location.source_name, took_ms=took_ms)
+        )
         return mark
 
     # --- the source node --------------------------------------------------------------------------
 
     def routes(self) -> list[PeerRoute]:
         return [
-            PeerRoute("POST", CONTENT, MEMBERS, self._serve_content),
-            PeerRoute("POST", OFFER, MEMBERS, self._take_offer),
+            PeerRoute("POST", CONTENT_PATH, MEMBERS, self._serve_content),
+            PeerRoute("POST", OFFER_PATH, MEMBERS, self._accept_offer),
         ]
 
     async def _serve_content(self, call: PeerCall) -> web.StreamResponse:
@@ -195,45 +215,45 @@ class MovingVolumes(Collaborator):
         Requires an open offer or a manager's authorization. The final pass raises VolumeBusy while
         a container can write to the volume.
         """
-        asked = await call.body(ContentAsked)
-        member = self._get_member()
-        name = asked.volume
+        request = await call.body(VolumeContentRequest)
+        managers = self._get_managers()
+        name = request.volume
         if (name, call.node_id) not in self._offers:
-            await member.ask(
+            await managers.ask(
                 volume_places.ALLOWED,
-                VolumeQuestion(volume=name, task=asked.task, node=call.node_id),
+                VolumeQuestion(volume=name, task=request.task, node=call.node_id),
             )
-        await self._check_plain(name)
-        if asked.last:
-            await self._check_idle(name)
-        known = await self.workers.run(self.copies.knows_pass, name, call.node_id, asked.base)
-        base = asked.base if known else ""
+        await self._check_no_options(name)
+        if request.last:
+            await self._check_no_writers(name)
+        has_base = await self.workers.run(self.copies.knows_pass, name, call.node_id, request.base)
+        base = request.base if has_base else ""
 
         def write(out: BlockingSink) -> None:
-            sent_bytes = self.copies.send(name, call.node_id, asked.mark, base, out)
+            sent_bytes = self.copies.send(name, call.node_id, request.mark, base, out)
             log.info(fields("volume.sent", volume=name, to=call.node_id, bytes=sent_bytes))
 
         async with aclosing(thread_streams.stream_from_thread(write)) as chunks:
-            return await call.answer_stream(chunks, first=SINCE if known else WHOLE)
+            return await call.answer_stream(chunks, first=INCREMENTAL if has_base else FULL)
 
-    async def _check_plain(self, name: str) -> None:
+    async def _check_no_options(self, name: str) -> None:
         """Raise InvalidArgument if the volume has driver options, or NoSuchVolume."""
         if (await self.workers.run(self.volumes.get, name)).options:
             raise InvalidArgument(f"volume {name} has options: only plain volumes can be sent")
 
-    async def _check_idle(self, name: str) -> None:
+    async def _check_no_writers(self, name: str) -> None:
         """Raise VolumeBusy while a running container can write to the volume."""
         for container in await self._list_writers(name):
             raise VolumeBusy(name, f"container {container.name}")
 
     async def _list_writers(self, name: str) -> list[Container]:
         """Return the containers that can write to the volume and mount it by name."""
-        place = await self.users.locate(volume=name)
-        writers = await self.users.list_users([place] if place else [])
+        location = await self.users.locate(volume=name)
+        writers = await self.users.list_users([location] if location else [])
         # A monitoring container that mounts the host's root must not block every volume move.
-        return [writer for writer in writers if any(point.name == name for point in writer.mounts)]
+        return [writer for writer in writers if any(mount.name == name for mount in writer.mounts)]
 
-    async def _check_alone(self, name: str, task: Task) -> None:
+    async def _check_no_other_task(self, name: str, task: Task) -> None:
         """Raise NotYet while another task can write to the volume; ignore other containers."""
         for container in await self._list_writers(name):
             if container.own_labels.get(f"{LABEL}.task.id", "") not in {"", task.id}:
@@ -247,116 +267,118 @@ class MovingVolumes(Collaborator):
         Raises NoSuchVolume, Conflict if the same transfer is running, NodeUnreachable, or an error
         from a manager or the target.
         """
-        member = self._get_member()
-        await self._check_plain(name)
-        target = await member.ask(volume_places.TARGET, VolumeQuestion(volume=name, node=node))
+        managers = self._get_managers()
+        await self._check_no_options(name)
+        target = await managers.ask(volume_places.TARGET, VolumeQuestion(volume=name, node=node))
         offer = (name, target.node)
         if offer in self._offers:
             raise Conflict(f"volume {name} is already being sent to node {target.name}")
         self._offers.add(offer)
         try:
-            async with member.client.download(
-                target.addr, OFFER, Offered(volume=name), server=target.node
+            async with managers.client.download(
+                target.addr, OFFER_PATH, VolumeOffer(volume=name), server=target.node
             ) as chunks:
-                answer = b"".join([chunk async for chunk in chunks])
+                response = b"".join([chunk async for chunk in chunks])
         finally:
             self._offers.discard(offer)
-        if answer.strip() != b"null":
+        if response.strip() != b"null":
             raise NodeUnreachable(target.addr, "the transfer was interrupted")
         return target.name
 
-    async def _take_offer(self, call: PeerCall) -> web.StreamResponse:
+    async def _accept_offer(self, call: PeerCall) -> web.StreamResponse:
         """Fetch a volume that another node offers, install it, and notify the managers.
 
         Writers are checked again after the transfer, because a container may have started.
         """
-        name = (await call.body(Offered)).volume
-        with self._lock(name) as member:
-            source = await member.ask(
+        name = (await call.body(VolumeOffer)).volume
+        with self._lock(name) as managers:
+            source = await managers.ask(
                 volume_places.OFFERED, VolumeQuestion(volume=name, node=call.node_id)
             )
-            await self._check_ours(name)
-            await self._check_idle(name)
-            place = VolumePlace(source=source.node, source_name=source.name, addr=source.addr)
-            mark = await self._receive(member, place, ContentAsked(volume=name, mark=""))
+            await self._check_no_name_conflict(name)
+            await self._check_no_writers(name)
+            location = VolumePlace(source=source.node, source_name=source.name, addr=source.addr)
+            mark = await self._receive(
+                managers, location, VolumeContentRequest(volume=name, mark="")
+            )
             if not mark:
                 raise NoSuchVolume(name)
-            await self._check_idle(name)
+            await self._check_no_writers(name)
             await self.workers.run(self.copies.put_in_place, name)
-            await member.ask(
+            await managers.ask(
                 volume_places.COPIED, VolumeQuestion(volume=name, mark=mark, node=call.node_id)
             )
         return call.answer()
 
-    async def _check_ours(self, name: str) -> None:
-        """Raise NotOurVolume if an unrelated volume with content has the name here."""
+    async def _check_no_name_conflict(self, name: str) -> None:
+        """Raise VolumeNameConflict if an unrelated volume with content has the name here."""
         run = self.workers.run
         if not await run(self.copies.knows, name) and not await run(self.copies.is_empty, name):
-            raise NotOurVolume(name)
+            raise VolumeNameConflict(name)
 
     # --- cleanup ----------------------------------------------------------------------------------
 
     async def run(self) -> None:
         """Call `clean_up` periodically, until cancelled."""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CLEANUP_INTERVAL_S)
             with suppress(Unavailable):
-                await self.tidy()
+                await self.clean_up()
 
-    async def tidy(self) -> None:
+    async def clean_up(self) -> None:
         """Remove or rename the volumes whose content has moved to another node; log failures."""
         names = await self.workers.run(self.copies.names)
-        if not names or self.member is None:
+        if not names or self.managers is None:
             return
-        for name, what in (await self.member.ask(volume_places.OUTDATED, names)).items():
+        for name, action in (await self.managers.ask(volume_places.OUTDATED, names)).items():
             try:
                 with self._lock(name):
-                    await self._check_idle(name)
-                    await self.workers.run(self._discard, name, what)
+                    await self._check_no_writers(name)
+                    await self.workers.run(self._discard, name, action)
             except (SampanError, OSError) as error:
                 log.info(fields("volume.stays", volume=name, why=error))
 
-    def _discard(self, name: str, what: str) -> None:
+    def _discard(self, name: str, action: str) -> None:
         """Remove a volume that has moved away, or rename it, according to `action`.
 
         A volume with user snapshots is always renamed, because snapshots are not transferred.
         """
         if (volume := self.volumes.find(name)) is not None:
             snapshots = VolumeSnapshots(volume).list_all()
-            if what == REMOVE and not any(snapshot.is_users for snapshot in snapshots):
+            if action == REMOVE and not any(snapshot.is_users for snapshot in snapshots):
                 self.volumes.remove(name)
             else:
-                aside = f"{name}.left-{gotime.now_ns() // 1_000_000_000}"
-                self.volumes.rename(name, aside)
-                log.warning(fields("volume.set_aside", volume=name, now=aside))
+                new_name = f"{name}.left-{gotime.now_ns() // 1_000_000_000}"
+                self.volumes.rename(name, new_name)
+                log.warning(fields("volume.set_aside", volume=name, now=new_name))
         self.copies.forget(name)
         log.info(fields("volume.left", volume=name))
 
     async def leave(self) -> None:
         """Forget the swarm's copies and marks; the volumes remain as local volumes."""
-        self.member = None
+        self.managers = None
         for name in await self.workers.run(self.copies.names):
             await self.workers.run(self.copies.forget, name)
 
     # --- private ----------------------------------------------------------------------------------
 
-    def _get_member(self) -> ManagerCaller:
+    def _get_managers(self) -> ManagerCaller:
         """Return the client for calling the managers; raise Conflict outside a swarm."""
-        if self.member is None:
+        if self.managers is None:
             raise Conflict(
                 "This node is not part of a swarm: volumes can only be sent between swarm nodes"
             )
-        return self.member
+        return self.managers
 
     @contextmanager
     def _lock(self, name: str) -> Iterator[ManagerCaller]:
         """Lock the volume and yield the manager client. Raises NotYet if it is already locked."""
-        member = self._get_member()
+        managers = self._get_managers()
         if name in self._busy:
             raise NotYet(f"volume {name} is being transferred")
         self._busy.add(name)
         try:
-            yield member
+            yield managers
         finally:
             self._busy.discard(name)
 

@@ -33,8 +33,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_SAVED = ("update-history", "update-hook")  # kinds of documents
-_CHANGES = frozenset({"create", "start", "rename", "unpause", "destroy"})
+_BACKED_UP_KINDS = ("update-history", "update-hook")  # kinds of documents
+_LIFECYCLE_ACTIONS = frozenset({"create", "start", "rename", "unpause", "destroy"})
 
 
 class UpdateWiring:
@@ -52,16 +52,16 @@ class UpdateWiring:
         self._images = images
         self._registries = registries
         self._deploys = deploys
-        self._hooks = core.storage.documents("update-hook")
+        self._hook_documents = core.storage.documents("update-hook")
         self._reconnector: Reconnector | None = None
         self._updater: ImageUpdater | None = None
 
     async def start(self) -> None:
         """Register the containers, subscribe to events, and start the webhook if configured."""
         for container in self._core.containers.list_all():
-            self._load_parts(container)
+            self._register_container(container)
         events = self._core.events
-        events.observers.append(self._observe)
+        events.observers.append(self._handle_event)
         events.watches.append(
             ProblemWatch("automatic updates", self._list_failing, "no longer failed")
         )
@@ -80,18 +80,20 @@ class UpdateWiring:
     async def export(self) -> UpdateDocuments:
         """Return the stored update history and webhook documents, by kind and key."""
         exported: dict[str, dict[str, str]] = {}
-        for kind in _SAVED:
+        for kind in _BACKED_UP_KINDS:
             if rows := await self._core.workers.run(self._core.storage.documents(kind).all):
                 exported[kind] = {key: body.decode() for key, body in rows}
         return exported
 
     async def restore(self, documents: UpdateDocuments) -> None:
         """Import the documents that are missing here, reload the history and start any webhook."""
-        present = await self.export()
-        for kind in _SAVED:
+        existing = await self.export()
+        for kind in _BACKED_UP_KINDS:
             rows = documents.get(kind, {}).items()
-            new = {key: body.encode() for key, body in rows if key not in present.get(kind, ())}
-            await self._core.workers.run(self._core.storage.documents(kind).put_many, new)
+            missing = {
+                key: body.encode() for key, body in rows if key not in existing.get(kind, ())
+            }
+            await self._core.workers.run(self._core.storage.documents(kind).put_many, missing)
         if self._updater:
             await self._updater.checker.load()
         await self._serve_hook()
@@ -99,24 +101,24 @@ class UpdateWiring:
     async def _serve_hook(self) -> None:
         """Start the webhook listener if it is configured. A failure is only logged."""
         try:
-            if await self._core.workers.run(self._hooks.all):
+            if await self._core.workers.run(self._hook_documents.all):
                 await self._hook.enable()
         except SampanError as error:
             log.warning(fields("update.hook_not_served", why=error.message))
 
-    def _observe(self, event: EngineEvent) -> None:
+    def _handle_event(self, event: EngineEvent) -> None:
         """Pass a container lifecycle event to the updater and the reconnector."""
-        if event.type != "container" or event.action not in _CHANGES:
+        if event.type != "container" or event.action not in _LIFECYCLE_ACTIONS:
             return
         container = self._core.containers.find(event.actor_id)
         if container and event.action == "create":
-            self._load_parts(container)
+            self._register_container(container)
         if container and event.action == "rename" and self._updater:
             self._updater.note_renamed(container, event.attributes["oldName"].removeprefix("/"))
         if self._reconnector is not None:
             self._reconnector.wake()
 
-    def _load_parts(self, container: Container) -> None:
+    def _register_container(self, container: Container) -> None:
         """Register the container, loading the updater and reconnector if it needs them."""
         self._containers.kept_tags.follow(container)
         if container.request is not None:
@@ -178,7 +180,7 @@ class UpdateWiring:
         from sampan.engine.auto_updates.hook import UpdateHook
 
         hook = UpdateHook(
-            documents=self._hooks,
+            documents=self._hook_documents,
             workers=self._core.workers,
             open_tcp=open_tcp,
             on_push=lambda path: self._ensure_updater().note_push(path),
@@ -194,8 +196,10 @@ class UpdateWiring:
         ]
 
     async def _list_updates(self, call: EngineCall) -> web.Response:
-        asks = call.text("ask") != "0"
-        return call.reply(await self._updater.list_statuses(asks=asks) if self._updater else [])
+        should_query = call.text("ask") != "0"
+        return call.reply(
+            await self._updater.list_statuses(asks=should_query) if self._updater else []
+        )
 
     async def _enable_hook(self, call: EngineCall) -> web.Response:
         """Enable the webhook; reply with its URL and secret. Raises InvalidArgument."""

@@ -82,13 +82,15 @@ async def start_deploys(
 
 def _watch_problems(core: Core, containers: ContainerWiring, service: DeployService) -> None:
     """Start snapshot expiry, and register the problem watches for deploys."""
-    changed = containers.replacer.undoer.changed_data
-    core.background.spawn(changed.keep_expiring(), what="expiry of snapshots")
+    changed_data = containers.replacer.undoer.changed_data
+    core.background.spawn(changed_data.keep_expiring(), what="expiry of snapshots")
     manual = partial(service.list_problems, is_automatic=False)
     automatic = partial(service.list_problems, is_automatic=True)
     # Stored problems refer to these names.
     core.events.watches += [
-        ProblemWatch("changed data", changed.find_problems, "no longer needs its data reverted"),
+        ProblemWatch(
+            "changed data", changed_data.find_problems, "no longer needs its data reverted"
+        ),
         ProblemWatch("broken-off changes", manual, "is no longer partially changed"),
         ProblemWatch("releases", automatic, "was no longer partially installed"),
     ]

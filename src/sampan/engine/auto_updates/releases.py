@@ -45,7 +45,7 @@ class Releases:
         """Return the digest that the reference's tag has now, at the first mirror that has it."""
         tag = reference.tag or ""
         async with self._asking(reference):
-            sources = self._registries.repositories(reference, credentials, actions=PULL)
+            sources = self._registries.iter_repositories(reference, credentials, actions=PULL)
             async for repository in sources:
                 try:
                     digest = await ask_digest(repository, tag, insist=True)
@@ -65,7 +65,7 @@ class Releases:
                 pages[url] = page
 
         async with self._asking(reference) as limit:
-            sources = self._registries.repositories(reference, credentials, actions=PULL)
+            sources = self._registries.iter_repositories(reference, credentials, actions=PULL)
             tags = await list_tags(sources, known=self._pages.get(reference.name), note=note)
         self._pages[reference.name] = pages
         return tags

@@ -79,7 +79,7 @@ class ImageListing(StoreUser, kw_only=True):
 
     def _count_users(self, item: ListedImage) -> int:
         """Count the containers that use any platform of an image."""
-        return sum(len(self.users.users_of(image.id)) for image in (item.image, *item.others))
+        return sum(len(self.users.list_users(image.id)) for image in (item.image, *item.others))
 
     def _add_manifests(self, summaries: Summaries, named: Shown, identity: bool) -> Summaries:
         views = self.platforms

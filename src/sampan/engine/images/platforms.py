@@ -119,7 +119,7 @@ class PlatformViews(StoreUser, kw_only=True):
             Size={"Content": content_bytes, "Total": content_bytes + image.size_bytes},
             ImageData=_make_image_data(
                 shown.platform or image.spec.platform,
-                [user.container_id for user in self.users.users_of(image.id)],
+                [user.container_id for user in self.users.list_users(image.id)],
                 image.size_bytes,
             ),
         )

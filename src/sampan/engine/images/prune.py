@@ -67,7 +67,7 @@ class ImagePruner(StoreUser, kw_only=True):
             image
             for image in images
             if image.id not in passed_over and keep(image)
-            if all(user.container_id in leaving for user in self.users.users_of(image.id))
+            if all(user.container_id in leaving for user in self.users.list_users(image.id))
         ]
         dangling = filters.boolean("dangling", default=True)
         return await self.workers.run(self._name_prunable, unused, dangling)

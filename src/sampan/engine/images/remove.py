@@ -146,7 +146,7 @@ class ImageRemover(StoreUser, kw_only=True):
         and returns that image and the remaining unused images.
         """
         async with self.users.removing:
-            free = [image for image in images if not self.users.users_of(image.id)]
+            free = [image for image in images if not self.users.list_users(image.id)]
             done = await self.workers.run(self._clear, free, untagged=untagged)
             for image, (cleared, layers) in zip(free, done, strict=False):
                 for reference in cleared.names:
@@ -300,7 +300,7 @@ class ImageRemover(StoreUser, kw_only=True):
     def _check_reference(self, name: str, images: Iterable[Image]) -> None:
         """Raise ReferenceInUse if a container uses any of the images behind `name`."""
         for image in images:
-            for user in self.users.users_of(image.id):
+            for user in self.users.list_users(image.id):
                 raise ReferenceInUse(name=name, container_id=user.container_id, image=image.id)
 
     async def _check_children(self, image: Image) -> None:
@@ -309,7 +309,7 @@ class ImageRemover(StoreUser, kw_only=True):
 
     def _check_containers(self, image: Digest, *, hard_only: bool) -> None:
         """Raise if a running container uses the image, or a stopped one unless `hard_only`."""
-        users = self.users.users_of(image)
+        users = self.users.list_users(image)
         if user := _find_user(users, running=True):
             raise _make_conflict(image, user, hard=True)
         if not hard_only and (user := _find_user(users, running=False)):

@@ -19,7 +19,7 @@ class ImageUsers(Protocol):
 
     removing: asyncio.Lock  # container creation waits for this lock
 
-    def users_of(self, image: Digest) -> Sequence[ImageUser]: ...
+    def list_users(self, image: Digest) -> Sequence[ImageUser]: ...
 
     def list_used(self) -> set[str]:
         """Return the ids of the images that any container uses."""

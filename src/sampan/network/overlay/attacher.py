@@ -37,6 +37,6 @@ class OverlayAttacher(Protocol):
         """
         ...
 
-    def left(self, container_id: str) -> None:
+    def notify_left(self, container_id: str) -> None:
         """Report that the container has left one or all of its networks."""
         ...

@@ -69,7 +69,7 @@ class TaskController(Protocol):
     async def measure_usage(self) -> TaskUsage:
         """Return the running container's usage since its start. Raises SampanError."""
 
-    async def renew(self) -> None:
+    async def update_files(self) -> None:
         """Update the running container's secrets and configs.
 
         May run concurrently with other methods. Raises SampanError.
@@ -90,16 +90,16 @@ class Executor(Protocol):
     async def configure(self, node: Node) -> None:
         """Apply this node's stored record. Called before any task and on each change."""
 
-    async def networks(self, networks: NodeNetworks) -> None:
+    async def apply_networks(self, networks: NodeNetworks) -> None:
         """Apply the network states. Failures are only logged."""
 
-    def controller(self, task: Task, dependencies: Dependencies) -> TaskController:
+    def create_controller(self, task: Task, dependencies: Dependencies) -> TaskController:
         """Return a controller for the task, without touching any container."""
 
-    async def sweep(self, keep: frozenset[str]) -> None:
+    async def remove_orphans(self, keep: frozenset[str]) -> None:
         """Remove the containers and files of all tasks except `keep`."""
 
-    def logs(
+    def stream_logs(
         self, task: Task, options: TaskLogOptions
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Stream the task's log in batches. Raises SampanError if it can't be read."""

@@ -80,7 +80,7 @@ class LogPublisher:
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Yield batches of the task's log lines; put an error's message into `queue`."""
         try:
-            async with aclosing(self._executor.logs(task, wanted.options)) as records:
+            async with aclosing(self._executor.stream_logs(task, wanted.options)) as records:
                 async for batch in records:
                     if batch:
                         yield batch

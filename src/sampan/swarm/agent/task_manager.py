@@ -81,7 +81,7 @@ class TaskManager:
     async def renew(self) -> None:
         """Give the running container its changed secrets and configs; only log failures."""
         try:
-            await self.controller.renew()
+            await self.controller.update_files()
         except SampanError as error:
             log.warning(fields("task.files_stay", task=self.task.id, why=error.message))
         except Exception:

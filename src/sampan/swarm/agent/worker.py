@@ -69,7 +69,7 @@ class Worker:
         A complete assignment also removes all tasks and task containers that it does not list.
         """
         if assigned.networks is not None:
-            await self._executor.networks(assigned.networks)
+            await self._executor.apply_networks(assigned.networks)
         changed = self._dependencies.apply(assigned)
         for task in assigned.tasks:
             await self._assign(task)
@@ -81,7 +81,7 @@ class Worker:
         for identifier in gone:
             await self._drop(identifier)
         if assigned.complete:
-            await self._executor.sweep(frozenset(self._managers) | self._removals.keys())
+            await self._executor.remove_orphans(frozenset(self._managers) | self._removals.keys())
 
     def _renew(self, changed: frozenset[str]) -> None:
         """Give running tasks the new content of their secrets and configs, in the background."""
@@ -139,7 +139,7 @@ class Worker:
 
     def _manage(self, task: Task, status: TaskStatus) -> None:
         """Create the task's manager, and start it in the background."""
-        controller = self._executor.controller(task, self._dependencies)
+        controller = self._executor.create_controller(task, self._dependencies)
         manager = TaskManager(
             task,
             status,

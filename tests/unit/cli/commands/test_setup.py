@@ -5,7 +5,7 @@ import pytest
 
 from sampan.cli.commands import setup as command
 from sampan.daemon.configuration.config import DEFAULT_DATA_ROOT, DaemonConfig
-from sampan.daemon.instance import derive
+from sampan.daemon.instance import derive_instance
 from sampan.lib import needs
 from sampan.setup import service
 from sampan.setup.findings import Finding, FindingStatus
@@ -36,7 +36,7 @@ def ran(monkeypatch):
 
 def test_its_defaults_are_the_daemons():
     assert str(DEFAULT_DATA_ROOT) == command.DEFAULT_DATA_ROOT
-    assert derive(DaemonConfig()).bridge == command.DEFAULT_BRIDGE
+    assert derive_instance(DaemonConfig()).bridge == command.DEFAULT_BRIDGE
 
 
 def test_a_machine_that_has_everything(machine, sampan):

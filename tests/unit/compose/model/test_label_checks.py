@@ -7,7 +7,7 @@ import pytest
 from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.model.label_checks import list_deploy_warnings, make_misplaced_label
 from sampan.compose.model.updates import read_update_settings
-from sampan.daemon.internet.misplaced import read_misplaced_guard
+from sampan.daemon.internet.misplaced import read_misplaced_label
 from sampan.errors import InvalidArgument
 from sampan.lib.labels import CONTAINER, MISPLACED, SOCKET, check_labels, list_near_guards
 
@@ -64,7 +64,7 @@ def test_our_labels_under_deploy_get_a_warning(load):
 def test_the_client_and_the_engine_both_find_a_misplaced_guard(load, tmp_path, line, place):
     project = load(line)
     assert make_misplaced_label(project, project.services["web"]) == {MISPLACED: place}
-    assert read_misplaced_guard([str(tmp_path / "compose.yaml")], "web", SOCKET) == place
+    assert read_misplaced_label([str(tmp_path / "compose.yaml")], "web", SOCKET) == place
 
 
 def test_files_that_are_odd_or_take_the_guard_back_show_none(load, tmp_path):
@@ -73,7 +73,7 @@ def test_files_that_are_odd_or_take_the_guard_back_show_none(load, tmp_path):
     (tmp_path / "broken").write_text("services: [")
     os.mkfifo(tmp_path / "pipe")
     names = ("compose.yaml", "reset", "broken", "pipe", "missing")
-    assert read_misplaced_guard([str(tmp_path / name) for name in names], "web", SOCKET) == ""
+    assert read_misplaced_label([str(tmp_path / name) for name in names], "web", SOCKET) == ""
 
 
 def test_a_guard_is_known_in_any_spelling_and_other_labels_are_left_alone():

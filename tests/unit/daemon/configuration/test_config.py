@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from sampan.daemon.configuration.config import SETTINGS, DaemonConfig, RuntimeChoice
-from sampan.daemon.configuration.flags import BadDaemonUsage, HelpWanted, format_usage
-from sampan.daemon.configuration.loader import load
+from sampan.daemon.configuration.flags import BadDaemonUsage, HelpRequested, format_usage
+from sampan.daemon.configuration.loader import load_config
 from sampan.errors import InvalidArgument
 
 
@@ -21,7 +21,7 @@ def test_defaults(configured):
 
 def test_missing_default_file_is_fine_but_a_named_one_must_exist(tmp_path):
     with pytest.raises(InvalidArgument, match="no such file or directory"):
-        load(["--config-file", str(tmp_path / "nosuch")])
+        load_config(["--config-file", str(tmp_path / "nosuch")])
 
 
 def test_flags_take_their_value_attached_or_apart(configured):
@@ -132,14 +132,14 @@ def test_bad_values_are_refused(configured, content, text):
 )
 def test_bad_command_lines(words, text):
     with pytest.raises(BadDaemonUsage) as caught:
-        load(words)
+        load_config(words)
     assert text in caught.value.message
     assert "See 'sampan daemon --help'." in caught.value.message
 
 
 def test_help_names_every_flag():
-    with pytest.raises(HelpWanted):
-        load(["--help"])
+    with pytest.raises(HelpRequested):
+        load_config(["--help"])
     assert all(f"--{setting.flag}" in format_usage(DaemonConfig()) for setting in SETTINGS)
 
 

@@ -42,7 +42,7 @@ class Node:
     async def watch(self, *there):
         """Return the wait for the task's end, after it has seen these containers."""
         self.there = set(there)
-        watching = asyncio.ensure_future(self.attacher.controller(TASK).wait())
+        watching = asyncio.ensure_future(self.attacher.make_controller(TASK).wait())
         await asyncio.sleep(0)
         return watching
 
@@ -56,7 +56,7 @@ async def test_a_place_is_there_once_its_task_is(node):
     asking = asyncio.ensure_future(node.attacher.attach("app", "c1", ("shell",)))
     await asyncio.sleep(0)
     assert not asking.done()
-    await node.attacher.controller(TASK).start()
+    await node.attacher.make_controller(TASK).start()
     assert await asking == OverlayAddress("n1", "10.0.1.5")
     assert node.asked == [AttachmentWanted(network="app", container_id="c1", names=("shell",))]
 
@@ -65,23 +65,23 @@ async def test_the_task_lasts_until_its_container_left(node):
     watching = await node.watch()
     assert not watching.done()  # it may still come
     node.there = {"c1", "c2"}
-    node.attacher.left("c3")
+    node.attacher.notify_left("c3")
     await asyncio.sleep(0)
     node.there = {"c2"}
-    node.attacher.left("c1")
+    node.attacher.notify_left("c1")
     await watching
 
 
 async def test_a_container_that_restarts_is_not_given_the_place_that_it_left(node, monkeypatch):
-    monkeypatch.setattr(module, "AGAIN_S", 0)
+    monkeypatch.setattr(module, "RETRY_DELAY_S", 0)
     watching = await node.watch("c1")
     node.there = set()
-    node.attacher.left("c1")
+    node.attacher.notify_left("c1")
     await watching
     node.answers = ["t1", "t1", "t2"]  # the manager hears late that t1 is complete
     asking = asyncio.ensure_future(node.attacher.attach("app", "c1", ()))
     place = TaskAttachment(network_id="n1", addresses=("10.0.1.6/24",))
-    await node.attacher.controller(replace(TASK, id="t2", networks=(place,))).start()
+    await node.attacher.make_controller(replace(TASK, id="t2", networks=(place,))).start()
     assert await asking == OverlayAddress("n1", "10.0.1.6")
 
 
@@ -89,19 +89,19 @@ async def test_a_place_stays_while_its_container_comes_back(node):
     watching = await node.watch("c1")
     node.there = set()
     assert await node.attacher.attach("app", "c1", ()) == OverlayAddress("n1", "10.0.1.5")
-    node.attacher.left("c1")  # of the run before
+    node.attacher.notify_left("c1")  # of the run before
     await asyncio.sleep(0)
     assert not watching.done()
     watching.cancel()
 
 
 async def test_a_container_that_never_comes_has_no_place(node, monkeypatch):
-    monkeypatch.setattr(module, "JOINING_S", -1)
-    await node.attacher.controller(TASK).wait()
+    monkeypatch.setattr(module, "JOIN_TIMEOUT_S", -1)
+    await node.attacher.make_controller(TASK).wait()
 
 
 async def test_failures(node, monkeypatch):
-    monkeypatch.setattr(module, "PATIENCE_S", 0)
+    monkeypatch.setattr(module, "ATTACH_TIMEOUT_S", 0)
     with pytest.raises(NoSuchNetwork, match="network nosuch not found"):
         await node.attacher.attach("nosuch", "c1", ())
     with pytest.raises(NoPlace, match="waiting for a swarm manager"):

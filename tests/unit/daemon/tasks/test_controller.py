@@ -61,11 +61,13 @@ async def test_a_signal_is_sent_though_the_daemon_was_killed_before(tmp_path, mo
     monkeypatch.setattr(engine.files, "_ensure_mounted", lambda: None)
     monkeypatch.setattr(task_controller, "list_stale", lambda _pid, _found: list(changed))
     monkeypatch.setattr(task_controller, "replace_files", lambda _pid, _files: changed.clear())
-    monkeypatch.setattr(ContainerController, "_find", lambda _: running)
-    monkeypatch.setattr(ContainerController, "_render_files", lambda _: [payload])
+    monkeypatch.setattr(ContainerController, "_find_container", lambda _: running)
+    monkeypatch.setattr(ContainerController, "_render_payloads", lambda _: [payload])
 
     def renew():
-        return ContainerController(engine, Task(id="t1", spec=TaskSpec()), None, None).renew()
+        return ContainerController(
+            engine, Task(id="t1", spec=TaskSpec()), None, None
+        ).update_files()
 
     with pytest.raises(Killed):
         await renew()

@@ -53,4 +53,4 @@ async def test_a_node_gets_the_images_of_its_own_tasks_only():
     await begin(store, task("t1"))
     call = SimpleNamespace(body=AsyncMock(return_value=ImageAsked(task="t1")), node_id="node2")
     with pytest.raises(ObjectMissing):
-        await SharedImages(*[None] * 6).route_archives(store).handler(call)
+        await SharedImages(*[None] * 6).make_archive_route(store).handler(call)
