@@ -23,13 +23,15 @@ from sampan.wire.recorder.wording import format_bytes, format_milliseconds, form
 Curve = tuple[str, str]  # the paths of a line and of the area below it
 
 # The marker class of each kind of fact (recorder/facts.py), the most important first.
-SIGNS = {
+MARKER_CLASSES = {
     "fault": "exited oom start-failed memory unhealthy update-failed swarm failed crash-loop",
     "deploy": "created updated changed",
     "end": "stopped finished removed trial",
     "well": "healthy over succeeded",
 }
-_SIGN_OF = {kind: sign for sign, kinds in SIGNS.items() for kind in kinds.split()}
+_MARKER_CLASS_BY_KIND = {
+    kind: sign for sign, kinds in MARKER_CLASSES.items() for kind in kinds.split()
+}
 _MARK_WIDTH = 2.0  # percent; closer facts share a mark
 _TICKS = ((7200, 600, "%H:%M"), (2 * 86400, 3 * 3600, "%H:%M"), (math.inf, 4 * 86400, "%-d %b"))
 
@@ -44,7 +46,7 @@ class LoadChart(Struct, frozen=True):
 
 
 def get_sign(fact: RecordedFact) -> str:
-    return _SIGN_OF.get(fact.Kind, "plain")
+    return _MARKER_CLASS_BY_KIND.get(fact.Kind, "plain")
 
 
 def choose_tone(story: SubjectStory) -> str:
@@ -62,9 +64,9 @@ def list_slots(report: LoadReport) -> range:
     return range(report.Since, report.Until + 1, report.Step)
 
 
-def locate(report: LoadReport, moment_s: float) -> float:
+def locate_time(report: LoadReport, time_s: float) -> float:
     """Return a time's horizontal position, as a percentage of the chart's width."""
-    return round(100 * (moment_s - report.Since) / (len(list_slots(report)) * report.Step), 2)
+    return round(100 * (time_s - report.Since) / (len(list_slots(report)) * report.Step), 2)
 
 
 def draw(
@@ -100,8 +102,8 @@ def draw_small(report: LoadReport, points: Sequence[LoadPoint], name: str) -> Cu
 
 def list_values(report: LoadReport, points: Sequence[LoadPoint], name: str) -> list[str]:
     """Return the text of "Cpu" or "Memory" at each step; "" where nothing ran."""
-    show = format_percent if name == "Cpu" else format_bytes
-    texts = {point.Time: show(getattr(point, name)) for point in points}
+    format_value = format_percent if name == "Cpu" else format_bytes
+    texts = {point.Time: format_value(getattr(point, name)) for point in points}
     return [texts.get(slot, "") for slot in list_slots(report)]
 
 
@@ -111,29 +113,29 @@ def sum_requests(report: LoadReport) -> list[RequestPoint]:
     for domain in report.Series[0].Requests:
         for point in domain.Points:
             groups.setdefault(point.Time, []).append(point)
-    return [_add_up(moment, group) for moment, group in sorted(groups.items())]
+    return [_sum_points(time_s, group) for time_s, group in sorted(groups.items())]
 
 
-def _add_up(moment: int, points: Sequence[RequestPoint]) -> RequestPoint:
+def _sum_points(time_s: int, points: Sequence[RequestPoint]) -> RequestPoint:
     count = sum(point.Count for point in points)
     mean_ms = sum(point.Count * point.MeanMs for point in points) / count
-    return RequestPoint(moment, count, sum(point.Errors for point in points), mean_ms)
+    return RequestPoint(time_s, count, sum(point.Errors for point in points), mean_ms)
 
 
 def draw_requests(report: LoadReport, points: Sequence[RequestPoint]) -> list[LoadChart]:
     """Return the charts of request and error rates, and of response time."""
     if not points:
         return []
-    whole = _add_up(0, points)
+    total = _sum_points(0, points)
     minutes = report.Step / 60
     top = _round_up(max(2, *(point.Count / minutes for point in points)), is_decimal=True)
-    known = {point.Time: point for point in points}
+    by_time = {point.Time: point for point in points}
     slots = [slot for slot in list_slots(report) if slot >= points[0].Time]
-    filled = [known.get(slot) or RequestPoint(slot, 0, 0, 0) for slot in slots]
+    filled = [by_time.get(slot) or RequestPoint(slot, 0, 0, 0) for slot in slots]
     failed = [point for point in points if point.Errors]
     requests = LoadChart(
         "Requests",
-        {"total": f"{whole.Count:,}", "failed": format_percent(100 * whole.Errors / whole.Count)},
+        {"total": f"{total.Count:,}", "failed": format_percent(100 * total.Errors / total.Count)},
         [f"{top:,.0f}/min", f"{top / 2:,.0f}/min", "0"],
         {
             "total": draw(report, filled, "Count", top * minutes),
@@ -143,7 +145,7 @@ def draw_requests(report: LoadReport, points: Sequence[RequestPoint]) -> list[Lo
     top_ms = _round_up(max(20, *(point.MeanMs for point in points)), is_decimal=True)
     times = LoadChart(
         "Answers",
-        {"mean": format_milliseconds(whole.MeanMs)},
+        {"mean": format_milliseconds(total.MeanMs)},
         [format_milliseconds(top_ms), format_milliseconds(top_ms / 2), "0"],
         {"mean": draw(report, points, "MeanMs", top_ms)},
     )
@@ -155,25 +157,32 @@ def draw_load(report: LoadReport, points: Sequence[LoadPoint]) -> list[LoadChart
     if not points:
         return []
 
-    def make(title: str, show: Callable[[float], str], least: float, **members: str) -> LoadChart:
+    def make_chart(
+        title: str, format_value: Callable[[float], str], min_top: float, **series: str
+    ) -> LoadChart:
         highest = max(
-            least, *(getattr(point, name) for point in points for name in members.values())
+            min_top, *(getattr(point, name) for point in points for name in series.values())
         )
-        top = _round_up(highest, is_decimal=show is format_percent)
+        top = _round_up(highest, is_decimal=format_value is format_percent)
         figures = {}
         curves = {}
-        for key, name in members.items():
+        for key, name in series.items():
             if usable_points := [point for point in points if key != "limit" or point.MemoryLimit]:
                 values = [getattr(point, name) for point in usable_points]
                 figure = {"peak": max(values), "limit": values[-1]}.get(key, fmean(values))
-                figures[key], curves[key] = show(figure), draw(report, usable_points, name, top)
-        return LoadChart(title, figures, [show(top), show(top / 2), "0"], curves)
+                figures[key], curves[key] = (
+                    format_value(figure),
+                    draw(report, usable_points, name, top),
+                )
+        return LoadChart(title, figures, [format_value(top), format_value(top / 2), "0"], curves)
 
     memory = {"mean": "Memory", "peak": "MemoryPeak", "limit": "MemoryLimit"}
     return [
-        make("CPU", format_percent, 10, mean="Cpu", peak="CpuPeak"),
-        make("Memory", format_bytes, 1 << 20, **memory),
-        make("Network", lambda x: f"{format_bytes(x)}/s", 8192, received="Received", sent="Sent"),
+        make_chart("CPU", format_percent, 10, mean="Cpu", peak="CpuPeak"),
+        make_chart("Memory", format_bytes, 1 << 20, **memory),
+        make_chart(
+            "Network", lambda x: f"{format_bytes(x)}/s", 8192, received="Received", sent="Sent"
+        ),
     ]
 
 
@@ -186,22 +195,28 @@ def _round_up(value: float, *, is_decimal: bool) -> float:
 
 def list_ticks(report: LoadReport) -> Iterator[tuple[float, str]]:
     """Yield the positions and labels of the time axis ticks, in local time."""
-    step_s, form = next(row[1:] for row in _TICKS if report.Until - report.Since < row[0])
+    step_s, time_format = next(row[1:] for row in _TICKS if report.Until - report.Since < row[0])
     first_s = report.Since - (report.Since + time.localtime(report.Until).tm_gmtoff) % step_s
-    for moment_s in range(first_s, report.Until, step_s):
-        if 2 < (place := locate(report, moment_s)) < 98:
+    for time_s in range(first_s, report.Until, step_s):
+        if 2 < (position := locate_time(report, time_s)) < 98:
             noon_s = 43200 * (step_s > 86400)  # noon keeps the date right across a DST change
-            yield place, time.strftime(form, time.localtime(moment_s + noon_s))
+            yield position, time.strftime(time_format, time.localtime(time_s + noon_s))
 
 
 def group_marks(report: LoadReport, facts: list[RecordedFact]) -> dict[float, list[RecordedFact]]:
     """Group deploys, exits and health changes by position, the most important first."""
     marks: dict[float, list[RecordedFact]] = {}
-    shown = [
-        fact for fact in facts if fact.Kind in _SIGN_OF and 0 <= locate(report, fact.Time) <= 100
+    visible = [
+        fact
+        for fact in facts
+        if fact.Kind in _MARKER_CLASS_BY_KIND and 0 <= locate_time(report, fact.Time) <= 100
     ]
-    for fact in sorted(shown, key=lambda fact: (list(SIGNS).index(get_sign(fact)), -fact.Time)):
-        place = locate(report, fact.Time)
-        near = next((taken for taken in marks if abs(taken - place) < _MARK_WIDTH), place)
-        marks.setdefault(near, []).append(fact)
+    for fact in sorted(
+        visible, key=lambda fact: (list(MARKER_CLASSES).index(get_sign(fact)), -fact.Time)
+    ):
+        position = locate_time(report, fact.Time)
+        nearest = next(
+            (existing for existing in marks if abs(existing - position) < _MARK_WIDTH), position
+        )
+        marks.setdefault(nearest, []).append(fact)
     return marks

@@ -11,10 +11,10 @@ from sampan.wire.disk_totals import compute_totals
 from sampan.wire.recent import Plain
 from sampan.wire.trash import TrashReport
 
-_PAUSE_S = 600.0
-_LIMIT_S = 3600.0
-_PAUSE_FACTOR = 300  # times a measurement's duration: a third of a percent of the engine's time
-_KINDS = {"ImageUsage": "Images", "ContainerUsage": "Containers", "VolumeUsage": "Volumes"}
+_MIN_INTERVAL_S = 600.0
+_TIMEOUT_S = 3600.0
+_INTERVAL_FACTOR = 300  # times a measurement's duration: a third of a percent of the engine's time
+_TITLES = {"ImageUsage": "Images", "ContainerUsage": "Containers", "VolumeUsage": "Volumes"}
 
 
 class DiskMeter:
@@ -24,27 +24,27 @@ class DiskMeter:
         self.sizes: dict[str, int] = {}
         self.measured_s = 0.0
         self.failure = ""
-        self._engine = EngineReader(client, _LIMIT_S)
+        self._engine = EngineReader(client, _TIMEOUT_S)
         self._due_s = 0.0
 
-    def begin_if_due(self) -> None:
+    def start_if_due(self) -> None:
         """Start a background measurement if one is due and none is running."""
         if time.monotonic() >= self._due_s:
             self._due_s, self._task = math.inf, asyncio.create_task(self._measure())
 
     async def _measure(self) -> None:
         """Update `sizes` or `failure`, and set when the next measurement is due."""
-        begun_s = time.monotonic()
-        pause_s = _PAUSE_S / 20
+        start_s = time.monotonic()
+        delay_s = _MIN_INTERVAL_S / 20
         try:
             totals = compute_totals(await self._engine.read("/system/df", Plain), verbose=False)
             trash = await self._engine.read("/trash", TrashReport)
-            self.sizes = {title: totals[key]["TotalSize"] for key, title in _KINDS.items()}
+            self.sizes = {title: totals[key]["TotalSize"] for key, title in _TITLES.items()}
             self.sizes["Build cache"] = totals["BuildCacheUsage"]["TotalSize"]
             self.sizes["Trash"] = sum(entry.Size for entry in trash.Items)
             self.measured_s = time.time()
             self.failure = ""
-            pause_s = max(_PAUSE_S, (time.monotonic() - begun_s) * _PAUSE_FACTOR)
+            delay_s = max(_MIN_INTERVAL_S, (time.monotonic() - start_s) * _INTERVAL_FACTOR)
         except SampanError as error:
             self.failure = error.message
-        self._due_s = time.monotonic() + pause_s
+        self._due_s = time.monotonic() + delay_s

@@ -21,28 +21,28 @@ from sampan.errors import Denied, InvalidArgument, NotFound, SampanError, Unavai
 
 T = TypeVar("T")
 
-_KINDS = {400: InvalidArgument, 403: Denied, 404: NotFound, 501: Unsupported}
-_OLD = "this engine has no dashboard: it is Docker, or an older Sampan"
+_ERROR_BY_STATUS = {400: InvalidArgument, 403: Denied, 404: NotFound, 501: Unsupported}
+_UNSUPPORTED_MESSAGE = "this engine has no dashboard: it is Docker, or an older Sampan"
 
 
 class EngineReader:
-    def __init__(self, client: Client, limit_s: float = 15.0) -> None:
+    def __init__(self, client: Client, timeout_s: float = 15.0) -> None:
         self.client = client
-        self._limit_s = limit_s
+        self._timeout_s = timeout_s
         self._idle: list[SocketStream] = []
-        self._answers: dict[object, tuple[float, object]] = {}  # with their expiry time
+        self._cache: dict[object, tuple[float, object]] = {}  # with their expiry time
 
     async def read(self, path: str, kind: type[T], *, keep_s: float = 0, **query: object) -> T:
         """GET a route's JSON as `kind`, and cache it for `keep_s`. Raises as `fetch` does."""
         key = (path, *query.items())
         now_s = time.monotonic()
-        self._answers = {key: kept for key, kept in self._answers.items() if kept[0] > now_s}
-        if key in self._answers:
-            return cast("T", self._answers[key][1])
+        self._cache = {key: entry for key, entry in self._cache.items() if entry[0] > now_s}
+        if key in self._cache:
+            return cast("T", self._cache[key][1])
         response = await self.fetch(
-            path, lambda x: msgspec.json.decode(x.read(), type=kind), **query
+            path, lambda body: msgspec.json.decode(body.read(), type=kind), **query
         )
-        self._answers[key] = now_s + keep_s, response
+        self._cache[key] = now_s + keep_s, response
         return response
 
     async def fetch(self, path: str, parse: Callable[[Response], T], **query: object) -> T:
@@ -52,24 +52,26 @@ class EngineReader:
         Unavailable on a timeout, or Unsupported if the engine is too old.
         """
         pairs = [(name, str(value)) for name, value in query.items()]
-        streams = [self._idle.pop()] if (is_kept := bool(self._idle)) else []
+        streams = [self._idle.pop()] if (is_reused := bool(self._idle)) else []
 
-        def ask() -> T:
+        def send_request() -> T:
             streams[:] = streams or [dial(self.client.endpoint)]
             return parse(self.client.call("GET", path, query=pairs, connection=streams[0]))
 
         try:
-            response = await self.run(ask)
+            response = await self.run(send_request)
             self._idle.append(streams.pop())
             return response
         except ConnectFailed:
-            if not is_kept:
+            if not is_reused:
                 raise
             return await self.fetch(path, parse, **query)  # the engine had closed the connection
         except EngineError as error:
             if error.detail == "page not found":
-                raise Unsupported(_OLD, hint="upgrade Sampan on that machine") from error
-            raise _KINDS.get(error.status, Unavailable)(error.detail) from error
+                raise Unsupported(
+                    _UNSUPPORTED_MESSAGE, hint="upgrade Sampan on that machine"
+                ) from error
+            raise _ERROR_BY_STATUS.get(error.status, Unavailable)(error.detail) from error
         except msgspec.DecodeError as error:
             raise Unsupported(
                 f"the engine's response to {path} can't be parsed: {error}"
@@ -92,10 +94,10 @@ class EngineReader:
 
         Thread(target=call, daemon=True).start()
         try:
-            async with asyncio.timeout(self._limit_s):
+            async with asyncio.timeout(self._timeout_s):
                 return await asyncio.wrap_future(future)
         except TimeoutError:
-            raise Unavailable(f"the engine hasn't answered for {self._limit_s:.0f} s") from None
+            raise Unavailable(f"the engine hasn't answered for {self._timeout_s:.0f} s") from None
 
 
 async def attempt(work: Awaitable[T]) -> T | SampanError:

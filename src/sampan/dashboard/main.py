@@ -25,10 +25,10 @@ def serve(client: Client, host: str, port: int, engine_options: Sequence[str]) -
     except (OSError, UnicodeError) as error:
         hint = "specify another address with --listen"
         raise Unavailable(f"can't listen on {host}:{port}: {error}", hint=hint) from error
-    bound = ipaddress.ip_address(listener.getsockname()[0])
+    bound_address = ipaddress.ip_address(listener.getsockname()[0])
     port = listener.getsockname()[1]
-    host = socket.gethostname() if bound.is_unspecified else host
-    if not bound.is_loopback:
+    host = socket.gethostname() if bound_address.is_unspecified else host
+    if not bound_address.is_loopback:
         sys.stderr.write(
             "WARNING: the key and logs are sent over the network unencrypted; prefer ssh -L\n"
         )
@@ -37,7 +37,7 @@ def serve(client: Client, host: str, port: int, engine_options: Sequence[str]) -
     async def make_app() -> web.Application:
         try:
             await site.engine.read("/sampan/subjects", list)
-            site.disk.begin_if_due()
+            site.disk.start_if_due()
         except Unavailable as error:
             sys.stderr.write(
                 f"WARNING: {error.message}\nThe dashboard is waiting for the engine.\n"

@@ -14,10 +14,10 @@ from sampan.wire.recorder.subjects import SubjectView, is_service
 from sampan.wire.swarm_views import NodeView, ServiceView
 from sampan.wire.system import Info
 
-_PAGE_ROWS = 60
-_FEW_SUBJECTS = 100  # with more, charts use the engine's hourly aggregates
-_YOUNG_S = 2 * 3600  # a shorter history is charted over 1 hour, not 24
-_ORDERS = {"processor": "Cpu", "memory": "Memory"}
+_ROWS_PER_PAGE = 60
+_MAX_DETAILED_SUBJECTS = 100  # with more, charts use the engine's hourly aggregates
+_SHORT_HISTORY_S = 2 * 3600  # a shorter history is charted over 1 hour, not 24
+_SORT_FIELDS = {"processor": "Cpu", "memory": "Memory"}
 
 
 async def show_overview(
@@ -27,30 +27,40 @@ async def show_overview(
     subjects, host = await asyncio.gather(
         engine.read("/sampan/subjects", list[SubjectView]), engine.read("/info", Info)
     )
-    is_young = all(subject.First > time.time() - _YOUNG_S for subject in subjects if subject.First)
-    span, keep_s = ("1h", 60) if is_young else ("24h", 300)
-    points = 48 if sum(bool(subject.Containers) for subject in subjects) <= _FEW_SUBJECTS else 12
-    status, newest, history, swarm = await asyncio.gather(
+    is_short_history = all(
+        subject.First > time.time() - _SHORT_HISTORY_S for subject in subjects if subject.First
+    )
+    span, cache_s = ("1h", 60) if is_short_history else ("24h", 300)
+    points = (
+        48
+        if sum(bool(subject.Containers) for subject in subjects) <= _MAX_DETAILED_SUBJECTS
+        else 12
+    )
+    status, recent_load, history, swarm = await asyncio.gather(
         engine.read("/sampan/status", EngineStatus),
         attempt(engine.read("/sampan/load", LoadReport, since="2m", points=1)),
-        attempt(engine.read("/sampan/load", LoadReport, keep_s=keep_s, since=span, points=points)),
+        attempt(engine.read("/sampan/load", LoadReport, keep_s=cache_s, since=span, points=points)),
         attempt(_read_swarm(engine) if host.Swarm.ControlAvailable else asyncio.sleep(0)),
     )
-    latest = {name: points[-1] for name, points in _index(newest).items()}
+    latest = {name: points[-1] for name, points in _index_by_subject(recent_load).items()}
     problems = {problem.Subject: problem for problem in status.Problems}
     rows = [make_row(view, latest.get(view.Name), problems) for view in subjects if view.Containers]
-    disk.begin_if_due()
-    troubled = {row.subject for row in rows if row.has_problem}
-    words = query.get("q", "").casefold()
+    disk.start_if_due()
+    problem_subjects = {row.subject for row in rows if row.has_problem}
+    search = query.get("q", "").casefold()
     texts = (" ".join(chain([row.subject], row.domains, *row.images)) for row in rows)
-    chosen = [row for row, text in zip(rows, texts, strict=True) if words in text.casefold()]
-    first = {row.project for row in chosen if row.subject in troubled}
-    chosen.sort(key=lambda row: (row.subject not in troubled, row.name))
-    chosen.sort(key=lambda row: (row.project not in first, not row.project, row.project))
-    if order := _ORDERS.get(query.get("sort", "")):
-        chosen.sort(key=lambda row: -getattr(row.latest, order, -1))
-    pages = [chosen[at : at + _PAGE_ROWS] for at in range(0, len(chosen), _PAGE_ROWS)]
-    gone = [view for view in subjects if is_service(view.Name) and not view.Containers]
+    matches = [row for row, text in zip(rows, texts, strict=True) if search in text.casefold()]
+    problem_projects = {row.project for row in matches if row.subject in problem_subjects}
+    matches.sort(key=lambda row: (row.subject not in problem_subjects, row.name))
+    matches.sort(
+        key=lambda row: (row.project not in problem_projects, not row.project, row.project)
+    )
+    if order := _SORT_FIELDS.get(query.get("sort", "")):
+        matches.sort(key=lambda row: -getattr(row.latest, order, -1))
+    pages = [
+        matches[start : start + _ROWS_PER_PAGE] for start in range(0, len(matches), _ROWS_PER_PAGE)
+    ]
+    removed = [view for view in subjects if is_service(view.Name) and not view.Containers]
     return {
         "status": status,
         "host": host,
@@ -60,16 +70,20 @@ async def show_overview(
         "pages": pages,
         "is_grouped": not order,
         "history": history,
-        "series": _index(history),
-        "gone": [subject for subject in gone if words in subject.Name.casefold()],
-        "sums": _sum_up(chain(*_index(history).values())),
-        "latest": _sum_up(row.latest for row in rows if row.latest),
+        "series": _index_by_subject(history),
+        "gone": [subject for subject in removed if search in subject.Name.casefold()],
+        "sums": _sum_by_time(chain(*_index_by_subject(history).values())),
+        "latest": _sum_by_time(row.latest for row in rows if row.latest),
     }
 
 
-def _index(report: LoadReport | SampanError) -> dict[str, list[LoadPoint]]:
+def _index_by_subject(report: LoadReport | SampanError) -> dict[str, list[LoadPoint]]:
     """Return the report's points by subject; empty for an error."""
-    return {x.Subject: x.Points for x in report.Series} if isinstance(report, LoadReport) else {}
+    return (
+        {series.Subject: series.Points for series in report.Series}
+        if isinstance(report, LoadReport)
+        else {}
+    )
 
 
 async def _read_swarm(engine: EngineReader) -> tuple[list[NodeView], list[ServiceView]]:
@@ -77,10 +91,13 @@ async def _read_swarm(engine: EngineReader) -> tuple[list[NodeView], list[Servic
     return nodes, await engine.read("/services", list[ServiceView], status=1)
 
 
-def _sum_up(points: Iterable[LoadPoint]) -> list[LoadPoint]:
+def _sum_by_time(points: Iterable[LoadPoint]) -> list[LoadPoint]:
     """Sum CPU and memory for each time, oldest first."""
     sums: dict[int, tuple[float, int]] = {}
     for point in points:
         cpu, memory = sums.get(point.Time, (0, 0))
         sums[point.Time] = cpu + point.Cpu, memory + point.Memory
-    return [LoadPoint(at, cpu, 0, used, 0, 0, 0, 0) for at, (cpu, used) in sorted(sums.items())]
+    return [
+        LoadPoint(time_s, cpu, 0, memory_bytes, 0, 0, 0, 0)
+        for time_s, (cpu, memory_bytes) in sorted(sums.items())
+    ]

@@ -13,13 +13,13 @@ _TONES = {
     **dict.fromkeys(("starting", "updating", "paused", "crashed"), "busy"),
 }
 # The state shown for a running service, by the kind of its open problem (recorder/facts.py).
-_TROUBLES = {
+_PROBLEM_LABELS = {
     "crash-loop": "crash loop",
     "update-failed": "update failed",
     **dict.fromkeys(("oom", "memory"), "ran out of memory"),
     **dict.fromkeys(("exited", "start-failed"), "restarted"),
 }
-_WORST_FIRST = ("fault", "busy", "end", "well")
+_TONES_WORST_FIRST = ("fault", "busy", "end", "well")
 
 
 class ServiceRow(Struct, frozen=True, kw_only=True):
@@ -46,22 +46,26 @@ def make_row(
 
     A service is never green while it or one of its sites has an open problem.
     """
-    members = subject.Containers
+    containers = subject.Containers
     problems = problems or {}
-    states = list(map(_name_state, members))
-    worst = min(states, key=lambda state: _WORST_FIRST.index(_TONES.get(state, "end")))
+    states = list(map(_describe_state, containers))
+    worst = min(states, key=lambda state: _TONES_WORST_FIRST.index(_TONES.get(state, "end")))
     tone = _TONES.get(worst, "end")
     count = states.count(worst)
     problem = problems.get(subject.Name)
-    is_down = any(f"site {site}" in problems for member in members for site in member.Sites)
-    is_ended = not any(member.State in {"running", "paused", "updating"} for member in members)
+    is_down = any(
+        f"site {site}" in problems for container in containers for site in container.Sites
+    )
+    is_stopped = not any(
+        container.State in {"running", "paused", "updating"} for container in containers
+    )
     if problem and (tone == "well" or problem.Kind == "crash-loop"):
-        worst = _TROUBLES.get(problem.Kind, "recovering")
+        worst = _PROBLEM_LABELS.get(problem.Kind, "recovering")
     elif is_down and tone == "well":
         worst = "site down"
-    elif count < len(members):
+    elif count < len(containers):
         tone = "busy" if tone == "end" else tone
-        worst = f"{count} of {len(members)} {worst}"
+        worst = f"{count} of {len(containers)} {worst}"
     elif count > 1:
         worst = f"{count} {worst}"
     project, _, name = subject.Name.rpartition("/")
@@ -72,14 +76,16 @@ def make_row(
         tone="fault" if problem or is_down else tone,
         has_problem=bool(problem or is_down),
         state=worst,
-        images=sorted({split_image(member.Image, member.Version) for member in members}),
-        domains=sorted({name for member in members for name in member.Domains}),
-        ports=sorted({port for member in members for port in member.Ports}),
-        latest=None if is_ended else latest,
+        images=sorted(
+            {split_image(container.Image, container.Version) for container in containers}
+        ),
+        domains=sorted({name for container in containers for name in container.Domains}),
+        ports=sorted({port for container in containers for port in container.Ports}),
+        latest=None if is_stopped else latest,
     )
 
 
-def _name_state(container: SubjectContainer) -> str:
+def _describe_state(container: SubjectContainer) -> str:
     if container.State == "running":
         return container.Health or "running"
     if container.State != "exited" or container.ExitCode is None:

@@ -13,17 +13,17 @@ from sampan.rpc.jobs import JobFilter, JobList
 from sampan.wire.trash import TrashReport
 from sampan.wire.volumes import VolumeSnapshotView
 
-_WEEKS = 5
+_CALENDAR_WEEKS = 5
 
 
-class _Unsaved(Struct, frozen=True):
+class _UnsavedSource(Struct, frozen=True):
     name: str
     users: list[str]
     reason: str
     is_excluded: bool
 
 
-class _Backups(Struct, frozen=True):
+class _BackupStatus(Struct, frozen=True):
     """A copy of the engine's `BackupStatus`, whose module can be imported only on Linux."""
 
     has_repository: bool
@@ -31,7 +31,7 @@ class _Backups(Struct, frozen=True):
     running: str
     last_good: BackupRun | None
     runs: list[BackupRun]
-    unsaved: list[_Unsaved]
+    unsaved: list[_UnsavedSource]
     is_known: bool = True
     repository: str = ""
 
@@ -40,17 +40,17 @@ async def show_safety(engine: EngineReader, _query: Mapping[str, str]) -> dict[s
     """Return the safety page's template values; a failed optional part is its SampanError."""
     snapshots, backups, updates, jobs, trash = await asyncio.gather(
         engine.read("/sampan/snapshots", dict[str, list[VolumeSnapshotView]]),
-        attempt(engine.read("/backups/status", _Backups)),
+        attempt(engine.read("/backups/status", _BackupStatus)),
         attempt(engine.read("/sampan/updates", list[dict[str, str]], ask=0)),
         attempt(engine.run(lambda: call_jobs(engine.client, "List", JobFilter(), JobList).jobs)),
         attempt(engine.read("/trash", TrashReport)),
     )
     today = datetime.now().astimezone().date()
-    monday = today - timedelta(today.weekday() + 7 * (_WEEKS - 1))
-    days = {monday + timedelta(count): list[BackupRun]() for count in range(7 * _WEEKS)}
-    for run in backups.runs if isinstance(backups, _Backups) else ():
+    monday = today - timedelta(today.weekday() + 7 * (_CALENDAR_WEEKS - 1))
+    days = {monday + timedelta(count): list[BackupRun]() for count in range(7 * _CALENDAR_WEEKS)}
+    for run in backups.runs if isinstance(backups, _BackupStatus) else ():
         days.get(datetime.fromtimestamp(run.ended_ns / 1e9).astimezone().date(), []).append(run)
-    taken = [(volume, snapshot) for volume in snapshots for snapshot in snapshots[volume]]
-    taken.sort(key=lambda pair: pair[1].CreatedAt, reverse=True)
+    all_snapshots = [(volume, snapshot) for volume in snapshots for snapshot in snapshots[volume]]
+    all_snapshots.sort(key=lambda pair: pair[1].CreatedAt, reverse=True)
     parts = {"backups": backups, "updates": updates, "jobs": jobs, "trash": trash}
-    return {**parts, "today": today, "days": days, "snapshots": taken}
+    return {**parts, "today": today, "days": days, "snapshots": all_snapshots}

@@ -14,9 +14,9 @@ from sampan.wire.recorder.subjects import SubjectView
 from sampan.wire.recorder.wording import LOOP_KINDS
 
 SPANS = {"hour": (3600, 60), "day": (86400, 144), "month": (30 * 86400, 180)}  # seconds, points
-_LOAD = "/sampan/load"
-_MOST_FACTS = 2000
-_MOST_RUNS = 20
+_LOAD_PATH = "/sampan/load"
+_MAX_FACTS = 2000
+_MAX_RUNS = 20
 
 
 async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[str, object]:
@@ -31,45 +31,57 @@ async def show_service(engine: EngineReader, query: Mapping[str, str]) -> dict[s
         raise InvalidArgument("the URL needs a name, and a span of hour, day or month")
     until_s = _read_number(query, "until")
     until_s = until_s if SPANS["month"][0] < until_s < now_s else 0
-    story, subjects = await asyncio.gather(
-        engine.read("/sampan/history", SubjectStory, name=name, until=until_s, limit=_MOST_FACTS),
+    timeline, subjects = await asyncio.gather(
+        engine.read("/sampan/history", SubjectStory, name=name, until=until_s, limit=_MAX_FACTS),
         engine.read("/sampan/subjects", list[SubjectView]),
     )
-    subject = next((subject for subject in subjects if subject.Name == story.Subject), None)
+    subject = next((subject for subject in subjects if subject.Name == timeline.Subject), None)
     span = span or ("hour" if subject and subject.First > now_s - 3600 else "day")
     span_s, points = SPANS[span]
     since = until_s - span_s if until_s else f"{span_s}s"  # relative to the engine's clock
-    runs = [fact for fact in reversed(story.Facts) if fact.Log]
-    number = _read_number(query, "run")
-    chosen = [run for run in runs if run.Log == number]
-    if number and not chosen:
-        raise InvalidArgument(f"the log of that run of {story.Subject} is no longer kept")
-    members = subject.Containers if subject else []
-    words = query.get("q", "").strip()
-    read = chosen or runs[: _MOST_RUNS if words else int(not members)]
+    runs = [fact for fact in reversed(timeline.Facts) if fact.Log]
+    log_number = _read_number(query, "run")
+    selected_runs = [run for run in runs if run.Log == log_number]
+    if log_number and not selected_runs:
+        raise InvalidArgument(f"the log of that run of {timeline.Subject} is no longer kept")
+    containers = subject.Containers if subject else []
+    search = query.get("q", "").strip()
+    runs_to_read = selected_runs or runs[: _MAX_RUNS if search else int(not containers)]
     load, logs = await asyncio.gather(
         attempt(
-            engine.read(_LOAD, LoadReport, name=name, since=since, until=until_s, points=points)
+            engine.read(
+                _LOAD_PATH, LoadReport, name=name, since=since, until=until_s, points=points
+            )
         ),
-        read_logs(engine, [] if chosen else members, read, words, is_long="lines" in query),
+        read_logs(
+            engine,
+            [] if selected_runs else containers,
+            runs_to_read,
+            search,
+            is_long="lines" in query,
+        ),
     )
     return {
-        "story": story,
-        "row": make_row(subject, None, _list_problems(story)) if subject and members else None,
+        "story": timeline,
+        "row": make_row(subject, None, _index_open_problems(timeline))
+        if subject and containers
+        else None,
         "span": span,
         "spans": SPANS,
         "until": until_s,
         "load": load,
-        "timeline": _fold_loops(story.Facts),
-        "runs": [run for at, run in enumerate(runs) if at < _MOST_RUNS or run in chosen],
+        "timeline": _collapse_crash_loops(timeline.Facts),
+        "runs": [
+            run for index, run in enumerate(runs) if index < _MAX_RUNS or run in selected_runs
+        ],
         "logs": logs,
     }
 
 
-def _list_problems(story: SubjectStory) -> dict[str, RecordedFact]:
-    problems = {problem.Subject: problem for problem in story.Related}
-    if story.IsOpen and story.Headline:
-        problems[story.Subject] = story.Headline
+def _index_open_problems(timeline: SubjectStory) -> dict[str, RecordedFact]:
+    problems = {problem.Subject: problem for problem in timeline.Related}
+    if timeline.IsOpen and timeline.Headline:
+        problems[timeline.Subject] = timeline.Headline
     return problems
 
 
@@ -81,7 +93,7 @@ def _read_number(query: Mapping[str, str], name: str) -> int:
     return int(text)
 
 
-def _fold_loops(facts: Sequence[RecordedFact]) -> list[RecordedFact | int]:
+def _collapse_crash_loops(facts: Sequence[RecordedFact]) -> list[RecordedFact | int]:
     """Return the facts, newest first, with the middle of a crash loop replaced by a count."""
     rows: list[RecordedFact | int] = []
     for is_loop, group in groupby(reversed(facts), lambda fact: fact.Kind in LOOP_KINDS):

@@ -36,13 +36,13 @@ log = logging.getLogger(__name__)
 
 View = Callable[[EngineReader, Mapping[str, str]], Awaitable[Mapping[str, object]]]
 
-_COOKIE = "sampan_dashboard"
+_COOKIE_NAME = "sampan_dashboard"
 _PACKAGE = "sampan.dashboard"
-_STATUSES = {InvalidArgument: 400, Denied: 403, NotFound: 404}
-_POLICY = "Content-Security-Policy"
+_STATUS_BY_ERROR = {InvalidArgument: 400, Denied: 403, NotFound: 404}
+_CSP_HEADER = "Content-Security-Policy"
 _HEADERS = {
     **SECURITY_HEADERS,
-    _POLICY: f"{SECURITY_HEADERS[_POLICY]}; connect-src 'self'",
+    _CSP_HEADER: f"{SECURITY_HEADERS[_CSP_HEADER]}; connect-src 'self'",
     "Referrer-Policy": "no-referrer",
     "Cache-Control": "no-store",
 }
@@ -53,11 +53,11 @@ class DashboardSite:
 
     def __init__(self, client: Client, host: str, engine_options: Sequence[str]) -> None:
         self.key = secrets.token_urlsafe(24)
-        self._pass = secrets.token_urlsafe(24)
+        self._session_token = secrets.token_urlsafe(24)
         self.engine = EngineReader(client)
         self.disk = DiskMeter(client)
-        self._place = f"/{secrets.token_hex(6)}/"
-        self._hosts = {"localhost", host.lower()}
+        self._prefix = f"/{secrets.token_hex(6)}/"
+        self._allowed_hosts = {"localhost", host.lower()}
         self._templates = make_environment(_PACKAGE)
         self._templates.globals |= {"charts": charts, "services": rows, "wording": wording}
         self._templates.globals["program"] = join_command(["sampan", *engine_options])
@@ -65,58 +65,60 @@ class DashboardSite:
         self._templates.filters |= {
             "size": wording.format_bytes,
             "shell": join_command,
-            "clock": lambda moment_s, form: time.strftime(form, time.localtime(moment_s)),
+            "clock": lambda time_s, time_format: time.strftime(time_format, time.localtime(time_s)),
             "seconds": lambda text: datetime.fromisoformat(text).timestamp(),
         }
         for name in self._templates.list_templates():  # precompile for the first request
             self._templates.get_template(name)
 
     def make_app(self) -> web.Application:
-        app = web.Application(middlewares=[self._guard])
+        app = web.Application(middlewares=[self._authorize])
         app.router.add_get("/static/{name}", partial(send_static, _PACKAGE))
         for path, view in (("service", show_service), ("safety", show_safety)):
-            app.router.add_get(self._place + path, partial(self._show, f"{path}.html", view))
+            app.router.add_get(self._prefix + path, partial(self._serve_page, f"{path}.html", view))
         overview = partial(show_overview, self.disk)
-        app.router.add_get(self._place, partial(self._show, "overview.html", overview))
+        app.router.add_get(self._prefix, partial(self._serve_page, "overview.html", overview))
         return app
 
     @web.middleware
-    async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def _authorize(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Check Host and Origin, exchange the key for a cookie, and require that cookie.
 
         Static files need no cookie. Refusals have status 403.
         """
         origin = f"http://{request.host}"
-        if not self._is_our_host(request) or request.headers.get("Origin", origin) != origin:
+        if not self._is_allowed_host(request) or request.headers.get("Origin", origin) != origin:
             return web.Response(
                 status=403, text="The request's Host or Origin header isn't allowed.\n"
             )
-        if request.path == "/" and _is_equal(request.query.get("key", ""), self.key):
-            answer = web.Response(status=303, headers={**_HEADERS, "Location": self._place})
-            answer.set_cookie(_COOKIE, self._pass, path=self._place, httponly=True, samesite="Lax")
-            return answer
-        is_admitted = _is_equal(request.cookies.get(_COOKIE, ""), self._pass)
-        if is_admitted or request.path.startswith("/static/"):
+        if request.path == "/" and _matches_secret(request.query.get("key", ""), self.key):
+            response = web.Response(status=303, headers={**_HEADERS, "Location": self._prefix})
+            response.set_cookie(
+                _COOKIE_NAME, self._session_token, path=self._prefix, httponly=True, samesite="Lax"
+            )
+            return response
+        is_authorized = _matches_secret(request.cookies.get(_COOKIE_NAME, ""), self._session_token)
+        if is_authorized or request.path.startswith("/static/"):
             return await handler(request)
         error = Denied("this page needs a key", hint="open the URL that the command printed")
         return self._render("error.html", {}, {"error": error, "is_locked": True}, 403)
 
-    def _is_our_host(self, request: web.Request) -> bool:
+    def _is_allowed_host(self, request: web.Request) -> bool:
         """Return whether Host is our name or an IP address, which prevents DNS rebinding."""
         try:
             host = request.url.host or ""
-            return host in self._hosts or bool(ipaddress.ip_address(host))
+            return host in self._allowed_hosts or bool(ipaddress.ip_address(host))
         except ValueError:
             return False
 
-    async def _show(self, template: str, view: View, request: web.Request) -> web.Response:
+    async def _serve_page(self, template: str, view: View, request: web.Request) -> web.Response:
         """Render the view's page, or the error page if the view fails."""
         query = {name: text for name, text in request.query.items() if text}
         try:
             return self._render(template, query, await view(self.engine, query), 200)
         except SampanError as error:
             failure = error
-            status = _STATUSES.get(type(error), 503)
+            status = _STATUS_BY_ERROR.get(type(error), 503)
         except Exception:
             log.exception("%s failed", template)
             failure = SampanError("this page failed; see the command's output for the cause")
@@ -129,11 +131,11 @@ class DashboardSite:
         def link(**changes: object) -> str:
             return "?" + urlencode([pair for pair in {**query, **changes}.items() if pair[1]])
 
-        given = {"query": query, "link": link, "now": time.time(), "code": status, **values}
-        text = self._templates.get_template(template).render(given)
+        context = {"query": query, "link": link, "now": time.time(), "code": status, **values}
+        text = self._templates.get_template(template).render(context)
         return web.Response(status=status, text=text, content_type="text/html", headers=_HEADERS)
 
 
-def _is_equal(given: str, secret: str) -> bool:
+def _matches_secret(candidate: str, secret: str) -> bool:
     """Compare in constant time; non-ASCII input never matches."""
-    return given.isascii() and secrets.compare_digest(given, secret)
+    return candidate.isascii() and secrets.compare_digest(candidate, secret)

@@ -14,6 +14,6 @@ async def test_a_silent_engine_is_given_up_with_its_connection():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = EngineAddress(f"tcp://127.0.0.1:{silent.getsockname()[1]}")
         with pytest.raises(Unavailable, match="hasn't answered"):
-            await EngineReader(Client(address), limit_s=0.5).read("/info", dict)
+            await EngineReader(Client(address), timeout_s=0.5).read("/info", dict)
         with silent.accept()[0] as connection, connection.makefile("rb") as stream:
             assert stream.read().startswith(b"GET /info "), "and it was closed"
