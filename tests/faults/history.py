@@ -13,7 +13,7 @@ from itertools import count
 
 from faults.outcome import Outcome, check_log, eventually, read_memory_kib, watch_engine
 from integration.harness import BUSYBOX
-from sampan.engine.builds.cache_use import MOST_STEPS
+from sampan.engine.builds.cache_use import MAX_CACHED_STEPS
 from support.accounts import read_process
 from support.programs import program
 from support.tarballs import make_tar
@@ -96,7 +96,7 @@ def measure_history(builds, *, buildx=False):
                 history.build()
                 if number % 1000 == 0:
                     logging.getLogger(__name__).info("%d builds", number)
-            is_trimmed = eventually(lambda e=engine: _count_steps(e) <= MOST_STEPS, 120)
+            is_trimmed = eventually(lambda e=engine: _count_steps(e) <= MAX_CACHED_STEPS, 120)
             outcome.check(is_trimmed, "the cache has too many steps")
             measurements.append(history.measure_all())
             memory_mib = read_memory_kib(engine.process.pid) // 1024

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from faults.outcome import Outcome, check_log, watch_engine
 from sampan.engine.containers.record import RunState
-from sampan.engine.events import EventLog, RunEnd
+from sampan.engine.events import ContainerRunExit, EventLog
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.recorder.journal import RecorderJournal
 from sampan.recorder.settings import parse_recording
@@ -69,7 +69,7 @@ def fill(path):
             lines = [
                 JsonLogRecord(f"{text[at::50]}\n", time="2026-01-01T00:00:00Z") for at in range(50)
             ]
-            events.note_end(record, RunEnd(ExitStatus(1, time.time_ns()), lines=lines))
+            events.record_exit(record, ContainerRunExit(ExitStatus(1, time.time_ns()), lines=lines))
             if turn % 100 == 99:
                 for entry in journal.narrate([events.notes.popleft() for _ in range(300)]):
                     journal.add(entry)

@@ -8,7 +8,7 @@ from sampan.engine.images.inspect import ImageInspector
 from sampan.engine.images.listing import ImageListing
 from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.prune import ImagePruner
-from sampan.engine.images.prune_exclusions import SparedImages
+from sampan.engine.images.prune_exclusions import PruneExclusions
 from sampan.engine.images.remote.fetch_layers import LayerFetcher
 from sampan.engine.images.remote.pull import Puller
 from sampan.engine.images.remote.push import Pusher
@@ -76,7 +76,7 @@ class ImageEngine:
             documents=storage.documents("trash"),
             snapshots=self.snapshots,
             homes=root / "containers",
-            folder=root / ".trash",
+            directory=root / ".trash",
             limits=parse_limits({}),
             workers=self.workers,
         )
@@ -87,9 +87,9 @@ class ImageEngine:
         self.tagger = Tagger(images=self.images, events=self.events, workers=self.workers)
         telling = {**stores, "events": self.events}
         self.remover = ImageRemover(**telling, users=self.users, garbage=self.sweeper)
-        self.spared = SparedImages(**stores, users=self.users)
+        self.spared = PruneExclusions(**stores, users=self.users)
         self.pruner = ImagePruner(
-            **telling, remover=self.remover, spared=self.spared, users=self.users
+            **telling, remover=self.remover, exclusions=self.spared, users=self.users
         )
         archives = RemoteArchives(ArchiveFetchLimits(silence_s=0.5, max_bytes=1 << 20))
         self.importer = Importer(**telling, archives=archives, tagger=self.tagger)
@@ -159,5 +159,5 @@ class ImageEngine:
         """Events so far: (action, actor, name)."""
         return [
             (event.action, event.actor_id, event.attributes.get("name"))
-            for event in self.log.history(0)
+            for event in self.log.list_history(0)
         ]

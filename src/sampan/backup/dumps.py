@@ -19,7 +19,7 @@ import msgspec
 from sampan.client.api import Client
 from sampan.engine.backups.model import read_record, write_record
 from sampan.engine.backups.sources import DataUser
-from sampan.engine.containers.kinds import PASSING, TASK, choose_kind
+from sampan.engine.containers.kinds import AUTO_REMOVE, TASK, choose_kind
 from sampan.errors import Unavailable
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.labels import BACKUP, BACKUP_DUMP, TASK_LABEL
@@ -131,11 +131,11 @@ def plan_ephemeral_dumps(users: list[DataUser]) -> dict[str, PlannedDump]:
         label = user.labels.get(BACKUP_DUMP)
         if not label or not user.is_running or user.labels.get(BACKUP) == "false":
             continue
-        kind = choose_kind(user.labels, removes_itself=user.is_passing)
+        kind = choose_kind(user.labels, auto_remove=user.is_passing)
         if kind is TASK:
             name = user.name.removesuffix(f".{user.labels[TASK_LABEL]}")
             dumps[name] = PlannedDump(user.name, label)
-        elif kind is PASSING:
+        elif kind is AUTO_REMOVE:
             dumps[user.name] = PlannedDump(user.name, label)
     return dumps
 

@@ -19,15 +19,15 @@ from sampan.backup.server import list_swarm_omissions, plan_engine_files
 from sampan.client.api import Client
 from sampan.engine.backups.project_files import list_site_files
 from sampan.engine.backups.sources import (
-    ELSEWHERE,
     PROJECT,
+    REASON_REMOTE_COMPOSE_FILE,
     DataSource,
     EngineData,
-    explain_idle_dumps,
+    explain_ignored_dumps,
     is_within,
     list_mounted,
 )
-from sampan.engine.containers.kinds import TASK, choose_kind, name_service
+from sampan.engine.containers.kinds import TASK, choose_kind, make_service_key
 from sampan.linux.mountinfo import find_mount
 
 MAX_IMPLICIT_SOURCE_BYTES = 10 * 10**9
@@ -92,7 +92,7 @@ def _list_swarm_services(trees: list[SavedTree], engine: EngineData) -> list[str
     for user in engine.users:
         is_task = user.is_running and choose_kind(user.labels) is TASK
         if is_task and any(user.writes_to(tree.path) for tree in trees):
-            services.add(name_service(user.labels, user.name))
+            services.add(make_service_key(user.labels, user.name))
     return sorted(services)
 
 
@@ -100,9 +100,9 @@ def warn_about_omissions(
     client: Client, engine: EngineData, sources: list[DataSource], trees: list[SavedTree]
 ) -> None:
     """Warn about omissions that may surprise the user but don't make the backup incomplete."""
-    warnings = explain_idle_dumps(engine) + list_swarm_omissions(client, trees)
+    warnings = explain_ignored_dumps(engine) + list_swarm_omissions(client, trees)
     for source in sources:
-        if source.left_out == ELSEWHERE:
+        if source.left_out == REASON_REMOTE_COMPOSE_FILE:
             warnings.append(
                 f"{source.path} isn't on this machine, so only its containers are saved"
             )
@@ -139,7 +139,7 @@ def _merge_groups(index: BackupIndex, engine: EngineData) -> list[SavedGroup]:
         project = user.labels.get(PROJECT)
         owners[user.name] = f"project {project}" if project else user.title
         # A container that mounts the host's root is paused with each group but doesn't merge them.
-        writer = replace(user, written=list_mounted(engine, [user], is_written=True))
+        writer = replace(user, written=list_mounted(engine, [user], writable_only=True))
         for tree in trees:
             if writer.writes_to(tree.path):
                 union(owners[user.name], tree.title)

@@ -75,7 +75,7 @@ class BackupJob:
         failures = []
         hint = ""
         try:
-            if kind in model.BESIDE_OTHERS:
+            if kind in model.READ_ONLY_JOBS:
                 getattr(self, f"_{kind}")()
             else:
                 clean_up_job(self._client, self._work_dir)

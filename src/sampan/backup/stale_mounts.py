@@ -12,7 +12,13 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from sampan.engine.backups.sources import DataUser, EngineData, find_folder, is_of_system, is_within
+from sampan.engine.backups.sources import (
+    DataUser,
+    EngineData,
+    find_bound_directory,
+    is_system_path,
+    is_within,
+)
 from sampan.engine.definitions.model import ResolvedMount
 from sampan.linux.beneath import open_beneath
 from sampan.linux.mounts import list_mounts_below
@@ -37,7 +43,7 @@ class StaleMount(Struct, frozen=True):
 
 def list_stale_mounts(engine: EngineData, within: list[str]) -> list[StaleMount]:
     """Return the stale mounts whose sources are `within` these resolved paths."""
-    directories = {volume.Name: find_folder(volume.Options) for volume in engine.volumes}
+    directories = {volume.Name: find_bound_directory(volume.Options) for volume in engine.volumes}
     stale: list[StaleMount] = []
     for user in engine.users:
         for mount in user.mounts if user.pid else ():
@@ -45,7 +51,7 @@ def list_stale_mounts(engine: EngineData, within: list[str]) -> list[StaleMount]
                 continue
             source = directories.get(mount.Name) or mount.Source
             path = os.path.realpath(f"{source}/{mount.Subpath}")
-            if source and is_within(path, within) and not is_of_system(path):
+            if source and is_within(path, within) and not is_system_path(path):
                 with suppress(OSError):  # it has exited, or its runtime hides its files
                     stale += list(_find_stale_paths(user, mount, path))
     return stale

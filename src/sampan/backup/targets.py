@@ -12,7 +12,7 @@ from sampan.backup.layers import list_files
 from sampan.backup.model import BackupIndex, SavedTree
 from sampan.backup.output import send
 from sampan.backup.restic import Restic
-from sampan.engine.backups.sources import find_folder, is_within
+from sampan.engine.backups.sources import find_bound_directory, is_within
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.labels import COMPOSE
@@ -53,7 +53,7 @@ def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
     if container := container or find_container(index, name):
         raise _make_unsaved_error(container, file)
     for definition in index.definitions.Volumes:
-        directory = find_folder(definition.DriverOpts)
+        directory = find_bound_directory(definition.DriverOpts)
         if definition.Name == volume and directory and index.find_tree(directory):
             raise NotFound(
                 f"volume {volume} is saved as {directory}", hint="specify that path instead"

@@ -14,7 +14,7 @@ from sampan.daemon.garbage_collection import choose_cache_limit, collect_cache, 
 from sampan.daemon.images import ImageWiring
 from sampan.daemon.mechanisms import Mechanisms
 from sampan.engine.builds.buildkit.bridge import Bridge
-from sampan.engine.builds.buildkit.export.delivery import Deliverer
+from sampan.engine.builds.buildkit.export.delivery import ResultSender
 from sampan.engine.builds.buildkit.export.exporters import ResultExporter
 from sampan.engine.builds.buildkit.export.files import FilesExporter
 from sampan.engine.builds.buildkit.gateway.methods import make_methods
@@ -24,14 +24,14 @@ from sampan.engine.builds.buildkit.legacy import LegacyBuilds
 from sampan.engine.builds.buildkit.session.sessions import ClientSessions
 from sampan.engine.builds.buildkit.session.uploads import PostedUploads
 from sampan.engine.builds.buildkit.solves import Solves
-from sampan.engine.builds.buildkit.worker import WorkerFacts
+from sampan.engine.builds.buildkit.worker import WorkerDescription
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.cache_registry import RegistryCaches
-from sampan.engine.builds.cache_use import BuildCacheUse
+from sampan.engine.builds.cache_use import BuildCacheUsage
 from sampan.engine.builds.caches import BuildCaches
 from sampan.engine.builds.executor import BuildExecutor
-from sampan.engine.builds.network import make_finder
-from sampan.engine.builds.prune_options import PruneWish
+from sampan.engine.builds.network import make_pid_lookup
+from sampan.engine.builds.prune_options import CachePruneOptions
 from sampan.engine.images.events import ImageEvents
 from sampan.registry.client import Registries
 from sampan.rpc.connection import Handler
@@ -47,7 +47,7 @@ _MAX_SLOT_HOLD_S = 30.0  # a longer step no longer counts against the default pa
 class BuildWiring(Struct, frozen=True):
     """The builder's routes, and its cache for `system df`."""
 
-    cache: BuildCacheUse
+    cache: BuildCacheUsage
     routes: list[EngineRoute]
 
 
@@ -69,14 +69,14 @@ async def make_builds(
     cgroupns = core.config.default_cgroupns_mode or ("private" if is_cgroup_v2 else "host")
     executor = BuildExecutor(
         networks=mechanisms.network,
-        find_process=make_finder(core.containers),
+        find_process=make_pid_lookup(core.containers),
         runtimes=mechanisms.runtimes,
-        facts=mechanisms.facts,
+        host_limits=mechanisms.facts,
         layout=mechanisms.layout,
         programs=mechanisms.programs,
         workers=workers,
         root=core.instance.exec_root / "build",
-        place=core.paths.step_cgroup,
+        get_cgroup_path=core.paths.step_cgroup,
         private_cgroupns=cgroupns == "private",
         userns=mechanisms.remapping.userns,
         tasks=mechanisms.tasks,
@@ -101,13 +101,13 @@ async def make_builds(
         caches=BuildCaches(**storage.stores, registries=remote),
         scratch=core.instance.temporary,
     )
-    await executor.clean()
-    await workers.run(builds.clean)
+    await executor.remove_leftovers()
+    await workers.run(builds.remove_leftovers)
     await workers.run(cache_mounts.remove_leftovers)
     await workers.run(copies.remove_stale)
     cache_use = _make_cache_use(core, cache, cache_mounts, copies)
     history = BuildHistory(core.instance.data_root / "build-history", workers)
-    await workers.run(history.clean)
+    await workers.run(history.remove_incomplete)
     return BuildWiring(
         cache_use,
         _make_routes(
@@ -124,7 +124,7 @@ async def make_builds(
 
 def _make_routes(
     builds: Builds,
-    cache_use: BuildCacheUse,
+    cache_use: BuildCacheUsage,
     core: Core,
     images: ImageWiring,
     mechanisms: Mechanisms,
@@ -142,9 +142,9 @@ def _make_routes(
         tagger=images.tagger,
         builds=builds,
         files=FilesExporter(builds=builds, sessions=sessions, workers=workers),
-        deliverer=Deliverer(**storage.stores, pusher=images.pusher, sessions=sessions),
+        deliverer=ResultSender(**storage.stores, pusher=images.pusher, sessions=sessions),
     )
-    worker = WorkerFacts(mechanisms.network.host_gateways)
+    worker = WorkerDescription(mechanisms.network.host_gateways)
     bridge = Bridge(
         jobs=BuildJobs(builds, sessions),
         posted=posted,
@@ -165,11 +165,11 @@ def _make_routes(
 
 def _make_cache_use(
     core: Core, cache: BuildCache, cache_mounts: CacheMounts, copies: ContextCopies
-) -> BuildCacheUse:
+) -> BuildCacheUsage:
     """Wire the pruning of the cache, and start the tasks that keep it within its limit."""
     storage = core.storage
     config = core.config.builder
-    cache_use = BuildCacheUse(
+    cache_use = BuildCacheUsage(
         **storage.stores,
         cache=cache,
         mounts=cache_mounts,
@@ -186,7 +186,7 @@ def _make_cache_use(
             if configured_bytes is None
             else configured_bytes
         )
-        rules = config.policy or (PruneWish(max_used_bytes=max_bytes),)
+        rules = config.policy or (CachePruneOptions(max_used_bytes=max_bytes),)
         core.background.spawn(collect_cache(cache_use, rules), what="build cache collection")
         core.background.spawn(trim_cache(cache_use), what="build cache trimming")
     return cache_use

@@ -14,7 +14,7 @@ from sampan.daemon.internet.domains import make_domain_targets
 from sampan.daemon.internet.sockets import make_container_sockets
 from sampan.daemon.listeners import list_unix_socket_paths
 from sampan.daemon.mechanisms import Mechanisms, make_dns_settings
-from sampan.engine.auto_updates.kept_tags import KeptTags
+from sampan.engine.auto_updates.kept_tags import RetainedTags
 from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.image_mounts import ImageMounts
@@ -23,19 +23,19 @@ from sampan.engine.containers.features import Features
 from sampan.engine.containers.io.attach import ContainerAttacher
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.io.execs import Execs
-from sampan.engine.containers.io.logs import LogReading
+from sampan.engine.containers.io.logs import ContainerLogs
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.batch import BatchStarter
-from sampan.engine.containers.run.connect import Connections
-from sampan.engine.containers.run.deletion import Eraser
+from sampan.engine.containers.run.connect import NetworkConnector
+from sampan.engine.containers.run.deletion import ContainerDeleter
 from sampan.engine.containers.run.exits import ExitHandler
-from sampan.engine.containers.run.foreground import Attendance
+from sampan.engine.containers.run.foreground import ForegroundRunner
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.containers.run.restart_policy import Restarts
+from sampan.engine.containers.run.restart_policy import RestartManager
 from sampan.engine.containers.run.restore import Restorer
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.run_resources import RunResources
@@ -45,12 +45,12 @@ from sampan.engine.containers.run.stop import Stopper
 from sampan.engine.containers.run.update import Updater
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
 from sampan.engine.containers.run.wait import Waiter
-from sampan.engine.containers.service_verbs import ServiceVerbs
+from sampan.engine.containers.service_verbs import UpdateAwareOperations
 from sampan.engine.containers.spec.bundle import BundleWriter
 from sampan.engine.containers.spec.etc_files import EtcFiles
-from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
-from sampan.engine.containers.spec.shifted_volumes import ShiftedVolumes
-from sampan.engine.containers.spec.task import TaskFiles
+from sampan.engine.containers.spec.seccomp_choice import SeccompResolver
+from sampan.engine.containers.spec.shifted_volumes import IdMappedVolumes
+from sampan.engine.containers.spec.task import TaskSpecBuilder
 from sampan.engine.containers.symptoms import Symptom
 from sampan.engine.containers.views.inspect import Inspector
 from sampan.engine.containers.views.listing import Lister
@@ -90,7 +90,7 @@ class ContainerVerbs(Struct, frozen=True):
     starter: ContainerStarter
     stopper: Stopper
     remover: Remover
-    logs: LogReading
+    logs: ContainerLogs
     stats: Stats
 
 
@@ -105,11 +105,13 @@ class ContainerWiring:
         self._mechanisms = mechanisms
         self._shared = core.shared
         self._attach_hub = AttachHub()
-        self._execs = Execs(**self._shared, facts=mechanisms.facts)
+        self._execs = Execs(**self._shared, host_limits=mechanisms.facts)
         self.health = HealthChecks(
             **self._shared, execs=self._execs, get_reactions=lambda: self.stopper
         )
-        self._updater = Updater(**self._shared, layout=mechanisms.layout, facts=mechanisms.facts)
+        self._updater = Updater(
+            **self._shared, layout=mechanisms.layout, host_limits=mechanisms.facts
+        )
         self._features = self._make_features(pull)
         self._make_resources()
         self._make_lifecycle()
@@ -118,21 +120,21 @@ class ContainerWiring:
             **self._shared,
             rootfs=self.rootfs,
             images=core.storage.images,
-            exec_ids=self._execs.ids_of,
+            exec_ids=self._execs.list_running_ids,
             apparmor_supported=mechanisms.facts.apparmor,
             features=self._features,
         )
-        sizes = self._inspector.sizes
+        sizes = self._inspector.measure_sizes
         self.lister = Lister(
             **self._shared, images=core.storage.images, sizes=sizes, features=self._features
         )
-        self.connections = Connections(
+        self.connections = NetworkConnector(
             **self._shared,
             service=mechanisms.network,
             networking=self._networking,
             files=self._etc_files,
         )
-        self.service_verbs = ServiceVerbs(
+        self.service_verbs = UpdateAwareOperations(
             **self._shared,
             stopper=self.stopper,
             pauser=Pauser(**self._shared),
@@ -177,12 +179,12 @@ class ContainerWiring:
         """The rolling update operation; its modules are loaded on first use."""
         from sampan.engine.updates.changed_data import ChangedData
         from sampan.engine.updates.data import UpdateData
-        from sampan.engine.updates.handover import ContainerHandover
-        from sampan.engine.updates.history import KIND, ProjectHistories
+        from sampan.engine.updates.handover import ContainerCutover
+        from sampan.engine.updates.history import DOCUMENT_KIND, ProjectHistories
         from sampan.engine.updates.readiness import ReadinessWatch
         from sampan.engine.updates.replacer import Replacer
         from sampan.engine.updates.running_requests import RunningRequests
-        from sampan.engine.updates.set_back import SetBack
+        from sampan.engine.updates.set_back import DataReverter
         from sampan.engine.updates.undo import UpdateUndo
 
         shared = self._shared
@@ -190,7 +192,7 @@ class ContainerWiring:
         data = UpdateData(**shared, store=self._mechanisms.volume_store)
         histories = ProjectHistories(
             **shared,
-            documents=self._core.storage.documents(KIND),
+            documents=self._core.storage.documents(DOCUMENT_KIND),
             data=data,
             definitions=self.definitions,
         )
@@ -203,7 +205,7 @@ class ContainerWiring:
             remover=operations.remover,
             logs=operations.logs,
             watch=watch,
-            set_back=SetBack(**shared, data=data),
+            data_reverter=DataReverter(**shared, data=data),
             changed_data=ChangedData(**shared, histories=histories),
             histories=histories,
             gate=self._gate,
@@ -217,7 +219,7 @@ class ContainerWiring:
             undoer=undoer,
             histories=histories,
             watch=watch,
-            handover=ContainerHandover(**shared, networking=self._networking),
+            handover=ContainerCutover(**shared, networking=self._networking),
             gate=self._gate,
             requests=RunningRequests(**shared, gate=self._gate),
         )
@@ -226,7 +228,7 @@ class ContainerWiring:
         """Restore the previous daemon's containers, and recover interrupted replacements."""
         await self.kept_tags.load()
         await self.restorer.restore()
-        if self._core.containers.list_halves():
+        if self._core.containers.list_hidden():
             await self.replacer.recover()
 
     @cached_property
@@ -249,7 +251,7 @@ class ContainerWiring:
             background=core.background,
         )
         self.sockets = make_container_sockets(core, listeners, self._mechanisms.remapping)
-        self.kept_tags = KeptTags(
+        self.kept_tags = RetainedTags(
             **self._shared,
             documents=core.storage.documents("update-tags"),
             images=core.storage.images,
@@ -263,7 +265,7 @@ class ContainerWiring:
         core = self._core
         mechanisms = self._mechanisms
         remapping = self._mechanisms.remapping
-        self.shifted_volumes = ShiftedVolumes(
+        self.shifted_volumes = IdMappedVolumes(
             store=mechanisms.volume_store, pins=core.paths.rootfs_mounts
         )
         self.rootfs = RootFilesystems(
@@ -287,7 +289,10 @@ class ContainerWiring:
     def _is_shifted(self, identifier: ContainerId) -> bool:
         """Return whether the container's files have remapped owners; False until it is created."""
         container = self._core.containers.find(identifier)
-        return container is not None and self._mechanisms.remapping.of(container.host) is not None
+        return (
+            container is not None
+            and self._mechanisms.remapping.get_userns(container.host) is not None
+        )
 
     def _make_lifecycle(self) -> None:
         """Create the operations that start, stop, remove and restore containers."""
@@ -295,7 +300,7 @@ class ContainerWiring:
         mechanisms = self._mechanisms
         shared = self._shared
         rootfs = self.rootfs
-        restarts = Restarts()
+        restarts = RestartManager()
         resources = RunResources(
             rootfs=rootfs,
             images=self._image_mounts,
@@ -304,18 +309,18 @@ class ContainerWiring:
             shm=SharedMemory(**shared, remapping=mechanisms.remapping),
             features=self._features,
             tasks=mechanisms.tasks,
-            task_files=TaskFiles(paths=core.paths, runtimes=mechanisms.runtimes),
+            task_files=TaskSpecBuilder(paths=core.paths, runtimes=mechanisms.runtimes),
         )
         keeper = TrashKeeper(**shared, trash=core.trash, volumes=mechanisms.volumes)
-        eraser = Eraser(
-            **shared, hub=self._attach_hub, rootfs=rootfs, volumes=mechanisms.volumes, keeper=keeper
+        eraser = ContainerDeleter(
+            **shared, hub=self._attach_hub, rootfs=rootfs, volumes=mechanisms.volumes, trash=keeper
         )
-        logs = LogReading(**shared, journal=JournalReader())
+        logs = ContainerLogs(**shared, journal=JournalReader())
         exits = ExitHandler(
             **shared,
             resources=resources,
             restarts=restarts,
-            eraser=eraser,
+            deleter=eraser,
             probes=self.health,
             logs=logs,
         )
@@ -325,7 +330,7 @@ class ContainerWiring:
             resources=resources,
             bundles=self._make_bundles(),
             exits=exits,
-            eraser=eraser,
+            deleter=eraser,
             restarts=restarts,
             probes=self.health,
         )
@@ -336,7 +341,7 @@ class ContainerWiring:
             creator=self._make_creator(),
             starter=starter,
             stopper=stopper,
-            remover=Remover(**shared, stopper=stopper, eraser=eraser),
+            remover=Remover(**shared, stopper=stopper, deleter=eraser),
             logs=logs,
             stats=Stats(**shared, layout=mechanisms.layout),
         )
@@ -357,8 +362,8 @@ class ContainerWiring:
             **self._shared,
             networking=self._networking,
             files=self._etc_files,
-            facts=mechanisms.facts,
-            seccomp=SeccompChoice(facts=mechanisms.facts, programs=mechanisms.programs),
+            host_limits=mechanisms.facts,
+            seccomp=SeccompResolver(host_limits=mechanisms.facts, programs=mechanisms.programs),
             init_path=mechanisms.init_path,
             default_ulimits=tuple(
                 Ulimit(Name=name, Soft=soft, Hard=hard) for name, (soft, hard) in ulimits
@@ -394,7 +399,7 @@ class ContainerWiring:
                 socket=next(iter(self.sockets.listeners.full), None),
             ),
             features=self._features,
-            facts=mechanisms.facts,
+            host_limits=mechanisms.facts,
             runtimes=mechanisms.runtimes,
             defaults=_read_defaults(core.config, mechanisms),
             hostname=socket.gethostname(),
@@ -423,7 +428,9 @@ class ContainerWiring:
         batch_starter = BatchStarter(
             registry=self._core.containers, creator=creator, starter=starter
         )
-        foreground = Attendance(creator=creator, attacher=attacher, waiter=waiter, starter=starter)
+        foreground = ForegroundRunner(
+            creator=creator, attacher=attacher, waiter=waiter, starter=starter
+        )
         return [
             *lifecycle.routes(),
             *BatchRouter(together=batch_starter).routes(),

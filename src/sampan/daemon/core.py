@@ -7,13 +7,13 @@ from msgspec import Struct
 from sampan.daemon.configuration.config import DaemonConfig
 from sampan.daemon.instance import Instance
 from sampan.engine.containers.claims.claims import DataClaims, make_claims
-from sampan.engine.containers.live import Background, LiveContainers
+from sampan.engine.containers.live import BackgroundTasks, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
-from sampan.engine.containers.registry import KIND, ContainerRegistry
-from sampan.engine.containers.verb import Shared
+from sampan.engine.containers.registry import DOCUMENT_KIND, ContainerRegistry
+from sampan.engine.containers.verb import OperationDependencies
 from sampan.engine.events import EventLog
 from sampan.engine.images.users import ImageUser
-from sampan.engine.info import Tally
+from sampan.engine.info import ObjectCounts
 from sampan.engine.trash.rules import parse_limits
 from sampan.engine.trash.store import Trash
 from sampan.lib.concurrency.workers import Workers
@@ -42,12 +42,12 @@ class ContainerImageUsers:
 
     def __init__(self, registry: ContainerRegistry) -> None:
         self._registry = registry
-        self.removing = registry.image_removal
+        self.removing = registry.image_removal_lock
 
     def list_users(self, image: Digest) -> Sequence[ImageUser]:
         return [
             ImageUser(container.id, container.state.running)
-            for container in self._registry.using_image(image)
+            for container in self._registry.list_image_users(image)
         ]
 
     def list_used(self) -> set[str]:
@@ -63,16 +63,16 @@ class Core(Struct, frozen=True):
     containers: ContainerRegistry  # already loaded
     live: LiveContainers
     claims: DataClaims
-    background: Background
+    background: BackgroundTasks
     paths: ContainerPaths
     image_users: ContainerImageUsers
     collector: GarbageCollector
     trash: Trash
 
     @property
-    def shared(self) -> Shared:
+    def shared(self) -> OperationDependencies:
         """The arguments that every container operation takes."""
-        return Shared(
+        return OperationDependencies(
             registry=self.containers,
             live=self.live,
             claims=self.claims,
@@ -92,13 +92,13 @@ async def make_core(
     uses_systemd_cgroups: bool,
 ) -> Core:
     """Load the container records, and create the objects that all operations share."""
-    registry = ContainerRegistry(documents=storage.documents(KIND), workers=workers)
+    registry = ContainerRegistry(documents=storage.documents(DOCUMENT_KIND), workers=workers)
     await registry.load()
     trash = Trash(
         documents=storage.documents("trash"),
         snapshots=storage.snapshots,
         homes=instance.containers,
-        folder=instance.volumes / ".trash",
+        directory=instance.volumes / ".trash",
         limits=parse_limits(config.trash),
         workers=workers,
     )
@@ -113,7 +113,7 @@ async def make_core(
         containers=registry,
         live=live,
         claims=make_claims(registry, live, workers, volume_store),
-        background=Background(),
+        background=BackgroundTasks(),
         paths=ContainerPaths(
             instance.data_root,
             instance.exec_root,
@@ -123,19 +123,19 @@ async def make_core(
         image_users=ContainerImageUsers(registry),
         collector=GarbageCollector(
             **storage.stores,
-            active=lambda: trash.claimed() | registry.claimed() | trash.claimed(),
+            active=lambda: trash.list_ids() | registry.list_claimed_snapshots() | trash.list_ids(),
             by_layer=[storage.documents("pushed")],
         ),
         trash=trash,
     )
 
 
-def count_objects(registry: ContainerRegistry, images: ImageStore) -> Tally:
+def count_objects(registry: ContainerRegistry, images: ImageStore) -> ObjectCounts:
     """Count containers and images for /info. An image for several platforms counts once."""
     states = [container.state for container in registry.list_all()]
     paused = sum(state.paused for state in states)
     running = sum(state.running for state in states)
-    return Tally(
+    return ObjectCounts(
         running=running - paused,
         paused=paused,
         stopped=len(states) - running,

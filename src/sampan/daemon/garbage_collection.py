@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from sampan.engine.builds.prune_options import PruneWish
+from sampan.engine.builds.prune_options import CachePruneOptions
 from sampan.lib.concurrency.tasks import repeat
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.store.gc import GarbageCollector
 
 if TYPE_CHECKING:
-    from sampan.engine.builds.cache_use import BuildCacheUse  # imports most of the builder
+    from sampan.engine.builds.cache_use import BuildCacheUsage  # imports most of the builder
 
 log = logging.getLogger(__name__)
 
@@ -50,12 +50,12 @@ def choose_cache_limit(root: Path) -> int:
     return min(shutil.disk_usage(root).total // CACHE_DISK_DIVISOR, MAX_CACHE_BYTES)
 
 
-async def collect_cache(cache_use: "BuildCacheUse", rules: Sequence[PruneWish]) -> None:
+async def collect_cache(cache_use: "BuildCacheUsage", rules: Sequence[CachePruneOptions]) -> None:
     """Prune the build cache by each of `rules` in order, every ten minutes, until cancelled."""
 
     async def collect() -> None:
         for rule in rules:
-            result = await cache_use.collect(rule)
+            result = await cache_use.prune_if_needed(rule)
             if result.records:
                 count = len(result.records)
                 freed = result.freed_bytes
@@ -70,7 +70,7 @@ async def collect_cache(cache_use: "BuildCacheUse", rules: Sequence[PruneWish]) 
     )
 
 
-async def trim_cache(cache_use: "BuildCacheUse") -> None:
+async def trim_cache(cache_use: "BuildCacheUsage") -> None:
     """Keep the number of cached steps within its limit after builds, until cancelled."""
 
     async def trim() -> None:

@@ -13,7 +13,7 @@ from sampan.engine.images.inspect import ImageInspector
 from sampan.engine.images.listing import ImageListing
 from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.prune import ImagePruner
-from sampan.engine.images.prune_exclusions import SparedImages
+from sampan.engine.images.prune_exclusions import PruneExclusions
 from sampan.engine.images.remote.distribution import DistributionInspector
 from sampan.engine.images.remote.fetch_layers import LayerFetcher
 from sampan.engine.images.remote.pull import Puller
@@ -93,23 +93,23 @@ class ImageWiring:
         list_cached: Callable[[], Iterable[str]],
         list_swarm_images: Callable[[], Iterable[str]],
     ) -> list[EngineRoute]:
-        """Return the image routes and set `pruner`. See SparedImages for the arguments."""
+        """Return the image routes and set `pruner`. See PruneExclusions for the arguments."""
         events = self._events
         stores = self._core.storage.stores
         users = self._core.image_users
         remover = ImageRemover(**stores, users=users, events=events, garbage=self.sweeper)
         trash = self._core.trash
-        exclusions = SparedImages(
+        exclusions = PruneExclusions(
             **stores,
             users=users,
             list_cached=list_cached,
-            list_of_jobs=partial(list_job_images, self._core),
-            list_of_swarm=list_swarm_images,
+            list_job_images=partial(list_job_images, self._core),
+            list_swarm_images=list_swarm_images,
             map_replaced=map_replaced,
-            measure_max_bytes=lambda: trash.measure_max_bytes() * (trash.measure_room_bytes() > 0),
+            measure_max_bytes=lambda: trash.measure_max_bytes() * (trash.measure_spare_bytes() > 0),
         )
         self.pruner = ImagePruner(
-            **stores, remover=remover, spared=exclusions, users=users, events=events
+            **stores, remover=remover, exclusions=exclusions, users=users, events=events
         )
         inspector = ImageInspector(**stores, platforms=self._platforms)
         importer = Importer(**stores, archives=RemoteArchives(), tagger=self.tagger, events=events)

@@ -38,8 +38,8 @@ from sampan.engine.jobs.needs import list_job_networks
 from sampan.engine.jobs.store import JobStore
 from sampan.engine.networks import LocalNetworks
 from sampan.engine.prune_preview import PrunePreview
-from sampan.engine.trash.name_conflicts import Namesakes
-from sampan.engine.trash.undo import TrashVerbs
+from sampan.engine.trash.name_conflicts import NameConflictResolver
+from sampan.engine.trash.undo import TrashService
 from sampan.engine.volume_copies import VolumeCopier
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
@@ -104,12 +104,12 @@ async def make_lazy_components(
     updates = UpdateWiring(core, containers, images, registries, deploys)
     await updates.start()
     stored_jobs = JobStore(core.storage.documents("jobs"))
-    results = BackupResults(**core.shared, folder=core.instance.data_root / "backup")
+    results = BackupResults(**core.shared, directory=core.instance.data_root / "backup")
     backups = make_backups(core, containers, results)
     domains = DomainWiring(core)
     coverage = _make_coverage(core, mechanisms, results, stored_jobs, domains)
     pauses = BackupPauses(**core.shared, volumes=mechanisms.volumes)
-    await pauses.end_visible(results.folder / "paused.json")
+    await pauses.unpause_legacy_journal(results.directory / "paused.json")
     register_firewall_adviser(core)
     recorder = _start_recorder(core, mechanisms, containers, coverage)
     _watch_swarm(core, swarm, recorder.recorder)
@@ -125,7 +125,9 @@ async def make_lazy_components(
     )
     routes = [
         *make_backup_routes(backups, coverage, pauses),
-        *images.make_routes(deploys.map_images, builds.cache.list_images, swarm.list_job_images),
+        *images.make_routes(
+            deploys.map_image_ages, builds.cache.list_images, swarm.list_job_images
+        ),
         *builds.routes,
         *_start_debugger(core, containers),
         *files.routes(),
@@ -181,7 +183,7 @@ def _make_networks(core: Core, mechanisms: Mechanisms, swarm: LazySwarm) -> Loca
         events=core.events,
         trash=core.trash,
         is_in_swarm=swarm.has_network,
-        list_of_jobs=lambda: core.workers.run(list_job_networks, jobs),
+        list_job_networks=lambda: core.workers.run(list_job_networks, jobs),
     )
 
 
@@ -202,7 +204,7 @@ def _make_coverage(
             str(core.config.config_file), domains.directory, security_settings
         ),
     )
-    core.events.advisers.append(coverage.advise)
+    core.events.advisers.append(coverage.list_advice)
     return coverage
 
 
@@ -282,22 +284,22 @@ async def _start_trash(
 ) -> list[EngineRoute]:
     """Start sweeping the trash, and return its routes."""
     remover = containers.lifecycle.remover
-    operations = TrashVerbs(
+    operations = TrashService(
         **core.shared,
         trash=core.trash,
         volumes=mechanisms.volumes,
         networks=networks,
         list_all_networks=swarm.wrap_networks(networks).list,
-        namesakes=Namesakes(
+        name_conflicts=NameConflictResolver(
             **core.shared, trash=core.trash, volumes=mechanisms.volumes, remover=remover
         ),
         sweeper=images.sweeper,
         scrub=core.storage.database.scrub,
         list_unscheduled=JobStore(core.storage.documents("jobs")).list_unscheduled,
     )
-    await operations.settle()
-    core.background.spawn(images.sweeper.keep_limits(), what="limits of the trash")
-    core.background.spawn(images.sweeper.keep_room(), what="room on the disk")
+    await operations.recover()
+    core.background.spawn(images.sweeper.enforce_limits(), what="limits of the trash")
+    core.background.spawn(images.sweeper.watch_free_space(), what="room on the disk")
     preview = PrunePreview(
         containers=remover, networks=networks, volumes=mechanisms.volumes, images=images.pruner
     )
@@ -317,7 +319,7 @@ def _make_disk_usage(
         listing=images.listing,
         volumes=mechanisms.volumes,
         cache=builds.cache,
-        spared=images.pruner.spared,
+        exclusions=images.pruner.exclusions,
         binds=core.instance.volumes / BINDS,
         sweeper=images.sweeper,
     )

@@ -97,7 +97,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
             events=core.events,
             workers=workers,
             trash=core.trash,
-            list_of_jobs=lambda: _list_job_volumes(core),
+            list_job_volumes=lambda: _list_job_volumes(core),
         ),
         programs=SeccompPrograms(),
         init_path=config.init_path or needs.INIT.find(),

@@ -19,7 +19,7 @@ from sampan.daemon.tasks.duties import SwarmRoles
 from sampan.daemon.tasks.images import SharedImages
 from sampan.daemon.tasks.payloads import PayloadFiles
 from sampan.daemon.tasks.volumes import MovingVolumes
-from sampan.engine.containers.create.names import random_name
+from sampan.engine.containers.create.names import generate_name
 from sampan.engine.info import SystemInfo
 from sampan.linux.net.netlink import Netlink
 from sampan.server.routers.networks import NetworksBackend
@@ -104,7 +104,7 @@ class SwarmWiring:
     def _make_service_name(self) -> str:
         """Generate a random name that no service of the swarm has."""
         tables = self._node.store().tables
-        return random_name(lambda name: tables.find_named(Service, name) is not None)
+        return generate_name(lambda name: tables.find_named(Service, name) is not None)
 
 
 def _list_interfaces(instance: Instance) -> Sequence[Interface]:

@@ -15,7 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from sampan.daemon.core import Core
-from sampan.engine.containers.spec.flat_binds import find_flat
+from sampan.engine.containers.spec.flat_binds import list_affected_runtimes
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping, find_conflict
 from sampan.errors import InvalidArgument
 from sampan.lib.log import fields
@@ -63,8 +63,8 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
     stack.push_async_callback(core.workers.run, _remove_view, view)
     await core.workers.run(partial(_mount_view, core, userns, view))
     log.info(fields("containers remapped", uid=ids.root[0], gid=ids.root[1]))
-    remapping = Remapping(userns, await core.workers.run(find_flat, runtimes))
-    for container in remapping.find_unfit(core.containers.list_all()):
+    remapping = Remapping(userns, await core.workers.run(list_affected_runtimes, runtimes))
+    for container in remapping.list_incompatible(core.containers.list_all()):
         reason = find_conflict(container.host)
         log.warning(fields("container stays the host's root", name=container.name, why=reason))
     return remapping

@@ -35,7 +35,12 @@ from sampan.daemon.mechanisms import (
 )
 from sampan.daemon.swarm_backend import LazySwarm
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.info import EngineFacts, SystemInfo, backing_filesystem, read_machine_info
+from sampan.engine.info import (
+    EngineProperties,
+    SystemInfo,
+    find_backing_filesystem,
+    read_machine_info,
+)
 from sampan.engine.updates.compose_updates import ComposeUpdates
 from sampan.engine.volumes import Volumes
 from sampan.lib import provenance
@@ -129,12 +134,12 @@ class Daemon:
             self._instance.data_root / "swarm" / "state.json", workers, self._make_swarm_wiring
         )
         self._system = SystemInfo(
-            facts=await workers.run(self._collect_engine_info),
+            properties=await workers.run(self._collect_engine_info),
             host=read_machine_info(),
-            tally=lambda: count_objects(core.containers, storage.images),
-            describe_trash=core.trash.summarise,
+            count_objects=lambda: count_objects(core.containers, storage.images),
+            describe_trash=core.trash.summarize,
             swarm=self._swarm.standing,
-            listeners=lambda: core.events.listeners,
+            count_listeners=lambda: core.events.subscriber_count,
         )
         core.background.spawn(collect_garbage(core.collector, workers), what="garbage collection")
         core.background.spawn(give_back_memory(workers), what="giving memory back")
@@ -192,7 +197,7 @@ class Daemon:
         Does nothing before the lazy components load.
         """
         if self._lazy is not None:
-            await self._lazy.images.sweeper.ensure_room()
+            await self._lazy.images.sweeper.ensure_free_space()
 
     async def _stop_containers(self) -> None:
         """Stop the containers, unless `live-restore` is on and the host keeps running."""
@@ -241,7 +246,7 @@ class Daemon:
         metrics = EngineMetrics(
             info=self._system.info,
             counts=lambda: EngineCounters(
-                events.published, events.listeners, health.probes, health.failed_probes
+                events.published, events.subscriber_count, health.probes, health.failed_probes
             ),
         )
         server = MetricsServer(metrics)
@@ -252,7 +257,7 @@ class Daemon:
         stack.push_async_callback(server.close)
         return metrics
 
-    def _collect_engine_info(self) -> EngineFacts:
+    def _collect_engine_info(self) -> EngineProperties:
         """Collect the engine's details for /info, creating its id file if missing. Blocks."""
         config = self._config
         instance = self._instance
@@ -260,19 +265,19 @@ class Daemon:
         userns = self._mechanisms.remapping.userns
         by_name = runtimes.list()
         default = by_name[runtimes.default]
-        return EngineFacts(
+        return EngineProperties(
             engine_id=ensure_engine_id(instance.engine_id_file),
             data_root=instance.data_root,
             cgroup_version=self._mechanisms.layout.docker_version,
             cgroup_driver=self._cgroup_driver.name,
-            backing_filesystem=backing_filesystem(
+            backing_filesystem=find_backing_filesystem(
                 Path("/proc/self/mountinfo").read_text(), instance.data_root
             ),
             debug=config.debug,
             apparmor=self._mechanisms.facts.apparmor,
             logging_driver=config.log_driver,
             log_drivers=tuple(sorted(log_drivers.DRIVERS)),
-            volume_drivers=tuple(Volumes.drivers()),
+            volume_drivers=tuple(Volumes.list_drivers()),
             runtimes={
                 name: (runtime.path, tuple(runtime.args)) for name, runtime in by_name.items()
             },

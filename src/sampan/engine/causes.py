@@ -44,60 +44,62 @@ class Cause(Struct, frozen=True):
     def describe(self) -> str:
         """Return the cause in words, like "ann as root (docker)". May block on a user lookup."""
         if self.uid is None:
-            known = self.certificate and f"certificate {self.certificate} at {self.address}"
-            return self.reason or known or self.address or "a client"
-        user = _name_user(self.uid)
+            certificate_text = (
+                self.certificate and f"certificate {self.certificate} at {self.address}"
+            )
+            return self.reason or certificate_text or self.address or "a client"
+        user = _lookup_username(self.uid)
         if self.login_uid not in {None, self.uid}:
-            user = f"{_name_user(self.login_uid)} as {user}"
+            user = f"{_lookup_username(self.login_uid)} as {user}"
         return f"{user} ({self.program})" if self.program else user
 
 
-class _Block(Struct):
+class _Scope(Struct):
     find: Callable[[], Cause] | None  # None once the block has exited
     is_lasting: bool = False
 
 
-_UNNAMED = Cause(ENGINE)
-_block: ContextVar[_Block | None] = ContextVar("cause", default=None)
+_DEFAULT_CAUSE = Cause(ENGINE)
+_current_scope: ContextVar[_Scope | None] = ContextVar("cause", default=None)
 
 
-def find_cause() -> Cause:
+def get_current_cause() -> Cause:
     """Return the cause of what the running task does."""
-    block = _block.get()
-    return block.find() if block and block.find else _UNNAMED
+    scope = _current_scope.get()
+    return scope.find() if scope and scope.find else _DEFAULT_CAUSE
 
 
-def caused_by(reason: str, *, lasting: bool = False) -> AbstractContextManager[None]:
+def caused_by(reason: str, *, persistent: bool = False) -> AbstractContextManager[None]:
     """Attribute the block's events to an internal reason of the engine.
 
     With `persistent`, the block's tasks retain the reason after it exits, and so do all requests to
     a socket that starts listening in the block.
     """
-    return _enter(_Block(lambda: Cause(reason), lasting))
+    return _enter_scope(_Scope(lambda: Cause(reason), persistent))
 
 
-def serving(find_client: Callable[[], Cause]) -> AbstractContextManager[None]:
+def caused_by_client(find_client: Callable[[], Cause]) -> AbstractContextManager[None]:
     """Attribute the block's events to a client, unless an outer block is persistent.
 
     `find_client` is called only if there are events.
     """
-    outer = _block.get()
-    return _enter(_Block(outer.find if outer and outer.is_lasting else find_client))
+    outer = _current_scope.get()
+    return _enter_scope(_Scope(outer.find if outer and outer.is_lasting else find_client))
 
 
 @contextmanager
-def _enter(block: _Block) -> Iterator[None]:
-    token = _block.set(block)
+def _enter_scope(scope: _Scope) -> Iterator[None]:
+    token = _current_scope.set(scope)
     try:
         yield
     finally:
-        _block.reset(token)
-        if not block.is_lasting:
-            block.find = None
+        _current_scope.reset(token)
+        if not scope.is_lasting:
+            scope.find = None
 
 
 @lru_cache(32)
-def _name_user(uid: int) -> str:
+def _lookup_username(uid: int) -> str:
     """Return a uid's user name, or "uid N". In rootless mode, uid 0 is the daemon's user."""
     privileges = read_privileges()
     if privileges.ids and privileges.is_rootless:

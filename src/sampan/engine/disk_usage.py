@@ -17,10 +17,10 @@ from pathlib import Path
 
 import msgspec
 
-from sampan.engine.builds.cache_use import BuildCacheUse
+from sampan.engine.builds.cache_use import BuildCacheUsage
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.images.listing import ImageListing
-from sampan.engine.images.prune_exclusions import SparedImages
+from sampan.engine.images.prune_exclusions import PruneExclusions
 from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.engine.volumes import Volumes
 from sampan.errors import NotFound
@@ -38,26 +38,26 @@ class DiskUsages(StoreUser, kw_only=True):
     containers: Lister
     listing: ImageListing
     volumes: Volumes
-    cache: BuildCacheUse
-    spared: SparedImages
+    cache: BuildCacheUsage
+    exclusions: PruneExclusions
     sweeper: TrashSweeper
     binds: Path  # the directory of bind mounts' snapshots
 
-    async def usage(self, kinds: frozenset[str]) -> DiskUsage:
+    async def measure(self, kinds: frozenset[str]) -> DiskUsage:
         """Measure the requested kinds of objects; the lists of other kinds are None."""
         images = containers = volumes = cache = None
         size_bytes = binds_bytes = 0
         if "image" in kinds:
             sizes = await self.workers.run(self._measure_parts)
             size_bytes = max(sum(sizes.values()) - self.sweeper.trash.count_image_bytes(), 0)
-            shown = await self.listing.list(containers=True)
-            needed = await self.spared.list_needed()
-            images = await self.workers.run(self._fill_image_rows, shown, sizes, needed)
+            summaries = await self.listing.list(containers=True)
+            needed_ids = await self.exclusions.list_needed()
+            images = await self.workers.run(self._fill_image_rows, summaries, sizes, needed_ids)
         if "container" in kinds:
-            container_rows = await self.containers.list(Filters(), everything=True)
+            container_rows = await self.containers.list(Filters(), include_stopped=True)
             containers = await self.workers.run(self._fill_container_rows, container_rows)
         if "volume" in kinds:
-            volumes = list(await self.volumes.usage())
+            volumes = list(await self.volumes.list_usage())
             binds_bytes = await self.workers.run(measure_allocated, self.binds, below_only=True)
         if "build-cache" in kinds:
             cache = await self._list_cache_rows()
@@ -84,24 +84,24 @@ class DiskUsages(StoreUser, kw_only=True):
 
         First has the sweeper review the images in the trash.
         """
-        self.sweeper.review_images()
+        self.sweeper.sweep_images()
         layers = [LAYER + snapshot.key for snapshot in self.snapshots.walk() if snapshot.committed]
         return Counter(
             {layer: self.measure_part(layer) for layer in layers} | self.content.measure_all()
         )
 
     def _fill_image_rows(
-        self, shown: Iterable[ImageSummary], sizes: Counter[str], needed: set[str]
+        self, summaries: Iterable[ImageSummary], sizes: Counter[str], needed_ids: set[str]
     ) -> list[ImageSummary]:
         """Fill in each image's disk space, and the part that it shares with other listed images."""
-        rows_with_parts = [(row, self.images.uses.list_parts([row.Id])) for row in shown]
-        users = Counter(part for _, parts in rows_with_parts for part in parts)
+        rows_with_parts = [(row, self.images.uses.list_parts([row.Id])) for row in summaries]
+        ref_counts = Counter(part for _, parts in rows_with_parts for part in parts)
         return [
             msgspec.structs.replace(
                 row,
-                Containers=row.Containers or int(row.Id in needed),
+                Containers=row.Containers or int(row.Id in needed_ids),
                 Size=sum(sizes[part] for part in parts),
-                SharedSize=sum(sizes[part] for part in parts if users[part] > 1),
+                SharedSize=sum(sizes[part] for part in parts if ref_counts[part] > 1),
             )
             for row, parts in rows_with_parts
             if parts  # else removed meanwhile
@@ -114,18 +114,20 @@ class DiskUsages(StoreUser, kw_only=True):
         rows = []
         for row in summaries:
             with suppress(NotFound):  # removed meanwhile
-                own = measure_allocated(self.snapshots.upper(row.Id), below_only=True)
-                below = self._measure_lowers(row.Id)
-                rows.append(msgspec.structs.replace(row, SizeRw=own, SizeRootFs=own + below))
+                rw_bytes = measure_allocated(self.snapshots.upper(row.Id), below_only=True)
+                lower_bytes = self._measure_lowers(row.Id)
+                rows.append(
+                    msgspec.structs.replace(row, SizeRw=rw_bytes, SizeRootFs=rw_bytes + lower_bytes)
+                )
         return rows
 
     def _measure_lowers(self, key: str) -> int:
         """Return the bytes of all layers below the snapshot `key`."""
         total = 0
-        following = self.snapshots.parent(key)
-        while following is not None:
-            total += self.snapshots.measure_allocated(following)
-            following = self.snapshots.parent(following)
+        parent = self.snapshots.parent(key)
+        while parent is not None:
+            total += self.snapshots.measure_allocated(parent)
+            parent = self.snapshots.parent(parent)
         return total
 
     async def _list_cache_rows(self) -> list[BuildCacheRecord]:
@@ -142,5 +144,5 @@ class DiskUsages(StoreUser, kw_only=True):
                 LastUsedAt=gotime.format_ns(record.used_ns),
                 UsageCount=record.uses,
             )
-            for record in await self.cache.records()
+            for record in await self.cache.list_records()
         ]

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct, field
 
-from sampan.engine.causes import Cause, find_cause
+from sampan.engine.causes import Cause, get_current_cause
 from sampan.lib.concurrency.broadcast import Broadcaster, Subscription
 from sampan.lib.go import gotime
 
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
     from sampan.runtime.task_spec import ExitStatus
     from sampan.wire.recorder.records import Advice, Diagnosis
 
-KEPT = 1024  # dockerd keeps 256; clients ask with `since` for at least those
-_MOST_NOTES = 10_000  # notes that the recorder hasn't consumed yet
+MAX_HISTORY = 1024  # dockerd keeps 256; clients ask with `since` for at least those
+_MAX_PENDING_NOTES = 10_000  # notes that the recorder hasn't consumed yet
 
 
 class EngineEvent(Struct, frozen=True):
@@ -38,11 +38,11 @@ class EngineEvent(Struct, frozen=True):
     attributes: Mapping[str, str] = field(default_factory=dict)
     scope: str = "local"
     time_ns: int = field(default_factory=gotime.now_ns)
-    cause: Cause = field(default_factory=find_cause)
+    cause: Cause = field(default_factory=get_current_cause)
     number: int = 0  # counts the published events of this daemon from 1; 0 for a note
 
 
-class RunEnd(Struct, frozen=True):
+class ContainerRunExit(Struct, frozen=True):
     """A container exit.
 
     `is_asked`: a stop was requested. `is_attended`: a client was attached. `is_seen`: the host was
@@ -62,22 +62,22 @@ class EventNote(Struct, frozen=True):
 
     event: EngineEvent
     container: "Container | None" = None
-    end: RunEnd | None = None
+    end: ContainerRunExit | None = None
     diagnosis: "Diagnosis | None" = None
 
 
 class EventLog:
     """Publishing never blocks; a reader that is too slow loses the oldest events."""
 
-    def __init__(self, *, kept: int = KEPT) -> None:
-        self._history: deque[EngineEvent] = deque(maxlen=kept)
+    def __init__(self, *, max_history: int = MAX_HISTORY) -> None:
+        self._history: deque[EngineEvent] = deque(maxlen=max_history)
         self._live: Broadcaster[EngineEvent] = Broadcaster()
         self.published = 0
         self.is_closed = False
         self.observers: list[Callable[[EngineEvent], None]] = []  # internal; they miss no event
         self.hidden: set[str] = set()  # containers whose events are dropped
-        self.begun_ns = gotime.now_ns()
-        self.notes: deque[EventNote] = deque(maxlen=_MOST_NOTES)  # consumed by the recorder
+        self.started_ns = gotime.now_ns()
+        self.notes: deque[EventNote] = deque(maxlen=_MAX_PENDING_NOTES)  # consumed by the recorder
         self.note_observers: list[Callable[[EventNote], None]] = []
         self.advisers: list[Callable[[], Awaitable[Sequence[Advice]]]] = []  # called by `status`
         self.watches: list[ProblemWatch] = []  # polled by the recorder
@@ -99,66 +99,73 @@ class EventLog:
         """
         if self.hidden and self.hidden & {actor_id, (attributes or {}).get("container")}:
             return
-        moment = time_ns or gotime.now_ns()
+        timestamp_ns = time_ns or gotime.now_ns()
         self.published += 1
-        facts = dict(attributes or {})
-        event = EngineEvent(kind, action, actor_id, facts, scope, moment, number=self.published)
+        copied = dict(attributes or {})
+        event = EngineEvent(
+            kind, action, actor_id, copied, scope, timestamp_ns, number=self.published
+        )
         self._history.append(event)
-        self._add(EventNote(event, container))
+        self._queue_note(EventNote(event, container))
         self._live.publish(event)
         for observer in self.observers:
             observer(event)
 
-    def note(
-        self, kind: str, action: str, actor_id: str, about: "Container | None" = None, **facts: str
+    def record_note(
+        self,
+        kind: str,
+        action: str,
+        actor_id: str,
+        about: "Container | None" = None,
+        **attributes: str,
     ) -> None:
         """Send the recorder a note that no client sees, even for a hidden container."""
-        self._add(EventNote(EngineEvent(kind, action, actor_id, facts), about))
+        self._queue_note(EventNote(EngineEvent(kind, action, actor_id, attributes), about))
 
-    def note_failure(
-        self, container: "Container", action: str, diagnosis: "Diagnosis | None", **facts: str
+    def record_failure(
+        self, container: "Container", action: str, diagnosis: "Diagnosis | None", **attributes: str
     ) -> None:
         """Send the recorder a note about a container's failure, with the diagnosis if known."""
-        event = EngineEvent("container", action, container.id, facts)
-        self._add(EventNote(event, container, diagnosis=diagnosis))
+        event = EngineEvent("container", action, container.id, attributes)
+        self._queue_note(EventNote(event, container, diagnosis=diagnosis))
 
-    def note_end(self, container: "Container", end: RunEnd) -> None:
+    def record_exit(self, container: "Container", run_exit: ContainerRunExit) -> None:
         """Send the recorder a note about an exit; `container` is the record before the exit."""
-        event = EngineEvent("container", "end", container.id, time_ns=end.status.exited_ns)
-        self._add(EventNote(event, container, end, end.diagnosis))
+        event = EngineEvent("container", "end", container.id, time_ns=run_exit.status.exited_ns)
+        self._queue_note(EventNote(event, container, run_exit, run_exit.diagnosis))
 
-    def _add(self, note: EventNote) -> None:
+    def _queue_note(self, note: EventNote) -> None:
         self.notes.append(note)
         for observer in self.note_observers:
             observer(note)
 
-    def open_problem(self, subject: str, what: str, detail: str, command: str) -> None:
+    def open_problem(self, subject: str, summary: str, detail: str, command: str) -> None:
         """Alert the owner once, and list the problem in `status` until `close_problem`.
 
         The line reads: `subject` `summary` at 03:12: `detail`. A subject contains a space, so that
         it can't be a container name: "certificate shop.example.com", "failed to renew". Idempotent.
         """
-        self.note("problem", "open", subject, what=what, detail=detail, command=command)
+        self.record_note("problem", "open", subject, what=summary, detail=detail, command=command)
 
-    def close_problem(self, subject: str, what: str) -> None:
+    def close_problem(self, subject: str, summary: str) -> None:
         """Resolve the subject's problem, if it has one. `summary` is like "was renewed".
 
         Problems outlive the daemon, so call this whenever the subject is found healthy or gone.
         """
-        self.note("problem", "close", subject, what=what)
+        self.record_note("problem", "close", subject, what=summary)
 
     @property
-    def listeners(self) -> int:
+    def subscriber_count(self) -> int:
         """Return the number of current subscribers."""
         return len(self._live)
 
     def find_gap(self, since_ns: int) -> int:
         """Return the number of the oldest event in memory if `since_ns` predates it, else 0."""
         first = self.published - len(self._history) + 1
-        is_whole = since_ns > (self._history[0].time_ns if first > 1 else self.begun_ns)
-        return 0 if is_whole else first
+        is_complete = since_ns > (self._history[0].time_ns if first > 1 else self.started_ns)
+        return 0 if is_complete else first
 
-    def history(self, since_ns: int, until_ns: int | None = None) -> list[EngineEvent]:
+    def list_history(self, since_ns: int, until_ns: int | None = None) -> list[EngineEvent]:
         return [
             event
             for event in self._history

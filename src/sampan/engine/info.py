@@ -38,7 +38,7 @@ from sampan.wire.versions import MAXIMUM, MINIMUM, PLATFORM_NAME, REPORTED_VERSI
 
 # Go's architecture names, by the kernel's name.
 _GO_ARCH = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm", "i686": "386"}
-_LIMITS = {  # fields of Info, and the fields of Resources that they correspond to
+_LIMIT_FIELDS = {  # fields of Info, and the fields of Resources that they correspond to
     "MemoryLimit": "Memory",
     "SwapLimit": "MemorySwap",
     "CpuCfsPeriod": "CpuPeriod",
@@ -60,7 +60,7 @@ class MachineInfo(Struct, frozen=True):
     memory_bytes: int
 
 
-class Tally(Struct, frozen=True):
+class ObjectCounts(Struct, frozen=True):
     """The numbers of containers and images."""
 
     running: int = 0
@@ -69,7 +69,7 @@ class Tally(Struct, frozen=True):
     images: int = 0
 
 
-class EngineFacts(Struct, frozen=True):
+class EngineProperties(Struct, frozen=True):
     """The effective configuration and capabilities of this engine.
 
     /version reports `component_versions` (external programs: `crun` -> "1.8.1"), and Sampan's own
@@ -108,14 +108,14 @@ class EngineFacts(Struct, frozen=True):
 def read_machine_info() -> MachineInfo:
     uname = platform.uname()
     release = _read_os_release()
-    page = os.sysconf("SC_PAGE_SIZE")
+    page_bytes = os.sysconf("SC_PAGE_SIZE")
     return MachineInfo(
         kernel=uname.release,
         architecture=uname.machine,
         os_name=release.get("PRETTY_NAME", "Linux"),
         os_version=release.get("VERSION_ID", ""),
         cpus=len(os.sched_getaffinity(0)),
-        memory_bytes=page * os.sysconf("SC_PHYS_PAGES"),
+        memory_bytes=page_bytes * os.sysconf("SC_PHYS_PAGES"),
     )
 
 
@@ -126,17 +126,17 @@ def _read_os_release() -> dict[str, str]:
         return {}
 
 
-def backing_filesystem(mountinfo: str, path: Path) -> str:
+def find_backing_filesystem(mountinfo: str, path: Path) -> str:
     """Return the type of the file system that holds `path`, in dockerd's names."""
-    best = ""
+    best_match = ""
     filesystem = "unknown"
     text = f"{path}/"
     for line in mountinfo.splitlines():
         left, _, right = line.partition(" - ")
-        point = left.split(" ")[4]
-        inside = point == "/" or text.startswith(f"{point}/")
-        if inside and len(point) >= len(best):
-            best = point
+        mount_point = left.split(" ")[4]
+        is_inside = mount_point == "/" or text.startswith(f"{mount_point}/")
+        if is_inside and len(mount_point) >= len(best_match):
+            best_match = mount_point
             filesystem = right.split(" ")[0]
     return "extfs" if filesystem in {"ext2", "ext3", "ext4"} else filesystem
 
@@ -144,18 +144,18 @@ def backing_filesystem(mountinfo: str, path: Path) -> str:
 class SystemInfo(Collaborator, kw_only=True):
     """Serves /info and /version. `count_objects` and `count_listeners` must be cheap."""
 
-    facts: EngineFacts
+    properties: EngineProperties
     host: MachineInfo
-    tally: Callable[[], Tally]
+    count_objects: Callable[[], ObjectCounts]
     describe_trash: Callable[[], str] = lambda: "off"
-    listeners: Callable[[], int] = lambda: 0
+    count_listeners: Callable[[], int] = lambda: 0
     swarm: Callable[[], SwarmInfo] = SwarmInfo
 
-    def reload(self, facts: EngineFacts) -> None:
+    def reload(self, properties: EngineProperties) -> None:
         """Replace the engine's properties after a configuration reload."""
-        self.facts = facts
+        self.properties = properties
 
-    def standing(self) -> SwarmInfo:
+    def describe_swarm(self) -> SwarmInfo:
         """Return this node's state and role in a swarm."""
         return self.swarm()
 
@@ -163,108 +163,118 @@ class SystemInfo(Collaborator, kw_only=True):
         shared: dict[str, Any] = {
             "ApiVersion": str(MAXIMUM),
             "Arch": _GO_ARCH.get(self.host.architecture, self.host.architecture),
-            "BuildTime": self.facts.built,
-            "GitCommit": self.facts.commit,
+            "BuildTime": self.properties.built,
+            "GitCommit": self.properties.commit,
             "GoVersion": f"python{platform.python_version()}",
             "KernelVersion": self.host.kernel,
             "MinAPIVersion": str(MINIMUM),
             "Os": "linux",
         }
-        details = {**shared, "Experimental": str(self.facts.experimental).lower()}
+        details = {**shared, "Experimental": str(self.properties.experimental).lower()}
         components = [Component(Name="Engine", Version=REPORTED_VERSION, Details=details)]
-        for name, version in self.facts.component_versions.items():
+        for name, version in self.properties.component_versions.items():
             components.append(Component(Name=name, Version=version, Details={"GitCommit": ""}))
-        named = PlatformName(Name=PLATFORM_NAME)
-        return Version(Platform=named, Components=components, Version=REPORTED_VERSION, **shared)
+        platform_name = PlatformName(Name=PLATFORM_NAME)
+        return Version(
+            Platform=platform_name, Components=components, Version=REPORTED_VERSION, **shared
+        )
 
     def info(self) -> Info:
-        facts, host, tally = self.facts, self.host, self.tally()
+        properties, host, counts = self.properties, self.host, self.count_objects()
         proxies = read_proxies(os.environ)
         info = Info(
-            ID=facts.engine_id,
+            ID=properties.engine_id,
             Name=socket.gethostname(),
             ServerVersion=REPORTED_VERSION,
-            Containers=tally.running + tally.paused + tally.stopped,
-            ContainersRunning=tally.running,
-            ContainersPaused=tally.paused,
-            ContainersStopped=tally.stopped,
-            Images=tally.images,
+            Containers=counts.running + counts.paused + counts.stopped,
+            ContainersRunning=counts.running,
+            ContainersPaused=counts.paused,
+            ContainersStopped=counts.stopped,
+            Images=counts.images,
             Driver="overlay2",
-            DriverStatus=[*_list_storage_driver_status(facts), ("Trash", self.describe_trash())],
+            DriverStatus=[
+                *_list_storage_driver_status(properties),
+                ("Trash", self.describe_trash()),
+            ],
             Plugins=PluginsInfo(
-                Volume=list(facts.volume_drivers),
+                Volume=list(properties.volume_drivers),
                 Network=["bridge", "host", "ipvlan", "macvlan", "null", "overlay"],
-                Log=list(facts.log_drivers),
+                Log=list(properties.log_drivers),
             ),
-            OomKillDisable=facts.cgroup_version == "1" and facts.cgroup_driver != "none",
+            OomKillDisable=properties.cgroup_version == "1" and properties.cgroup_driver != "none",
             IPv4Forwarding=read_privileges().is_rootless or _is_ipv4_forwarding_on(),
-            Debug=facts.debug,
+            Debug=properties.debug,
             NFd=len(os.listdir("/proc/self/fd")),  # noqa: PTH208 - names only
             NGoroutines=len(sys._current_frames()),  # noqa: SLF001 - the documented way to count
-            NEventsListener=self.listeners(),
+            NEventsListener=self.count_listeners(),
             SystemTime=gotime.format_ns(gotime.now_ns()),
-            LoggingDriver=facts.logging_driver,
-            CgroupDriver=facts.cgroup_driver,
-            CgroupVersion=facts.cgroup_version,
+            LoggingDriver=properties.logging_driver,
+            CgroupDriver=properties.cgroup_driver,
+            CgroupVersion=properties.cgroup_version,
             KernelVersion=host.kernel,
             OperatingSystem=host.os_name,
             OSVersion=host.os_version,
             Architecture=host.architecture,
             NCPU=host.cpus,
             MemTotal=host.memory_bytes,
-            GenericResources=list(map(parse_generic_resource, facts.generic_resources)) or None,
-            CDISpecDirs=list(facts.cdi_folders),
-            DockerRootDir=str(facts.data_root),
+            GenericResources=list(map(parse_generic_resource, properties.generic_resources))
+            or None,
+            CDISpecDirs=list(properties.cdi_folders),
+            DockerRootDir=str(properties.data_root),
             HttpProxy=hide_in_address(proxies.http),
             HttpsProxy=hide_in_address(proxies.https),
             NoProxy=proxies.no_proxy,
-            Labels=list(facts.labels),
-            RegistryConfig=_make_registry_config(facts),
-            Runtimes=_list_runtimes(facts),
-            DefaultRuntime=facts.default_runtime,
-            ExperimentalBuild=facts.experimental,
-            LiveRestoreEnabled=facts.live_restore,
-            InitBinary=facts.init_binary,
+            Labels=list(properties.labels),
+            RegistryConfig=_make_registry_config(properties),
+            Runtimes=_list_runtimes(properties),
+            DefaultRuntime=properties.default_runtime,
+            ExperimentalBuild=properties.experimental,
+            LiveRestoreEnabled=properties.live_restore,
+            InitBinary=properties.init_binary,
             Swarm=self.swarm(),
-            RuncCommit=Commit(ID=_describe_runtime(facts)),
-            SecurityOptions=_list_security_options(facts),
+            RuncCommit=Commit(ID=_describe_runtime(properties)),
+            SecurityOptions=_list_security_options(properties),
             DefaultAddressPools=[
-                AddressPool(Base=base, Size=size) for base, size in facts.address_pools
+                AddressPool(Base=base, Size=size) for base, size in properties.address_pools
             ],
             FirewallBackend=FirewallInfo(Driver="nftables"),
-            Warnings=list(facts.warnings) or None,
+            Warnings=list(properties.warnings) or None,
         )
-        lacking = {name: False for name, key in _LIMITS.items() if key in facts.unsupported_limits}
-        return msgspec.structs.replace(info, **lacking)
+        unsupported = {
+            name: False
+            for name, key in _LIMIT_FIELDS.items()
+            if key in properties.unsupported_limits
+        }
+        return msgspec.structs.replace(info, **unsupported)
 
 
-def _list_runtimes(facts: EngineFacts) -> dict[str, RuntimeInfo]:
+def _list_runtimes(properties: EngineProperties) -> dict[str, RuntimeInfo]:
     return {
         name: RuntimeInfo(path=path, runtimeArgs=list(arguments))
-        for name, (path, arguments) in facts.runtimes.items()
+        for name, (path, arguments) in properties.runtimes.items()
     }
 
 
-def _describe_runtime(facts: EngineFacts) -> str:
+def _describe_runtime(properties: EngineProperties) -> str:
     """Return the default runtime's version; clients label it "runc", so prefix other names."""
-    name = facts.default_runtime
-    version = facts.component_versions.get(name, "")
+    name = properties.default_runtime
+    version = properties.component_versions.get(name, "")
     return f"{name} {version}" if version and name != "runc" else version
 
 
-def _list_storage_driver_status(facts: EngineFacts) -> list[tuple[str, str]]:
+def _list_storage_driver_status(properties: EngineProperties) -> list[tuple[str, str]]:
     return [
-        ("Backing Filesystem", facts.backing_filesystem),
+        ("Backing Filesystem", properties.backing_filesystem),
         ("Supports d_type", "true"),
         ("Native Overlay Diff", "true"),
         ("userxattr", "true" if read_privileges().ids else "false"),
     ]
 
 
-def _list_security_options(facts: EngineFacts) -> list[str]:
-    apparmor = ["name=apparmor"] if facts.apparmor else []
+def _list_security_options(properties: EngineProperties) -> list[str]:
+    apparmor = ["name=apparmor"] if properties.apparmor else []
     rootless = ["name=rootless"] if read_privileges().is_rootless else []
-    return [*apparmor, *facts.security_options, *rootless, "name=cgroupns"]
+    return [*apparmor, *properties.security_options, *rootless, "name=cgroupns"]
 
 
 def _is_ipv4_forwarding_on() -> bool:
@@ -274,10 +284,10 @@ def _is_ipv4_forwarding_on() -> bool:
         return False
 
 
-def _make_registry_config(facts: EngineFacts) -> RegistryServiceConfig:
-    networks = [entry for entry in facts.insecure_registries if "/" in entry]
-    hosts = [entry for entry in facts.insecure_registries if "/" not in entry]
-    mirrors = [f"{mirror.rstrip('/')}/" for mirror in facts.registry_mirrors]
+def _make_registry_config(properties: EngineProperties) -> RegistryServiceConfig:
+    networks = [entry for entry in properties.insecure_registries if "/" in entry]
+    hosts = [entry for entry in properties.insecure_registries if "/" not in entry]
+    mirrors = [f"{mirror.rstrip('/')}/" for mirror in properties.registry_mirrors]
     official = IndexInfo(Name="docker.io", Mirrors=mirrors, Secure=True, Official=True)
     return RegistryServiceConfig(
         InsecureRegistryCIDRs=["::1/128", "127.0.0.0/8", *networks],

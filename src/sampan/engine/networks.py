@@ -51,7 +51,7 @@ from sampan.wire.networks import (
 
 LIST_FILTERS = ("dangling", "driver", "id", "label", "name", "scope", "type")
 PRUNE_FILTERS = ("label", "label!", "until")
-PRUNED_AT_ONCE = 32  # batch size; containers that start meanwhile wait for one batch
+PRUNE_BATCH_SIZE = 32  # batch size; containers that start meanwhile wait for one batch
 
 
 class LocalNetworks(Collaborator, kw_only=True):
@@ -60,7 +60,7 @@ class LocalNetworks(Collaborator, kw_only=True):
     service: NodeNetworking
     containers: ContainerRegistry
     events: EventLog
-    list_of_jobs: Callable[[], Awaitable[set[str]]] | None = None  # names or ids of networks
+    list_job_networks: Callable[[], Awaitable[set[str]]] | None = None  # names or ids of networks
     trash: Trash | None = None
     is_in_swarm: Callable[[str], bool] = lambda _: False  # takes a network name
 
@@ -77,49 +77,55 @@ class LocalNetworks(Collaborator, kw_only=True):
         warnings = await self.service.list_warnings(network)
         return NetworkCreated(Id=network.id, Warning="; ".join(warnings))
 
-    async def inspect(self, text: str, *, scope: str = "", verbose: bool = False) -> NetworkView:
+    async def inspect(
+        self, reference: str, *, scope: str = "", verbose: bool = False
+    ) -> NetworkView:
         """Describe a network with its containers and address usage. Raises NotFound."""
-        network = await self.service.get(text)
+        network = await self.service.get(reference)
         if scope and scope != network.scope:
-            raise NotFound(f"network {text} not found")
-        shown = view(network, await self._describe_containers_on(network))
+            raise NotFound(f"network {reference} not found")
+        description = describe_network(network, await self._describe_containers_on(network))
         counts = await self.service.count_addresses(network.id)
         subnets = {
             subnet: SubnetStatus(IPsInUse=used, DynamicIPsAvailable=free)
             for subnet, (used, free) in counts.items()
         }
         status = NetworkStatus(IPAM=IPAMStatus(Subnets=subnets))
-        return msgspec.structs.replace(shown, Status=status)
+        return msgspec.structs.replace(description, Status=status)
 
     async def list(self, filters: Filters) -> Sequence[NetworkView]:
         filters.check_keys(LIST_FILTERS)
         networks = await self.service.list()
         if "dangling" in filters:
-            wanted = filters.boolean("dangling")
+            dangling = filters.boolean("dangling")
             networks = [
-                network for network in networks if await self.is_dangling(network) == wanted
+                network for network in networks if await self.is_dangling(network) == dangling
             ]
-        return [view(network, {}) for network in networks if _matches(network, filters)]
+        return [describe_network(network, {}) for network in networks if _matches(network, filters)]
 
     async def is_dangling(self, network: LocalNetwork) -> bool:
         """Return whether a user-defined network has no running container."""
         return not network.predefined and not await self.service.containers_on(network.id)
 
-    async def remove(self, text: str) -> None:
+    async def remove(self, reference: str) -> None:
         """Remove a network, keeping it in the trash if eligible.
 
         Raises Denied if the network is predefined, has endpoints, or is used by an update.
         """
-        network = await self.service.get(text)
-        for half in self.containers.list_halves():
-            if network.id in _list_network_ids(half):
-                raise Denied(f"network {network.name} is in use by the update of {half.known_name}")
-        async with self._keeping([network]):
+        network = await self.service.get(reference)
+        for counterpart in self.containers.list_hidden():
+            if network.id in _list_network_ids(counterpart):
+                raise Denied(
+                    f"network {network.name} is in use by the update of {counterpart.display_name}"
+                )
+        async with self._moving_to_trash([network]):
             await self.service.remove(network.id)
         if not network.config_only:
             self._publish("destroy", network)
 
-    def _keeping(self, networks: Sequence[LocalNetwork]) -> AbstractAsyncContextManager[set[str]]:
+    def _moving_to_trash(
+        self, networks: Sequence[LocalNetwork]
+    ) -> AbstractAsyncContextManager[set[str]]:
         """Put the networks that the block removes into the trash: see `Trash.receiving`."""
         records = {
             entry: msgspec.json.encode(network)
@@ -129,24 +135,24 @@ class LocalNetworks(Collaborator, kw_only=True):
         }
         return self.trash.receiving(records) if self.trash else nullcontext(set())
 
-    async def recreate(self, was: LocalNetwork, name: str) -> Sequence[str]:
+    async def recreate(self, old: LocalNetwork, name: str) -> Sequence[str]:
         """Recreate a removed network, with new subnets if its own are taken; return warnings.
 
         Only a bridge network gets new subnets; other drivers raise Denied.
         """
-        spec = NetworkSpec(**{name: getattr(was, name) for name in NetworkSpec.__struct_fields__})
-        if was.config_from:
+        spec = NetworkSpec(**{name: getattr(old, name) for name in NetworkSpec.__struct_fields__})
+        if old.config_from:
             spec = NetworkSpec(
-                name, was.driver, was.internal, was.attachable, config_from=was.config_from
+                name, old.driver, old.internal, old.attachable, config_from=old.config_from
             )
         warnings = []
         try:
             network = await self.service.create(replace(spec, name=name))
-        except Denied as refusal:
-            if was.driver != BRIDGE:
+        except Denied as error:
+            if old.driver != BRIDGE:
                 raise
             network = await self.service.create(replace(spec, name=name, pools=()))
-            warnings.append(f"network {name} has a new subnet: {refusal.message}")
+            warnings.append(f"network {name} has a new subnet: {error.message}")
         self._publish("create", network)
         return warnings
 
@@ -163,20 +169,18 @@ class LocalNetworks(Collaborator, kw_only=True):
         except ValueError as error:
             raise InvalidFilter("until", until[0]) from error
         networks = await self.service.list()
-        of_jobs = await self.list_of_jobs() if self.list_of_jobs else set()
+        job_networks = await self.list_job_networks() if self.list_job_networks else set()
         # These containers may be restarting, and so have no endpoint.
-        returning = [container for container in self.containers.list() if container.state.running]
-        returning += self.containers.list_halves()
-        returning += filter(is_reconnecting, self.containers.list())
-        needed = {
-            identifier for container in returning for identifier in _list_network_ids(container)
-        }
+        active = [container for container in self.containers.list() if container.state.running]
+        active += self.containers.list_hidden()
+        active += filter(is_reconnecting, self.containers.list())
+        needed = {identifier for container in active for identifier in _list_network_ids(container)}
         return [
             network
             for network in networks
             if not network.config_only
             and network.id not in needed
-            and of_jobs.isdisjoint((network.name, network.id, short(network.id)))
+            and job_networks.isdisjoint((network.name, network.id, short(network.id)))
             and network.scope == "local"
             and (before_ns is None or network.created_ns < before_ns)
             and filters.match_labels(network.labels)
@@ -188,14 +192,14 @@ class LocalNetworks(Collaborator, kw_only=True):
 
         Eligible networks go to the trash. Publishes `destroy` and `prune` events.
         """
-        chosen = await self.list_prunable(filters)
+        prunable = await self.list_prunable(filters)
         removed = []
-        for first in range(0, len(chosen), PRUNED_AT_ONCE):
-            batch = chosen[first : first + PRUNED_AT_ONCE]
-            async with self._keeping(batch) as kept:
-                gone = await self.service.remove_unused([network.id for network in batch])
-                kept.intersection_update(network.id for network in gone)
-            for network in gone:
+        for start in range(0, len(prunable), PRUNE_BATCH_SIZE):
+            batch = prunable[start : start + PRUNE_BATCH_SIZE]
+            async with self._moving_to_trash(batch) as trashed:
+                deleted = await self.service.remove_unused([network.id for network in batch])
+                trashed.intersection_update(network.id for network in deleted)
+            for network in deleted:
                 self._publish("destroy", network)
                 removed.append(network.name)
         self.events.publish("network", "prune", "", {"reclaimed": "0"})
@@ -221,7 +225,7 @@ def _list_network_ids(container: Container) -> list[str]:
     return [network.network_id for network in container.networks.values()]
 
 
-def view(network: LocalNetwork, containers: dict[str, NetworkContainer]) -> NetworkView:
+def describe_network(network: LocalNetwork, containers: dict[str, NetworkContainer]) -> NetworkView:
     """Describe a network for the API, IPv4 subnets first: scripts read the first one."""
     configs = [
         IPAMConfig(
@@ -273,8 +277,8 @@ def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSp
     ipam = request.IPAM or IPAMView()
     config_from = request.ConfigFrom.Network if request.ConfigFrom else ""
     options = {**({} if config_from else defaults), **(request.Options or {})}
-    ipv4 = _resolve_switch(options, OPTION_ENABLE_IPV4, request.EnableIPv4)
-    ipv6 = _resolve_switch(options, OPTION_ENABLE_IPV6, request.EnableIPv6)
+    ipv4 = _resolve_flag(options, OPTION_ENABLE_IPV4, request.EnableIPv4)
+    ipv6 = _resolve_flag(options, OPTION_ENABLE_IPV6, request.EnableIPv6)
     return NetworkSpec(
         name=request.Name.strip(),
         driver=request.Driver or BRIDGE,
@@ -301,11 +305,11 @@ def _make_spec(request: NetworkCreate, defaults: Mapping[str, str]) -> NetworkSp
     )
 
 
-def _resolve_switch(options: dict[str, str], option: str, asked: bool | None) -> bool | None:
+def _resolve_flag(options: dict[str, str], option: str, requested: bool | None) -> bool | None:
     """Return `requested` if it is set, removing `option` from `options`; else the option."""
-    if asked is not None:
+    if requested is not None:
         options.pop(option, None)
-        return asked
+        return requested
     return parse_truth(option, options[option]) if option in options else None
 
 

@@ -14,12 +14,12 @@ from pathlib import Path
 
 from sampan.engine.containers.io import injected
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.linux.beneath import open_beneath
 from sampan.wire.codec import Wire
 
 
-class FileFacts(Wire, frozen=True, kw_only=True):
+class ProjectFileState(Wire, frozen=True, kw_only=True):
     """The state of a project's files on the engine's host.
 
     `Absent` paths are missing or empty directories. `Copies` has the SHA-256 of each injected file,
@@ -34,21 +34,27 @@ class FileFacts(Wire, frozen=True, kw_only=True):
 
 
 async def describe_files(
-    verb: ContainerVerb, paths: Sequence[str], containers: Sequence[str]
-) -> FileFacts:
+    verb: ContainerOperation, paths: Sequence[str], containers: Sequence[str]
+) -> ProjectFileState:
     """Return the state of these paths, and of the files of the listed containers that exist."""
-    known = {text: container for text in containers if (container := verb.registry.find(text))}
+    existing = {
+        reference: container
+        for reference in containers
+        if (container := verb.registry.find(reference))
+    }
 
-    def read() -> FileFacts:
+    def read() -> ProjectFileState:
         copies = {}
         stale = {}
-        for text, container in known.items():
+        for reference, container in existing.items():
             files = injected.read_files(verb.paths.home(container.id))
-            copies[text] = {file.Path: hashlib.sha256(file.Content).hexdigest() for file in files}
-            stale[text] = _list_stale(container)
+            copies[reference] = {
+                file.Path: hashlib.sha256(file.Content).hexdigest() for file in files
+            }
+            stale[reference] = _list_stale(container)
         absent = list(filter(_is_absent, paths))
         missing = [path for path in absent if not Path(path).exists()]
-        return FileFacts(Absent=absent, Missing=missing, Copies=copies, Stale=stale)
+        return ProjectFileState(Absent=absent, Missing=missing, Copies=copies, Stale=stale)
 
     return await verb.workers.run(read)
 
@@ -67,15 +73,15 @@ def _is_stale(pid: int, mount: MountPoint) -> bool:
     """Return whether a mounted file was replaced on the host by one with other content."""
     descriptor = open_beneath(Path(f"/proc/{pid}/root"), mount.destination, os.O_PATH)
     try:
-        seen = os.fstat(descriptor)
-        present = Path(mount.source).stat()
-        if not (stat.S_ISREG(seen.st_mode) and stat.S_ISREG(present.st_mode)):
+        mounted = os.fstat(descriptor)
+        on_host = Path(mount.source).stat()
+        if not (stat.S_ISREG(mounted.st_mode) and stat.S_ISREG(on_host.st_mode)):
             return False
-        if seen.st_dev != present.st_dev:  # the process may have changed its root
+        if mounted.st_dev != on_host.st_dev:  # the process may have changed its root
             return False
-        if seen.st_ino == present.st_ino:
+        if mounted.st_ino == on_host.st_ino:
             return False
-        if seen.st_size != present.st_size:
+        if mounted.st_size != on_host.st_size:
             return True
         return _hash_file(f"/proc/self/fd/{descriptor}") != _hash_file(mount.source)
     finally:

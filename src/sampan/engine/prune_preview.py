@@ -21,20 +21,20 @@ class PrunePreview(Collaborator, kw_only=True):
     ) -> dict[str, list[str]]:
         """Return the names by kind; containers are treated as pruned first."""
         names: dict[str, list[str]] = {}
-        leaving: set[str] = set()
+        removed_ids: set[str] = set()
         if "containers" in kinds:
-            chosen = self.containers.list_prunable(filters)
-            names["containers"] = [container.name for container in chosen]
-            leaving = {container.id for container in chosen}
+            prunable = self.containers.list_prunable(filters)
+            names["containers"] = [container.name for container in prunable]
+            removed_ids = {container.id for container in prunable}
         if "networks" in kinds:
             networks = await self.networks.list_prunable(filters)
             names["networks"] = [
                 network.name for network in networks if await self.networks.is_dangling(network)
             ]
         if "volumes" in kinds:
-            volumes = await self.volumes.list_prunable(filters, leaving)
+            volumes = await self.volumes.list_prunable(filters, removed_ids)
             names["volumes"] = [volume.name for volume in volumes]
         if "images" in kinds:
-            asked = Filters({**filters.values, "dangling": (str(not all_images).lower(),)})
-            names["images"] = await self.images.list_prunable(asked, leaving)
+            image_filters = Filters({**filters.values, "dangling": (str(not all_images).lower(),)})
+            names["images"] = await self.images.list_prunable(image_filters, removed_ids)
         return names

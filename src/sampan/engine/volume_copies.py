@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from sampan.engine.containers.run.pause import Pauser
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.engine.volumes import Volumes
 from sampan.errors import Cancelled, Conflict, NotFound, Unsupported
@@ -33,7 +33,7 @@ from sampan.volumes.snapshots import DATA, VolumeSnapshots, read_archive, write_
 from sampan.wire.progress import Progress
 from sampan.wire.volumes import VolumeSnapshotView
 
-_TICK_S = 0.2
+_PROGRESS_INTERVAL_S = 0.2
 
 
 class CopyState:
@@ -42,33 +42,33 @@ class CopyState:
     def __init__(self) -> None:
         self.total_bytes = self.done_bytes = 0
         self.warnings: list[str] = []
-        self.abandoned = threading.Event()
+        self.cancelled = threading.Event()
 
-    def count(self, size_bytes: int) -> None:
+    def add_bytes(self, size_bytes: int) -> None:
         """Add copied bytes. Raises Cancelled if the copy was cancelled."""
-        if self.abandoned.is_set():
+        if self.cancelled.is_set():
             raise Cancelled("the copy was abandoned")
         self.done_bytes += size_bytes
 
 
-async def report(
+async def stream_copy_progress(
     work: Callable[[CopyState], Coroutine[Any, Any, str]],
 ) -> AsyncIterator[Progress]:
     """Run a copy and yield its progress, then its result; closing the stream cancels it."""
     progress = CopyState()
     task = asyncio.ensure_future(work(progress))
     try:
-        while not (await asyncio.wait([task], timeout=_TICK_S))[0]:
+        while not (await asyncio.wait([task], timeout=_PROGRESS_INTERVAL_S))[0]:
             if progress.total_bytes:
                 detail = {"current": progress.done_bytes, "total": progress.total_bytes}
                 yield {"id": "Copying", "status": "", "progressDetail": detail}
         yield {"aux": {"Name": task.result(), "Warnings": progress.warnings}}
     finally:
-        progress.abandoned.set()
+        progress.cancelled.set()
         await finish(asyncio.gather(task, return_exceptions=True))
 
 
-class VolumeCopier(ContainerVerb, kw_only=True):
+class VolumeCopier(ContainerOperation, kw_only=True):
     volumes: Volumes
     pauser: Pauser
     paused: Documents
@@ -113,88 +113,90 @@ class VolumeCopier(ContainerVerb, kw_only=True):
             ]
 
         def read_all() -> dict[str, list[VolumeSnapshotView]]:
-            listed = {volume.name: read(volume) for volume in self.volumes.store.list()}
-            return {name: snapshots for name, snapshots in listed.items() if snapshots}
+            by_volume = {volume.name: read(volume) for volume in self.volumes.store.list()}
+            return {name: snapshots for name, snapshots in by_volume.items() if snapshots}
 
         return await self.workers.run(read_all)
 
-    async def snapshot(self, name: str, asked: str, progress: CopyState, *, pause: bool) -> str:
+    async def snapshot(
+        self, name: str, requested_name: str, progress: CopyState, *, pause: bool
+    ) -> str:
         """Take a snapshot, publish its event, and return its name. `pause` pauses the writers."""
-        async with self._copying(name) as (volume, place), self._drafting() as draft:
+        async with self._claim_for_copy(name) as (volume, location), self._make_draft() as draft:
             snapshots = VolumeSnapshots(volume)
-            chosen = await self.workers.run(snapshots.choose_name, asked)
-            await self._copy_volume(place, draft, progress, pause=pause)
-            await self.workers.run(snapshots.add, chosen, draft)
-        self.events.publish("volume", "snapshot", name, {"snapshot": chosen})
-        return chosen
+            snapshot_name = await self.workers.run(snapshots.choose_name, requested_name)
+            await self._copy_volume(location, draft, progress, pause=pause)
+            await self.workers.run(snapshots.add, snapshot_name, draft)
+        self.events.publish("volume", "snapshot", name, {"snapshot": snapshot_name})
+        return snapshot_name
 
-    async def remove_snapshot(self, name: str, asked: str) -> None:
-        async with self._copying(name) as (volume, _):
+    async def remove_snapshot(self, name: str, snapshot_name: str) -> None:
+        async with self._claim_for_copy(name) as (volume, _):
             scratch = self.volumes.store.name_scratch()
-            await self.workers.run(VolumeSnapshots(volume).remove, asked, scratch)
+            await self.workers.run(VolumeSnapshots(volume).remove, snapshot_name, scratch)
 
-    async def rollback(self, name: str, asked: str, progress: CopyState) -> str:
+    async def rollback(self, name: str, snapshot_name: str, progress: CopyState) -> str:
         """Restore a snapshot and return its name; keep the replaced data as `before-rollback`.
 
         Raises NotFound, or an error from the claims if the volume is in use.
         """
-        async with self._holding(name) as (volume, place):
-            await self.workers.run(VolumeSnapshots(volume).get, asked)
-            async with self.claims.be_alone([place], "rolled back"):
-                await self.claims.check_closed([place])
-                return await self.swap_in(name, asked, progress)
+        async with self._hold_volume(name) as (volume, location):
+            await self.workers.run(VolumeSnapshots(volume).get, snapshot_name)
+            async with self.claims.claim_exclusive([location], "rolled back"):
+                await self.claims.check_no_host_writers([location])
+                return await self.swap_in(name, snapshot_name, progress)
 
-    async def swap_in(self, name: str, asked: str, progress: CopyState) -> str:
+    async def swap_in(self, name: str, snapshot_name: str, progress: CopyState) -> str:
         """Roll back a volume to which the caller has exclusive access; return the snapshot name."""
-        async with self._holding(name) as (volume, _), self._drafting() as draft:
+        async with self._hold_volume(name) as (volume, _), self._make_draft() as draft:
             snapshots = VolumeSnapshots(volume)
-            snapshot = await self.workers.run(snapshots.get, asked)
+            snapshot = await self.workers.run(snapshots.get, snapshot_name)
             await self._copy(snapshot.folder / DATA, draft, progress)
             await self.workers.run(snapshots.roll_back, snapshot.name, draft)
         self.events.publish("volume", "rollback", name, {"snapshot": snapshot.name})
         return snapshot.name
 
     async def clone(
-        self, name: str, new: str, progress: CopyState, *, pause: bool, snapshot: str
+        self, name: str, new_name: str, progress: CopyState, *, pause: bool, snapshot: str
     ) -> str:
         """Make a new volume with the content of a volume, or of one of its snapshots."""
-        check_name(new)
-        await self.workers.run(self.volumes.store.check_free, new)
-        async with self._copying(name) as (volume, place), self._drafting() as draft:
+        check_name(new_name)
+        await self.workers.run(self.volumes.store.check_free, new_name)
+        async with self._claim_for_copy(name) as (volume, location), self._make_draft() as draft:
             if snapshot:
                 source_snapshot = await self.workers.run(VolumeSnapshots(volume).get, snapshot)
                 await self._copy(source_snapshot.folder / DATA, draft, progress)
             else:
-                await self._copy_volume(place, draft, progress, pause=pause)
-            await self._create(new, draft)
-        return new
+                await self._copy_volume(location, draft, progress, pause=pause)
+            await self._create(new_name, draft)
+        return new_name
 
     async def export(self, name: str, *, pause: bool) -> AsyncIterator[bytes]:
         """Yield a volume's content as a tar; with `pause` from a copy, as a client may be slow."""
-        async with self._copying(name) as (volume, place), AsyncExitStack() as held:
-            folder = volume.mountpoint.parent
-            if pause and await self.claims.users.list_users([place]):
-                folder = await held.enter_async_context(self._drafting())
-                await self._copy_volume(place, folder, CopyState(), pause=True)
-            async with aclosing(stream_from_thread(partial(write_archive, folder))) as chunks:
+        async with self._claim_for_copy(name) as (volume, location), AsyncExitStack() as stack:
+            directory = volume.mountpoint.parent
+            if pause and await self.claims.users.list_users([location]):
+                directory = await stack.enter_async_context(self._make_draft())
+                await self._copy_volume(location, directory, CopyState(), pause=True)
+            async with aclosing(stream_from_thread(partial(write_archive, directory))) as chunks:
                 async for chunk in chunks:
                     yield chunk
 
     async def import_archive(self, name: str, archive: AsyncIterator[bytes]) -> None:
         """Fill a new or empty volume from a tar, atomically. Raises Conflict if it isn't empty."""
         check_name(name)
-        async with self._drafting() as draft, AsyncExitStack() as held:
+        async with self._make_draft() as draft, AsyncExitStack() as stack:
             volume = None
             if await self.workers.run(self.volumes.store.find, name):
-                volume, place = await held.enter_async_context(self._holding(name))
+                volume, location = await stack.enter_async_context(self._hold_volume(name))
                 await self._check_empty(volume)
-                await self.claims.check_unused([place])  # no claim yet: the client may be slow
+                await self.claims.check_unused([location])  # no claim yet: the client may be slow
             await stream_to_thread(archive, partial(read_archive, draft))
             await self.workers.run(sync_folder, draft)
             if volume is None:
                 await self._create(name, draft)
             else:
-                async with self.claims.be_alone([place], "filled"):
+                async with self.claims.claim_exclusive([location], "filled"):
                     await self._check_empty(volume)
                     await self.workers.run(VolumeSnapshots(volume).exchange, draft)
 
@@ -209,23 +211,23 @@ class VolumeCopier(ContainerVerb, kw_only=True):
         await self.volumes.adopt(LocalVolume(name, "local", mountpoint, gotime.now_ns()), draft)
 
     @asynccontextmanager
-    async def _holding(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataPlace]]:
+    async def _hold_volume(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataPlace]]:
         """Keep a volume from being removed or renamed. Raises NoSuchVolume and Unsupported."""
-        with self.volumes.held(name):
+        with self.volumes.hold(name):
             volume = await self.volumes.get_settled(name)
-            place = await self.claims.users.locate(volume=name)
-            if place is None or not place.is_volume:
+            location = await self.claims.users.resolve_source(volume=name)
+            if location is None or not location.is_volume:
                 raise Unsupported(f"the data of volume {name} is outside the engine's directory")
-            yield volume, place
+            yield volume, location
 
     @asynccontextmanager
-    async def _copying(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataPlace]]:
+    async def _claim_for_copy(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataPlace]]:
         """Hold a volume for one copy. Raises NoSuchVolume, DataClaimed and Unsupported."""
-        async with self._holding(name) as (volume, place), self.claims.copy(place):
-            yield volume, place
+        async with self._hold_volume(name) as (volume, location), self.claims.claim_copy(location):
+            yield volume, location
 
     @asynccontextmanager
-    async def _drafting(self) -> AsyncIterator[Path]:
+    async def _make_draft(self) -> AsyncIterator[Path]:
         """Yield a directory with an empty `_data`; delete it unless the block has moved it."""
         draft = await self.workers.run(self.volumes.store.make_draft)
         try:
@@ -234,33 +236,37 @@ class VolumeCopier(ContainerVerb, kw_only=True):
             await self.workers.run(remove_folder, draft)
 
     async def _copy_volume(
-        self, place: DataPlace, draft: Path, progress: CopyState, *, pause: bool
+        self, location: DataPlace, draft: Path, progress: CopyState, *, pause: bool
     ) -> None:
         """Copy a volume's content into a draft, and sync the draft.
 
         Without `pause`, adds a warning to `progress` if containers could write meanwhile.
         """
-        writers = await self.claims.users.list_users([place])
-        names = ", ".join(writer.known_name for writer in writers if not writer.state.paused)
+        writers = await self.claims.users.list_users([location])
+        names = ", ".join(writer.display_name for writer in writers if not writer.state.paused)
         if names and not pause:
             progress.warnings.append(f"{names} could write during the copy; --pause prevents that")
-        await self._copy(place.path, draft, progress, [place] if pause else ())
+        await self._copy(location.path, draft, progress, [location] if pause else ())
 
     async def _copy(
-        self, source: Path, draft: Path, progress: CopyState, still: Sequence[DataPlace] = ()
+        self,
+        source: Path,
+        draft: Path,
+        progress: CopyState,
+        locations_to_pause: Sequence[DataPlace] = (),
     ) -> None:
         """Copy a tree into a draft while the writers of `locations_to_pause` are paused; sync it.
 
         Raises NoSpace.
         """
-        progress.total_bytes = await self.workers.run(self._check_room, source, draft)
-        async with self.claims.hold_intact(still):
-            await self.sweeper.run_with_room(_copy_tree, source, draft, progress)
+        progress.total_bytes = await self.workers.run(self._check_free_space, source, draft)
+        async with self.claims.freeze_writers_checked(locations_to_pause):
+            await self.sweeper.run_with_eviction(_copy_tree, source, draft, progress)
         await self.workers.run(sync_folder, draft)
         # Raises Cancelled, so that the caller doesn't commit a cancelled copy.
-        progress.count(0)
+        progress.add_bytes(0)
 
-    def _check_room(self, source: Path, draft: Path) -> int:
+    def _check_free_space(self, source: Path, draft: Path) -> int:
         """Return a tree's size. Raises NoSpace if a copy wouldn't fit even with an empty trash."""
         size_bytes = measure_files(source)[0]
         free_bytes = shutil.disk_usage(draft).free
@@ -274,4 +280,4 @@ class VolumeCopier(ContainerVerb, kw_only=True):
 
 def _copy_tree(source: Path, draft: Path, progress: CopyState) -> None:
     progress.done_bytes = 0
-    TreeCopy(source, draft / DATA, progress.count).run()
+    TreeCopy(source, draft / DATA, progress.add_bytes).run()

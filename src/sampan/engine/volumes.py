@@ -43,7 +43,7 @@ class VolumeInUse(Conflict):
 class VolumeUsers(Protocol):
     """Knows which containers mount a volume; called on the event loop."""
 
-    def volumes_in_use(self) -> Mapping[str, list[str]]:
+    def map_volume_users(self) -> Mapping[str, list[str]]:
         """Map each volume's name to the containers that mount it, running or not."""
 
 
@@ -55,26 +55,26 @@ class Volumes(Collaborator, kw_only=True):
     events: EventLog
     workers: Workers
     trash: Trash | None = None
-    list_of_jobs: Callable[[], AbstractSet[str]] = frozenset  # names of volumes; blocks
-    _held: Counter[str] = field(default_factory=Counter)
+    list_job_volumes: Callable[[], AbstractSet[str]] = frozenset  # names of volumes; blocks
+    _hold_counts: Counter[str] = field(default_factory=Counter)
     _locks: KeyedLocks = field(default_factory=KeyedLocks)
 
     @contextmanager
-    def held(self, name: str) -> Iterator[None]:
+    def hold(self, name: str) -> Iterator[None]:
         """Keep a volume from being removed, for example while its container is being created."""
-        self._held[name] += 1
+        self._hold_counts[name] += 1
         try:
             yield
         finally:
-            self._held[name] -= 1
-            if not self._held[name]:
-                del self._held[name]
+            self._hold_counts[name] -= 1
+            if not self._hold_counts[name]:
+                del self._hold_counts[name]
 
     async def create(self, request: VolumeCreate) -> VolumeView:
         """Create a volume, or return the existing volume of that name."""
         options = request.DriverOpts
         labels = request.Labels
-        return view(
+        return make_volume_view(
             await self.ensure(request.Name, driver=request.Driver, options=options, labels=labels)
         )
 
@@ -84,30 +84,34 @@ class Volumes(Collaborator, kw_only=True):
         An anonymous volume is removed with the container `owner`, even if that is never committed.
         """
         async with self._locks.hold(name) if name else nullcontext():  # no removal is underway
-            volume, new = await self.workers.run(self.store.create, name, **settings)
-        if new:
+            volume, is_new = await self.workers.run(self.store.create, name, **settings)
+        if is_new:
             self.events.publish("volume", "create", volume.name, {"driver": volume.driver})
         return volume
 
     async def inspect(self, name: str) -> VolumeView:
-        return view(await self.workers.run(self.store.get, name))
+        return make_volume_view(await self.workers.run(self.store.get, name))
 
     async def list(self, filters: Filters) -> VolumeList:
         filters.check_keys(LIST_FILTERS)
         volumes = await self.workers.run(self.store.list)
-        used = self.users.volumes_in_use()
+        used = self.users.map_volume_users()
         return VolumeList(
-            Volumes=[view(volume) for volume in volumes if _matches(volume, filters, used)]
+            Volumes=[
+                make_volume_view(volume)
+                for volume in volumes
+                if _matches_filters(volume, filters, used)
+            ]
         )
 
-    async def usage(self) -> Sequence[VolumeView]:
+    async def list_usage(self) -> Sequence[VolumeView]:
         """Return all volumes with their size and number of users, for `system df`."""
-        used = self.users.volumes_in_use()
+        used = self.users.map_volume_users()
         usages = []
         for volume in await self.workers.run(self.store.list):
             size_bytes = await self.workers.run(self.store.usage_bytes, volume)
             usage = VolumeUsage(RefCount=len(used.get(volume.name, [])), Size=size_bytes)
-            usages.append(view(volume, usage))
+            usages.append(make_volume_view(volume, usage))
         return usages
 
     async def remove(self, name: str, *, force: bool = False) -> None:
@@ -118,8 +122,8 @@ class Volumes(Collaborator, kw_only=True):
                 if force:
                     return
                 raise NoSuchVolume(name)
-            containers = self.users.volumes_in_use().get(name, [])
-            if containers or name in self._held:
+            containers = self.users.map_volume_users().get(name, [])
+            if containers or name in self._hold_counts:
                 raise VolumeInUse(name, containers)
             await self._discard(volume)
         self.events.publish("volume", "destroy", name, {"driver": volume.driver})
@@ -130,15 +134,17 @@ class Volumes(Collaborator, kw_only=True):
         if self.trash is None or entry is None:
             await self.workers.run(self.store.remove, volume.name)
             return
-        async with self.trash.receiving({entry: msgspec.json.encode(volume, enc_hook=str)}) as kept:
-            place = self.trash.locate(entry) if kept else None
-            if not await self.workers.run(self.store.remove, volume.name, place):
-                kept.clear()
+        async with self.trash.receiving(
+            {entry: msgspec.json.encode(volume, enc_hook=str)}
+        ) as accepted:
+            trash_path = self.trash.locate(entry) if accepted else None
+            if not await self.workers.run(self.store.remove, volume.name, trash_path):
+                accepted.clear()
 
-    async def adopt(self, volume: LocalVolume, folder: Path) -> None:
+    async def adopt(self, volume: LocalVolume, directory: Path) -> None:
         """Turn a directory that contains `_data` into a volume. Raises Conflict."""
         async with self._locks.hold(volume.name):
-            await self.workers.run(self.store.adopt, volume, folder)
+            await self.workers.run(self.store.adopt, volume, directory)
         self.events.publish("volume", "create", volume.name, {"driver": volume.driver})
 
     async def get_settled(self, name: str) -> LocalVolume:
@@ -146,22 +152,24 @@ class Volumes(Collaborator, kw_only=True):
         async with self._locks.hold(name):
             return await self.workers.run(self.store.get, name)
 
-    async def rename(self, name: str, new: str, *, is_replaced: bool = False) -> None:
+    async def rename(self, name: str, new_name: str, *, is_replaced: bool = False) -> None:
         """Rename a volume that no container uses. Raises NoSuchVolume and Conflict.
 
         With `is_replaced`, the volume loses its labels, and stopped containers may reference it:
         they will use the volume that takes its name.
         """
-        check_name(new)
-        if name == new:
-            raise Conflict(f"a volume {new} exists")
-        async with self._locks.hold(min(name, new)), self._locks.hold(max(name, new)):
+        check_name(new_name)
+        if name == new_name:
+            raise Conflict(f"a volume {new_name} exists")
+        async with self._locks.hold(min(name, new_name)), self._locks.hold(max(name, new_name)):
             volume = await self.workers.run(self.store.get, name)
-            users = [] if is_replaced else self.users.volumes_in_use().get(name, [])
-            if users or name in self._held:
+            users = [] if is_replaced else self.users.map_volume_users().get(name, [])
+            if users or name in self._hold_counts:
                 raise Conflict(f"rename {name}: volume is in use - [{', '.join(users)}]")
-            await self.workers.run(self.store.rename, name, new, keeps_labels=not is_replaced)
-        self.events.publish("volume", "rename", new, {"driver": volume.driver, "oldName": name})
+            await self.workers.run(self.store.rename, name, new_name, keeps_labels=not is_replaced)
+        self.events.publish(
+            "volume", "rename", new_name, {"driver": volume.driver, "oldName": name}
+        )
 
     async def disown(self, names: Sequence[str]) -> None:
         """Let anonymous volumes outlive the container that they were created for."""
@@ -169,7 +177,7 @@ class Volumes(Collaborator, kw_only=True):
             await self.workers.run(self.store.disown, names)
 
     async def list_prunable(
-        self, filters: Filters, leaving: AbstractSet[str] = frozenset()
+        self, filters: Filters, ignored_users: AbstractSet[str] = frozenset()
     ) -> Sequence[LocalVolume]:
         """Return the volumes that only containers in `ignored_users` use: anonymous ones, or `all`.
 
@@ -177,14 +185,14 @@ class Volumes(Collaborator, kw_only=True):
         and a container that used the name again would silently get an empty local directory.
         """
         filters.check_keys(PRUNE_FILTERS)
-        everything = filters.boolean("all")
-        of_jobs = await self.workers.run(self.list_of_jobs)
-        used = self.users.volumes_in_use()
+        include_named = filters.boolean("all")
+        job_volumes = await self.workers.run(self.list_job_volumes)
+        used = self.users.map_volume_users()
         return [
             volume
             for volume in await self.workers.run(self.store.list)
-            if set(used.get(volume.name, ())) <= leaving and volume.name not in of_jobs
-            if not volume.options and (volume.anonymous or everything)
+            if set(used.get(volume.name, ())) <= ignored_users and volume.name not in job_volumes
+            if not volume.options and (volume.anonymous or include_named)
             if filters.match_labels(volume.labels) and filters.match_no_labels(volume.labels)
         ]
 
@@ -194,9 +202,9 @@ class Volumes(Collaborator, kw_only=True):
         reclaimed = 0
         # Measure first: the trash protects the last burst of removals from eviction, and pauses
         # between removals would split the burst.
-        chosen = await self.list_prunable(filters)
-        sizes = await self.workers.run(lambda: list(map(self.store.usage_bytes, chosen)))
-        for volume, size_bytes in zip(chosen, sizes, strict=True):
+        prunable = await self.list_prunable(filters)
+        sizes = await self.workers.run(lambda: list(map(self.store.usage_bytes, prunable)))
+        for volume, size_bytes in zip(prunable, sizes, strict=True):
             with suppress(VolumeInUse):  # by a container that was created meanwhile
                 await self.remove(volume.name, force=True)
                 removed.append(volume.name)
@@ -205,11 +213,11 @@ class Volumes(Collaborator, kw_only=True):
         return VolumesPruned(VolumesDeleted=removed, SpaceReclaimed=reclaimed)
 
     @staticmethod
-    def drivers() -> Sequence[str]:
+    def list_drivers() -> Sequence[str]:
         return DRIVERS
 
 
-def view(volume: LocalVolume, usage: VolumeUsage | None = None) -> VolumeView:
+def make_volume_view(volume: LocalVolume, usage: VolumeUsage | None = None) -> VolumeView:
     return VolumeView(
         CreatedAt=gotime.format_ns(volume.created_ns // NANOS * NANOS),
         Driver=volume.driver,
@@ -221,7 +229,7 @@ def view(volume: LocalVolume, usage: VolumeUsage | None = None) -> VolumeView:
     )
 
 
-def _matches(volume: LocalVolume, filters: Filters, used: Mapping[str, list[str]]) -> bool:
+def _matches_filters(volume: LocalVolume, filters: Filters, used: Mapping[str, list[str]]) -> bool:
     if "dangling" in filters and filters.boolean("dangling") != (volume.name not in used):
         return False
     return (

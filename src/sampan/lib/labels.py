@@ -1,8 +1,8 @@
 """Sampan's labels, which carry settings through Docker's API: keys, object types and values.
 
 To add a label, add a constant, a row in `KNOWN`, and help in `cli/commands/help/label_texts.py`.
-Read labels with `read_labels`, or for a container with `Container.own_labels`, which excludes image
-labels. Both normalize keys and values. An invalid value is left unchanged, and `check_labels`
+Read labels with `read_labels`, or for a container with `Container.control_labels`, which excludes
+image labels. Both normalize keys and values. An invalid value is left unchanged, and `check_labels`
 reports it.
 """
 

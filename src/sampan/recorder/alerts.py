@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 from msgspec import field
 
-from sampan.engine.containers.live import Background
+from sampan.engine.containers.live import BackgroundTasks
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound, SampanError, Unavailable
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.workers import Workers
@@ -56,7 +56,7 @@ class Alerts(Collaborator):
 
     path: Path
     workers: Workers
-    background: Background
+    background: BackgroundTasks
     on_change: Callable[[], None]
     read_backup_webhook: Callable[[], Awaitable[str]]
     send_once: Callable[[str, QueuedMessage, SendAlert], Awaitable[bool]]  # see swarm/alerts.py

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec import Struct, field
 
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.engine.trash.store import Trash
 from sampan.linux.mountinfo import find_mount
@@ -75,7 +75,7 @@ def _find_place(source: str) -> _Place:
     return _Place("", "", time.monotonic())
 
 
-class DiskWatch(ContainerVerb, kw_only=True):
+class DiskWatch(ContainerOperation, kw_only=True):
     settings: RecorderSettings
     trash: Trash
     problems: Mapping[str, Problem]

@@ -148,12 +148,12 @@ def drop_quote(fact: RecordedFact) -> RecordedFact:
 
 def get_name(container: Container) -> str:
     """Return the name by which users know a container, also while an update changes it."""
-    return kinds.INTERIM_NAME.sub("", container.known_name)
+    return kinds.COMPOSE_TEMP_NAME.sub("", container.display_name)
 
 
 def find_subject(container: Container) -> str:
     """Return the key of a container's history: its service, as one clean line."""
-    if container.kind is kinds.TRIAL:
+    if container.kind is kinds.RESTORE_TEST:
         return f"copy {container.name}"
     return clean(container.service)
 

@@ -12,9 +12,9 @@ from contextlib import suppress
 from msgspec import Struct
 
 from sampan.engine.causes import HEALTH_CHECK, RESTART_POLICY, SHUTDOWN
-from sampan.engine.containers.kinds import JOB_RUN, ORDINARY, TASK, TRIAL
-from sampan.engine.containers.record import HEALTH_UNHEALTHY, RETIRED, Container
-from sampan.engine.events import EngineEvent, EventNote, RunEnd
+from sampan.engine.containers.kinds import JOB_RUN, ORDINARY, RESTORE_TEST, TASK
+from sampan.engine.containers.record import HEALTH_UNHEALTHY, ROLE_RETIRED, Container
+from sampan.engine.events import ContainerRunExit, EngineEvent, EventNote
 from sampan.lib.ids import short
 from sampan.lib.labels import ALERTS, TRASH
 from sampan.lib.units import NANOS
@@ -194,7 +194,7 @@ class EventTranslator:
             if not is_service:  # such as a mistyped `run`, whose user has seen the error
                 return True
         is_attended = note.end is not None and note.end.is_attended
-        is_silenced = container.own_labels.get(ALERTS) == "false"
+        is_silenced = container.control_labels.get(ALERTS) == "false"
         return fact.Kind in facts.FAULTS and (
             not container.kind.is_alerted or is_attended or is_silenced
         )
@@ -229,7 +229,7 @@ class EventTranslator:
         """Describe a creation as rollback, update or plain creation; store the new image."""
         new = read_version(container)
         old = self._swap_image(subject, new)
-        if old and container.kind is not TRIAL:
+        if old and container.kind is not RESTORE_TEST:
             if self._is_rollback(container, old.container_id):
                 change = name_change(old, new, is_rollback=True)
                 return facts.UPDATED, "was rolled back", f" {change}{by}"
@@ -237,13 +237,15 @@ class EventTranslator:
                 return facts.UPDATED, "was updated", f" {name_change(old, new)}{by}"
         return facts.CREATED, "was created", f" from {new.name}{by}"
 
-    def _tell_end(self, container: Container, end: RunEnd, timeout: EventNote | None) -> _Told:
+    def _tell_end(
+        self, container: Container, end: ContainerRunExit, timeout: EventNote | None
+    ) -> _Told:
         """Describe an exit as requested, unobserved or unexpected: kind, summary and detail."""
         code = end.status.code
         now_ns = end.status.exited_ns
         sent = self._signals.get(container.id)
         number = int(sent.attributes["signal"]) if sent else 0
-        is_new = container.succession and container.succession.role != RETIRED
+        is_new = container.succession and container.succession.role != ROLE_RETIRED
         age_ns = now_ns - sent.time_ns if sent else 0
         is_signalled = age_ns < _SOON_NS and (
             number in _ENDING_SIGNALS or (number and code == 128 + number)
@@ -361,11 +363,11 @@ def _tell_failed_start(container: Container, given: Mapping[str, str]) -> _Told:
 
 def _read_output(container: Container, given: Mapping[str, str]) -> str:
     """Return a health check's output, or "" if the container opts out of the trash."""
-    is_private = container.own_labels.get(TRASH) == "false"
+    is_private = container.control_labels.get(TRASH) == "false"
     return "" if is_private else clean(given["output"].strip(), 200)
 
 
-def _tell_exit(container: Container, end: RunEnd) -> _Told:
+def _tell_exit(container: Container, end: ContainerRunExit) -> _Told:
     """Return kind, summary and detail of an exit that was not requested."""
     status = end.status
     code = end.status.code

@@ -305,7 +305,7 @@ def _is_reported(problem: Problem) -> bool:
 
 def _is_stopped(container: Container, fault: RecordedFact) -> bool:
     """Return whether a user has stopped a container, and not an update or its health check."""
-    is_reaction = container.own_labels.get(HEALTH_ON_FAILURE) == "stop"
+    is_reaction = container.control_labels.get(HEALTH_ON_FAILURE) == "stop"
     is_ours = is_reaction or container.succession or fault.Kind == facts.UPDATE_FAILED
     return container.state.manually_stopped and not is_ours
 

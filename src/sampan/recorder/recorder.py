@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, cast
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.causes import find_cause
-from sampan.engine.containers.io.logs import LogReading
+from sampan.engine.causes import get_current_cause
+from sampan.engine.containers.io.logs import ContainerLogs
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
-from sampan.engine.containers.verb import ContainerVerb, Shared
-from sampan.engine.events import EventNote, RunEnd
+from sampan.engine.containers.verb import ContainerOperation, OperationDependencies
+from sampan.engine.events import ContainerRunExit, EventNote
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.engine.trash.store import Trash
-from sampan.engine.updates.changes import find_noted
+from sampan.engine.updates.changes import find_replacing_change
 from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import InvalidArgument, NotFound, Unavailable
 from sampan.lib.labels import DOMAIN
@@ -56,10 +56,10 @@ _NOTES_AT_ONCE = 500
 _LOOKS_IN_A_SAMPLE = 4
 
 
-class Recorder(ContainerVerb, kw_only=True, dict=True):
+class Recorder(ContainerOperation, kw_only=True, dict=True):
     settings: RecorderSettings
     layout: CgroupLayout
-    logs: LogReading
+    logs: ContainerLogs
     trash: Trash
     histories: ProjectHistories
     read_backup_webhook: Callable[[], Awaitable[str]]
@@ -100,8 +100,11 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         ]
         self.watches = Watches(own, self.events.watches, self.background)
 
-    def _get_shared(self) -> Shared:
-        return cast("Shared", {name: getattr(self, name) for name in Shared.__annotations__})
+    def _get_shared(self) -> OperationDependencies:
+        return cast(
+            "OperationDependencies",
+            {name: getattr(self, name) for name in OperationDependencies.__annotations__},
+        )
 
     async def run(self) -> None:
         """Record and alert until cancelled."""
@@ -115,7 +118,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             try:
                 if is_due or self.problems.list_untold_updates():  # their alerts include findings
                     await self._ask_watches()
-                await self.background.finish(self._work(looks=is_due), what="recorder")
+                await self.background.run_to_completion(self._work(looks=is_due), what="recorder")
             except Exception:  # task boundary: the next iteration may succeed
                 log.exception("recorder failed")
             await asyncio.sleep(_PAUSE_S)
@@ -154,10 +157,11 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     async def refresh(self) -> None:
         """Poll the watches now, and announce or resolve their problems."""
         await self._ask_watches()
-        await self.background.finish(self._work(looks=False), what="recorder")
+        await self.background.run_to_completion(self._work(looks=False), what="recorder")
 
     async def _ask_watches(self) -> None:
-        await self.background.finish(self.flush(), what="recorder")  # they read the problems
+        # They read the problems.
+        await self.background.run_to_completion(self.flush(), what="recorder")
         await self.watches.ask()
         self.swarm.poll()
 
@@ -175,7 +179,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
                 raise NotFound(f"{text} has no open problem", hint="`sampan status` lists them")
             if matches[1:]:
                 raise InvalidArgument(f"{text} may mean {' or '.join(matches)}")
-            fact = self.problems.dismiss(matches[0], facts.clean(find_cause().describe()))
+            fact = self.problems.dismiss(matches[0], facts.clean(get_current_cause().describe()))
             fact = replace(fact, Time=time.time())
             self.journal.add(FactEntry(fact))
             await self._write()
@@ -240,7 +244,7 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         The first call loads the stored state. Backup errors are queued for the backup webhook.
         """
         if not self._is_restored:
-            self._is_restored, failed = True, self.registry.found_failed
+            self._is_restored, failed = True, self.registry.restarting_at_load
             containers = [
                 failed.pop(container.id, container) for container in self.registry.list_all()
             ]
@@ -290,15 +294,17 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
         for container in containers:
             state = container.state
             if container.id in unrecorded and state.exit_code and not state.manually_stopped:
-                end = RunEnd(ExitStatus(state.exit_code, state.finished_ns, state.oom_killed))
-                self.events.note_end(
+                end = ContainerRunExit(
+                    ExitStatus(state.exit_code, state.finished_ns, state.oom_killed)
+                )
+                self.events.record_exit(
                     container, replace(end, is_attended=container.config.AttachStdin)
                 )
             health = state.health if state.pid else None
             is_unhealthy = health and health.status == HEALTH_UNHEALTHY
             if health and is_unhealthy and find_subject(container) not in self.problems.open:
                 output = "".join(result.output for result in health.log[-1:])
-                self.note(container, "health", status=HEALTH_UNHEALTHY, output=output)
+                self.record_note(container, "health", status=HEALTH_UNHEALTHY, output=output)
 
     async def _write(self) -> None:
         state: dict[str, object] = {**self.problems.open, **self.alerts.waiting}
@@ -312,7 +318,9 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
             self.alerts.put(await self.open_stories().make_message(fact, is_reminder=is_reminder))
 
     def _is_rollback(self, container: Container, former_id: str) -> bool:
-        change = find_noted(self.histories.list_changes(container.history_key), former_id)
+        change = find_replacing_change(
+            self.histories.list_changes(container.history_key), former_id
+        )
         return change is not None and change.Command == "rollback"
 
     def open_stories(self) -> "Stories":
@@ -358,7 +366,9 @@ class Recorder(ContainerVerb, kw_only=True, dict=True):
     async def _find_outages(self) -> list[ProblemFinding]:
         """Return site outages; create the site watch once there is a domain or a site problem."""
         if self._sites is None:
-            has_domain = any(DOMAIN in container.own_labels for container in self.registry.list())
+            has_domain = any(
+                DOMAIN in container.control_labels for container in self.registry.list()
+            )
             has_problem = any(problem.watch == _SITES for problem in self.problems.open.values())
             if not (has_domain or has_problem):
                 return []

@@ -17,7 +17,7 @@ from operator import attrgetter
 import msgspec
 from msgspec.structs import replace
 
-from sampan.engine.containers.io.logs import LogReading
+from sampan.engine.containers.io.logs import ContainerLogs
 from sampan.engine.containers.kinds import JOB_RUN, TASK
 from sampan.engine.containers.live import LiveContainers
 from sampan.engine.containers.record import Container
@@ -55,7 +55,7 @@ _COLOURS = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 class Stories(Collaborator):
     store: RecorderStore
     problems: Mapping[str, Problem]
-    logs: LogReading
+    logs: ContainerLogs
     trash: Trash
     histories: ProjectHistories
 
@@ -284,7 +284,7 @@ class Stories(Collaborator):
             return make_message(fact)
         story = await self._tell_subject(fact.Subject, self.problems.get(fact.Subject))
         container = self.logs.registry.find(fact.ContainerId or "/")
-        is_private = container and container.own_labels.get(TRASH) == "false"
+        is_private = container and container.control_labels.get(TRASH) == "false"
         lines = () if is_private else story.Lines
         problems = self.problems.values()
         related = [other.summarize() for other in problems if other.told_with == fact.Subject]

@@ -28,7 +28,7 @@ async def list_subjects(recorder: Recorder) -> list[SubjectView]:
         most = len(containers) + _MOST_GONE
         for name, first_s, last_s in await recorder.workers.run(query, _WITH_FACTS, most):
             subjects[name] = SubjectView(name, first_s, last_s, [])
-    updated = {half.part.other for half in recorder.registry.list_halves()}
+    updated = {half.replacement_state.other for half in recorder.registry.list_hidden()}
     for container in containers:
         if container.state.running or container.kind not in {TASK, JOB_RUN}:
             name = find_subject(container)

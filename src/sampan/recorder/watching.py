@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import field
 
-from sampan.engine.containers.live import Background
+from sampan.engine.containers.live import BackgroundTasks
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
@@ -25,7 +25,7 @@ _DETAIL_LENGTH = 600
 class Watches(Collaborator):
     own: Sequence[ProblemWatch]
     others: Sequence[ProblemWatch]  # may grow
-    background: Background
+    background: BackgroundTasks
     _asking: dict[str, asyncio.Task[None]] = field(default_factory=dict)
     _due_s: dict[str, float] = field(default_factory=dict)
     _findings: dict[str, Sequence[ProblemFinding]] = field(default_factory=dict)  # last results

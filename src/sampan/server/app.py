@@ -23,7 +23,7 @@ from aiohttp.abc import AbstractStreamWriter
 from aiohttp.http_parser import RawRequestMessage
 from aiohttp.streams import StreamReader
 
-from sampan.engine.causes import serving
+from sampan.engine.causes import caused_by_client
 from sampan.engine.sockets.listening import SocketAccess
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import features
@@ -196,7 +196,7 @@ class ApiServer:
         try:
             with (
                 span(f"{request.method} {request.rel_url.raw_path}"),
-                serving(connection.find_cause),
+                caused_by_client(connection.find_cause),
                 asking_for(request.headers.get("User-Agent", "")),
             ):
                 response = await self._answer(request)

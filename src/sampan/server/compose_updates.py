@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
-from sampan.engine.updates.compose_updates import ComposeStep, ComposeUpdates, asks_for_rolling
+from sampan.engine.updates.compose_updates import ComposeStep, ComposeUpdates, is_rolling_requested
 from sampan.lib.labels import COMPOSE
 from sampan.lib.structs import Collaborator
 from sampan.server.call import EngineCall
@@ -40,7 +40,7 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         return [answer("GET /sampan/projects/{name}/updating", self._list_updating)]
 
     async def _list_updating(self, call: EngineCall) -> list[str]:
-        return [old.id for old in self.updates.list_underway(call.subject)]
+        return [old.id for old in self.updates.list_in_progress(call.subject)]
 
     def wrap(self, routes: Iterable[EngineRoute]) -> list[EngineRoute]:
         """Return the routes, with wrapped handlers for those that Compose calls in an update."""
@@ -91,7 +91,7 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
             return await real(call)
         is_exec = "/exec/" in call.request.path  # a hook, whose container the path doesn't name
         project = None if is_exec else self.updates.find_project(call.params.get("id", "?"))
-        with self.updates.hearing(project, _read_agent(call)):
+        with self.updates.tracking_call(project, _read_agent(call)):
             return await wrapper(call)
 
     async def _create(self, real: Handler, call: EngineCall) -> web.StreamResponse:
@@ -111,13 +111,13 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         if request is None or old is None:
             return await real(call)
         request = adapt_request(request, call.answers)
-        if obstacle := self.updates.explain_obstacle(old, request):
+        if obstacle := self.updates.explain_ineligibility(old, request):
             made = await self.updates.replacer.creator.create(
                 request, name=name, platform=call.text("platform") or None
             )
             warning = f"{old.name} is recreated without a rolling update: {obstacle}"
             return call.reply({"Id": made.id, "Warnings": [*made.warnings, warning]}, status=201)
-        with self.updates.hearing(old.project, agent):
+        with self.updates.tracking_call(old.project, agent):
             made = await self.updates.create(old, request, call.text("platform") or None, agent)
         if call.gone.done():
             self.updates.abandon(made.id)
@@ -141,7 +141,7 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
 
     async def _attach(self, real: Handler, call: EngineCall) -> web.StreamResponse:
         if self.updates.waiting and not call.is_restricted:
-            self.updates.note_attach(call.subject, _read_agent(call))
+            self.updates.record_attach(call.subject, _read_agent(call))
         return await real(call)
 
     async def _list(self, real: Handler, call: EngineCall) -> web.StreamResponse:
@@ -161,16 +161,19 @@ class ComposeUpdateRoutes(Collaborator, kw_only=True):
         if not is_whole or labels not in ({_STARTS_FILTER}, {_HASH}):
             return await real(call)
         if labels == {_STARTS_FILTER}:
-            self.updates.note_listed(project, agent)
+            self.updates.record_listed(project, agent)
         pending = self.updates.list_pending(project, agent)
         outdated = set()
         if labels == {_HASH}:
-            underway = self.updates.list_underway(project)
-            outdated = {*pending, *(old.id for old in underway if asks_for_rolling(old.own_labels))}
+            underway = self.updates.list_in_progress(project)
+            outdated = {
+                *pending,
+                *(old.id for old in underway if is_rolling_requested(old.control_labels)),
+            }
         if not pending and not outdated:
             return await real(call)
         summaries = []
-        for row in await self.lister.rows(filters, everything=True):
+        for row in await self.lister.list_rows(filters, include_stopped=True):
             if row.container.id in outdated:
                 summaries.append(_show_outdated(row))
             elif row.container.id in pending:

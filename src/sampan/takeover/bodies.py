@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from sampan.engine.definitions.inspected import InspectedContainer, define_container
 from sampan.engine.definitions.model import ContainerDefinition
-from sampan.engine.definitions.order import order_to_start
+from sampan.engine.definitions.order import sort_for_start
 from sampan.oci.image_config import ImageRunConfig
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest, EndpointSettings, NetworkingRequest
@@ -31,7 +31,7 @@ def outline(containers: Sequence[Json]) -> list[ContainerDefinition]:
 
 def sort_to_start(containers: Sequence[Json]) -> list[Json]:
     by_id = {container["Id"]: container for container in containers}
-    return [by_id[container.Id] for container in order_to_start(outline(containers))]
+    return [by_id[container.Id] for container in sort_for_start(outline(containers))]
 
 
 def render_container(

@@ -21,7 +21,7 @@ from sampan.engine.definitions.inspected import (
     define_volume,
 )
 from sampan.engine.definitions.model import ContainerDefinition
-from sampan.engine.definitions.order import order_to_create
+from sampan.engine.definitions.order import sort_for_create
 from sampan.errors import Conflict
 from sampan.lib.go.gotime import parse_ns
 from sampan.lib.labels import COMPOSE
@@ -169,7 +169,7 @@ class Maker:
     def make_containers(self) -> None:
         by_id = {container["Id"]: container for container in self._old.containers}
         by_age = outline(sorted(by_id.values(), key=lambda container: str(container["Created"])))
-        for container in (by_id[definition.Id] for definition in order_to_create(by_age)):
+        for container in (by_id[definition.Id] for definition in sort_for_create(by_age)):
             if not explain_unmovable_container(container):
                 name = name_container(container)
                 self._try(f"container {name}", partial(self._make_container, container, name))

@@ -135,7 +135,7 @@ class World:
         return [event.action for event in self.events_of(identifier)]
 
     def events_of(self, identifier):
-        return [event for event in self.events.history(0) if event.actor_id == identifier]
+        return [event for event in self.events.list_history(0) if event.actor_id == identifier]
 
     async def reborn(self):
         """As after `kill -9` of the daemon (unless it's dead already), and its next start."""

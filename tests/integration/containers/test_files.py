@@ -41,7 +41,7 @@ async def test_no_removal_comes_between_a_mount_and_a_view_of_it(world):
         return sorted(path.name for path in root.iterdir())
 
     async def look():
-        async with world.rootfs.viewed(identifier, view) as names:
+        async with world.rootfs.open_view(identifier, view) as names:
             return names
 
     looked = asyncio.create_task(look())

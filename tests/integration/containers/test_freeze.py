@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from integration.containers.waiting import eventually
 from sampan.engine.containers.claims import claims
-from sampan.engine.containers.record import AFTER, ReplacementState
+from sampan.engine.containers.record import ROLE_STOP_FIRST, ReplacementState
 from sampan.errors import Conflict
 from sampan.volumes.mount_sources import DataPlace
 from sampan.wire.containers import HealthConfig
@@ -21,7 +21,7 @@ WRITE = ("sh", "-c", "trap exit TERM; while :; do echo x; usleep 10000; done")
 
 def hold(world, *places):
     ids = [container.id for container in world.registry.list() if container.name != "other"]
-    return world.shared["claims"].hold_still(places, ids)
+    return world.shared["claims"].freeze_writers(places, ids)
 
 
 async def is_writing(world, identifier):
@@ -76,7 +76,7 @@ async def test_a_stop_waits_for_a_while_and_a_kill_breaks_it(world, monkeypatch)
         assert not await is_writing(world, first)
     await stop
     assert not held.broken
-    monkeypatch.setattr(claims, "STOP_WAITS_S", 0.1)
+    monkeypatch.setattr(claims, "STOP_THAW_TIMEOUT_S", 0.1)
     for end in (partial(world.stopper.stop, second), partial(world.stopper.kill, third)):
         async with hold(world) as held:
             await end()
@@ -88,11 +88,11 @@ async def test_it_waits_for_an_update_of_either_half(world):
     old = await world.create(*WRITE, name="db")
     new = await world.run(*WRITE, name="other")
     await world.registry.update(
-        new, partial(replace, succession=ReplacementState(AFTER, old, "db"))
+        new, partial(replace, succession=ReplacementState(ROLE_STOP_FIRST, old, "db"))
     )
     for chosen in (old, new):
         with pytest.raises(Conflict, match="db can't be paused: it is being updated"):
-            async with world.shared["claims"].hold_still((), [chosen], 0.1):
+            async with world.shared["claims"].freeze_writers((), [chosen], 0.1):
                 pass
     await world.registry.update(new, partial(replace, succession=None))
 
@@ -100,7 +100,7 @@ async def test_it_waits_for_an_update_of_either_half(world):
 @pytest.mark.parametrize("monitor_thaws", [True, False])
 async def test_it_ends_with_the_daemon(world, monitor_thaws):
     db = await world.run(*WRITE)
-    task = world.live.task(db)
+    task = world.live.get_task(db)
     if not monitor_thaws:  # as those of the first release
         task.pause = lambda **_: type(task).pause(task)
     holding = hold(world)
@@ -118,10 +118,10 @@ async def test_it_ends_with_the_daemon(world, monitor_thaws):
 async def test_a_restart_policy_waits_while_somebody_is_alone_in_the_data(world, tmp_path):
     looping = await world.run("true", restart="always", Binds=[f"{tmp_path}:/data"])
     place = DataPlace("data", tmp_path)
-    async with world.shared["claims"].be_alone([place], "restored", own=[looping]):
+    async with world.shared["claims"].claim_exclusive([place], "restored", excluded_ids=[looping]):
         await eventually(lambda: looping not in world.live.starts and not world.state(looping).pid)
         started_ns = world.state(looping).started_ns
-        await eventually(lambda: looping not in world.starter.restarts._waits)  # it is due
+        await eventually(lambda: looping not in world.starter.restarts._cancel_events)  # it is due
         await asyncio.sleep(0.5)
         assert world.state(looping).started_ns == started_ns
     await eventually(lambda: world.state(looping).started_ns != started_ns)

@@ -91,7 +91,7 @@ async def test_an_uncommitted_start_may_end_before_it_is_undone(world, monkeypat
     await world.starter.start(temporary)
     pid = world.state(temporary).pid
     await world.registry.update(temporary, lambda _: before)
-    reach = Restorer._reach
+    reach = Restorer._connect_to_monitors
 
     async def reach_and_end(restorer):
         monitors = await reach(restorer)
@@ -99,7 +99,7 @@ async def test_an_uncommitted_start_may_end_before_it_is_undone(world, monkeypat
         await monitors[temporary].wait()
         return monitors
 
-    monkeypatch.setattr(Restorer, "_reach", reach_and_end)
+    monkeypatch.setattr(Restorer, "_connect_to_monitors", reach_and_end)
     world = await world.reborn()
     assert world.registry.find(temporary) is None
 

@@ -242,7 +242,7 @@ async def test_links_bring_names_and_environment(world):
     assert "DB_ENV_TOKEN=t\n" in log
     assert f"DB_PORT_80_TCP=tcp://{address}:80\n" in log
     assert f"{address}\tdb {target[:12]} db1\n" in log
-    rows = await world.lister.list(Filters(), everything=True)
+    rows = await world.lister.list(Filters(), include_stopped=True)
     assert next(row for row in rows if row.Id == target).Names == ["/db1", "/user/db"]
     await world.stopper.stop(target, 0)
     with pytest.raises(Conflict, match="Cannot link to a non running container"):
@@ -338,7 +338,7 @@ async def test_a_client_that_goes_away_does_not_stop_the_start(world):
 
 async def test_limits_that_cannot_be_kept_are_taken_back(world, monkeypatch):
     identifier = await world.run("sleep", "60", PidsLimit=50)
-    group = world.updater.live.task(identifier).spec.cgroup_path
+    group = world.updater.live.get_task(identifier).spec.cgroup_path
 
     def refuse(*_):
         raise NoSpace("metadata")

@@ -13,14 +13,14 @@ pytestmark = pytest.mark.anyio
 
 async def test_starts_that_hang_on_a_bind_hold_up_no_other_container(world, monkeypatch, tmp_path):
     answers = threading.Event()
-    monkeypatch.setattr(mounts, "make_sources", lambda binds: binds and answers.wait(120))
+    monkeypatch.setattr(mounts, "create_bind_sources", lambda binds: binds and answers.wait(120))
 
     hung = [await world.create("true", Binds=[f"{tmp_path}:/m", "v1:/v"]) for _ in range(3)]
     starts = [asyncio.create_task(world.starter.start(task)) for task in hung]
     try:
         other = await world.run("true")
         assert await world.ended(other) == 0
-        assert len(await world.volumes.usage()) == 1
+        assert len(await world.volumes.list_usage()) == 1
         assert (await world.remover.prune(Filters()))[0] == [other]
         assert not any(start.done() for start in starts)
     finally:
@@ -34,11 +34,11 @@ async def test_at_shutdown_a_container_waits_for_its_own_users_alone(world):
     user = await world.run("sleep", "600", NetworkMode="container:owner", config={"StopTimeout": 0})
     stopping = asyncio.create_task(world.stopper.stop_all(60))
     await world.ended(owner)
-    assert [event.actor_id for event in world.events.history(0) if event.action == "die"] == [
+    assert [event.actor_id for event in world.events.list_history(0) if event.action == "die"] == [
         user,
         owner,
     ]
-    await world.stopper.end_by_force(deaf)
+    await world.stopper.force_kill(deaf)
     await stopping
     for identifier in (deaf, owner, user):  # no daemon ends here
-        world.stopper.restarts.let_go(identifier)
+        world.stopper.restarts.resume(identifier)

@@ -13,7 +13,7 @@ import pytest
 from integration.harness import BUSYBOX, eventually
 from integration.leftovers import CGROUPS
 from integration.swarm.lab import Wires
-from sampan.engine.containers.views.inspect import START_S
+from sampan.engine.containers.views.inspect import START_TIMEOUT_S
 from support.programs import TOOLS
 
 # Debian 11 was the last release with cAdvisor, and the default run must not depend on it.
@@ -104,7 +104,7 @@ def test_inspect_waits_for_a_start_that_has_made_a_control_group(engine, watch):
         eventually(lambda: any(group.exists() for group in groups))
         began_s = time.monotonic()
         state = engine.read_state(identifier)
-    assert state["Running"] or time.monotonic() - began_s >= START_S
+    assert state["Running"] or time.monotonic() - began_s >= START_TIMEOUT_S
 
 
 def test_dockers_folders_lead_to_the_writable_layer_also_after_an_upgrade(engine, watch):

@@ -51,7 +51,7 @@ async def test_what_was_pushed_is_pulled_back_the_same(registry, make_engine):
     items = await pushed(engine, name, "v1")
     assert "Layer already exists" in texts(items)
     assert items[-1]["aux"]["Digest"] == digest
-    actions = [(e.action, e.actor_id) for e in engine.log.history(0) if e.action != "tag"]
+    actions = [(e.action, e.actor_id) for e in engine.log.list_history(0) if e.action != "tag"]
     assert actions.count(("pull", f"{name}:v1")) == 2
     assert actions.count(("push", f"{name}:v1")) == 2
     await engine.tagger.tag(f"{name}:v1", f"{registry.host}/two", "x")
@@ -204,7 +204,7 @@ async def test_unpushed_layers_compress_the_same_every_time(registry, make_engin
         await engine.add(f"{name}:x", {"f": b"same" * 1000})
         await pushed(engine, name, "x")
         (diff_id,) = engine.images.resolve(f"{name}:x").spec.rootfs.diff_ids
-        (blob,) = engine.pusher.pushed.known(diff_id)
+        (blob,) = engine.pusher.pushed.list_known(diff_id)
         digests.add(blob.blob.digest)
     assert len(digests) == 1
 

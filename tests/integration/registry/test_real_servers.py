@@ -13,7 +13,7 @@ import pytest
 from integration.harness import SAMPAN
 from integration.registry.fronts import AUTHORITY, KINDS, open_front
 from integration.registry.registry_parts import pulled, pushed, texts
-from sampan.engine.auto_updates.releases import Releases
+from sampan.engine.auto_updates.releases import ReleaseFetcher
 from sampan.engine.builds.remote import UrlDownloader
 from sampan.engine.images.remote.search import ImageSearch
 from sampan.engine.images.remote.url_archive import RemoteArchives
@@ -120,7 +120,7 @@ async def test_an_engine_pushes_and_another_pulls(front, connect):
     assert "Pull complete" in texts(await pulled(second, name))
     assert second.images.resolve(f"{name}:1").id == image.id
     assert "up to date" in texts(await pulled(second, name, "1"))[-1]
-    releases = Releases(second.registries)
+    releases = ReleaseFetcher(second.registries)
     reference = parse_reference(f"{name}:1")
     assert await releases.fetch_tags(reference, ANONYMOUS) == ["1"]
     assert (

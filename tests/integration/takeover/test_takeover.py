@@ -20,7 +20,7 @@ OWN = frozenset({"Id", "NetworkID", "EndpointID", "MacAddress", "DNSNames", "San
 
 
 class Silence:
-    def begin(self, what, total):
+    def begin(self, label, total):
         return lambda count: None
 
     def print_line(self, text):

@@ -47,7 +47,7 @@ class FakeCache:
     async def find_layer(self, apart):
         return self.known.get(apart)
 
-    async def why(self, key, step):
+    async def explain_miss(self, key, step):
         return (NEVER,)
 
     async def record(self, made):
@@ -162,7 +162,7 @@ class LinkedOp(FakeOp):
     async def key(self, inputs):
         return replace(await super().key(inputs), apart="apart")
 
-    async def put_on(self, inputs, layer):
+    async def apply_layer(self, inputs, layer):
         if self.gone:
             raise NotFound("layer")
         return Made(f"{layer} on {inputs[0].identity}")

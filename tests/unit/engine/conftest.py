@@ -4,7 +4,7 @@ from contextlib import ExitStack, closing
 import pytest
 
 from sampan.engine.containers.claims.claims import make_claims
-from sampan.engine.containers.live import Background, LiveContainers
+from sampan.engine.containers.live import BackgroundTasks, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.events import EventLog
@@ -32,7 +32,7 @@ def paths(tmp_path):
 @pytest.fixture
 def shared(registry, paths, database):
     """What every verb of containers is made with."""
-    own = {"live": LiveContainers(), "background": Background(), "events": EventLog()}
+    own = {"live": LiveContainers(), "background": BackgroundTasks(), "events": EventLog()}
     store = VolumeStore(
         documents=Documents(database, "volume"), root=paths.homes.parent / "volumes"
     )

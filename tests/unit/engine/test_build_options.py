@@ -6,7 +6,7 @@ The lists are those of the Engine API (v1.51, ImageBuild) and of BuildKit's fron
 import pytest
 
 from sampan.engine.builds.buildkit.export.annotations import select_image_annotations
-from sampan.engine.builds.buildkit.export.attributes import check_attributes, parse_exporter_form
+from sampan.engine.builds.buildkit.export.attributes import check_attributes, parse_exporter_format
 from sampan.engine.builds.buildkit.frontends.options import parse_options
 from sampan.engine.builds.buildkit.legacy import make_solve_request
 from sampan.engine.builds.caches import CacheOption, check_targets
@@ -163,11 +163,11 @@ def test_archives_and_files_have_their_own(kind, name, value):
 
 def test_how_layers_are_to_be_packed():
     attributes = {"compression": "zstd", "compression-level": "5", "force-compression": ""}
-    form = parse_exporter_form(Exporter("image", attributes))
+    form = parse_exporter_format(Exporter("image", attributes))
     assert form == Form(Compression.ZSTD, 5, forces=True, is_oci=True)
-    assert parse_exporter_form(Exporter("docker")) == Form()
+    assert parse_exporter_format(Exporter("docker")) == Form()
     docker = Exporter("oci", {"oci-mediatypes": "false", "compression": "uncompressed"})
-    assert parse_exporter_form(docker) == Form(Compression.PLAIN, is_oci=False)
+    assert parse_exporter_format(docker) == Form(Compression.PLAIN, is_oci=False)
 
 
 @pytest.mark.parametrize(

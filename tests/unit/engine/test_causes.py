@@ -2,7 +2,14 @@ import asyncio
 
 import pytest
 
-from sampan.engine.causes import BACKUP, ENGINE, Cause, caused_by, find_cause, serving
+from sampan.engine.causes import (
+    BACKUP,
+    ENGINE,
+    Cause,
+    caused_by,
+    caused_by_client,
+    get_current_cause,
+)
 from sampan.engine.events import EventLog
 
 ANN = Cause(address="10.0.0.7", certificate="ann")
@@ -10,11 +17,11 @@ ANN = Cause(address="10.0.0.7", certificate="ann")
 
 async def find_later():
     await asyncio.sleep(0)
-    return find_cause()
+    return get_current_cause()
 
 
 async def test_a_task_that_outlives_a_request_is_not_blamed_on_its_client():
-    with serving(lambda: ANN):
+    with caused_by_client(lambda: ANN):
         assert await asyncio.create_task(find_later()) == ANN
         late = asyncio.create_task(find_later())
     assert await late == Cause(ENGINE)
@@ -22,10 +29,10 @@ async def test_a_task_that_outlives_a_request_is_not_blamed_on_its_client():
 
 async def test_calls_to_a_socket_of_the_engines_own_keep_its_reason_while_they_last():
     async def serve():
-        with serving(lambda: ANN):
-            return find_cause(), asyncio.create_task(find_later())
+        with caused_by_client(lambda: ANN):
+            return get_current_cause(), asyncio.create_task(find_later())
 
-    with caused_by(BACKUP, lasting=True):
+    with caused_by(BACKUP, persistent=True):
         call = asyncio.create_task(serve())
     during, after = await call
     assert (during, await after) == (Cause(BACKUP), Cause(ENGINE))
@@ -51,6 +58,6 @@ def test_notes_reach_the_recorder_and_no_client():
         events.publish("volume", "create", "data")
     events.open_problem("certificate a.example", "failed to renew", "no answer", "sampan domains")
     assert [note.event.action for note in events.notes] == ["create", "open"]
-    assert [(event.action, event.cause.reason) for event in events.history(0)] == [
+    assert [(event.action, event.cause.reason) for event in events.list_history(0)] == [
         ("create", BACKUP)
     ]

@@ -22,17 +22,17 @@ async def ask_twice(monkeypatch, first_failure):
     handshakes = AsyncMock(side_effect=[first_failure, (None, Mock())])
     monkeypatch.setattr(asyncio, "open_connection", handshakes)
     probe = TlsProbe()
-    return [(await probe.complete(ROW, [PANEL])).Error for _ in range(2)]
+    return [(await probe.check_row(ROW, [PANEL])).Error for _ in range(2)]
 
 
 async def test_a_silent_container_is_asked_again_later_whether_it_speaks_https(monkeypatch):
     assert await ask_twice(monkeypatch, TimeoutError) == ["", ""]
-    monkeypatch.setattr(views, "_SILENT_S", 0)
+    monkeypatch.setattr(views, "_RETRY_INTERVAL_S", 0)
     first, second = await ask_twice(monkeypatch, TimeoutError)
     assert not first
     assert "speaks HTTPS" in second
 
 
 async def test_a_container_that_has_answered_without_tls_is_not_asked_again(monkeypatch):
-    monkeypatch.setattr(views, "_SILENT_S", 0)
+    monkeypatch.setattr(views, "_RETRY_INTERVAL_S", 0)
     assert await ask_twice(monkeypatch, ssl.SSLError) == ["", ""]

@@ -4,11 +4,17 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from sampan.engine.info import EngineFacts, SystemInfo, Tally, backing_filesystem, read_machine_info
+from sampan.engine.info import (
+    EngineProperties,
+    ObjectCounts,
+    SystemInfo,
+    find_backing_filesystem,
+    read_machine_info,
+)
 from sampan.wire import codec
 from sampan.wire.versions import REPORTED_VERSION
 
-FACTS = EngineFacts(
+FACTS = EngineProperties(
     engine_id="id",
     data_root=Path("/data"),
     cgroup_version="2",
@@ -19,7 +25,9 @@ FACTS = EngineFacts(
 
 
 def system(**tally):
-    return SystemInfo(facts=FACTS, host=read_machine_info(), tally=lambda: Tally(**tally))
+    return SystemInfo(
+        properties=FACTS, host=read_machine_info(), count_objects=lambda: ObjectCounts(**tally)
+    )
 
 
 def test_counts_add_up():
@@ -62,12 +70,16 @@ def test_backing_filesystem_is_that_of_the_deepest_mount():
         "2 1 8:2 / /data rw - xfs /dev/sdb rw\n"
         "3 1 8:3 / /database rw - btrfs /dev/sdc rw\n"
     )
-    assert backing_filesystem(mounts, Path("/data/sampan")) == "xfs"
-    assert backing_filesystem(mounts, Path("/other")) == "extfs"
+    assert find_backing_filesystem(mounts, Path("/data/sampan")) == "xfs"
+    assert find_backing_filesystem(mounts, Path("/other")) == "extfs"
 
 
 def test_apparmor_is_named_where_the_kernel_has_it():
-    with_it = SystemInfo(facts=replace(FACTS, apparmor=True), host=read_machine_info(), tally=Tally)
+    with_it = SystemInfo(
+        properties=replace(FACTS, apparmor=True),
+        host=read_machine_info(),
+        count_objects=ObjectCounts,
+    )
     assert codec.to_plain(with_it.info())["SecurityOptions"][0] == "name=apparmor"
     assert "name=apparmor" not in codec.to_plain(system().info())["SecurityOptions"]
 

@@ -3,7 +3,7 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.engine.events import EventLog
-from sampan.engine.networks import LocalNetworks, view
+from sampan.engine.networks import LocalNetworks, describe_network
 from sampan.errors import Denied, InvalidArgument
 from sampan.network.model import OPTION_ENABLE_IPV6, OPTION_MTU, LocalNetwork, Pool, SandboxEndpoint
 from sampan.wire.filters import Filters
@@ -43,13 +43,13 @@ class Service:
         self.networks = [network for network in self.networks if network not in gone]
         return gone
 
-    async def containers_on(self, text):
+    async def list_endpoints(self, text):
         return {"c": SandboxEndpoint("e", text, text)} if text in self.busy else {}
 
 
 def networks(service):
     return LocalNetworks(
-        service=service, containers=SimpleNamespace(list=list, list_halves=list), events=EventLog()
+        service=service, containers=SimpleNamespace(list=list, list_hidden=list), events=EventLog()
     )
 
 
@@ -84,5 +84,5 @@ async def test_the_answer_to_create_carries_the_warnings():
 
 def test_ipv4_subnets_are_shown_first():
     pools = (Pool("fd00::/64"), Pool("10.0.0.0/24"))
-    shown = view(LocalNetwork("i", "n", "bridge", 5, enable_ipv6=True, pools=pools), {})
+    shown = describe_network(LocalNetwork("i", "n", "bridge", 5, enable_ipv6=True, pools=pools), {})
     assert [pool.Subnet for pool in shown.IPAM.Config] == ["10.0.0.0/24", "fd00::/64"]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.engine.domains.snippet_checks import explain_defeated_guard
+from sampan.engine.domains.snippet_checks import explain_bypassed_restriction
 
 STRANGERS = "@out {\n not remote_ip 10.0.0.0/8\n}\n"
 FILES = "handle_path /files/* {\n file_server\n}\n"
@@ -18,7 +18,7 @@ NOON = 'handle_errors {\n respond "Back at noon" 503\n}\n'
     ],
 )
 def test_a_defeated_guard_is_named(snippet, fault):
-    assert fault in explain_defeated_guard(snippet, has_login=True)
+    assert fault in explain_bypassed_restriction(snippet, has_login=True)
 
 
 @pytest.mark.parametrize(
@@ -35,17 +35,17 @@ def test_a_defeated_guard_is_named(snippet, fault):
     ],
 )
 def test_a_sound_snippet_passes(snippet):
-    assert not explain_defeated_guard(snippet, has_login=True)
+    assert not explain_bypassed_restriction(snippet, has_login=True)
 
 
 def test_a_site_without_a_login_may_replace_each_error():
-    assert not explain_defeated_guard(NOON, has_login=False)
+    assert not explain_bypassed_restriction(NOON, has_login=False)
 
 
 def test_a_narrow_guard_does_not_hide_an_earlier_one():
     narrow = "@admin {\n path /admin*\n not remote_ip ::1\n}\nabort @admin\n"
     snippet = f"{STRANGERS}abort @out\n{narrow}{FILES}"
-    assert "line 4 doesn't protect" in explain_defeated_guard(snippet, has_login=False)
+    assert "line 4 doesn't protect" in explain_bypassed_restriction(snippet, has_login=False)
 
 
 @pytest.mark.parametrize(
@@ -64,4 +64,4 @@ def test_a_narrow_guard_does_not_hide_an_earlier_one():
 def test_a_block_defeats_a_guard_only_on_its_paths(condition, handled, is_defeated):
     guard = f"@outside {{\n{condition}\nnot remote_ip 10.0.0.0/8\n}}\nrespond @outside 403\n"
     block = f"handle {handled} {{\nfile_server\n}}\n"
-    assert bool(explain_defeated_guard(guard + block, has_login=False)) == is_defeated
+    assert bool(explain_bypassed_restriction(guard + block, has_login=False)) == is_defeated

@@ -11,8 +11,8 @@ import pytest
 
 from sampan.builder.git_url import parse_git_url
 from sampan.builder.secrets import ClientSecrets
-from sampan.engine.builds.credentials import find_git_authorization, find_web_authorization
-from sampan.engine.builds.git import CloneFailed, GitClones, NoAgent
+from sampan.engine.builds.credentials import find_git_authorization, find_http_authorization
+from sampan.engine.builds.git import CloneFailed, GitClones, SshAgentMissing
 from sampan.lib.concurrency.workers import Workers
 from support.programs import program
 
@@ -139,11 +139,11 @@ def test_the_secret_of_a_host_comes_first():
 
 async def test_secrets_of_web_servers():
     secrets = Secrets(HTTP_AUTH_TOKEN_h="t", HTTP_AUTH_HEADER_g="Basic x")
-    assert await find_web_authorization(secrets, "https://h:8/f") == "Bearer t"
-    assert await find_web_authorization(secrets, "http://g/f") == "Basic x"
-    assert await find_web_authorization(secrets, "http://other/f") == ""
+    assert await find_http_authorization(secrets, "https://h:8/f") == "Bearer t"
+    assert await find_http_authorization(secrets, "http://g/f") == "Basic x"
+    assert await find_http_authorization(secrets, "http://other/f") == ""
 
 
 def test_ssh_needs_an_agent_of_the_client(tmp_path):
-    with pytest.raises(NoAgent, match='no SSH key "default" forwarded from the client'):
+    with pytest.raises(SshAgentMissing, match='no SSH key "default" forwarded from the client'):
         clone(tmp_path, "git@127.0.0.1:x/y.git")

@@ -21,7 +21,7 @@ def used():
 @pytest.fixture
 def volumes(tmp_path, database, used):
     store = VolumeStore(documents=Documents(database, "volume"), root=tmp_path / "volumes")
-    users = SimpleNamespace(volumes_in_use=lambda: used)
+    users = SimpleNamespace(map_volume_users=lambda: used)
     return Volumes(store=store, users=users, events=EventLog(), workers=Workers())
 
 
@@ -29,7 +29,7 @@ async def test_create_is_told_once(volumes):
     for _ in range(2):
         view = await volumes.create(VolumeCreate(Name="data", Labels={"a": "1"}))
         assert (view.Name, view.Labels, view.Scope) == ("data", {"a": "1"}, "local")
-    assert [event.action for event in volumes.events.history(0)] == ["create"]
+    assert [event.action for event in volumes.events.list_history(0)] == ["create"]
 
 
 async def test_used_volumes_are_not_removed(volumes, used):
@@ -45,7 +45,7 @@ async def test_used_volumes_are_not_removed(volumes, used):
 
 
 async def test_a_volume_stays_while_its_container_is_being_made(volumes):
-    with volumes.held("data"):
+    with volumes.hold("data"):
         await volumes.ensure("data")
         with pytest.raises(Conflict, match="volume is in use"):
             await volumes.remove("data", force=True)

@@ -3,8 +3,8 @@
 import asyncio
 from contextlib import asynccontextmanager
 
-from sampan.engine.containers.io.logs import LogReading
-from sampan.engine.containers.live import Background
+from sampan.engine.containers.io.logs import ContainerLogs
+from sampan.engine.containers.live import BackgroundTasks
 from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.settings import parse_recording
@@ -24,12 +24,12 @@ async def open_recorder(shared, webhook="", **setting):
         return webhook
 
     shared["paths"].data_root.mkdir(exist_ok=True)
-    background = Background()
+    background = BackgroundTasks()
     recorder = Recorder(
         **{**shared, "background": background},
         settings=parse_recording(setting),
         layout=CgroupLayout(CgroupVersion.V2, {}, None),
-        logs=LogReading(**shared, journal=None),
+        logs=ContainerLogs(**shared, journal=None),
         trash=EmptyTrash(),
         histories=None,
         read_backup_webhook=read_backup_webhook,

@@ -3,7 +3,7 @@ import asyncio
 import pytest
 
 from integration.recorder.inbox import Inbox
-from sampan.engine.containers.live import Background
+from sampan.engine.containers.live import BackgroundTasks
 from sampan.errors import AlreadyExists, InvalidArgument, Unavailable, Unsupported
 from sampan.lib.concurrency.workers import Workers
 from sampan.recorder import alerts as module
@@ -21,7 +21,7 @@ def alerts(tmp_path):
         return send()
 
     path = tmp_path / "alerts.json"
-    return Alerts(path, Workers(), Background(), lambda: None, read_no_webhook, send_once)
+    return Alerts(path, Workers(), BackgroundTasks(), lambda: None, read_no_webhook, send_once)
 
 
 def put(alerts, *texts):

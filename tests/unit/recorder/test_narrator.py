@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.engine.causes import HEALTH_CHECK, Cause
-from sampan.engine.containers.record import AFTER, ReplacementState, RunState
-from sampan.engine.events import EngineEvent, EventNote, RunEnd
+from sampan.engine.containers.record import ROLE_STOP_FIRST, ReplacementState, RunState
+from sampan.engine.events import ContainerRunExit, EngineEvent, EventNote
 from sampan.recorder.facts import find_subject, make_command
 from sampan.recorder.narrator import EventTranslator, ImageVersion, name_change
 from sampan.runtime.task_spec import ExitStatus
@@ -25,7 +25,7 @@ def tell(code, *, sent=None, box=BOX, is_asked=False, **status):
         facts = {"signal": str(number)}
         kill = EngineEvent("container", "kill", box.id, facts, "local", NOW - age_s * S, cause, 1)
         narrator.tell(EventNote(kill, box))
-    end = RunEnd(ExitStatus(code, NOW, **status), is_asked)
+    end = ContainerRunExit(ExitStatus(code, NOW, **status), is_asked)
     return narrator.tell(EventNote(EngineEvent("container", "end", box.id), box, end))
 
 
@@ -71,7 +71,9 @@ def test_a_kill_by_the_health_check_neither_begins_nor_ends_a_problem():
 
 
 def test_the_crash_of_an_updates_new_container_is_left_to_the_update():
-    new = replace(BOX, name="0123456789ab_box", succession=ReplacementState(AFTER, "old", "box"))
+    new = replace(
+        BOX, name="0123456789ab_box", succession=ReplacementState(ROLE_STOP_FIRST, "old", "box")
+    )
     fact = tell(1, box=new).fact
     assert (fact.Subject, fact.Kind) == ("box", "trial")
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.engine.sites.checks import CheckedRoute, SiteAnswer
+from sampan.engine.sites.checks import CheckedRoute, SiteProbeResult
 from sampan.recorder.settings import parse_recording
 from sampan.recorder.sites import judge, replicas
 from sampan.recorder.sites.requests import RequestTally
@@ -34,16 +34,16 @@ class Site:
             settings=SETTINGS, workers=None, was_well=False, fails_visitors=False
         )
         monkeypatch.setattr(judge, "time", SimpleNamespace(monotonic=lambda: self.now_s))
-        monkeypatch.setattr(judge, "ask_proxy", self.ask_proxy)
-        monkeypatch.setattr(judge, "ask_container", self.ask_container)
-        monkeypatch.setattr(replicas, "ask_container", self.ask_container)
+        monkeypatch.setattr(judge, "probe_proxy", self.ask_proxy)
+        monkeypatch.setattr(judge, "probe_container", self.ask_container)
+        monkeypatch.setattr(replicas, "probe_container", self.ask_container)
         monkeypatch.setattr(replicas, "list_checked_routes", lambda _: [self.route])
 
     async def ask_proxy(self, *_):
-        return SiteAnswer(self.statuses[next(self.turns)])
+        return SiteProbeResult(self.statuses[next(self.turns)])
 
     async def ask_container(self, container, *_):
-        return SiteAnswer(self.statuses[container.name])
+        return SiteProbeResult(self.statuses[container.name])
 
     async def look(self, visits):
         self.now_s += SETTINGS.look_s
@@ -84,7 +84,7 @@ async def test_seldom_errors_count_if_they_last_and_nobody_is_served(monkeypatch
 
 async def test_the_certificate_of_a_site_that_does_not_run_is_read_again(monkeypatch):
     site = Site(monkeypatch, {"web-1": 200})
-    site.judge.proxy = SiteAnswer(200, certificate=b"since renewed")
+    site.judge.proxy = SiteProbeResult(200, certificate=b"since renewed")
     monkeypatch.setattr(judge.verdicts, "judge_members", lambda _: STOPPED)
     site.now_s += SETTINGS.calm_s
     assert await site.look(NOBODY) is STOPPED
@@ -104,8 +104,8 @@ async def test_beyond_the_budget_only_a_failure_or_five_minutes_lead_through_cad
         site.now_s += 30
         return await site.judge.look(site.route, site.members, NOBODY, is_suspect=False)
 
-    monkeypatch.setattr(judge, "ask_proxy", ask_proxy)
-    monkeypatch.setattr(judge, "ask_upstream", site.ask_container)
+    monkeypatch.setattr(judge, "probe_proxy", ask_proxy)
+    monkeypatch.setattr(judge, "probe_upstream", site.ask_container)
     assert [await look() for _ in range(12)] == [WELL] * 12
     site.statuses["web-1"] = 500
     assert await look() == fail("GET / answers with status 500")

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.record import AFTER, ReplacementState, RunState
+from sampan.engine.containers.record import ROLE_STOP_FIRST, ReplacementState, RunState
 from sampan.recorder.settings import parse_recording
 from sampan.recorder.sites import watch
 from sampan.recorder.sites.verdicts import UNKNOWN, fail, judge_members
@@ -43,7 +43,7 @@ async def test_a_site_that_its_label_has_silenced_is_not_said_to_answer(shared):
 async def begin_stop_first_update(registry):
     """Add the new container of an update whose old container is still shutting down."""
     [old] = registry.list_all()
-    succession = ReplacementState(AFTER, old.id, old.name)
+    succession = ReplacementState(ROLE_STOP_FIRST, old.id, old.name)
     await registry.add(
         replace(old, id="b" * 64, name="new", state=RunState(), succession=succession)
     )

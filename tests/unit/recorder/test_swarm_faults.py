@@ -20,7 +20,9 @@ def make_crash(task="web.1"):
 @pytest.fixture
 def failure(shared):
     events = shared["events"]
-    events.note("service", "update_failed", "web", None, what="failed to update", detail=FAILURE)
+    events.record_note(
+        "service", "update_failed", "web", None, what="failed to update", detail=FAILURE
+    )
     return EventTranslator(lambda *_: None, lambda *_: False).tell(events.notes.pop())
 
 

@@ -99,7 +99,7 @@ async def test_a_failed_update_and_what_it_has_left_are_one_message_and_one_end(
     async with open_recorder(shared, calm="1s") as recorder:
         add_release_watch(recorder, findings)
         await recorder.alerts.add(AlertReceiver("http://127.0.0.1:1/"))
-        recorder.note(web, "update_failed", reason="its migration exited with status 8")
+        recorder.record_note(web, "update_failed", reason="its migration exited with status 8")
         while not recorder.alerts.waiting:
             await recorder.refresh()
         [message] = recorder.alerts.waiting.values()

@@ -60,5 +60,5 @@ async def test_an_upload(tmp_path):
         return tmp_path
 
     async with lent(uploads={"abc": lambda: [b"x" * 3_000_000, b"end"]}) as caller:
-        path = await SessionUploads(caller, make_folder).take("http://buildkit-session/abc")
+        path = await SessionUploads(caller, make_folder).fetch("http://buildkit-session/abc")
     assert path.read_bytes() == b"x" * 3_000_000 + b"end"

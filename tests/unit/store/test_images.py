@@ -46,7 +46,7 @@ def test_an_image_that_users_removed_is_theirs_again_with_a_name(store, add):
     store.images.release(base.id)  # nothing is built on it: `remove` is for such
     assert store.images.get(base.id).tagged_ns > 0
     add("step", parent=base.id, built_here=True)
-    (cleared,) = store.images.clear([base], untagged=False)
+    (cleared,) = store.images.remove_batch([base], untagged=False)
     assert not cleared.is_removed
     assert store.images.get(base.id).tagged_ns < 0
     store.images.tag(named("base"), base.id, by_user=False)

@@ -6,7 +6,7 @@ from sampan.engine.definitions.inspected import (
     define_network,
     define_volume,
 )
-from sampan.engine.definitions.order import order_to_create
+from sampan.engine.definitions.order import sort_for_create
 from sampan.oci.image_config import ImageRunConfig
 from sampan.takeover.bodies import outline, render_container, sort_to_start
 from sampan.wire import codec
@@ -111,7 +111,7 @@ def test_who_is_needed_comes_first():
     side = inspect("2" * 64, "side", host={"NetworkMode": f"container:{'1' * 64}"})
     db = inspect("3" * 64, "db")
     mutual = inspect("4" * 64, "mutual", host={"VolumesFrom": ["mutual", "absent"]})
-    order = [definition.Name for definition in order_to_create(outline([side, web, mutual, db]))]
+    order = [definition.Name for definition in sort_for_create(outline([side, web, mutual, db]))]
     assert order == ["db", "web", "side", "mutual"]
 
 

@@ -42,7 +42,7 @@ class Engine:
 class Report(list):
     print_line = list.append
 
-    def begin(self, what, total):
+    def begin(self, label, total):
         return lambda count: None
 
 

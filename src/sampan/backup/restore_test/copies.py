@@ -17,7 +17,7 @@ from sampan.backup.restore_test.start_groups import find_network_owner, list_lin
 from sampan.backup.staging import remove_stages
 from sampan.client.api import Client, encode_filters
 from sampan.engine.backups.sources import PROJECT
-from sampan.engine.containers.kinds import TRIAL_NAME
+from sampan.engine.containers.kinds import RESTORE_TEST_PREFIX
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.lib.labels import BACKUP_TEST, BACKUP_TRIAL, COMPOSE, read_labels
 from sampan.linux.beneath import resolve_beneath
@@ -36,7 +36,7 @@ _MAX_OOM_SCORE_ADJ = 1000  # copies are killed first when the host runs out of m
 
 
 def make_copy_name(name: str) -> str:
-    return f"{TRIAL_NAME}-{name}"[:255]
+    return f"{RESTORE_TEST_PREFIX}-{name}"[:255]
 
 
 def clean_up_job(client: Client, work_dir: Path) -> None:
@@ -44,7 +44,7 @@ def clean_up_job(client: Client, work_dir: Path) -> None:
     if not work_dir.exists():
         return
     kill_dump(work_dir)
-    filters = encode_filters({"label": [BACKUP_TRIAL], "name": [f"^/?{TRIAL_NAME}"]})
+    filters = encode_filters({"label": [BACKUP_TRIAL], "name": [f"^/?{RESTORE_TEST_PREFIX}"]})
     for container in client.get("/containers/json", [("all", "1"), *filters]):
         client.delete(f"/containers/{container['Id']}", [("force", "1"), ("v", "1")])
     for network in client.get("/networks", filters):

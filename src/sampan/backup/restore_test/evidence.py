@@ -22,7 +22,7 @@ from sampan.engine.readiness.check import (
     Readiness,
     ReadinessRequirements,
     check_readiness,
-    list_listening,
+    list_listening_ports,
     probe_baseline,
     select_probes,
 )
@@ -74,7 +74,7 @@ def plan_requirements(client: Client, definition: ContainerDefinition) -> Readin
     original = _find_running(client, definition.Name)
     if original is None:
         return ReadinessRequirements(one_of_ports=frozenset(ports), probes=all_probes)
-    ports &= list_listening(original.State.Pid)
+    ports &= list_listening_ports(original.State.Pid)
     probes = _select_answered_probes(_find_address(original, definition), routes)
     has_other_evidence = ports or original.State.Health or labels.get(BACKUP_DUMP)
     if not probes and not has_other_evidence:  # the original may have broken since the backup

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from msgspec import Struct
 
 from sampan.backup.model import BackupIndex, SavedGroup
-from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL, name_service
+from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL, make_service_key
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.lib.labels import BACKUP_DUMP, COMPOSE, read_labels
 
@@ -41,7 +41,7 @@ class CopyFailure(Struct, frozen=True):
 
 def derive_service_key(container: ContainerDefinition) -> str:
     """Return the key that a container shares with its replicas and its replacements."""
-    return name_service(container.Request.Labels or {}, container.Name)
+    return make_service_key(container.Request.Labels or {}, container.Name)
 
 
 def list_links(container: ContainerDefinition) -> list[tuple[str, str]]:

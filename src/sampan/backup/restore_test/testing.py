@@ -22,7 +22,7 @@ from sampan.backup.session import BackupSession, fetch_engine_data, format_error
 from sampan.backup.staging import InsufficientDiskSpace, fetch_trees
 from sampan.engine.backups.sources import list_mounted
 from sampan.engine.definitions.model import ContainerDefinition, EngineDefinitions
-from sampan.engine.definitions.order import order_to_create, order_to_start
+from sampan.engine.definitions.order import sort_for_create, sort_for_start
 from sampan.errors import DataLoss, SampanError
 from sampan.lib.labels import BACKUP_TEST, TRASH, read_labels
 
@@ -69,7 +69,7 @@ class RestoreTest:
         members = [
             original for original in self._index.definitions.Containers if original.Name in names
         ]
-        return [original for original in order_to_start(members) if original.Running]
+        return [original for original in sort_for_start(members) if original.Running]
 
     def _test_start_group(self, groups: list[SavedGroup], peers: list[ContainerDefinition]) -> None:
         """Test groups together, or one by one if disk or memory is short; then clean up.
@@ -179,7 +179,7 @@ class RestoreTest:
         names = {original.Name for original in containers}
         networks: set[str] = set()
         failures = {}
-        for original in order_to_create(containers):
+        for original in sort_for_create(containers):
             try:
                 copy = copies.define_copy(original, self._index, sources, names)
                 for name in (copy.Request.NetworkingConfig.EndpointsConfig or {}).keys() - networks:

@@ -26,13 +26,13 @@ from sampan.backup.staging import fetch_trees
 from sampan.engine.backups.model import BackupRequest
 from sampan.engine.backups.sources import (
     PROJECT,
-    find_folder,
-    is_of_system,
+    find_bound_directory,
+    is_system_path,
     is_within,
     list_job_mounts,
 )
 from sampan.engine.definitions.model import ContainerDefinition, EngineDefinitions, ResolvedMount
-from sampan.engine.definitions.order import order_to_create, order_to_start
+from sampan.engine.definitions.order import sort_for_create, sort_for_start
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.labels import COMPOSE
 from sampan.rpc.jobs import JobChoice
@@ -253,14 +253,14 @@ class EngineRestorer:
             with session.record_errors(f"image {image}"):
                 session.ensure_image(self._index, image, tagged=True)
         needs_start = {}
-        for container in order_to_create(definitions.Containers):
+        for container in sort_for_create(definitions.Containers):
             with session.record_errors(f"container {container.Name}"):
                 needs_start[container.Name] = self._ensure_container(container)
         session.steps.begin("Starting containers and jobs")
         created = [
             container for container in definitions.Containers if container.Name in needs_start
         ]
-        for container in order_to_start([saved for saved in created if saved.Running]):
+        for container in sort_for_start([saved for saved in created if saved.Running]):
             with session.record_errors(f"container {container.Name}"):
                 if needs_start[container.Name]:
                     self._start(container)
@@ -381,7 +381,8 @@ class EngineRestorer:
     def _find_missing_data(self, mounts: list[ResolvedMount]) -> str:
         """Return the title of the first mount whose data is missing, or ""."""
         directories = {
-            volume.Name: find_folder(volume.DriverOpts) for volume in self._definitions.Volumes
+            volume.Name: find_bound_directory(volume.DriverOpts)
+            for volume in self._definitions.Volumes
         }
         problems = self._session.problems | self._index.problems
         for mount in mounts:
@@ -408,4 +409,4 @@ class EngineRestorer:
             return is_same and has_data_by_path.get(nearest, False)
         if path in index.problems:
             return scan_tree(real_path, max_bytes=1).has_data
-        return os.path.lexists(real_path) or is_of_system(real_path) or is_of_system(path)
+        return os.path.lexists(real_path) or is_system_path(real_path) or is_system_path(path)

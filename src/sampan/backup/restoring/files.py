@@ -27,7 +27,12 @@ from sampan.backup.targets import SavedTarget, find_target
 from sampan.client.errors import EngineError
 from sampan.engine.backups.model import BackupRequest
 from sampan.engine.backups.restore_record import RestoreItem
-from sampan.engine.backups.sources import explain_emptied, find_folder, is_within, list_mounted
+from sampan.engine.backups.sources import (
+    explain_emptied,
+    find_bound_directory,
+    is_within,
+    list_mounted,
+)
 from sampan.engine.definitions.model import EngineDefinitions
 from sampan.errors import Conflict, SampanError
 from sampan.linux.mountinfo import find_mount
@@ -199,7 +204,7 @@ class FileRestorer:
             return resolve_saved_path(tree.path)
         volume_info = self._session.client.find(f"/volumes/{tree.volume}")
         volume = codec.convert(volume_info or {}, VolumeView)
-        if find_folder(volume.Options) != "":
+        if find_bound_directory(volume.Options) != "":
             raise Conflict(f"volume {tree.volume} is a mount of another disk", hint="use --as NAME")
         return Path(volume.Mountpoint or self._data_root / "volumes" / tree.volume / DATA).resolve()
 
@@ -219,7 +224,7 @@ class FileRestorer:
         engine = fetch_engine_data(self._session.client)
         writable = [
             source
-            for source in list_mounted(engine, engine.users, is_written=True)
+            for source in list_mounted(engine, engine.users, writable_only=True)
             # A claim blocks its writers.
             if not any(is_within(path, [source]) for path in self._claimed)
         ]
@@ -319,7 +324,7 @@ class FileRestorer:
     def _list_mounted(self, *, is_written: bool = False) -> list[str]:
         """Return the paths that containers mount, on this engine or in the backup."""
         engine = fetch_engine_data(self._session.client)
-        paths = list_mounted(engine, engine.users, is_written=is_written)
+        paths = list_mounted(engine, engine.users, writable_only=is_written)
         for container in self._index.definitions.Containers:
             mounts = [mount for mount in container.Mounts if mount.RW or not is_written]
             trees = [self._index.find_tree(mount.Source) for mount in mounts if mount.Source]

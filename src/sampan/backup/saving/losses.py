@@ -17,7 +17,13 @@ from msgspec.structs import replace
 from sampan.backup.model import SavedTree
 from sampan.backup.stale_mounts import list_stale_mounts
 from sampan.engine.backups.model import read_record, write_record
-from sampan.engine.backups.sources import ELSEWHERE, MISSING, DataSource, EngineData, is_within
+from sampan.engine.backups.sources import (
+    REASON_MISSING,
+    REASON_REMOTE_COMPOSE_FILE,
+    DataSource,
+    EngineData,
+    is_within,
+)
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
 
@@ -53,7 +59,9 @@ class SourceHistory:
         self._source_paths = {source.path for source in sources}
         self._ephemeral_users = {user.name for user in engine.users if user.is_passing}
         self._sources = [
-            source for source in sources if source.left_out in {"", MISSING, ELSEWHERE}
+            source
+            for source in sources
+            if source.left_out in {"", REASON_MISSING, REASON_REMOTE_COMPOSE_FILE}
         ]
         paths = [os.path.realpath(name) for name in confirmed if name.startswith("/")]
         for source in self._sources:
@@ -100,7 +108,9 @@ class SourceHistory:
         """
         mounted = _list_disks(list_mounts_below(Path("/")), self._list_known_disks())
         excluded_paths = [os.path.realpath(name) for name in excluded if name.startswith("/")]
-        gone = {source.path for source in self._sources if source.left_out == ELSEWHERE}
+        gone = {
+            source.path for source in self._sources if source.left_out == REASON_REMOTE_COMPOSE_FILE
+        }
         used = self._source_paths - gone
         dropped = {}
         for path, record in self._records.items():
@@ -126,7 +136,7 @@ class SourceHistory:
             if not record or not record.has_data or record.backup not in backups:
                 continue
             is_less = tree and (not tree.has_data or 10 * tree.entries < record.entries)
-            if is_less or source.left_out == MISSING:
+            if is_less or source.left_out == REASON_MISSING:
                 emptied[source.name] = record.backup
         return emptied
 

@@ -12,7 +12,7 @@ from sampan.backup.server import plan_engine_files
 from sampan.client.api import Client
 from sampan.engine.backups.model import BackupSettings
 from sampan.engine.backups.sources import (
-    EXCLUDED,
+    REASON_EXCLUDED,
     DataSource,
     EngineData,
     list_sources,
@@ -33,7 +33,7 @@ def list_plan(
     measured = []
     for source in sources:
         first_scan = FirstScan()
-        is_measured = not source.lack and source.left_out in {"", EXCLUDED}
+        is_measured = not source.lack and source.left_out in {"", REASON_EXCLUDED}
         tree = (
             measure_source(source, full_scan=True, on_entry=first_scan.record_entry)
             if is_measured

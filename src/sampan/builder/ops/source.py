@@ -89,4 +89,4 @@ class ContextSource(Uncached):
         self._include_all = include_all
 
     async def run(self, inputs: Sequence[VertexResult], emit: Emit) -> VertexResult:
-        return SourceFiles(await self._context.tree(whole=self._include_all))
+        return SourceFiles(await self._context.tree(include_all=self._include_all))

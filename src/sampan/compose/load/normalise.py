@@ -107,7 +107,7 @@ def fill_from_environment(value: Any, environment: Mapping[str, str], *, keep_un
 
 
 def _name_resources(tree: dict[str, Any], project: str) -> None:
-    """Name each unnamed resource `PROJECT_KEY`, or `KEY` if it is external."""
+    """Name each unnamed resource `PROJECT_KEY`, or `DOCUMENT_KEY` if it is external."""
     for kind in _NAMED_RESOURCE_KINDS:
         resources = tree.get(kind)
         for key, resource in resources.items() if isinstance(resources, dict) else ():

@@ -19,7 +19,7 @@ from typing import Any
 from msgspec import Struct
 
 from sampan.builder.entitlements import DEFAULT_ALLOWED, DEVICE, INSECURE, NETWORK_HOST
-from sampan.engine.builds.prune_options import PruneWish
+from sampan.engine.builds.prune_options import CachePruneOptions
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.units import parse_size_bytes
 from sampan.wire.filters import Filters
@@ -44,7 +44,7 @@ class BuilderConfig(Struct, frozen=True):
     max_parallelism: int = 0
     collects: bool = True
     kept_bytes: int | None = None
-    policy: tuple[PruneWish, ...] = ()
+    policy: tuple[CachePruneOptions, ...] = ()
     entitlements: frozenset[str] = DEFAULT_ALLOWED
 
 
@@ -80,7 +80,7 @@ def _parse_entitlements(value: Any) -> frozenset[str]:
     return frozenset(entitlements)
 
 
-def _parse_rule(value: Any) -> PruneWish:
+def _parse_rule(value: Any) -> CachePruneOptions:
     """Parse one rule of the build cache's garbage collection policy in daemon.json."""
     rule = _parse_object(value, {"all", "filter", *_RULE_SIZE_FIELDS})
     sizes = {
@@ -88,7 +88,7 @@ def _parse_rule(value: Any) -> PruneWish:
     }
     filters = _parse_filters(rule.get("filter", []))
     ages = filters.pop("unused-for", ())
-    return PruneWish(
+    return CachePruneOptions(
         everything=_parse_bool(rule.get("all", False)),
         filters=Filters(filters),
         unused_for_ns=parse_duration_ns(ages[0]) if ages else 0,

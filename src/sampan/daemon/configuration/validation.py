@@ -96,7 +96,7 @@ def _check_values(config: DaemonConfig) -> None:
         from sampan.engine.auto_updates import rules  # rarely needed
 
         # Called only to validate the values.
-        rules.is_open(config.update_window, 0)
+        rules.is_window_open(config.update_window, 0)
         rules.parse_interval_ns(config.update_interval)
 
 

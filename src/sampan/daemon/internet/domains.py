@@ -86,7 +86,7 @@ class DomainWiring:
         return await self._domains.describe() if self._domains else []
 
     async def _find_stray_files(self) -> list[ProblemFinding]:
-        return await self._domains.find_strays() if self._domains else []
+        return await self._domains.list_unused_file_problems() if self._domains else []
 
     def _handle_event(self, event: EngineEvent) -> None:
         """Load and wake the domain workers when a container with a domain changes."""
@@ -102,18 +102,18 @@ class DomainWiring:
             from sampan.engine.domains.dispatch import Dispatch
             from sampan.engine.domains.proxy import DomainProxy
             from sampan.engine.domains.service import Domains
-            from sampan.engine.domains.tracking import BriefTracking
+            from sampan.engine.domains.tracking import ConntrackTimeoutRule
 
             writes_rules = self._core.config.iptables and not read_privileges().is_rootless
             table = f"{self._core.instance.table}-domains" if writes_rules else ""
-            proxy = DomainProxy(self._directory, BriefTracking(table))
+            proxy = DomainProxy(self._directory, ConntrackTimeoutRule(table))
             shared = self._core.shared
-            dispatch = Dispatch(**shared, folder=proxy.caddy.folder)
+            dispatch = Dispatch(**shared, directory=proxy.caddy.directory)
             self._domains = Domains(
                 **shared, proxy=proxy, dispatch=dispatch, settings=self._settings
             )
             self._core.live.stop_observers.append(dispatch.withdraw)
-            self._core.live.guard_loaders.append(self._domains.prepare_successor)
-            self._core.background.spawn(dispatch.keep(), what="ways of domains")
-            self._core.background.spawn(self._domains.keep(), what="domains")
+            self._core.live.auth_loaders.append(self._domains.prepare_successor)
+            self._core.background.spawn(dispatch.run(), what="ways of domains")
+            self._core.background.spawn(self._domains.run(), what="domains")
         return self._domains

@@ -7,7 +7,7 @@ from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.events import EngineEvent
 from sampan.engine.findings import ProblemWatch
 from sampan.engine.sockets.container_sockets import ContainerSockets
-from sampan.engine.sockets.exemptions import SocketExcuses
+from sampan.engine.sockets.exemptions import SocketExemptions
 from sampan.engine.sockets.host_sockets import HostSockets
 from sampan.engine.sockets.listening import SocketListeners
 from sampan.lib.labels import SOCKET
@@ -18,12 +18,12 @@ def make_container_sockets(
     core: Core, listeners: SocketListeners, remapping: Remapping
 ) -> ContainerSockets:
     """Create the container socket feature, and register its problem watch."""
-    exemptions = SocketExcuses(
+    exemptions = SocketExemptions(
         **core.shared, full=listeners.full, read_misplaced=_find_misplaced_label
     )
     core.events.watches.append(ProblemWatch("sockets", exemptions.list_findings))
     return ContainerSockets(
-        **core.shared, listeners=listeners, remapping=remapping, excuses=exemptions
+        **core.shared, listeners=listeners, remapping=remapping, exemptions=exemptions
     )
 
 
@@ -56,6 +56,8 @@ async def open_sockets(core: Core, container_sockets: ContainerSockets) -> HostS
 
 def serve_sockets(core: Core, container_sockets: ContainerSockets, server: ApiServer) -> None:
     """Serve the restricted sockets; remount and audit container sockets in the background."""
-    container_sockets.listeners.begin(server.serve_restricted)
+    container_sockets.listeners.start_serving(server.serve_restricted)
     core.background.spawn(container_sockets.remount_all(), what="sockets of containers")
-    core.background.spawn(container_sockets.excuses.survey(), what="gaps in restricted sockets")
+    core.background.spawn(
+        container_sockets.exemptions.scan_unchecked(), what="gaps in restricted sockets"
+    )

@@ -25,8 +25,8 @@ from sampan.daemon.tasks.payloads import Payload, PayloadFiles, render_payloads
 from sampan.daemon.tasks.volumes import MovingVolumes
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container
 from sampan.engine.containers.registry import ContainerRegistry, NoSuchContainer
-from sampan.engine.containers.run.connect import Connections
-from sampan.engine.definitions.containers import plan_again
+from sampan.engine.containers.run.connect import NetworkConnector
+from sampan.engine.definitions.containers import plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.events import EngineEvent, EventLog
 from sampan.errors import Internal, InvalidArgument, NotFound, NotModified, SampanError, Unavailable
@@ -58,7 +58,7 @@ class TaskEngine(Struct, frozen=True, kw_only=True):
     containers: ContainerRegistry
     shared: SharedImages
     network: NodeNetworking
-    connections: Connections
+    connections: NetworkConnector
     events: EventLog
     files: PayloadFiles
     moving: MovingVolumes
@@ -67,7 +67,7 @@ class TaskEngine(Struct, frozen=True, kw_only=True):
 
 def get_task_id(container: Container) -> str:
     """Return the id of the container's task, or ""; labels of its image don't count."""
-    labels = container.own_labels
+    labels = container.control_labels
     is_task = labels.get(f"{LABEL}.task.name") == container.name
     return labels.get(f"{LABEL}.task.id", "") if is_task else ""
 
@@ -103,7 +103,7 @@ class ContainerController(Collaborator):
         creator = self.engine.lifecycle.creator
         if image_id:
             definition = ContainerDefinition(Name=self.task.name, ImageId=image_id, Request=request)
-            await creator.make_all([await plan_again(creator, definition)])
+            await creator.create_all([await plan_from_definition(creator, definition)])
         else:
             await creator.create(request, name=self.task.name)
 

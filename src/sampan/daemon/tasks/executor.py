@@ -79,7 +79,9 @@ class EngineExecutor(Collaborator):
             since_ns=options.since_ns,
             until_ns=options.until_ns,
         )
-        async with aclosing(self.engine.lifecycle.logs.records(container, selection)) as batches:
+        async with aclosing(
+            self.engine.lifecycle.logs.read_records(container, selection)
+        ) as batches:
             async for batch in batches:
                 yield [
                     TaskLogLine(

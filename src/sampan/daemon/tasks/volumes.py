@@ -248,7 +248,7 @@ class MovingVolumes(Collaborator):
 
     async def _list_writers(self, name: str) -> list[Container]:
         """Return the containers that can write to the volume and mount it by name."""
-        location = await self.users.locate(volume=name)
+        location = await self.users.resolve_source(volume=name)
         writers = await self.users.list_users([location] if location else [])
         # A monitoring container that mounts the host's root must not block every volume move.
         return [writer for writer in writers if any(mount.name == name for mount in writer.mounts)]
@@ -256,7 +256,7 @@ class MovingVolumes(Collaborator):
     async def _check_no_other_task(self, name: str, task: Task) -> None:
         """Raise NotYet while another task can write to the volume; ignore other containers."""
         for container in await self._list_writers(name):
-            if container.own_labels.get(f"{LABEL}.task.id", "") not in {"", task.id}:
+            if container.control_labels.get(f"{LABEL}.task.id", "") not in {"", task.id}:
                 raise NotYet(f"volume {name} is still in use by container {container.name}")
 
     # --- copies on demand -------------------------------------------------------------------------

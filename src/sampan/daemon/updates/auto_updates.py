@@ -12,7 +12,7 @@ from sampan.daemon.core import Core
 from sampan.daemon.images import ImageWiring
 from sampan.daemon.listeners import open_tcp
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.dependencies import name_owner
+from sampan.engine.containers.run.dependencies import get_namespace_owner
 from sampan.engine.definitions.model import UpdateDocuments
 from sampan.engine.deploys.service import DeployService
 from sampan.engine.events import EngineEvent
@@ -27,7 +27,7 @@ from sampan.server.routes import EngineRoute
 if TYPE_CHECKING:
     from sampan.engine.auto_updates.checker import ReleaseChecker
     from sampan.engine.auto_updates.hook import UpdateHook
-    from sampan.engine.auto_updates.installer import Installer
+    from sampan.engine.auto_updates.installer import ReleaseInstaller
     from sampan.engine.auto_updates.updater import ImageUpdater, UpdateSettings
     from sampan.engine.containers.run.reconnect import Reconnector
 
@@ -114,16 +114,16 @@ class UpdateWiring:
         if container and event.action == "create":
             self._register_container(container)
         if container and event.action == "rename" and self._updater:
-            self._updater.note_renamed(container, event.attributes["oldName"].removeprefix("/"))
+            self._updater.handle_renamed(container, event.attributes["oldName"].removeprefix("/"))
         if self._reconnector is not None:
             self._reconnector.wake()
 
     def _register_container(self, container: Container) -> None:
         """Register the container, loading the updater and reconnector if it needs them."""
-        self._containers.kept_tags.follow(container)
+        self._containers.kept_tags.track_container(container)
         if container.request is not None:
-            self._ensure_updater().note_created(container)
-        if self._reconnector is None and name_owner(container.host):
+            self._ensure_updater().handle_created(container)
+        if self._reconnector is None and get_namespace_owner(container.host):
             from sampan.engine.containers.run.reconnect import Reconnector
 
             self._reconnector = Reconnector(**self._core.shared, stopper=self._containers.stopper)
@@ -152,23 +152,23 @@ class UpdateWiring:
 
     def _make_checker(self) -> "ReleaseChecker":
         from sampan.engine.auto_updates.checker import ReleaseChecker
-        from sampan.engine.auto_updates.releases import Releases
+        from sampan.engine.auto_updates.releases import ReleaseFetcher
 
         return ReleaseChecker(
             find_logins=lambda: self._config.config_file.with_name("config.json"),
             projects=self._containers.replacer.histories,
             workers=self._core.workers,
-            releases=Releases(self._registries),
+            releases=ReleaseFetcher(self._registries),
             images=self._core.storage.images,
             puller=self._images.puller,
             tagger=self._images.tagger,
             documents=self._core.storage.documents("update-history"),
         )
 
-    def _make_installer(self) -> "Installer":
-        from sampan.engine.auto_updates.installer import Installer
+    def _make_installer(self) -> "ReleaseInstaller":
+        from sampan.engine.auto_updates.installer import ReleaseInstaller
 
-        return Installer(
+        return ReleaseInstaller(
             **self._core.shared,
             replacer=self._containers.replacer,
             definitions=self._containers.definitions,
@@ -183,7 +183,7 @@ class UpdateWiring:
             documents=self._hook_documents,
             workers=self._core.workers,
             open_tcp=open_tcp,
-            on_push=lambda path: self._ensure_updater().note_push(path),
+            on_push=lambda path: self._ensure_updater().handle_push(path),
         )
         self._core.background.spawn(hook.close_when_cancelled(), what="webhook of updates")
         return hook
@@ -198,7 +198,9 @@ class UpdateWiring:
     async def _list_updates(self, call: EngineCall) -> web.Response:
         should_query = call.text("ask") != "0"
         return call.reply(
-            await self._updater.list_statuses(asks=should_query) if self._updater else []
+            await self._updater.list_statuses(query_registries=should_query)
+            if self._updater
+            else []
         )
 
     async def _enable_hook(self, call: EngineCall) -> web.Response:

@@ -83,7 +83,7 @@ async def start_deploys(
 def _watch_problems(core: Core, containers: ContainerWiring, service: DeployService) -> None:
     """Start snapshot expiry, and register the problem watches for deploys."""
     changed_data = containers.replacer.undoer.changed_data
-    core.background.spawn(changed_data.keep_expiring(), what="expiry of snapshots")
+    core.background.spawn(changed_data.run_expiry(), what="expiry of snapshots")
     manual = partial(service.list_problems, is_automatic=False)
     automatic = partial(service.list_problems, is_automatic=True)
     # Stored problems refer to these names.

@@ -3,11 +3,11 @@
 from enum import Enum, auto
 
 from sampan.engine.auto_updates.installer import MigrationFailed
-from sampan.engine.containers.claims.claims import DataClaimed, HoldOvertaken
+from sampan.engine.containers.claims.claims import DataClaimed, HoldInterrupted
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.remove import RemovalInProgress
 from sampan.engine.deploys.model import ChangeCancelled, ProjectChanged
-from sampan.engine.updates.readiness import UpdateCalledOff
+from sampan.engine.updates.readiness import UpdateCancelled
 from sampan.engine.updates.replacer import AlreadyReplacing
 from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import SampanError, Unavailable
@@ -15,37 +15,39 @@ from sampan.registry.failures import ErrorAnswer, Unreachable
 from sampan.store.image_rows import NoSuchImage
 from sampan.store.trees.members import NoSpace, is_full
 
-LASTING_S = 86400.0  # after this long, a transient error is reported to the user
+TRANSIENT_GRACE_S = 86400.0  # after this long, a transient error is reported to the user
 
 
-class FaultKind(Enum):
+class UpdateErrorKind(Enum):
     OVERTAKEN = auto()  # a user acted first; not an error
     TOLD = auto()  # already reported by the update's undo
     PASSING = auto()  # transient; retried soon
     LASTING = auto()  # needs the owner: a login, a missing tag, a stopped database
 
 
-def classify(error: SampanError) -> FaultKind:
+def classify_error(error: SampanError) -> UpdateErrorKind:
     match error:
         case NoSuchContainer() | RemovalInProgress() | AlreadyReplacing() | ChangeCancelled():
-            return FaultKind.OVERTAKEN
-        case ReplaceFailed() | MigrationFailed() | UpdateCalledOff():
-            return FaultKind.TOLD
+            return UpdateErrorKind.OVERTAKEN
+        case ReplaceFailed() | MigrationFailed() | UpdateCancelled():
+            return UpdateErrorKind.TOLD
         case Unavailable() | Unreachable() | ProjectChanged():
-            return FaultKind.PASSING
+            return UpdateErrorKind.PASSING
         case NoSuchImage():  # a prune may come between a pull and the image's use
-            return FaultKind.PASSING
-        case HoldOvertaken() | DataClaimed():  # a user's command has invalidated the snapshot
-            return FaultKind.PASSING
+            return UpdateErrorKind.PASSING
+        case HoldInterrupted() | DataClaimed():  # a user's command has invalidated the snapshot
+            return UpdateErrorKind.PASSING
         case ErrorAnswer() if error.status == 429 or error.status >= 500:
-            return FaultKind.PASSING
+            return UpdateErrorKind.PASSING
         case _:
-            return FaultKind.LASTING
+            return UpdateErrorKind.LASTING
 
 
-def is_problem(kind: FaultKind, lasted_s: float) -> bool:
+def is_problem(kind: UpdateErrorKind, duration_s: float) -> bool:
     """Return whether an error that has lasted this long is an open problem for the owner."""
-    return kind is FaultKind.LASTING or (kind is FaultKind.PASSING and lasted_s >= LASTING_S)
+    return kind is UpdateErrorKind.LASTING or (
+        kind is UpdateErrorKind.PASSING and duration_s >= TRANSIENT_GRACE_S
+    )
 
 
 def explain_failure(error: ReplaceFailed | MigrationFailed) -> str:

@@ -18,10 +18,10 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Documents
 
 DEFAULT_ADDRESS = "127.0.0.1:2378"
-PATH = "/updates"
-KEY = "hook"
-REQUEST_S = 10.0  # maximum lifetime of a connection
-MOST_CONNECTIONS = 64
+HOOK_PATH = "/updates"
+DOCUMENT_KEY = "hook"
+CONNECTION_TIMEOUT_S = 10.0  # maximum lifetime of a connection
+MAX_CONNECTIONS = 64
 
 
 class HookSettings(msgspec.Struct, frozen=True):
@@ -33,7 +33,7 @@ class HookSettings(msgspec.Struct, frozen=True):
         host, _, port = self.address.rpartition(":")
         if host in {"0.0.0.0", "[::]"}:
             host = socket.gethostname()
-        return f"http://{host}:{port}{PATH}"
+        return f"http://{host}:{port}{HOOK_PATH}"
 
 
 class _Repository(msgspec.Struct):
@@ -44,7 +44,7 @@ class _Delivery(msgspec.Struct):
     repository: _Repository
 
 
-class _Refusal(asyncio.Protocol):
+class _RejectingProtocol(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport.close()
 
@@ -64,10 +64,10 @@ class UpdateHook:
         self._workers = workers
         self._open_tcp = open_tcp
         self._on_push = on_push
-        self._server = web.Server(self._answer, access_log=None)
+        self._server = web.Server(self._handle_request, access_log=None)
         self._settings: HookSettings | None = None
         self._listener: asyncio.Server | None = None
-        self._changing = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def enable(self, address: str = "") -> HookSettings:
         """Listen on `address`, by default the stored one, and store the settings.
@@ -75,22 +75,24 @@ class UpdateHook:
         Keeps an existing secret. After any failure, listens on the previous address again. Raises
         Unavailable if the address can't be bound.
         """
-        async with self._changing:
+        async with self._lock:
             stored = await self._read_stored()
-            wanted = HookSettings(address or stored.address, stored.secret)
-            before = self._settings
-            if wanted == before:
-                return wanted
+            requested = HookSettings(address or stored.address, stored.secret)
+            previous = self._settings
+            if requested == previous:
+                return requested
             self.close()  # the new address may have the same port
             try:
-                served = await self._listen(wanted)
-                await self._workers.run(self._documents.put, KEY, msgspec.json.encode(served))
+                active = await self._listen(requested)
+                await self._workers.run(
+                    self._documents.put, DOCUMENT_KEY, msgspec.json.encode(active)
+                )
             except Exception:
                 self.close()
-                if before is not None:
-                    await self._listen(before)
+                if previous is not None:
+                    await self._listen(previous)
                 raise
-            return served
+            return active
 
     async def _read_stored(self) -> HookSettings:
         """Return the stored settings, or else the default address with a new secret."""
@@ -98,19 +100,19 @@ class UpdateHook:
             return msgspec.json.decode(body, type=HookSettings)
         return HookSettings(DEFAULT_ADDRESS, secrets.token_urlsafe(32))
 
-    async def _listen(self, wanted: HookSettings) -> HookSettings:
+    async def _listen(self, requested: HookSettings) -> HookSettings:
         """Start the server, and return the settings with the address that was actually bound."""
-        listener = await self._workers.run(self._open_tcp, wanted.address)
+        listener = await self._workers.run(self._open_tcp, requested.address)
         host, port = listener.getsockname()[:2]
         self._listener = await asyncio.get_running_loop().create_server(self._accept, sock=listener)
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        self._settings = HookSettings(address, wanted.secret)
+        self._settings = HookSettings(address, requested.secret)
         return self._settings
 
     async def disable(self) -> None:
         """Stop listening, and forget the secret."""
-        async with self._changing:
-            await self._workers.run(self._documents.remove, KEY)
+        async with self._lock:
+            await self._workers.run(self._documents.remove, DOCUMENT_KEY)
             self.close()
 
     def close(self) -> None:
@@ -127,34 +129,36 @@ class UpdateHook:
 
     def _accept(self) -> asyncio.BaseProtocol:
         """Return a new connection's handler with a time limit, or reject it if there are too many."""
-        if len(self._server.connections) >= MOST_CONNECTIONS:
-            return _Refusal()
+        if len(self._server.connections) >= MAX_CONNECTIONS:
+            return _RejectingProtocol()
         handler = self._server()
-        asyncio.get_running_loop().call_later(REQUEST_S, handler.force_close)
+        asyncio.get_running_loop().call_later(CONNECTION_TIMEOUT_S, handler.force_close)
         return handler
 
-    async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def _handle_request(self, request: web.BaseRequest) -> web.StreamResponse:
         """Verify a delivery's HMAC signature, and call `on_push` with its repository."""
-        if (request.method, request.path) != ("POST", PATH) or self._settings is None:
-            return _reply(404, "page not found")
+        if (request.method, request.path) != ("POST", HOOK_PATH) or self._settings is None:
+            return _make_response(404, "page not found")
         key = self._settings.secret.encode()
         try:
             body = await request.read()  # 1 MiB at most
         except ConnectionError:
-            return _reply(400, "the request is incomplete")
+            return _make_response(400, "the request is incomplete")
         signature = f"sha256={hmac.new(key, body, hashlib.sha256).hexdigest()}"
-        given = request.headers.get("X-Hub-Signature-256", "")
-        if not (given.isascii() and hmac.compare_digest(given, signature)):
-            return _reply(403, "wrong signature: `sampan updates hook` prints the secret")
+        provided = request.headers.get("X-Hub-Signature-256", "")
+        if not (provided.isascii() and hmac.compare_digest(provided, signature)):
+            return _make_response(403, "wrong signature: `sampan updates hook` prints the secret")
         try:
             path = msgspec.json.decode(body, type=_Delivery).repository.repo_name
         except msgspec.MsgspecError as error:
-            return _reply(400, f"the request is not a push notification: {error}")
+            return _make_response(400, f"the request is not a push notification: {error}")
         names = ", ".join(await self._on_push(path))
-        return _reply(202, f"checking {names}" if names else f"no container is updated from {path}")
+        return _make_response(
+            202, f"checking {names}" if names else f"no container is updated from {path}"
+        )
 
 
-def _reply(status: int, text: str) -> web.Response:
+def _make_response(status: int, text: str) -> web.Response:
     response = web.Response(status=status, text=f"{text}\n")
     response.force_close()
     return response

@@ -10,21 +10,21 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.engine.auto_updates.watched import Watched
+from sampan.engine.auto_updates.watched import WatchedContainer
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.definitions.model import ContainerDefinition
-from sampan.engine.definitions.order import order_to_start
+from sampan.engine.definitions.order import sort_for_start
 from sampan.engine.deploys.conditions import MigrationExited
-from sampan.engine.deploys.containers import poll
-from sampan.engine.deploys.jobs import set_image
+from sampan.engine.deploys.containers import wait_until
+from sampan.engine.deploys.jobs import replace_image
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.service import DeployService
 from sampan.engine.updates.lost_sources import check_sources
 from sampan.engine.updates.policy import read_policy
-from sampan.engine.updates.project import COMPLETED, ProjectReplicas, get_service
+from sampan.engine.updates.project import COMPLETED_CONDITION, ProjectReplicas, get_service
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, SampanError, Unavailable
 from sampan.lib.labels import COMPOSE, UPDATE_SETTING
@@ -40,7 +40,7 @@ from sampan.wire.projects.deploys import (
 )
 from sampan.wire.projects.replacement import AUTO_UPDATE
 
-MIGRATED_S = 3600.0  # the update then fails, but the migration is never killed
+MIGRATION_TIMEOUT_S = 3600.0  # the update then fails, but the migration is never killed
 
 
 class MigrationFailed(Conflict):
@@ -49,7 +49,7 @@ class MigrationFailed(Conflict):
         super().__init__(f"its migration {migration.name} exited with status {status}")
 
 
-class Release(Struct, frozen=True, kw_only=True):
+class PulledRelease(Struct, frozen=True, kw_only=True):
     """A pulled image. `on_switch` is awaited once a container with that image has taken over."""
 
     tag: str
@@ -58,13 +58,13 @@ class Release(Struct, frozen=True, kw_only=True):
     on_switch: Callable[[], Awaitable[None]]
 
 
-class Installer(ContainerVerb, kw_only=True):
+class ReleaseInstaller(ContainerOperation, kw_only=True):
     replacer: Replacer
     definitions: ContainerDefinitions
     deploys: DeployService
 
     def read_project(self, container: Container) -> ProjectReplicas:
-        return ProjectReplicas(container.project, self.definitions.list_lasting())
+        return ProjectReplicas(container.project, self.definitions.list_persistent())
 
     def is_changing(self, container: Container) -> bool:
         """Return whether a deploy or an update is changing the container."""
@@ -72,18 +72,18 @@ class Installer(ContainerVerb, kw_only=True):
             self.registry.list_counterparts(container.id)
         )
 
-    async def install(self, due: Sequence[Watched], release: Release) -> None:
+    async def install(self, subjects: Sequence[WatchedContainer], release: PulledRelease) -> None:
         """Update the running containers of one group, after any other change of their project.
 
         Raises ReplaceFailed or MigrationFailed if the release is bad. Raises Unavailable or
         Conflict if a paused container, a running migration or a stopped dependency prevents the
         update.
         """
-        first = due[0]
+        first = subjects[0]
         key = first.container.history_key
-        await poll(lambda: self._is_idle(key))
-        present = [self.registry.find(watched.container.id) for watched in due]
-        members = [member for member in present if member and _is_serving(member)]
+        await wait_until(lambda: self._is_idle(key))
+        current = [self.registry.find(watched.container.id) for watched in subjects]
+        members = [member for member in current if member and _is_serving(member)]
         if not members:
             return
         request = self.deploys.make_request(key, AUTO_UPDATE, DeployTarget())
@@ -91,17 +91,19 @@ class Installer(ContainerVerb, kw_only=True):
         migrations = project.list_migrations(members, first.follows)
         _check_migrations(project, migrations)
         for member in members:
-            await self.workers.run(check_sources, member, member.mounts, with_folders=True)
-        formers = [await self.definitions.export(old) for old in [*migrations, *members]]
-        target = await self._make_target(first, project, order_to_start(formers), release)
+            await self.workers.run(check_sources, member, member.mounts, with_directories=True)
+        old_definitions = [await self.definitions.export(old) for old in [*migrations, *members]]
+        target = await self._make_target(first, project, sort_for_start(old_definitions), release)
         repository = first.reference.without_tag().familiar
         run = await self.deploys.deploy(
             key, replace(request, Target=target), repository=repository, digest=release.digest
         )
         try:
-            await self._follow(run, members, release)
+            await self._wait_for_change(run, members, release)
         except MigrationExited as error:
-            raise await self._revert_migration(error.migration, formers, members[0]) from error
+            raise await self._revert_migration(
+                error.migration, old_definitions, members[0]
+            ) from error
 
     def _is_idle(self, key: str) -> bool:
         """Return whether no change runs. Raises Unavailable if a paused container blocks one."""
@@ -109,11 +111,13 @@ class Installer(ContainerVerb, kw_only=True):
             return True
         for container in self.registry.list_all():
             if container.history_key == key and container.state.paused:
-                name = container.known_name
+                name = container.display_name
                 raise Unavailable(f"{name} is paused during its update, which must finish first")
         return False
 
-    async def _follow(self, run: ChangeRun, members: Sequence[Container], release: Release) -> None:
+    async def _wait_for_change(
+        self, run: ChangeRun, members: Sequence[Container], release: PulledRelease
+    ) -> None:
         """Wait for the change. The tag moves at the first switch, because an `up` may be next."""
         is_switched = False
         async for _ in run.follow():
@@ -128,66 +132,76 @@ class Installer(ContainerVerb, kw_only=True):
 
     async def _make_target(
         self,
-        first: Watched,
+        first: WatchedContainer,
         project: ProjectReplicas,
-        formers: Sequence[ContainerDefinition],
-        release: Release,
+        old_definitions: Sequence[ContainerDefinition],
+        release: PulledRelease,
     ) -> DeployTarget:
         """Return the target: the services in start order, then restarted dependents, and jobs."""
         replicas: dict[str, list[ContainerDefinition]] = {}
-        for former in formers:
-            replicas.setdefault(get_service(self.registry.get(former.Id)), []).append(former)
+        for old_definition in old_definitions:
+            replicas.setdefault(get_service(self.registry.get(old_definition.Id)), []).append(
+                old_definition
+            )
         services: list[TargetService] = []
         for definitions in replicas.values():
             service = await self._make_service(project, definitions, release)
-            services.append(replace(service, DependsOn=list(map(_depend_on, services))))
-        updated = [self.registry.get(former.Id) for former in formers if former.Running]
+            services.append(replace(service, DependsOn=list(map(_make_dependency, services))))
+        updated = [
+            self.registry.get(old_definition.Id)
+            for old_definition in old_definitions
+            if old_definition.Running
+        ]
         restarted: dict[str, list[TargetContainer]] = {}
-        for dependent in list_restarted(project, updated):
+        for dependent in list_dependents_to_restart(project, updated):
             member = TargetContainer(
                 Name=dependent.name, Id=dependent.id, Action=TargetAction.RESTART
             )
             restarted.setdefault(get_service(dependent), []).append(member)
-        needs = list(map(_depend_on, services))
+        dependencies = list(map(_make_dependency, services))
         services += [
-            TargetService(Name=name, Containers=containers, DependsOn=needs)
+            TargetService(Name=name, Containers=containers, DependsOn=dependencies)
             for name, containers in restarted.items()
             if name not in replicas
         ]
         image = first.reference.with_tag(release.tag).familiar
-        jobs = await self.deploys.journal.jobs.map_current(first.container.history_key)
+        jobs = await self.deploys.journal.jobs.load_current(first.container.history_key)
         return DeployTarget(
             Services=services,
             Jobs=[
-                replace(set_image(job, image), ImageId=release.image_id)
+                replace(replace_image(job, image), ImageId=release.image_id)
                 for job in jobs.values()
                 if job.ImageId == first.container.image_id
             ],
             IsAtomic=any(
-                old.own_labels.get(f"{UPDATE_SETTING}on-failure") == "rollback" for old in updated
+                old.control_labels.get(f"{UPDATE_SETTING}on-failure") == "rollback"
+                for old in updated
             ),
-            WaitTimeout=MIGRATED_S,
+            WaitTimeout=MIGRATION_TIMEOUT_S,
         )
 
     async def _make_service(
-        self, project: ProjectReplicas, formers: Sequence[ContainerDefinition], release: Release
+        self,
+        project: ProjectReplicas,
+        old_definitions: Sequence[ContainerDefinition],
+        release: PulledRelease,
     ) -> TargetService:
-        replicas = [self.registry.get(former.Id) for former in formers]
-        policy = read_policy(replicas[0].own_labels)
+        replicas = [self.registry.get(old_definition.Id) for old_definition in old_definitions]
+        policy = read_policy(replicas[0].control_labels)
         is_migration = project.is_awaited(replicas[0])
         containers = []
-        for former, old in zip(formers, replicas, strict=True):
+        for old_definition, old in zip(old_definitions, replicas, strict=True):
             if old.image_id != release.image_id:
                 action = TargetAction.RECREATE if is_migration else TargetAction.REPLACE
             elif old.state.exit_code or not old.state.started_ns:  # an earlier attempt's migration
                 action = TargetAction.START
             else:
                 action = TargetAction.KEEP
-            template = await self._make_template(former, release)
+            template = await self._make_template(old_definition, release)
             containers.append(
                 TargetContainer(Name=old.name, Id=old.id, Action=action, Template=template)
             )
-        shares_data = len(replicas) > 1 and await self.claims.users.have_common_data(*replicas[:2])
+        shares_data = len(replicas) > 1 and await self.claims.users.has_shared_data(*replicas[:2])
         return TargetService(
             Name=get_service(replicas[0]),
             Containers=containers,
@@ -198,42 +212,55 @@ class Installer(ContainerVerb, kw_only=True):
         )
 
     async def _make_template(
-        self, former: ContainerDefinition, release: Release
+        self, old_definition: ContainerDefinition, release: PulledRelease
     ) -> ContainerTemplate:
         """Return the container's definition as a template that uses the release's image."""
-        request = former.Request
+        request = old_definition.Request
         image = await self.workers.run(self.replacer.creator.images.get, release.image_id)
         declared = image.spec.config.Volumes or {}
-        mounted = self.registry.get(former.Id).config.Volumes or {}
+        mounted = self.registry.get(old_definition.Id).config.Volumes or {}
         # Keep the volumes that only the old image declares.
-        if kept := {path: value for path, value in mounted.items() if path not in declared}:
-            request = replace(request, Volumes=kept | (request.Volumes or {}))
+        if old_volumes := {path: value for path, value in mounted.items() if path not in declared}:
+            request = replace(request, Volumes=old_volumes | (request.Volumes or {}))
         labels = dict(request.Labels or {})
         reference = parse_reference(request.Image).with_default_tag()
         if release.tag != reference.tag:
             request = replace(request, Image=reference.with_tag(release.tag).familiar)
-        elif labels.get(f"{COMPOSE}image") == former.ImageId:  # still the tag in Compose's file
+        # Still the tag in Compose's file.
+        elif labels.get(f"{COMPOSE}image") == old_definition.ImageId:
             request = replace(request, Labels=labels | {f"{COMPOSE}image": release.image_id})
-        return ContainerTemplate(Config=request, ImageId=release.image_id, Files=former.Files)
+        return ContainerTemplate(
+            Config=request, ImageId=release.image_id, Files=old_definition.Files
+        )
 
     # --- afterwards -------------------------------------------------------------------------------
 
     async def _revert_migration(
-        self, migration: Container, formers: Sequence[ContainerDefinition], waiting: Container
+        self,
+        migration: Container,
+        old_definitions: Sequence[ContainerDefinition],
+        dependent: Container,
     ) -> MigrationFailed:
         """Report a failed migration, and replace its container so that `up` doesn't run it."""
         failure = MigrationFailed(migration)
-        facts = {"image": migration.image_name, "image_id": migration.image_id}
-        facts |= {"reason": failure.message, "data": "may have been changed by the migration"}
-        self.note(waiting, "update_failed", new=migration.id, **facts)
-        for former in formers:
-            if former.Name == migration.name and former.ImageId != migration.image_id:
-                options = ReplaceOptions(image_id=former.ImageId, files=former.Files)
-                await self.replacer.replace(migration.id, former.Request, options)
+        attributes = {"image": migration.image_name, "image_id": migration.image_id}
+        attributes |= {"reason": failure.message, "data": "may have been changed by the migration"}
+        self.record_note(dependent, "update_failed", new=migration.id, **attributes)
+        for old_definition in old_definitions:
+            if (
+                old_definition.Name == migration.name
+                and old_definition.ImageId != migration.image_id
+            ):
+                options = ReplaceOptions(
+                    image_id=old_definition.ImageId, files=old_definition.Files
+                )
+                await self.replacer.replace(migration.id, old_definition.Request, options)
         return failure
 
 
-def list_restarted(project: ProjectReplicas, updated: Sequence[Container]) -> list[Container]:
+def list_dependents_to_restart(
+    project: ProjectReplicas, updated: Sequence[Container]
+) -> list[Container]:
     """Return the running dependents with `restart: true`, unless they reconnect anyway."""
     dependents = {}
     for container in updated:
@@ -251,9 +278,9 @@ def _is_serving(container: Container) -> bool:
     return container.state.running and not (container.state.paused or container.succession)
 
 
-def _depend_on(service: TargetService) -> TargetDependency:
+def _make_dependency(service: TargetService) -> TargetDependency:
     dependency = TargetDependency(Service=service.Name)
-    return replace(dependency, Condition=COMPLETED) if service.IsMigration else dependency
+    return replace(dependency, Condition=COMPLETED_CONDITION) if service.IsMigration else dependency
 
 
 def _check_migrations(project: ProjectReplicas, migrations: Sequence[Container]) -> None:
@@ -261,6 +288,6 @@ def _check_migrations(project: ProjectReplicas, migrations: Sequence[Container])
     for migration in migrations:
         if migration.state.running:
             raise Unavailable(f"the migration {migration.name} is still running")
-        for needed, dependency in project.list_needed(migration):
-            if not dependency.is_awaited and not needed.state.running:
-                raise Conflict(f"{needed.name}, which a migration needs, isn't running")
+        for required, dependency in project.list_needed(migration):
+            if not dependency.is_awaited and not required.state.running:
+                raise Conflict(f"{required.name}, which a migration needs, isn't running")

@@ -12,7 +12,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.features import ContainerFeature
-from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL, join_service
+from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL, make_compose_service_key
 from sampan.engine.containers.record import Container
 from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.lib.labels import COMPOSE, UPDATE, read_labels
@@ -23,72 +23,78 @@ from sampan.store.metadata import Documents
 from sampan.wire.containers import CreateRequest
 
 
-class _Kept(msgspec.Struct, frozen=True):
+class _RetainedTag(msgspec.Struct, frozen=True):
     image: str
     rule: str  # "" for a migration, which follows the services that have its image
 
 
-class KeptTags(ContainerFeature, kw_only=True):
+class RetainedTags(ContainerFeature, kw_only=True):
     documents: Documents
     images: ImageStore
     pull: Callable[[Reference], Awaitable[None]]
-    _kept: dict[str, _Kept] = field(default_factory=dict)  # by project/service
-    _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _retained: dict[str, _RetainedTag] = field(default_factory=dict)  # by project/service
+    _write_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def load(self) -> None:
         for key, body in await self.workers.run(self.documents.all):
-            self._kept[key] = msgspec.json.decode(body, type=_Kept)
+            self._retained[key] = msgspec.json.decode(body, type=_RetainedTag)
 
-    def follow(self, container: Container) -> None:
+    def track_container(self, container: Container) -> None:
         """Store the image of a service's newest container if auto-updated, or else forget it."""
-        labels = container.given_labels
+        labels = container.explicit_labels
         if not (container.project and container.kind.is_updated):
             return
         key = container.service
-        before = self._kept.pop(key, None)
+        previous = self._retained.pop(key, None)
         is_updated = labels.get(f"{COMPOSE}image") not in {None, container.image_id}
         if is_updated:
-            self._kept[key] = _Kept(container.image_name, container.own_labels.get(UPDATE, ""))
-        if self._kept.get(key) != before:
+            self._retained[key] = _RetainedTag(
+                container.image_name, container.control_labels.get(UPDATE, "")
+            )
+        if self._retained.get(key) != previous:
             self.background.spawn(self._store(key), what=f"store the tag of {key}")
 
     async def _store(self, key: str) -> None:
         """Write the service's retained tag to the database, or delete it if there is none."""
-        async with self._writing:
-            if kept := self._kept.get(key):
-                await self.workers.run(self.documents.put, key, msgspec.json.encode(kept))
+        async with self._write_lock:
+            if retained := self._retained.get(key):
+                await self.workers.run(self.documents.put, key, msgspec.json.encode(retained))
             else:
                 await self.workers.run(self.documents.remove, key)
 
-    async def adapt(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
+    async def adapt_request(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
         """Return the request with its service's retained image, and any warning.
 
         Pulls that image if it was removed, and raises Conflict if the pull fails.
         """
         labels = request.Labels or {}
         service = labels.get(SERVICE_LABEL, "")
-        kept = self._kept.get(join_service(labels.get(PROJECT_LABEL, ""), service))
-        if kept is None:
+        retained = self._retained.get(
+            make_compose_service_key(labels.get(PROJECT_LABEL, ""), service)
+        )
+        if retained is None:
             return request, []
         try:
-            rules = self._list_rules(labels, kept)
-            is_kept, text = compare_images(request.Image, kept.image, rules)
+            rules = self._list_rules(labels, retained)
+            is_retained, warning = compare_images(request.Image, retained.image, rules)
         except InvalidArgument:  # the request names an image by ID
             return request, []
-        warnings = [f"service {service} {text}"] if text else []
-        if not is_kept:
+        warnings = [f"service {service} {warning}"] if warning else []
+        if not is_retained:
             return request, warnings
-        await self._ensure_image(service, kept.image)
-        return replace(request, Image=kept.image), warnings
+        await self._ensure_image(service, retained.image)
+        return replace(request, Image=retained.image), warnings
 
-    def _list_rules(self, labels: Mapping[str, str], kept: _Kept) -> list[str]:
+    def _list_rules(self, labels: Mapping[str, str], retained: _RetainedTag) -> list[str]:
         """Return a service's rule; a migration or hook also follows the services with its image."""
         rules = [read_labels(labels).get(UPDATE, "")]
-        if kept.rule and f"{COMPOSE}hook" not in labels:
+        if retained.rule and f"{COMPOSE}hook" not in labels:
             return rules
         project = labels[PROJECT_LABEL]
-        for key, other in self._kept.items():
-            if other.image == kept.image and key.startswith(join_service(project, "")):
+        for key, other in self._retained.items():
+            if other.image == retained.image and key.startswith(
+                make_compose_service_key(project, "")
+            ):
                 rules.append(other.rule)
         return rules
 

@@ -23,28 +23,28 @@ from sampan.registry.keychain import Credentials
 from sampan.registry.pages import ListPage, list_tags
 from sampan.registry.resolver import ask_digest, fetch_manifest, translate
 
-ANSWER_S = 180.0  # for a digest or one page of tags, including the delays between retries
-FIRST_PAUSE_S = 60.0  # after a 429 without Retry-After; doubled up to PAUSE_S
-PAUSE_S = 3600.0
-LONGEST_PAUSE_S = 86400.0
+RESPONSE_TIMEOUT_S = 180.0  # for a digest or one page of tags, including the delays between retries
+INITIAL_BACKOFF_S = 60.0  # after a 429 without Retry-After; doubled up to MAX_BACKOFF_S
+MAX_BACKOFF_S = 3600.0
+MAX_RETRY_AFTER_S = 86400.0
 
 
-class _Pause(Struct, frozen=True):
+class _Backoff(Struct, frozen=True):
     end_s: float = 0.0
     length_s: float = 0.0
 
 
-class Releases:
+class ReleaseFetcher:
     def __init__(self, registries: Registries, clock: Callable[[], float] = time.monotonic) -> None:
         self._registries = registries
         self._clock = clock
-        self._pauses: dict[str, _Pause] = {}  # by domain
+        self._backoffs: dict[str, _Backoff] = {}  # by domain
         self._pages: dict[str, dict[str, ListPage]] = {}  # by repository and URL
 
     async def fetch_digest(self, reference: Reference, credentials: Credentials) -> Digest:
         """Return the digest that the reference's tag has now, at the first mirror that has it."""
         tag = reference.tag or ""
-        async with self._asking(reference):
+        async with self._guard_request(reference):
             sources = self._registries.iter_repositories(reference, credentials, actions=PULL)
             async for repository in sources:
                 try:
@@ -59,44 +59,46 @@ class Releases:
         """Return all tags of the reference's repository. The timeout applies to each page."""
         pages: dict[str, ListPage] = {}
 
-        def note(url: str, page: ListPage) -> None:
-            limit.reschedule(asyncio.get_running_loop().time() + ANSWER_S)
+        def on_page(url: str, page: ListPage) -> None:
+            timeout.reschedule(asyncio.get_running_loop().time() + RESPONSE_TIMEOUT_S)
             if page.etag:
                 pages[url] = page
 
-        async with self._asking(reference) as limit:
+        async with self._guard_request(reference) as timeout:
             sources = self._registries.iter_repositories(reference, credentials, actions=PULL)
-            tags = await list_tags(sources, known=self._pages.get(reference.name), note=note)
+            tags = await list_tags(sources, known=self._pages.get(reference.name), note=on_page)
         self._pages[reference.name] = pages
         return tags
 
     @asynccontextmanager
-    async def _asking(self, reference: Reference) -> AsyncIterator[asyncio.Timeout]:
+    async def _guard_request(self, reference: Reference) -> AsyncIterator[asyncio.Timeout]:
         """Translate registry errors; raise Unavailable during a backoff or on a timeout."""
         domain = reference.domain
-        left_s = self._pauses.get(domain, _Pause()).end_s - self._clock()
-        if left_s > 0:
-            raise Unavailable(f"{domain} is rate limiting requests: retrying in {left_s:.0f} s")
+        remaining_s = self._backoffs.get(domain, _Backoff()).end_s - self._clock()
+        if remaining_s > 0:
+            raise Unavailable(
+                f"{domain} is rate limiting requests: retrying in {remaining_s:.0f} s"
+            )
         try:
-            async with asyncio.timeout(ANSWER_S) as limit:
-                yield limit
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S) as timeout:
+                yield timeout
         except TimeoutError:
-            raise Unavailable(f"{domain} didn't answer within {ANSWER_S:.0f} s") from None
+            raise Unavailable(f"{domain} didn't answer within {RESPONSE_TIMEOUT_S:.0f} s") from None
         except ErrorAnswer as error:
-            self.note_refusal(domain, error)
+            self.record_rate_limit(domain, error)
             raise translate(error, reference) from error
 
-    def note_refusal(self, domain: str, error: ErrorAnswer) -> None:
+    def record_rate_limit(self, domain: str, error: ErrorAnswer) -> None:
         """Back off from a registry if it responded with 429, unless a backoff is in effect."""
         now_s = self._clock()
-        last = self._pauses.get(domain, _Pause())
+        last = self._backoffs.get(domain, _Backoff())
         if error.status != 429 or now_s < last.end_s:
             return
-        length_s = FIRST_PAUSE_S
-        if now_s - last.end_s < 2 * PAUSE_S:  # rate limited again soon after the last backoff
-            length_s = max(length_s, min(2 * last.length_s, PAUSE_S))
-        length_s = min(error.retry_after_s or length_s, LONGEST_PAUSE_S)
-        self._pauses[domain] = _Pause(now_s + length_s, length_s)
+        backoff_s = INITIAL_BACKOFF_S
+        if now_s - last.end_s < 2 * MAX_BACKOFF_S:  # rate limited again soon after the last backoff
+            backoff_s = max(backoff_s, min(2 * last.length_s, MAX_BACKOFF_S))
+        backoff_s = min(error.retry_after_s or backoff_s, MAX_RETRY_AFTER_S)
+        self._backoffs[domain] = _Backoff(now_s + backoff_s, backoff_s)
 
 
 def read_credentials(file: Path, domain: str) -> Credentials:

@@ -40,12 +40,12 @@ def parse_rule(labels: Mapping[str, str], tag: str, default_window: str) -> Upda
     """Parse the labels of a container whose image has `tag`. Raises InvalidArgument."""
     window = labels.get(UPDATE_WINDOW, default_window)
     # Called only to validate the window.
-    is_open(window, 0)
-    cooldown_ns = parse_span_ns(COOLDOWN, labels.get(COOLDOWN, "0"))
+    is_window_open(window, 0)
+    cooldown_ns = parse_long_duration_ns(COOLDOWN, labels.get(COOLDOWN, "0"))
     return UpdateRule(compile_rule(labels[UPDATE], tag), cooldown_ns, window)
 
 
-def parse_span_ns(name: str, text: str) -> int:
+def parse_long_duration_ns(name: str, text: str) -> int:
     """Parse a duration that may have days and weeks. Raises InvalidArgument, naming `name`."""
     try:
         return parse_duration_ns(tidy_span(text))
@@ -57,12 +57,12 @@ def parse_span_ns(name: str, text: str) -> int:
 
 def parse_interval_ns(text: str) -> int:
     """Parse the setting `update-interval`. Raises InvalidArgument."""
-    if (interval_ns := parse_span_ns("update-interval", text)) < UNITS_NS["s"]:
+    if (interval_ns := parse_long_duration_ns("update-interval", text)) < UNITS_NS["s"]:
         raise InvalidArgument(f"invalid update-interval {text!r}: it must be at least 1s")
     return interval_ns
 
 
-def is_open(window: str, minute: int) -> bool:
+def is_window_open(window: str, minute: int) -> bool:
     """Return whether a minute of the day is in the window; "" is always. Raises InvalidArgument."""
     if not window:
         return True
@@ -83,7 +83,7 @@ def _read_minute(match: re.Match[str], group: int) -> int:
     return int(match[group]) * 60 + int(match[group + 1])
 
 
-def note_newest(
+def add_newest(
     sightings: Sequence[Sighting], newest: Sighting, tags: Collection[str]
 ) -> list[Sighting]:
     """Add the newest release, and drop withdrawn ones: tags not in `tags`, and reverted pushes.
@@ -91,16 +91,16 @@ def note_newest(
     A cooldown restarts if a wrong clock has dated its start in the future.
     """
     now_ns = newest.last_ns
-    kept: list[Sighting] = []
+    retained: list[Sighting] = []
     for sighting in sightings:
         if sighting.tag not in tags:
             continue
         first_ns = now_ns if is_ahead(sighting.first_ns, now_ns) else sighting.first_ns
         if sighting.tag == newest.tag and sighting.digest == newest.digest:
-            return [*kept, replace(newest, first_ns=first_ns)]
+            return [*retained, replace(newest, first_ns=first_ns)]
         last_ns = sighting.last_ns if first_ns == sighting.first_ns else now_ns
-        kept.append(replace(sighting, first_ns=first_ns, last_ns=last_ns))
-    return [*kept, newest]
+        retained.append(replace(sighting, first_ns=first_ns, last_ns=last_ns))
+    return [*retained, newest]
 
 
 def list_newer(
@@ -110,9 +110,11 @@ def list_newer(
 
     If that image was never sighted, only releases seen since the container's creation are newer.
     """
-    places = [place for place, sighting in enumerate(sightings) if sighting.digest in running]
-    if places:
-        return list(sightings[places[-1] + 1 :])
+    positions = [
+        position for position, sighting in enumerate(sightings) if sighting.digest in running
+    ]
+    if positions:
+        return list(sightings[positions[-1] + 1 :])
     recent = [sighting for sighting in sightings[:-1] if sighting.last_ns >= created_ns]
     return [*recent, *sightings[-1:]]
 
@@ -129,15 +131,15 @@ def choose_release(
         if not cooldown_ns or release.first_ns + cooldown_ns <= now_ns:
             return release, ""
     if untried:
-        left = _format_left(untried[0].first_ns + cooldown_ns - now_ns)
-        return untried[0], f"waits: the cooldown ends in {left}"
+        remaining = _format_remaining(untried[0].first_ns + cooldown_ns - now_ns)
+        return untried[0], f"waits: the cooldown ends in {remaining}"
     if newer:
         return newer[-1], f"failed, not tried again: {failures[newer[-1].digest]}"
     return None, "up to date"
 
 
-def _format_left(left_ns: int) -> str:
+def _format_remaining(remaining_ns: int) -> str:
     """Format a time in days, hours and minutes, rounded up."""
-    minutes = (left_ns + UNITS_NS["m"] - 1) // UNITS_NS["m"]
+    minutes = (remaining_ns + UNITS_NS["m"] - 1) // UNITS_NS["m"]
     parts = {"d": minutes // 1440, "h": minutes // 60 % 24, "m": minutes % 60}
     return "".join(f"{count}{unit}" for unit, count in parts.items() if count)

@@ -21,20 +21,20 @@ from msgspec import field
 
 from sampan.engine.auto_updates import faults, rules
 from sampan.engine.auto_updates.checker import (
-    CHECK,
-    INSTALL,
+    CHECK_STEP,
+    INSTALL_STEP,
     BanCause,
+    RegistryCache,
     ReleaseChecker,
-    RoundAnswers,
-    SubjectFault,
+    SubjectError,
 )
-from sampan.engine.auto_updates.faults import FaultKind
-from sampan.engine.auto_updates.installer import Installer, MigrationFailed, Release
+from sampan.engine.auto_updates.faults import UpdateErrorKind
+from sampan.engine.auto_updates.installer import MigrationFailed, PulledRelease, ReleaseInstaller
 from sampan.engine.auto_updates.rules import Sighting
-from sampan.engine.auto_updates.watched import Watched, watch
+from sampan.engine.auto_updates.watched import WatchedContainer, read_watched
 from sampan.engine.causes import AUTOMATIC_UPDATE, caused_by
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import InvalidArgument, SampanError, Unsupported
@@ -48,8 +48,8 @@ from sampan.oci.platform import PlatformMismatch, PlatformMissing
 
 log = logging.getLogger(__name__)
 
-TICK_S = 60.0
-RETRY_NS = 300 * NANOS  # after a transient registry error
+POLL_INTERVAL_S = 60.0
+RETRY_DELAY_NS = 300 * NANOS  # after a transient registry error
 
 
 class UpdateSettings(msgspec.Struct, frozen=True):
@@ -67,10 +67,10 @@ class UpdateRow(msgspec.Struct, frozen=True, rename="pascal"):
     status: str
 
 
-class ImageUpdater(ContainerVerb, kw_only=True):
+class ImageUpdater(ContainerOperation, kw_only=True):
     settings: Callable[[], UpdateSettings]
     checker: ReleaseChecker
-    installer: Installer
+    installer: ReleaseInstaller
     _errors: dict[ContainerId, str] = field(default_factory=dict)  # of the last attempt
     _failing_since_s: dict[str, float] = field(default_factory=dict)  # by subject
     # Subjects for which a push was reported, and which are checked next.
@@ -89,10 +89,10 @@ class ImageUpdater(ContainerVerb, kw_only=True):
             await self._start_left_stopped(watched)
         self._loaded.set()
         while True:
-            await asyncio.sleep(min(TICK_S, self.settings().interval_ns / NANOS))
-            self._begin_due()
+            await asyncio.sleep(min(POLL_INTERVAL_S, self.settings().interval_ns / NANOS))
+            self._start_due_checks()
 
-    async def _start_left_stopped(self, watched: Watched) -> None:
+    async def _start_left_stopped(self, watched: WatchedContainer) -> None:
         """Start a replica that an earlier version had stopped for an update when it was killed."""
         stopped = self.checker.get_history(watched).stopped
         if watched.container.name in stopped:
@@ -101,31 +101,31 @@ class ImageUpdater(ContainerVerb, kw_only=True):
             stopped.remove(watched.container.name)
             await self.checker.save(watched)
 
-    async def note_push(self, path: str) -> list[str]:
+    async def handle_push(self, path: str) -> list[str]:
         """Check a repository's containers now or when their window opens; return their names."""
         await self._loaded.wait()
         users = [watched for watched in self._list_watched() if watched.reference.path == path]
         self._pushed.update(watched.subject for watched in users)
-        self._begin_due()
+        self._start_due_checks()
         return [watched.container.name for watched in users]
 
-    def note_created(self, container: Container) -> None:
+    def handle_created(self, container: Container) -> None:
         """Check in the background whether a rollback created the container; an `up` may follow."""
 
-        async def look() -> None:
+        async def check_rollback() -> None:
             await self._loaded.wait()
             with suppress(SampanError):  # the next check reports the error
-                await self.checker.heed_rollback(self._watch(container))
+                await self.checker.handle_rollback(self._read_watched(container))
 
-        self.background.spawn(look(), what=f"look for a rollback of {container.name}")
+        self.background.spawn(check_rollback(), what=f"look for a rollback of {container.name}")
 
-    def note_renamed(self, container: Container, old_name: str) -> None:
+    def handle_renamed(self, container: Container, old_name: str) -> None:
         """Move a standalone container's history to its new name, in the background."""
 
         async def follow() -> None:
             await self._loaded.wait()
             with suppress(InvalidArgument, Unsupported):  # it isn't updated, so has no history
-                await self.checker.follow_rename(self._watch(container), old_name)
+                await self.checker.follow_rename(self._read_watched(container), old_name)
 
         if container.request and not container.project:
             self.background.spawn(follow(), what=f"follow the rename of {old_name}")
@@ -137,27 +137,27 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         await self._loaded.wait()
         findings = {}
         for watched in self._list_watched():
-            fault = self.checker.get_history(watched).fault
-            if fault and watched.container.state.running:
+            subject_error = self.checker.get_history(watched).fault
+            if subject_error and watched.container.state.running:
                 subject = f"automatic update of {watched.container.service}"
                 findings[subject] = ProblemFinding(
-                    subject, "failed", fault.message, "sampan updates", [watched.container]
+                    subject, "failed", subject_error.message, "sampan updates", [watched.container]
                 )
         return list(findings.values())
 
-    async def list_statuses(self, *, asks: bool = True) -> list[UpdateRow]:
+    async def list_statuses(self, *, query_registries: bool = True) -> list[UpdateRow]:
         """Return the update status of each labelled container.
 
         With `query_registries`, queries the registries and stores the results; otherwise uses the
         last results.
         """
         await self._loaded.wait()
-        answers: RoundAnswers | None = {} if asks else None
+        cache: RegistryCache | None = {} if query_registries else None
         rows: list[UpdateRow] = []
 
         async def describe(containers: list[Container]) -> None:
             for container in containers:
-                row = await self._describe(container, answers)
+                row = await self._describe(container, cache)
                 rows.append(row)
 
         by_image: dict[str, list[Container]] = {}
@@ -166,39 +166,41 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         await asyncio.gather(*map(describe, by_image.values()))
         return sorted(rows, key=lambda row: row.name)
 
-    async def _describe(self, container: Container, answers: RoundAnswers | None) -> UpdateRow:
-        row = partial(UpdateRow, container.name, container.image_name, container.own_labels[UPDATE])
+    async def _describe(self, container: Container, cache: RegistryCache | None) -> UpdateRow:
+        make_row = partial(
+            UpdateRow, container.name, container.image_name, container.control_labels[UPDATE]
+        )
         if container.name in self._updating or self.installer.is_changing(container):
-            return row("", "updating")
+            return make_row("", "updating")
         try:
-            watched = self._watch(container)
-            if answers is None:
-                release, status = await self._recall(watched)
+            watched = self._read_watched(container)
+            if cache is None:
+                release, status = await self._get_cached_status(watched)
             else:
-                release, status = await self._check(watched, answers)
+                release, status = await self._check(watched, cache)
         except SampanError as error:
-            return row("", f"error: {error.message}")
-        shown = f"{release.tag}@{short(release.digest.partition(':')[2])}" if release else ""
-        return row(shown, status or self._explain_wait(watched) or self._explain_due(watched))
+            return make_row("", f"error: {error.message}")
+        label = f"{release.tag}@{short(release.digest.partition(':')[2])}" if release else ""
+        return make_row(label, status or self._explain_wait(watched) or self._explain_due(watched))
 
-    async def _recall(self, watched: Watched) -> tuple[Sighting | None, str]:
+    async def _get_cached_status(self, watched: WatchedContainer) -> tuple[Sighting | None, str]:
         """Return the next release and the status text from earlier checks, without a query."""
-        release, status = await self.checker.recall(watched)
+        release, status = await self.checker.find_cached_release(watched)
         if release:
             return release, status
         if watched.subject in self._failing_since_s:
             return None, f"error: {self._errors.get(watched.container.id, 'the check failed')}"
-        fault = self.checker.get_history(watched).fault
-        return None, f"error: {fault.message}" if fault else status
+        subject_error = self.checker.get_history(watched).fault
+        return None, f"error: {subject_error.message}" if subject_error else status
 
-    def _explain_due(self, watched: Watched) -> str:
+    def _explain_due(self, watched: WatchedContainer) -> str:
         """Return the status text for a container that only waits for its next check."""
         due_ns = self.checker.get_history(watched).checked_ns + self.settings().interval_ns
         minutes = max(0, due_ns - gotime.now_ns()) // (60 * NANOS) + 1
         error = self._errors.get(watched.container.id)
         return f"updates in {minutes}m" + (f"; the last attempt: {error}" if error else "")
 
-    def _explain_wait(self, watched: Watched) -> str:
+    def _explain_wait(self, watched: WatchedContainer) -> str:
         """Return why a container can't be updated at this moment; "" if it can."""
         container = watched.container
         if self.installer.is_changing(container):
@@ -208,7 +210,7 @@ class ImageUpdater(ContainerVerb, kw_only=True):
         if container.state.paused or not container.state.running:
             return f"waits: the container is {container.state.status}"
         now = time.localtime()
-        is_open = rules.is_open(watched.rule.window, now.tm_hour * 60 + now.tm_min)
+        is_open = rules.is_window_open(watched.rule.window, now.tm_hour * 60 + now.tm_min)
         is_begun = self.checker.get_history(watched).begun_ns  # its migration may have run
         return "" if is_open or is_begun else f"waits for the window {watched.rule.window}"
 
@@ -217,23 +219,23 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     def _list_labelled(self) -> list[Container]:
         return [container for container in self.registry.list() if container.request]
 
-    def _list_watched(self) -> list[Watched]:
+    def _list_watched(self) -> list[WatchedContainer]:
         """Return the labelled containers that can be updated, and record the others' errors."""
         watched = []
         for container in self._list_labelled():
             try:
-                watched.append(self._watch(container))
+                watched.append(self._read_watched(container))
             except SampanError as error:
-                self._note_error(container, error)
+                self._record_last_error(container, error)
         return watched
 
-    def _watch(self, container: Container) -> Watched:
-        return watch(container, self.settings().window)
+    def _read_watched(self, container: Container) -> WatchedContainer:
+        return read_watched(container, self.settings().window)
 
-    def _begin_due(self) -> None:
+    def _start_due_checks(self) -> None:
         """Start a background check for each idle group in which a container is due."""
         now_ns = gotime.now_ns()
-        groups: dict[str, list[Watched]] = {}
+        groups: dict[str, list[WatchedContainer]] = {}
         busy = set(self._active)
         for watched in self._list_watched():
             if self.installer.is_changing(watched.container):
@@ -247,50 +249,52 @@ class ImageUpdater(ContainerVerb, kw_only=True):
             for member in members:
                 self._pushed.discard(member.subject)
                 self.checker.get_history(member).checked_ns = now_ns
-            self.background.spawn(self._attend(group, members), what=f"update {group}")
+            self.background.spawn(self._process_group(group, members), what=f"update {group}")
 
-    def _is_due(self, watched: Watched, now_ns: int) -> bool:
+    def _is_due(self, watched: WatchedContainer, now_ns: int) -> bool:
         history = self.checker.get_history(watched)
         is_recent = 0 <= now_ns - history.checked_ns < self.settings().interval_ns
         return watched.subject in self._pushed or not is_recent or bool(history.begun_ns)
 
-    async def _attend(self, group: str, members: list[Watched]) -> None:
+    async def _process_group(self, group: str, members: list[WatchedContainer]) -> None:
         """Check a group and install its releases; check again if a push arrived meanwhile."""
         try:
             with caused_by(AUTOMATIC_UPDATE):
-                for release, takers in await self._choose_releases(members):
-                    async with self._noting_failure(takers, INSTALL):
-                        await self._update(takers, release)
-                        await self._end_faults(takers)
+                for release, targets in await self._choose_releases(members):
+                    async with self._record_errors(targets, INSTALL_STEP):
+                        await self._update(targets, release)
+                        await self._clear_errors(targets)
                 await self._finish(members)
         finally:
             self._active.discard(group)
         if any(member.subject in self._pushed for member in members):
-            self._begin_due()
+            self._start_due_checks()
 
     async def _choose_releases(
-        self, members: list[Watched]
-    ) -> list[tuple[Sighting, list[Watched]]]:
+        self, members: list[WatchedContainer]
+    ) -> list[tuple[Sighting, list[WatchedContainer]]]:
         """Check a group; return the releases to install now, each with its containers."""
-        answers: RoundAnswers = {}
-        chosen: dict[tuple[str, Digest], tuple[Sighting, list[Watched]]] = {}
+        cache: RegistryCache = {}
+        selected: dict[tuple[str, Digest], tuple[Sighting, list[WatchedContainer]]] = {}
         for member in members:
-            async with self._noting_failure([member], CHECK):
-                release, why_not = await self._check(member, answers)
-                if release and not why_not:
-                    _, takers = chosen.setdefault((release.tag, release.digest), (release, []))
-                    takers.append(member)
-        return list(chosen.values())
+            async with self._record_errors([member], CHECK_STEP):
+                release, wait_reason = await self._check(member, cache)
+                if release and not wait_reason:
+                    _, targets = selected.setdefault((release.tag, release.digest), (release, []))
+                    targets.append(member)
+        return list(selected.values())
 
-    async def _check(self, watched: Watched, answers: RoundAnswers) -> tuple[Sighting | None, str]:
+    async def _check(
+        self, watched: WatchedContainer, cache: RegistryCache
+    ) -> tuple[Sighting | None, str]:
         """Query the registry, and clear the errors that its response resolves."""
-        release, why_not = await self.checker.check(watched, answers)
+        release, wait_reason = await self.checker.check(watched, cache)
         history = self.checker.get_history(watched)
-        if why_not or (history.fault and history.fault.step == CHECK):
-            await self._end_faults([watched])
-        return release, why_not
+        if wait_reason or (history.fault and history.fault.step == CHECK_STEP):
+            await self._clear_errors([watched])
+        return release, wait_reason
 
-    async def _finish(self, members: list[Watched]) -> None:
+    async def _finish(self, members: list[WatchedContainer]) -> None:
         """Record that the group's update has finished, so that its window and interval apply again."""
         for member in members:
             history = self.checker.get_history(member)
@@ -301,49 +305,53 @@ class ImageUpdater(ContainerVerb, kw_only=True):
     # --- errors -----------------------------------------------------------------------------------
 
     @asynccontextmanager
-    async def _noting_failure(self, members: list[Watched], step: str) -> AsyncIterator[None]:
+    async def _record_errors(
+        self, members: list[WatchedContainer], step: str
+    ) -> AsyncIterator[None]:
         """Catch SampanError in the block, and record it for each member."""
         try:
             yield
         except SampanError as error:
             for member in members:
-                await self._note_failure(member, step, error)
+                await self._handle_failure(member, step, error)
 
-    async def _note_failure(self, watched: Watched, step: str, error: SampanError) -> None:
+    async def _handle_failure(
+        self, watched: WatchedContainer, step: str, error: SampanError
+    ) -> None:
         """Schedule a retry for a transient error, and record a persistent one as a problem."""
-        kind = faults.classify(error)
-        if kind is FaultKind.OVERTAKEN:
+        kind = faults.classify_error(error)
+        if kind is UpdateErrorKind.OVERTAKEN:
             log.info(fields("update.overtaken", name=watched.container.name, why=error.message))
             return
-        self._note_error(watched.container, error)
-        if kind is FaultKind.TOLD:
-            await self._end_faults([watched])
+        self._record_last_error(watched.container, error)
+        if kind is UpdateErrorKind.TOLD:
+            await self._clear_errors([watched])
             return
         history = self.checker.get_history(watched)
-        if kind is FaultKind.PASSING:  # the window may end before the interval does
-            early_ns = max(0, self.settings().interval_ns - RETRY_NS)
+        if kind is UpdateErrorKind.PASSING:  # the window may end before the interval does
+            early_ns = max(0, self.settings().interval_ns - RETRY_DELAY_NS)
             history.checked_ns = gotime.now_ns() - early_ns
         since_s = self._failing_since_s.setdefault(watched.subject, time.monotonic())
         if faults.is_problem(kind, time.monotonic() - since_s):
-            await self.checker.set_fault(watched, SubjectFault(step, error.message))
+            await self.checker.set_error(watched, SubjectError(step, error.message))
 
-    async def _end_faults(self, members: Sequence[Watched]) -> None:
+    async def _clear_errors(self, members: Sequence[WatchedContainer]) -> None:
         for member in members:
             self._failing_since_s.pop(member.subject, None)
-            await self.checker.set_fault(member, None)
+            await self.checker.set_error(member, None)
 
-    def _note_error(self, container: Container, error: SampanError) -> None:
+    def _record_last_error(self, container: Container, error: SampanError) -> None:
         """Keep a container's last error for `sampan updates`, and log it if it is new."""
         if self._errors.get(container.id) != error.message:
             log.warning(fields("update.not_possible", name=container.name, why=error.message))
         self._errors[container.id] = error.message
-        for identifier in list(self._errors):
-            if identifier not in self.registry:
-                del self._errors[identifier]
+        for container_id in list(self._errors):
+            if container_id not in self.registry:
+                del self._errors[container_id]
 
     # --- one release ------------------------------------------------------------------------------
 
-    async def _update(self, members: list[Watched], release: Sighting) -> None:
+    async def _update(self, members: list[WatchedContainer], release: Sighting) -> None:
         """Pull a release and install it.
 
         Bans a release that has no image for this platform. If the installation fails, bans the
@@ -361,14 +369,18 @@ class ImageUpdater(ContainerVerb, kw_only=True):
             reason = faults.explain_failure(error)
             if not faults.is_disk_full(error):
                 await self.checker.ban(members, release, reason)
-            facts = {"digest": release.digest, "tag": release.tag, "reason": reason}
+            attributes = {"digest": release.digest, "tag": release.tag, "reason": reason}
             for member in members:
-                self.publish(self.registry.find(member.container.id), "auto_update_failed", **facts)
+                self.publish(
+                    self.registry.find(member.container.id), "auto_update_failed", **attributes
+                )
             raise
         finally:
             self._updating.difference_update(names)
 
-    async def _install(self, members: list[Watched], release: Sighting, image_id: Digest) -> None:
+    async def _install(
+        self, members: list[WatchedContainer], release: Sighting, image_id: Digest
+    ) -> None:
         """Record the pending update in the histories, and install it for the members that are due."""
         # A new digest may have the same image for this platform, and the pull may have outlasted
         # the window.
@@ -384,12 +396,12 @@ class ImageUpdater(ContainerVerb, kw_only=True):
             history.untagged = release
             history.begun_ns = history.begun_ns or gotime.now_ns()
             await self.checker.save(member)
-        pulled = Release(
+        pulled = PulledRelease(
             tag=release.tag,
             digest=release.digest,
             image_id=image_id,
             on_switch=partial(self.checker.move_tag, due[0], release),
         )
         await self.installer.install(due, pulled)
-        facts = {"tag": release.tag, "digest": release.digest}
-        log.info(fields("update.installed", name=due[0].container.name, **facts))
+        attributes = {"tag": release.tag, "digest": release.digest}
+        log.info(fields("update.installed", name=due[0].container.name, **attributes))

@@ -14,14 +14,14 @@ from sampan.lib.ids import short
 from sampan.oci.reference import Reference, parse_reference
 
 
-class Watched(Struct, frozen=True):
+class WatchedContainer(Struct, frozen=True):
     container: Container
     reference: Reference  # with a tag, without a digest
     rule: UpdateRule
 
     @property
     def subject(self) -> str:
-        return name_subject(self.container.service, self.reference)
+        return make_subject_key(self.container.service, self.reference)
 
     @property
     def group(self) -> str:
@@ -36,13 +36,13 @@ class Watched(Struct, frozen=True):
         return parse_reference(name).name == self.reference.name
 
 
-def name_subject(service: str, reference: Reference) -> str:
+def make_subject_key(service: str, reference: Reference) -> str:
     return f"{service} {reference.name}"
 
 
-def watch(container: Container, default_window: str) -> Watched:
+def read_watched(container: Container, default_window: str) -> WatchedContainer:
     """Read a labelled container's image and rule. Raises InvalidArgument and Unsupported."""
-    labels = container.own_labels
+    labels = container.control_labels
     if not container.kind.is_updated:
         raise Unsupported("swarm tasks and one-off containers aren't updated")
     is_id = container.image_name.removeprefix("sha256:") in container.image_id
@@ -51,7 +51,7 @@ def watch(container: Container, default_window: str) -> Watched:
     reference = parse_reference(container.image_name).with_default_tag()
     if reference.tag is None or reference.digest is not None:
         raise Unsupported("its image is pinned to a digest")
-    return Watched(container, reference, parse_rule(labels, reference.tag, default_window))
+    return WatchedContainer(container, reference, parse_rule(labels, reference.tag, default_window))
 
 
 def _split_tag(image: str) -> tuple[str, str]:

@@ -10,23 +10,23 @@ from sampan.engine.backups.model import BackupRun, ServerSetup
 from sampan.engine.backups.project_files import list_compose_files
 from sampan.engine.backups.results import BackupResults
 from sampan.engine.backups.sources import (
-    EXCLUDED,
+    REASON_EXCLUDED,
     DataUser,
     EngineData,
+    escape_non_utf8,
     explain_dropped,
     explain_emptied,
-    explain_idle_dumps,
+    explain_ignored_dumps,
     list_job_mounts,
     list_sources,
-    name_path,
 )
-from sampan.engine.containers.claims.users import PlaceUse, Uses
+from sampan.engine.containers.claims.users import ResolvedDataMount, ResolvedDataMounts
 from sampan.engine.containers.kinds import JOB_RUN
 from sampan.engine.containers.record import Container
 from sampan.engine.definitions.containers import describe_mount
 from sampan.engine.definitions.model import JobDefinition
 from sampan.engine.jobs.store import JobStore
-from sampan.engine.volumes import Volumes, view
+from sampan.engine.volumes import Volumes, make_volume_view
 from sampan.errors import Unavailable
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.labels import BACKUP_DUMP, BACKUP_TRIAL, read_labels
@@ -34,7 +34,7 @@ from sampan.lib.structs import Collaborator
 from sampan.lib.web.url_secrets import hide_credentials
 from sampan.wire.recorder.records import Advice
 
-_ANSWER_S = 10
+_SCAN_TIMEOUT_S = 10
 _DAY_NS = 86400 * 10**9
 
 
@@ -70,13 +70,13 @@ class BackupCoverage(Collaborator, kw_only=True):
     jobs: JobStore
     describe_server: Callable[[], ServerSetup] = ServerSetup
 
-    async def locate_data(self) -> EngineData:
+    async def describe_data(self) -> EngineData:
         """Return the volumes and the users of data, without those of a restore test."""
         volumes = await self.results.workers.run(self.volumes.store.list)
         containers = self.results.registry.list_all()
-        known = self.results.claims.users
+        data_users = self.results.claims.users
         users = [
-            _add_places(_describe_user(user), await known.list_uses(user))
+            _add_data_paths(_describe_user(user), await data_users.list_mounts(user))
             for user in containers
             if user.kind.are_data_saved
         ]
@@ -86,8 +86,8 @@ class BackupCoverage(Collaborator, kw_only=True):
             if stored_job.job.spec
         ]
         return EngineData(
-            str(self.results.folder.parent),
-            [view(volume) for volume in volumes if BACKUP_TRIAL not in volume.labels],
+            str(self.results.directory.parent),
+            [make_volume_view(volume) for volume in volumes if BACKUP_TRIAL not in volume.labels],
             users + [await self._describe_job(job) for job in jobs],
             str(self.results.paths.exec_root),
             self.describe_server(),
@@ -97,24 +97,26 @@ class BackupCoverage(Collaborator, kw_only=True):
         mounts = list_job_mounts(job)
         uses = []
         for mount in mounts:
-            place = await self.results.claims.users.locate(volume=mount.Name, path=mount.Source)
-            if place:
-                uses.append(PlaceUse(place, mount.Destination, mount.RW))
+            location = await self.results.claims.users.resolve_source(
+                volume=mount.Name, path=mount.Source
+            )
+            if location:
+                uses.append(ResolvedDataMount(location, mount.Destination, mount.RW))
         user = DataUser(job.Name, read_labels(job.request.Labels), mounts, has_run=False)
-        return _add_places(user, uses)
+        return _add_data_paths(user, uses)
 
-    async def advise(self) -> list[Advice]:
+    async def list_advice(self) -> list[Advice]:
         """Return the advice that `status` shows about backups, other than unsaved data."""
         if not (await self.results.read_settings()).repository:
             return []
-        engine = await self.locate_data()
-        advice = list(map(Advice, explain_idle_dumps(engine)))
+        engine = await self.describe_data()
+        advice = list(map(Advice, explain_ignored_dumps(engine)))
         for name, backup in self.results.state.emptied.items():
             text = f"{explain_emptied(name, backup)}. If that is intended, confirm it"
             advice.append(Advice(text, shlex.join(["sampan", "backup", "--include", name])))
         dropped = dict(self.results.state.dropped)
-        named = {file for user in engine.users for file in list_compose_files(user.labels)}
-        for file in sorted(named & dropped.keys()):
+        compose_files = {file for user in engine.users for file in list_compose_files(user.labels)}
+        for file in sorted(compose_files & dropped.keys()):
             text = (
                 f"{file} no longer exists; backup {dropped.pop(file)} contains it and is "
                 "retained. If it has moved, run `sampan compose up -d --force-recreate` in the "
@@ -134,10 +136,10 @@ class BackupCoverage(Collaborator, kw_only=True):
         """
         settings = await self.results.read_settings()
         state = self.results.state
-        engine = await self.locate_data()
+        engine = await self.describe_data()
         try:
             sources = await self.results.workers.run_within(
-                _ANSWER_S, list_sources, engine, settings, key="the backups' sources"
+                _SCAN_TIMEOUT_S, list_sources, engine, settings, key="the backups' sources"
             )
         except TimeoutError:
             raise Unavailable("a mounted directory isn't responding") from None
@@ -154,7 +156,7 @@ class BackupCoverage(Collaborator, kw_only=True):
                 bool(source.left_out),
             )
             for source in sources
-            if source.left_out == EXCLUDED or not (source.left_out or source.name in saved)
+            if source.left_out == REASON_EXCLUDED or not (source.left_out or source.name in saved)
         ]
         return BackupStatus(
             bool(settings.repository),
@@ -171,8 +173,8 @@ class BackupCoverage(Collaborator, kw_only=True):
 def _describe_user(container: Container) -> DataUser:
     has_dump = read_labels(container.labels).get(BACKUP_DUMP)
     return DataUser(
-        container.known_name,
-        container.own_labels,
+        container.display_name,
+        container.control_labels,
         list(map(describe_mount, container.mounts)),
         has_run=bool(container.state.started_ns),
         is_passing=container.auto_remove or container.kind is JOB_RUN,
@@ -181,12 +183,12 @@ def _describe_user(container: Container) -> DataUser:
         started_ns=container.state.started_ns,
         has_long_ended=container.state.status == "exited"
         and container.state.finished_ns + _DAY_NS < now_ns(),
-        has_idle_dump=bool(has_dump) and BACKUP_DUMP not in container.own_labels,
+        has_idle_dump=bool(has_dump) and BACKUP_DUMP not in container.control_labels,
     )
 
 
-def _add_places(user: DataUser, uses: Uses) -> DataUser:
+def _add_data_paths(user: DataUser, uses: ResolvedDataMounts) -> DataUser:
     """Return a copy of `user` with the paths that it writes and reads."""
-    written = [name_path(use.place.path) for use in uses if use.is_writable]
-    read = [name_path(use.place.path) for use in uses if not use.is_writable]
+    written = [escape_non_utf8(use.place.path) for use in uses if use.is_writable]
+    read = [escape_non_utf8(use.place.path) for use in uses if not use.is_writable]
     return replace(user, written=written, read=read)

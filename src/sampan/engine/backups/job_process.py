@@ -15,7 +15,7 @@ from sampan.engine.backups.model import BackupRequest, JobKind, JobOutcome
 
 log = logging.getLogger(__name__)
 
-_LINE_BYTES = 1 << 24
+_MAX_LINE_BYTES = 1 << 24
 NO_OUTCOME = JobOutcome(error="its process ended unexpectedly")
 
 
@@ -23,7 +23,7 @@ def encode_line(**message: object) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 
-def find_outcome(line: bytes) -> JobOutcome | None:
+def parse_outcome(line: bytes) -> JobOutcome | None:
     """Return the outcome in a job's output line, or None if it is another kind of line."""
     if not line.startswith(b'{"outcome":'):
         return None
@@ -31,31 +31,31 @@ def find_outcome(line: bytes) -> JobOutcome | None:
 
 
 async def run_job(
-    folder: Path, address: Path, kind: JobKind, request: BackupRequest
+    directory: Path, address: Path, kind: JobKind, request: BackupRequest
 ) -> AsyncGenerator[bytes, None]:
     """Start a job process and yield its lines, the last of which is always an outcome.
 
     `log` lines go to the daemon's log instead. Closing the generator kills the job's process group.
     Raises OSError if the process can't be started.
     """
-    command = ["-P", "-m", "sampan.backup.job", kind, str(folder), str(address)]
+    command = ["-P", "-m", "sampan.backup.job", kind, str(directory), str(address)]
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
         sys.executable,
         *command,
         stdin=pipe,
         stdout=pipe,
-        limit=_LINE_BYTES,
+        limit=_MAX_LINE_BYTES,
         start_new_session=True,
     )
     assert process.stdin is not None
     assert process.stdout is not None
-    last = encode_line(outcome=NO_OUTCOME)
+    outcome_line = encode_line(outcome=NO_OUTCOME)
     try:
         process.stdin.write(msgspec.json.encode(request) + b"\n")
         while (line := await process.stdout.readline()).endswith(b"\n"):
-            if find_outcome(line):
-                last = line
+            if parse_outcome(line):
+                outcome_line = line
                 break
             if line.startswith(b'{"log":'):
                 log.info(msgspec.json.decode(line, type=dict[str, str])["log"])
@@ -65,4 +65,4 @@ async def run_job(
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         await process.communicate()
-    yield last
+    yield outcome_line

@@ -24,7 +24,7 @@ Stored = TypeVar("Stored")
 JobKind = Literal["save", "restore", "test", "list", "files", "dump", "plan", "recall", "clean"]
 RunResult = Literal["complete", "incomplete", "passed", "failed", "missed", "cancelled"]
 
-BESIDE_OTHERS = ("list", "files", "dump", "plan", "recall")  # these may run alongside other jobs
+READ_ONLY_JOBS = ("list", "files", "dump", "plan", "recall")  # these may run alongside other jobs
 
 # Files and directories below the data root that every backup saves. A restore of the whole engine
 # writes those that are missing before any container starts, and ends with the event `restore` or
@@ -141,7 +141,7 @@ class BackupState(Struct, kw_only=True):
     emptied: dict[str, str] = {}
     dropped: dict[str, str] = {}
     is_recalled: bool = False
-    # Only earlier releases fill these two; `convert_owed` migrates them to restores.json.
+    # Only earlier releases fill these two; `convert_legacy_state` migrates them to restores.json.
     owed: dict[str, str] = {}
     owed_from: dict[str, str] = {}
 
@@ -151,12 +151,12 @@ class BackupState(Struct, kw_only=True):
         return self.is_recalled or has_saved or self.last_good is not None
 
 
-def read_record(path: Path, kind: type[Stored]) -> Stored:
+def read_record(path: Path, record_type: type[Stored]) -> Stored:
     """Return the record in the file, or an empty record if there is no file."""
     try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
+        return msgspec.json.decode(path.read_bytes(), type=record_type)
     except FileNotFoundError:
-        return kind()
+        return record_type()
 
 
 def write_record(path: Path, record: object) -> None:

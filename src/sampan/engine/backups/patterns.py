@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable
 from functools import cache
 
-_ANY_FOLDERS = "**"
+_GLOBSTAR = "**"
 
 
 def is_pattern(text: str) -> bool:
@@ -18,25 +18,29 @@ def is_pattern(text: str) -> bool:
 def narrow_pattern(pattern: str, root: str) -> set[str]:
     """Return the patterns that match the same paths, relative to `root`; "" is `root` itself."""
     if not pattern.startswith("/"):
-        return {f"{_ANY_FOLDERS}/{pattern.removeprefix(f'{_ANY_FOLDERS}/')}"}
-    rests = {tuple(pattern.strip("/").split("/"))}
+        return {f"{_GLOBSTAR}/{pattern.removeprefix(f'{_GLOBSTAR}/')}"}
+    remainders = {tuple(pattern.strip("/").split("/"))}
     for name in root.strip("/").split("/"):
-        rests = {following for rest in rests for following in _step(rest, name)}
-    return {"/".join(rest) for rest in rests}
+        remainders = {
+            next_remainder
+            for remainder in remainders
+            for next_remainder in _consume_component(remainder, name)
+        }
+    return {"/".join(remainder) for remainder in remainders}
 
 
-def _step(rest: tuple[str, ...], name: str) -> list[tuple[str, ...]]:
+def _consume_component(remainder: tuple[str, ...], name: str) -> list[tuple[str, ...]]:
     """Return the possible remainders of a pattern after it consumes one path component."""
-    if not rest:
-        return [rest]
-    if rest[0] == _ANY_FOLDERS:
-        return [rest, *_step(rest[1:], name)]
-    return [rest[1:]] if re.fullmatch(_translate(rest[0]), f"/{name}") else []
+    if not remainder:
+        return [remainder]
+    if remainder[0] == _GLOBSTAR:
+        return [remainder, *_consume_component(remainder[1:], name)]
+    return [remainder[1:]] if re.fullmatch(_translate(remainder[0]), f"/{name}") else []
 
 
-def is_matched(end: str, patterns: Iterable[str]) -> bool:
+def is_matched(suffix: str, patterns: Iterable[str]) -> bool:
     """Return whether one of a root's narrowed patterns matches a path's `suffix` below it."""
-    return bool(end) and any(_compile(pattern).fullmatch(end) for pattern in patterns)
+    return bool(suffix) and any(_compile(pattern).fullmatch(suffix) for pattern in patterns)
 
 
 @cache
@@ -45,6 +49,6 @@ def _compile(pattern: str) -> re.Pattern[str]:
 
 
 def _translate(name: str) -> str:
-    if name == _ANY_FOLDERS:
+    if name == _GLOBSTAR:
         return "(?:/[^/]+)*"
     return "/" + re.escape(name).replace(r"\*", "[^/]*").replace(r"\?", "[^/]")

@@ -24,11 +24,11 @@ from sampan.linux.beneath import follow_links
 _VARIABLE = re.compile(r"\$\{[^}]*\}|\$\w+")
 _WORD = re.compile(r"[\w./@+\0-]+")  # a NUL stands for a variable
 _COMPOSE_KEYS = re.compile(r"""(?m)^[{\s]*["']?(services|include)["']?\s*:|"services"\s*:""")
-_MOST_BYTES = 1 << 22
+_MAX_FILE_BYTES = 1 << 22
 
 
-def _lies_in(path: str, folders: Iterable[str]) -> bool:
-    return any(map(Path(path).is_relative_to, folders))
+def _is_inside(path: str, directories: Iterable[str]) -> bool:
+    return any(map(Path(path).is_relative_to, directories))
 
 
 def list_compose_files(labels: Mapping[str, str]) -> list[str]:
@@ -48,32 +48,32 @@ class ProjectFileFinder:
         self._written = written
         self._searched: dict[tuple[str, str], set[str]] = {}
 
-    def list_files(self, folder: str, labels: Mapping[str, str]) -> list[str]:
-        """Return the existing files of the project in `folder` that a container was made from."""
+    def list_files(self, directory: str, labels: Mapping[str, str]) -> list[str]:
+        """Return the existing files of the project in `directory` that a container was made from."""
         files = set(labels.get(f"{PROJECT_LABEL}.environment_file", "").split(","))
         with suppress(msgspec.DecodeError):
-            noted = labels.get(f"{PROJECT_LABEL}.sampan_files", "[]")
-            files |= msgspec.json.decode(noted, type=set[str])
+            recorded = labels.get(f"{PROJECT_LABEL}.sampan_files", "[]")
+            files |= msgspec.json.decode(recorded, type=set[str])
         for file in list_compose_files(labels):
-            if (file, folder) not in self._searched:
-                self._searched[file, folder] = self._search(file, folder)
-            files |= self._searched[file, folder]
+            if (file, directory) not in self._searched:
+                self._searched[file, directory] = self._search(file, directory)
+            files |= self._searched[file, directory]
         return sorted(file for file in files if file.startswith("/") and os.path.isfile(file))
 
-    def _search(self, first: str, project: str) -> set[str]:
+    def _search(self, root_file: str, project: str) -> set[str]:
         """Return a Compose file, and the files that it references, recursively."""
-        files = {first}
-        pending = [(first, project)]
+        files = {root_file}
+        pending = [(root_file, project)]
         while pending:
-            file, folder = pending.pop()
+            file, directory = pending.pop()
             text = _read_text(file)
-            if file != first and not _COMPOSE_KEYS.search(text):
+            if file != root_file and not _COMPOSE_KEYS.search(text):
                 continue
-            named = _list_named(text, folder) - files if text else set()
-            if _lies_in(os.path.realpath(file), self._written):
-                named = {path for path in named if _lies_in(path, [project])}
-            files |= named
-            others = [path for path in named if path.endswith((".yaml", ".yml"))]
+            referenced = _list_referenced_files(text, directory) - files if text else set()
+            if _is_inside(os.path.realpath(file), self._written):
+                referenced = {path for path in referenced if _is_inside(path, [project])}
+            files |= referenced
+            others = [path for path in referenced if path.endswith((".yaml", ".yml"))]
             pending += [(path, str(Path(path).parent)) for path in others]
         return files
 
@@ -81,7 +81,7 @@ class ProjectFileFinder:
 def _read_text(file: str) -> str:
     """Return the file's text; "" if it is unreadable, too large or not a regular file."""
     with suppress(OSError, NotText):  # the backup reports a file that it can't read
-        if os.path.isfile(file) and Path(file).stat().st_size <= _MOST_BYTES:
+        if os.path.isfile(file) and Path(file).stat().st_size <= _MAX_FILE_BYTES:
             content = Path(file).read_bytes()
             with suppress(NotText):
                 return decode_text(content)
@@ -89,22 +89,22 @@ def _read_text(file: str) -> str:
     return ""
 
 
-def _list_named(text: str, folder: str) -> set[str]:
+def _list_referenced_files(text: str, directory: str) -> set[str]:
     """Return `.env` and the existing files that the text mentions; variables match any value."""
-    named = set()
+    referenced = set()
     for word in {".env", *_WORD.findall(_VARIABLE.sub("\0", text))}:
-        if word.startswith("/") and not (word.endswith(".env") or _lies_in(word, [folder])):
+        if word.startswith("/") and not (word.endswith(".env") or _is_inside(word, [directory])):
             continue  # it is a path in a container
-        path = os.path.normpath(f"{folder}/{word}" if word[0] != "/" else word)
+        path = os.path.normpath(f"{directory}/{word}" if word[0] != "/" else word)
         if "\0" not in word:
-            named.add(path)
+            referenced.add(path)
         elif re.search(r"env|\.ya?ml$", word):
             pattern = re.sub("\0+", "*", glob.escape(path))
-            named.update(glob.glob(pattern))  # noqa: PTH207 - the pattern is absolute
-    return set(filter(os.path.isfile, named))
+            referenced.update(glob.glob(pattern))  # noqa: PTH207 - the pattern is absolute
+    return set(filter(os.path.isfile, referenced))
 
 
-def find_link_out(name: str, folders: Iterable[str]) -> str:
+def find_escaping_symlink(name: str, directories: Iterable[str]) -> str:
     """Return a symlink in the path that is inside one of the directories and escapes it, or ""."""
     links = []
 
@@ -117,15 +117,15 @@ def find_link_out(name: str, folders: Iterable[str]) -> str:
 
     with suppress(OSError):  # a loop, or a symlink that has just gone
         follow_links(name, read_link)
-    end = os.path.realpath(name)
-    left = [folder for folder in folders if not _lies_in(end, [folder])]
-    return next((link for link in links if _lies_in(link, left)), "")
+    resolved = os.path.realpath(name)
+    escaped = [directory for directory in directories if not _is_inside(resolved, [directory])]
+    return next((link for link in links if _is_inside(link, escaped)), "")
 
 
-def list_site_files(folder: str) -> list[str]:
+def list_site_files(directory: str) -> list[str]:
     """Return the names in the domains' directory."""
     try:
-        return sorted(path.name for path in Path(folder).iterdir()) if folder else []
+        return sorted(path.name for path in Path(directory).iterdir()) if directory else []
     except (FileNotFoundError, NotADirectoryError):
         return []
 

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator
 
-from sampan.engine.backups.job_process import find_outcome
+from sampan.engine.backups.job_process import parse_outcome
 
 
 class RestoreOutput:
@@ -20,8 +20,8 @@ class RestoreOutput:
         is_progress = line.startswith(b'{"progress":')
         if not is_progress:
             self._lines.append(line)
-        for queue, takes_progress in self._queues.items():
-            if not is_progress or (takes_progress and queue.empty()):
+        for queue, wants_progress in self._queues.items():
+            if not is_progress or (wants_progress and queue.empty()):
                 queue.put_nowait(line)
 
     async def follow(self, *, with_progress: bool) -> AsyncGenerator[bytes, None]:
@@ -31,7 +31,7 @@ class RestoreOutput:
             queue.put_nowait(line)
         self._queues[queue] = with_progress
         try:
-            while not find_outcome(line := await queue.get()):
+            while not parse_outcome(line := await queue.get()):
                 yield line
             yield line
         finally:

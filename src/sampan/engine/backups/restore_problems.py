@@ -15,18 +15,20 @@ class RestoreProblems:
         self._runner = runner
         self._store = runner.store
         self._is_reported = False  # a client that attaches again doesn't resolve the problem
-        self.watch = ProblemWatch("restore", self._find, "has nothing left to do", self._dismiss)
+        self.watch = ProblemWatch(
+            "restore", self._list_findings, "has nothing left to do", self._dismiss
+        )
 
-    async def advise(self) -> list[Advice]:
+    async def list_advice(self) -> list[Advice]:
         running = self._store.find_running()
         if not (running and running.blocked and self._runner.has_client):
             return []
         titles = ", ".join(item.title for item in running.blocked)
         return [Advice(f"Backup {running.backup} is being restored; still to come: {titles}")]
 
-    async def _find(self) -> list[ProblemFinding]:
+    async def _list_findings(self) -> list[ProblemFinding]:
         """Return a finding for an unfinished restore, after updating the records' pending starts."""
-        await self._store.review_starts()
+        await self._store.refresh_starts()
         running = self._store.find_running()
         findings = []
         if ended := self._store.list_ended():

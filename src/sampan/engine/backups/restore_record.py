@@ -22,7 +22,7 @@ from sampan.errors import Unsupported
 from sampan.lib.atomicfile import fsync_dir
 
 FORMAT_VERSION = 1
-_FILE = "restores.json"
+_FILE_NAME = "restores.json"
 
 RestoreState = Literal["running", "failed", "aborted"]
 
@@ -110,28 +110,28 @@ class _RestoreFile(_FileHeader):
     restores: list[RestoreRecord] = []
 
 
-def read_restores(folder: Path) -> list[RestoreRecord]:
+def read_restores(directory: Path) -> list[RestoreRecord]:
     """Return the unfinished restores, oldest first. Raises Unsupported for a newer format."""
-    path = folder / _FILE
+    path = directory / _FILE_NAME
     if read_record(path, _FileHeader).version > FORMAT_VERSION:
         raise Unsupported(f"{path} was written by a newer version of Sampan", hint="upgrade Sampan")
     return read_record(path, _RestoreFile).restores
 
 
-def write_restores(folder: Path, records: list[RestoreRecord]) -> None:
+def write_restores(directory: Path, records: list[RestoreRecord]) -> None:
     """Store the records, or delete the file if there are none."""
     if records:
-        write_record(folder / _FILE, _RestoreFile(restores=records))
+        write_record(directory / _FILE_NAME, _RestoreFile(restores=records))
     else:
-        (folder / _FILE).unlink(missing_ok=True)
-        fsync_dir(folder)
+        (directory / _FILE_NAME).unlink(missing_ok=True)
+        fsync_dir(directory)
 
 
-def convert_owed(state: BackupState) -> list[RestoreRecord]:
+def convert_legacy_state(state: BackupState) -> list[RestoreRecord]:
     """Return the unfinished restores of a release that stored only what they had to start."""
     starts_by_backup: dict[str, dict[str, str]] = {}
-    for name, identifier in state.owed.items():
-        starts_by_backup.setdefault(state.owed_from.get(name, ""), {})[name] = identifier
+    for name, object_id in state.owed.items():
+        starts_by_backup.setdefault(state.owed_from.get(name, ""), {})[name] = object_id
     # It is unknown which data an interrupted restore wrote, so starts alone must not close it.
     error = "the engine was stopped" if state.running == "restore" else ""
     return [
@@ -192,14 +192,14 @@ def mark_ended(record: RestoreRecord, state: RestoreState, unseen_error: str = "
     return replace(record, request=request, state=state, items=items, unseen_error=unseen_error)
 
 
-def hand_over(earlier: RestoreRecord, later: RestoreRecord) -> RestoreRecord:
+def remove_superseded(earlier: RestoreRecord, later: RestoreRecord) -> RestoreRecord:
     """Return the earlier restore without the work that the just finished `later` one covers."""
     if not later.backup:
         return earlier
-    taken = {item.name for item in later.pending}
+    superseded = {item.name for item in later.pending}
     return replace(
         earlier,
-        items=[item for item in earlier.items if item.name not in taken],
+        items=[item for item in earlier.items if item.name not in superseded],
         starts={name: id_ for name, id_ in earlier.starts.items() if name not in later.starts},
         unseen_error="" if _is_repeated(earlier, later) else earlier.unseen_error,
     )

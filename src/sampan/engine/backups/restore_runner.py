@@ -11,7 +11,7 @@ from contextlib import AbstractAsyncContextManager, aclosing
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from sampan.engine.backups.job_process import NO_OUTCOME, encode_line, find_outcome
+from sampan.engine.backups.job_process import NO_OUTCOME, encode_line, parse_outcome
 from sampan.engine.backups.model import BackupRequest, JobOutcome
 from sampan.engine.backups.restore_output import RestoreOutput
 from sampan.engine.backups.restore_record import RestoreRecord
@@ -65,7 +65,7 @@ class RestoreRunner(Collaborator, kw_only=True):
     def has_client(self) -> bool:
         return self._attempt is not None and self._attempt.output.has_client
 
-    def is_carrying_out(self, request: BackupRequest) -> bool:
+    def is_running_request(self, request: BackupRequest) -> bool:
         """Return whether the running restore was started by the same command."""
         attempt = self._attempt
         return attempt is not None and attempt.request == replace(request, progress=True)
@@ -82,7 +82,9 @@ class RestoreRunner(Collaborator, kw_only=True):
 
     async def abort(self, request: BackupRequest | None) -> AbortReport:
         """Abort all unfinished restores, or only the running one that `request` has started."""
-        return await self.results.background.finish(self._abort(request), what="abort of a restore")
+        return await self.results.background.run_to_completion(
+            self._abort(request), what="abort of a restore"
+        )
 
     async def suspend(self) -> None:
         """Stop the job and leave its record, so that the next daemon resumes the restore."""
@@ -95,7 +97,7 @@ class RestoreRunner(Collaborator, kw_only=True):
     async def _abort(self, request: BackupRequest | None) -> AbortReport:
         aborted = []
         attempt = self._attempt
-        if attempt and attempt.task and (request is None or self.is_carrying_out(request)):
+        if attempt and attempt.task and (request is None or self.is_running_request(request)):
             if attempt.job and not attempt.is_aborted:
                 attempt.job.cancel()
             attempt.is_aborted = True
@@ -103,7 +105,7 @@ class RestoreRunner(Collaborator, kw_only=True):
             if attempt.aborted:
                 aborted.append(attempt.aborted)
         if request is None:
-            await self.store.review_starts()
+            await self.store.refresh_starts()
             ended = list(map(_describe_aborted, self.store.list_ended()))
             await self.store.abort_failed()
             aborted += [restore for restore in ended if restore not in aborted]
@@ -119,11 +121,11 @@ class RestoreRunner(Collaborator, kw_only=True):
                 try:
                     await self.store.begin(attempt.request)
                     await self._await_job(attempt)
-                    outcome = await self._end(attempt)
+                    outcome = await self._finish(attempt)
                 except OSError as error:
-                    self.store.fail_unsaved(error)
+                    self.store.fail_in_memory(error)
                     outcome = JobOutcome(error=SystemFailed(error).message)
-                await self.results.end_job(outcome, is_asked=True)
+                await self.results.record_outcome(outcome, is_user_request=True)
         except asyncio.CancelledError:
             hint = "it resumes the restore when it starts" if self.store.find_running() else ""
             outcome = JobOutcome(error="the engine is stopping", hint=hint)
@@ -146,26 +148,26 @@ class RestoreRunner(Collaborator, kw_only=True):
         try:
             async with aclosing(self.run_job(attempt.request)) as lines:
                 async for line in lines:
-                    if outcome := find_outcome(line):
+                    if outcome := parse_outcome(line):
                         attempt.outcome = outcome
                     else:
                         attempt.output.send(line)
         except OSError as error:  # no process could be started
             attempt.outcome = JobOutcome(error=SystemFailed(error).message)
 
-    async def _end(self, attempt: _Attempt) -> JobOutcome:
+    async def _finish(self, attempt: _Attempt) -> JobOutcome:
         """Store the result of the restore, and return its outcome as checked against the record."""
-        await self.store.review_starts()
+        await self.store.refresh_starts()
         record = self.store.get_running()
         outcome = replace(attempt.outcome, backup=attempt.outcome.backup or record.backup)
         if attempt.is_aborted:
-            await self.store.end(is_aborted=True)
+            await self.store.finish(is_aborted=True)
             attempt.aborted = _describe_aborted(record)
             return JobOutcome(backup=record.backup, error="the restore was aborted")
         if not outcome.error and (outstanding := record.describe_outstanding()):
             hint = "" if record.pending else "start the containers that it kept, or remove them"
             outcome = replace(outcome, error=f"the restore {outstanding}", hint=hint)
-        await self.store.end(unseen_error="" if attempt.output.has_client else outcome.error)
+        await self.store.finish(unseen_error="" if attempt.output.has_client else outcome.error)
         if record.pending and any(ended.blocked for ended in self.store.records):
             outcome = replace(outcome, hint=outcome.hint or _BLOCKED_HINT)
         return outcome

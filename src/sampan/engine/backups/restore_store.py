@@ -34,17 +34,17 @@ class RestoreStore:
     def __init__(self, results: BackupResults, jobs: JobStore) -> None:
         self._results = results
         self._jobs = jobs
-        self._writing = asyncio.Lock()
-        self._reviewing = asyncio.Lock()  # an older list of jobs would show a new job as removed
+        self._write_lock = asyncio.Lock()
+        self._review_lock = asyncio.Lock()  # an older list of jobs would show a new job as removed
         self.records: list[RestoreRecord] = []
 
     async def load(self) -> None:
         """Read the records, and migrate the restores that an earlier release left unfinished."""
         results = self._results
-        self.records = await results.workers.run(restore_record.read_restores, results.folder)
-        if converted := restore_record.convert_owed(results.state):
-            known = {record.backup for record in self.records}
-            added = [record for record in converted if record.backup not in known]
+        self.records = await results.workers.run(restore_record.read_restores, results.directory)
+        if converted := restore_record.convert_legacy_state(results.state):
+            existing = {record.backup for record in self.records}
+            added = [record for record in converted if record.backup not in existing]
             await self._commit(lambda: added + self.records)
             results.state.owed = {}
             results.state.owed_from = {}
@@ -92,18 +92,20 @@ class RestoreStore:
 
         await self._commit_step(change)
 
-    async def end(self, *, is_aborted: bool = False, unseen_error: str = "") -> None:
+    async def finish(self, *, is_aborted: bool = False, unseen_error: str = "") -> None:
         """Finish the running restore. Its record remains only if something is outstanding."""
         state: RestoreState = "aborted" if is_aborted else "failed"
 
         def change() -> list[RestoreRecord]:
             ended = restore_record.mark_ended(self.get_running(), state, unseen_error)
-            earlier = [restore_record.hand_over(record, ended) for record in self.list_ended()]
+            earlier = [
+                restore_record.remove_superseded(record, ended) for record in self.list_ended()
+            ]
             return [*earlier, ended]
 
         await self._commit_step(change)
 
-    def fail_unsaved(self, error: OSError) -> None:
+    def fail_in_memory(self, error: OSError) -> None:
         """Fail the running restore in memory only. Its data remains blocked, as it is on disk."""
         if running := self.find_running():
             failed = restore_record.mark_ended(running, "failed", SystemFailed(error).message)
@@ -126,11 +128,11 @@ class RestoreStore:
             ]
         )
 
-    async def review_starts(self) -> None:
+    async def refresh_starts(self) -> None:
         """Forget the containers and jobs that a restore no longer has to start."""
         if not any(record.starts for record in self.records):
             return
-        async with self._reviewing:
+        async with self._review_lock:
             stored_jobs = await self._results.workers.run(self._jobs.load)
             jobs = [stored.job for stored in stored_jobs]
             unstarted = {f"job {job.name}": job.id if job.paused else None for job in jobs}
@@ -153,14 +155,16 @@ class RestoreStore:
 
     async def _commit(self, change: _Change) -> None:
         """Store the records that `change` returns under the lock, even if cancelled."""
-        await self._results.background.finish(self._write(change), what="record of a restore")
+        await self._results.background.run_to_completion(
+            self._write(change), what="record of a restore"
+        )
 
     async def _write(self, change: _Change) -> None:
         """Store the records that remain open, and update which data blocks container starts."""
         results = self._results
-        async with self._writing:
+        async with self._write_lock:
             records = [record for record in change() if record.is_open]
             if records != self.records:
-                await results.workers.run(restore_record.write_restores, results.folder, records)
+                await results.workers.run(restore_record.write_restores, results.directory, records)
                 await block_unrestored(results.claims, records)
                 self.records = records

@@ -21,37 +21,37 @@ from sampan.engine.backups.model import (
     read_record,
     write_record,
 )
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-_RUNS_KEPT = 200
+_MAX_RETAINED_RUNS = 200
 _NOUNS = {"save": "backup", "test": "restore test"}
 
 
-class BackupResults(ContainerVerb, kw_only=True):
-    """The owner of `state`, which it keeps in `folder`."""
+class BackupResults(ContainerOperation, kw_only=True):
+    """The owner of `state`, which it keeps in `directory`."""
 
-    folder: Path
+    directory: Path
     state: BackupState = msgspec.field(default_factory=BackupState)
-    _writing: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
+    _write_lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
 
     async def load(self) -> None:
-        self.state = await self.workers.run(read_record, self.folder / "state.json", BackupState)
+        self.state = await self.workers.run(read_record, self.directory / "state.json", BackupState)
 
     async def store(self) -> None:
         """Write `state` to disk, ignoring write errors."""
-        async with self._writing:
+        async with self._write_lock:
             state = msgspec.to_builtins(self.state)
             with suppress(OSError):  # a full disk mustn't keep a failure from being reported
-                await self.workers.run(write_record, self.folder / "state.json", state)
+                await self.workers.run(write_record, self.directory / "state.json", state)
 
     async def read_settings(self) -> BackupSettings:
-        return await self.workers.run(read_record, self.folder / "settings.json", BackupSettings)
+        return await self.workers.run(read_record, self.directory / "settings.json", BackupSettings)
 
-    async def end_job(self, outcome: JobOutcome, *, is_asked: bool = False) -> None:
+    async def record_outcome(self, outcome: JobOutcome, *, is_user_request: bool = False) -> None:
         """Record and report the running job's outcome.
 
         An invalid user request is only logged.
@@ -60,7 +60,7 @@ class BackupResults(ContainerVerb, kw_only=True):
         backup = outcome.backup
         error = outcome.error
         kind, state.running = state.running, ""
-        if kind not in _NOUNS or (outcome.is_refusal and is_asked):
+        if kind not in _NOUNS or (outcome.is_refusal and is_user_request):
             await self.store()
             if error:
                 log.warning(fields("backup.job_failed", kind=kind, reason=error))
@@ -69,13 +69,13 @@ class BackupResults(ContainerVerb, kw_only=True):
         elif kind == "test":
             if backup:
                 state.tested_ns = now_ns()
-                rest = f", {len(outcome.unverified)} not verified" if outcome.unverified else ""
-                rest += f", {len(outcome.untested)} not tested" if outcome.untested else ""
-                state.tests[backup] = f"failed: {error}" if error else f"passed{rest}"
-                state.tests = dict(list(state.tests.items())[-_RUNS_KEPT:])
+                suffix = f", {len(outcome.unverified)} not verified" if outcome.unverified else ""
+                suffix += f", {len(outcome.untested)} not tested" if outcome.untested else ""
+                state.tests[backup] = f"failed: {error}" if error else f"passed{suffix}"
+                state.tests = dict(list(state.tests.items())[-_MAX_RETAINED_RUNS:])
                 verified = {*state.verified_services, *outcome.verified_services}
                 state.verified_services = sorted(verified)
-            await self.add(kind, "failed" if error else "passed", backup, error)
+            await self.record_run(kind, "failed" if error else "passed", backup, error)
         else:
             state.failure = "" if outcome.is_complete else error
             if backup:
@@ -84,13 +84,13 @@ class BackupResults(ContainerVerb, kw_only=True):
                 state.emptied = outcome.emptied
                 state.dropped = outcome.dropped
             if not outcome.is_complete:
-                await self.add(kind, "incomplete" if backup else "failed", backup, error)
+                await self.record_run(kind, "incomplete" if backup else "failed", backup, error)
                 return
-            await self.add(kind, "complete", backup)
+            await self.record_run(kind, "complete", backup)
             if error:
-                await self._report("prune-failed", backup, {"error": error})
+                await self._report_failure("prune-failed", backup, {"error": error})
 
-    async def note_recalled(self, outcome: JobOutcome) -> None:
+    async def record_last_backup(self, outcome: JobOutcome) -> None:
         """Store what the repository reports about the last backup, unless one is already known."""
         if outcome.error:
             log.warning(fields("backup.not_recalled", reason=outcome.error))
@@ -100,10 +100,12 @@ class BackupResults(ContainerVerb, kw_only=True):
             self.state.is_recalled = True
             await self.store()
 
-    async def add(self, kind: str, result: RunResult, backup: str = "", reason: str = "") -> None:
+    async def record_run(
+        self, kind: str, result: RunResult, backup: str = "", reason: str = ""
+    ) -> None:
         """Record and report a backup or test that has finished."""
         run = BackupRun(kind, result, now_ns(), backup, reason)
-        self.state.runs = [*self.state.runs, run][-_RUNS_KEPT:]
+        self.state.runs = [*self.state.runs, run][-_MAX_RETAINED_RUNS:]
         if result == "complete":
             self.state.last_good = run
         await self.store()
@@ -112,14 +114,16 @@ class BackupResults(ContainerVerb, kw_only=True):
             self.events.publish("backup", action, backup, {"result": result})
             return
         verb = {"missed": "was missed", "incomplete": "is incomplete"}.get(result, "failed")
-        facts = {
+        attributes = {
             "result": result,
             "error": f"the {_NOUNS[kind]} {verb}: {reason}",
             "reason": reason,
         }
-        await self._report("missed" if result == "missed" else f"{kind}-failed", backup, facts)
+        await self._report_failure(
+            "missed" if result == "missed" else f"{kind}-failed", backup, attributes
+        )
 
-    async def _report(self, action: str, backup: str, facts: dict[str, str]) -> None:
+    async def _report_failure(self, action: str, backup: str, attributes: dict[str, str]) -> None:
         """Report a failure in the log and as an event."""
-        log.error(fields(f"backup {action}", reason=facts["error"]))
-        self.events.publish("backup", action, backup, facts)
+        log.error(fields(f"backup {action}", reason=attributes["error"]))
+        self.events.publish("backup", action, backup, attributes)

@@ -13,8 +13,8 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from sampan.engine.backups.job_process import find_outcome, run_job
-from sampan.engine.backups.model import BESIDE_OTHERS, BackupRequest, JobKind, JobOutcome
+from sampan.engine.backups.job_process import parse_outcome, run_job
+from sampan.engine.backups.model import READ_ONLY_JOBS, BackupRequest, JobKind, JobOutcome
 from sampan.engine.backups.restore_problems import RestoreProblems
 from sampan.engine.backups.restore_runner import RestoreRunner
 from sampan.engine.backups.restore_store import RestoreStore
@@ -28,10 +28,10 @@ from sampan.lib.units import NANOS
 log = logging.getLogger(__name__)
 
 _HOUR_NS = 3600 * NANOS
-_TEST_AFTER_NS = 164 * _HOUR_NS  # a week, less the time that a backup and its test may take
-_UNATTENDED = BackupRequest()
+_TEST_INTERVAL_NS = 164 * _HOUR_NS  # a week, less the time that a backup and its test may take
+_UNATTENDED_REQUEST = BackupRequest()
 
-Listen = Callable[[socket.socket], Awaitable[None]]
+ServeApi = Callable[[socket.socket], Awaitable[None]]
 
 
 class BackupService:
@@ -39,26 +39,26 @@ class BackupService:
 
     def __init__(self, results: BackupResults, store: RestoreStore, address: Path) -> None:
         self._results = results
-        self._folder = results.folder
+        self._directory = results.directory
         self._address = address
-        self._spawn = partial(run_job, results.folder, address)
+        self._spawn = partial(run_job, results.directory, address)
         self.restores = RestoreRunner(
             results=results,
             store=store,
             exclude_other_jobs=partial(self._exclude_other_jobs, "restore"),
             run_job=partial(self._spawn, "restore"),
         )
-        self._job = asyncio.Lock()
+        self._job_lock = asyncio.Lock()
         self._wake = asyncio.Event()
         self._is_active = self._is_cleaning = False
 
-    async def start(self, listen: Listen) -> None:
+    async def start(self, listen: ServeApi) -> None:
         """Resume the last daemon's restore or fail its other job, and start the schedule.
 
         `listen` serves the Engine API on a socket. Failures are logged, not raised.
         """
         self._listen, results = listen, self._results
-        if not await results.workers.run(self._folder.exists):
+        if not await results.workers.run(self._directory.exists):
             results.state.is_recalled = True  # there is nothing to recall
             return
         try:
@@ -68,20 +68,20 @@ class BackupService:
             if interrupted:
                 results.state.running = ""
             elif results.state.running:
-                await results.end_job(JobOutcome(error="the engine was stopped"))
+                await results.record_outcome(JobOutcome(error="the engine was stopped"))
             await self._activate()
             if interrupted:
                 self.restores.start(interrupted.request)
             if (await results.read_settings()).repository and not results.state.knows_last_backup:
-                results.background.spawn(self._recall(), what="recall of the last backup")
+                results.background.spawn(self._load_last_backup(), what="recall of the last backup")
         except Exception:  # the engine must start regardless
             log.exception("backups not started")
 
-    async def _recall(self) -> None:
+    async def _load_last_backup(self) -> None:
         """Read the last backup's results from the repository, and store them."""
-        async for line in self._spawn("recall", _UNATTENDED):
-            if outcome := find_outcome(line):
-                await self._results.note_recalled(outcome)
+        async for line in self._spawn("recall", _UNATTENDED_REQUEST):
+            if outcome := parse_outcome(line):
+                await self._results.record_last_backup(outcome)
 
     async def begin(self, kind: JobKind, request: BackupRequest) -> AsyncGenerator[bytes, None]:
         """Return the lines of a job, which runs while they are read.
@@ -90,16 +90,16 @@ class BackupService:
         """
         await self._activate()
         if kind == "restore":
-            if not self.restores.is_carrying_out(request):
+            if not self.restores.is_running_request(request):
                 self._check_idle()
                 self.restores.start(request)
             return self.restores.follow(request)
-        return self._spawn(kind, request) if kind in BESIDE_OTHERS else self._run(kind, request)
+        return self._spawn(kind, request) if kind in READ_ONLY_JOBS else self._run(kind, request)
 
     async def _activate(self) -> None:
         """Serve the jobs' API socket, register problem reports, and start the schedule, once."""
         if not self._is_active:
-            self._folder.mkdir(mode=0o700, exist_ok=True)
+            self._directory.mkdir(mode=0o700, exist_ok=True)
             self._address.unlink(missing_ok=True)
             listener = socket.socket(socket.AF_UNIX)
             listener.bind(str(self._address))
@@ -108,31 +108,31 @@ class BackupService:
             self._is_active = True
             problems = RestoreProblems(self.restores)
             self._results.events.watches.append(problems.watch)
-            self._results.events.advisers.append(problems.advise)
-            with caused_by(BACKUP, lasting=True):
+            self._results.events.advisers.append(problems.list_advice)
+            with caused_by(BACKUP, persistent=True):
                 await self._listen(listener)
-            self._results.background.spawn(self._follow_schedule(), what="backup schedule")
+            self._results.background.spawn(self._run_schedule(), what="backup schedule")
 
     def _is_busy(self) -> bool:
-        return self._job.locked() or self.restores.is_running
+        return self._job_lock.locked() or self.restores.is_running
 
     def _check_idle(self) -> None:
         """Raise Conflict if a restore or another exclusive job, except cleanup, is running."""
         if self.restores.is_running:
             hint = "to give it up, run `sampan restore --abort`"
             raise Conflict("a restore is running: wait for it to finish", hint=hint)
-        if self._job.locked() and not self._is_cleaning:
+        if self._job_lock.locked() and not self._is_cleaning:
             raise Conflict("a backup, restore or restore test is running: wait for it to finish")
 
     @asynccontextmanager
     async def _exclude_other_jobs(self, kind: JobKind) -> AsyncIterator[None]:
         """Wait until no other job runs, and record this job as running."""
-        async with self._job:
+        async with self._job_lock:
             try:
-                await self._note_cancelled()
+                await self._record_cancelled()
                 self._results.state.running = kind
                 await self._results.store()
-                await self.restores.store.review_starts()  # the job reads the records
+                await self.restores.store.refresh_starts()  # the job reads the records
                 yield
             finally:
                 if kind != "clean":
@@ -142,45 +142,47 @@ class BackupService:
         """Yield the lines of a job that must run alone, and report its outcome. Raises Conflict."""
         self._check_idle()
         results = self._results
-        is_asked = request is not _UNATTENDED
+        is_user_request = request is not _UNATTENDED_REQUEST
         async with self._exclude_other_jobs(kind):
             try:
                 async with aclosing(self._spawn(kind, request)) as lines:
                     async for line in lines:
-                        if outcome := find_outcome(line):
-                            await results.end_job(outcome, is_asked=is_asked)
-                            await self._plan()
+                        if outcome := parse_outcome(line):
+                            await results.record_outcome(outcome, is_user_request=is_user_request)
+                            await self._update_due_time()
                         yield line
             except OSError as error:  # no process could be started
-                await results.end_job(JobOutcome(error=str(error)))
+                await results.record_outcome(JobOutcome(error=str(error)))
                 raise
 
-    async def _note_cancelled(self) -> None:
+    async def _record_cancelled(self) -> None:
         """Record a job whose client has disconnected as cancelled. No job may be running."""
         kind, self._results.state.running = self._results.state.running, ""
         if kind in {"save", "test"}:
-            await self._results.add(kind, "cancelled")
+            await self._results.record_run(kind, "cancelled")
         elif kind:
             await self._results.store()
 
     async def _run_unattended(self, *kinds: JobKind) -> None:
         for kind in kinds:
-            async for _ in self._run(kind, _UNATTENDED):
+            async for _ in self._run(kind, _UNATTENDED_REQUEST):
                 pass
 
-    async def _follow_schedule(self) -> None:
+    async def _run_schedule(self) -> None:
         while True:
             self._wake.clear()
             try:
-                await self._look()
+                await self._check_schedule()
             except Exception:  # keep the task alive: the next check may succeed
                 log.exception("backup schedule failed")
-            left_ns = self._results.state.due_ns - now_ns()
+            remaining_ns = self._results.state.due_ns - now_ns()
             with suppress(TimeoutError):  # the clock may be set, and the machine may sleep
-                async with asyncio.timeout((left_ns if 0 < left_ns < LOOK_NS else LOOK_NS) / NANOS):
+                async with asyncio.timeout(
+                    (remaining_ns if 0 < remaining_ns < LOOK_NS else LOOK_NS) / NANOS
+                ):
                     await self._wake.wait()
 
-    async def _plan(self, *, again: bool = False) -> None:
+    async def _update_due_time(self, *, force: bool = False) -> None:
         """Store the next due time if the schedule or the clock has changed, or with `force`."""
         from sampan.lib.cron import parse_schedule  # only engines with backups load it
 
@@ -191,7 +193,7 @@ class BackupService:
         if settings.repository and settings.schedule != "off":
             schedule = f"{settings.schedule} {settings.timezone}"
             find_next = parse_schedule(settings.schedule, settings.timezone).find_next_after
-            if again or schedule != state.schedule:
+            if force or schedule != state.schedule:
                 due_ns = find_next(now_ns()) or 0
             else:
                 due_ns = correct_due(state.due_ns, now_ns(), find_next)
@@ -202,28 +204,28 @@ class BackupService:
             state.due_ns = due_ns
             await self._results.store()
 
-    async def _look(self) -> None:
+    async def _check_schedule(self) -> None:
         """Clean up after a killed job, report a missed backup, and start a due one."""
         state = self._results.state
         if not self._is_busy():
-            await self._note_cancelled()
-        if not self._is_busy() and (self._folder / "work").exists():
+            await self._record_cancelled()
+        if not self._is_busy() and (self._directory / "work").exists():
             self._is_cleaning = True  # jobs wait for that
             try:
                 await self._run_unattended("clean")
             finally:
                 self._is_cleaning = False
-        await self._plan()
+        await self._update_due_time()
         late_ns = now_ns() - state.due_ns
         is_missed = late_ns > _HOUR_NS
         if not state.due_ns or late_ns < 0 or (self._is_busy() and not is_missed):
             return
-        await self._plan(again=True)
+        await self._update_due_time(force=True)
         if is_missed:
-            why = "another job is still running" if self._is_busy() else "the engine was down"
-            await self._results.add("save", "missed", reason=why)
+            reason = "another job is still running" if self._is_busy() else "the engine was down"
+            await self._results.record_run("save", "missed", reason=reason)
         if not self._is_busy():
-            is_old = now_ns() - state.tested_ns > _TEST_AFTER_NS
+            is_old = now_ns() - state.tested_ns > _TEST_INTERVAL_NS
             is_test_due = is_old or is_ahead(state.tested_ns, now_ns())
             kinds: list[JobKind] = ["save", "test"] if is_test_due else ["save"]
             self._results.background.spawn(self._run_unattended(*kinds), what="scheduled backup")

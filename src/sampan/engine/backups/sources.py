@@ -16,7 +16,7 @@ from sampan.engine.backups.model import BackupSettings, ServerSetup
 from sampan.engine.backups.patterns import is_pattern, narrow_pattern
 from sampan.engine.backups.project_files import (
     ProjectFileFinder,
-    find_link_out,
+    find_escaping_symlink,
     is_site_file,
     list_compose_files,
     list_site_files,
@@ -32,13 +32,13 @@ from sampan.wire.volumes import VolumeView
 
 PROJECT = f"{COMPOSE}project"
 KERNEL_TREES = ("/proc", "/sys", "/dev")
-OF_SYSTEM = "part of the system"
-EXCLUDED = "excluded"
-MISSING = "doesn't exist"
-ELSEWHERE = "a Compose file that isn't on this machine"
+REASON_SYSTEM = "part of the system"
+REASON_EXCLUDED = "excluded"
+REASON_MISSING = "doesn't exist"
+REASON_REMOTE_COMPOSE_FILE = "a Compose file that isn't on this machine"
 
 # docs/internals/backups.md has this rule: first trees, then paths whose entries may well be data.
-_SYSTEM = re.compile(
+_SYSTEM_PATH_PATTERN = re.compile(
     r"/(proc|sys|dev|boot|run(?!/media)|(usr/)?(s?bin|lib(32|64)?)|usr/share/zoneinfo|etc/ssl/certs"
     r"|tmp/\.X11-unix|var/log/journal|var/lib/(containerd|dbus)"
     r"|var/lib/docker/(btrfs|buildkit|containerd|containers|engine-id|image|network|overlay2"
@@ -70,8 +70,11 @@ class DataUser(Struct, frozen=True):
 
     def writes_to(self, path: str) -> bool:
         """Return whether a writable mount of the user overlaps a resolved path."""
-        place = DataPlace(path, Path(path))
-        return any(place.overlaps(DataPlace(own, Path(own))) for own in self.written)
+        location = DataPlace(path, Path(path))
+        return any(
+            location.overlaps(DataPlace(written_path, Path(written_path)))
+            for written_path in self.written
+        )
 
     @property
     def title(self) -> str:
@@ -119,23 +122,23 @@ class DataSource(Struct, kw_only=True):
         return f"volume {self.volume}" if self.volume else self.path
 
 
-def is_within(path: str, folders: Iterable[str]) -> bool:
+def is_within(path: str, directories: Iterable[str]) -> bool:
     """Return whether the path is one of the directories, or is in one."""
-    return any(f"{path}/".startswith(f"{folder.rstrip('/')}/") for folder in folders)
+    return any(f"{path}/".startswith(f"{directory.rstrip('/')}/") for directory in directories)
 
 
-def name_path(path: str | Path) -> str:
+def escape_non_utf8(path: str | Path) -> str:
     """Return the path as a JSON-safe string, with non-UTF-8 bytes escaped."""
     return os.fsencode(path).decode(errors="backslashreplace")
 
 
-def is_of_system(path: str) -> bool:
+def is_system_path(path: str) -> bool:
     """Return whether a resolved path is a socket, device or pipe, or belongs to the system."""
     is_special = os.path.exists(path) and not (os.path.isdir(path) or os.path.isfile(path))
-    return is_special or bool(_SYSTEM.fullmatch(path))
+    return is_special or bool(_SYSTEM_PATH_PATTERN.fullmatch(path))
 
 
-def find_folder(options: Mapping[str, str] | None) -> str | None:
+def find_bound_directory(options: Mapping[str, str] | None) -> str | None:
     """Return the host directory that a volume's options bind.
 
     Returns "" for a plain volume, and None for a volume on another file system.
@@ -145,20 +148,20 @@ def find_folder(options: Mapping[str, str] | None) -> str | None:
 
 
 def list_mounted(
-    engine: EngineData, users: Sequence[DataUser], *, is_written: bool = False
+    engine: EngineData, users: Sequence[DataUser], *, writable_only: bool = False
 ) -> list[str]:
     """Return the resolved paths that the users mount, or only those that they can write to.
 
     Mounts of the data root's directory or above it are left out: nothing can be hidden from these.
     """
     paths = {path for user in users for path in user.written}
-    if not is_written:
+    if not writable_only:
         paths |= {path for user in users for path in user.read}
     root = os.path.realpath(engine.data_root)
     return sorted(path for path in paths if not is_within(root, [path]))
 
 
-def explain_idle_dumps(engine: EngineData) -> list[str]:
+def explain_ignored_dumps(engine: EngineData) -> list[str]:
     """Return a warning for each running container whose dump label is only on its image."""
     return [
         f"{user.name} isn't dumped: only its image has the label {BACKUP_DUMP}. Set the label on "
@@ -175,15 +178,15 @@ def explain_emptied(name: str, backup: str) -> str:
 
 def explain_dropped(dropped: Mapping[str, str]) -> list[str]:
     """Return a message for each backup that is the last one with some of these paths."""
-    sentences = []
+    messages = []
     for backup in sorted(set(dropped.values())):
         paths = sorted(path for path in dropped if dropped[path] == backup)
         names = ", ".join(paths[:4]) + (f" and {len(paths) - 4} more" if paths[4:] else "")
-        sentences.append(
+        messages.append(
             f"No longer backed up, because they were removed or no container uses them: {names}. "
             f"Backup {backup} contains them and is retained"
         )
-    return sentences
+    return messages
 
 
 def list_job_mounts(job: JobDefinition) -> list[ResolvedMount]:
@@ -221,16 +224,18 @@ def list_sources(engine: EngineData, settings: BackupSettings) -> list[DataSourc
 
 class _SourceFinder:
     def __init__(self, engine: EngineData, settings: BackupSettings) -> None:
-        self._root = os.path.realpath(engine.data_root)
+        self._data_root = os.path.realpath(engine.data_root)
         self._settings = settings
-        self._barred = [self._root, os.path.realpath(engine.exec_root), *KERNEL_TREES]
+        self._forbidden = [self._data_root, os.path.realpath(engine.exec_root), *KERNEL_TREES]
         self._paths: dict[str, DataSource] = {}
         self._volumes: dict[str, DataSource] = {}
-        self._labelled: set[str] = set()  # the paths that containers' labels exclude
+        self._label_exclusions: set[str] = set()  # the paths that containers' labels exclude
         mounts = [(mount.Name, user.is_passing) for user in engine.users for mount in user.mounts]
-        self._passing = {name for name, is_passing in mounts if (name, False) not in mounts}
-        self._used = {name for name, _ in mounts}
-        self._written = list_mounted(engine, engine.users, is_written=True)
+        self._ephemeral_volumes = {
+            name for name, is_passing in mounts if (name, False) not in mounts
+        }
+        self._used_volumes = {name for name, _ in mounts}
+        self._written = list_mounted(engine, engine.users, writable_only=True)
         self._projects = ProjectFileFinder(self._written)
 
     def add_path(self, name: str, *, is_wanted: bool) -> DataSource:
@@ -246,26 +251,28 @@ class _SourceFinder:
         name = volume.Name
         labels = read_labels(volume.Labels)
         options = volume.Options or {}
-        if (name in self._passing and ANONYMOUS_LABEL in labels) or options.get("type") == "tmpfs":
+        if (name in self._ephemeral_volumes and ANONYMOUS_LABEL in labels) or options.get(
+            "type"
+        ) == "tmpfs":
             return
         is_excluded = labels.get(BACKUP) == "false" or name in self._settings.exclude
-        if (folder := find_folder(options)) and not is_excluded:
-            source = self.add_path(folder, is_wanted=name not in self._used)
+        if (directory := find_bound_directory(options)) and not is_excluded:
+            source = self.add_path(directory, is_wanted=name not in self._used_volumes)
         else:
             path = os.path.realpath(volume.Mountpoint)
-            source = DataSource(path=path, volume=name, is_wanted=name not in self._used)
-            source.left_out = EXCLUDED if is_excluded else ""
-            source.lack = f"it is on {options['device']}" if folder is None else ""
+            source = DataSource(path=path, volume=name, is_wanted=name not in self._used_volumes)
+            source.left_out = REASON_EXCLUDED if is_excluded else ""
+            source.lack = f"it is on {options['device']}" if directory is None else ""
         source.names.add(volume.Mountpoint)
         self._volumes[name] = source
 
     def add_user(self, user: DataUser) -> None:
         """Add a container's or job's mounts and project files, and record its exclude label."""
         is_saved = user.labels.get(BACKUP) != "false"
-        words = user.labels.get(BACKUP_EXCLUDE, "").split(",")
-        excluded = [os.path.normpath(word.strip()) for word in words if word.strip()]
-        folder = user.labels.get(f"{PROJECT}.working_dir", "")
-        folder = os.path.realpath(folder) if folder.startswith("/") else "/"
+        items = user.labels.get(BACKUP_EXCLUDE, "").split(",")
+        excluded = [os.path.normpath(item.strip()) for item in items if item.strip()]
+        directory = user.labels.get(f"{PROJECT}.working_dir", "")
+        directory = os.path.realpath(directory) if directory.startswith("/") else "/"
         sources = []
         for mount in user.mounts:
             if mount.Type == "bind":
@@ -275,31 +282,37 @@ class _SourceFinder:
             else:
                 continue
             sources.append(source)
-            if not is_within(place := mount.Destination, excluded):
+            if not is_within(destination := mount.Destination, excluded):
                 source.is_wanted |= is_saved or mount.Type == "volume"
                 source.is_needed |= user.has_run and not (user.is_passing or user.has_long_ended)
-            ends = (path.removeprefix(place) for path in excluded if is_within(path, [place]))
-            for end in ends:
-                if is_pattern(end) and not os.path.lexists(source.path + end):
-                    source.idle_patterns.add(name_path(source.path + end))
+            suffixes = (
+                path.removeprefix(destination)
+                for path in excluded
+                if is_within(path, [destination])
+            )
+            for suffix in suffixes:
+                if is_pattern(suffix) and not os.path.lexists(source.path + suffix):
+                    source.idle_patterns.add(escape_non_utf8(source.path + suffix))
                 else:
-                    self._labelled.add(source.path + end)
-        if is_saved and folder != "/":
-            sources += map(self._add_project_file, self._projects.list_files(folder, user.labels))
+                    self._label_exclusions.add(source.path + suffix)
+        if is_saved and directory != "/":
+            sources += map(
+                self._add_project_file, self._projects.list_files(directory, user.labels)
+            )
             for file in list_compose_files(user.labels):
                 if not os.path.exists(file):
                     sources.append(self.add_path(file, is_wanted=True))
-                    sources[-1].left_out = ELSEWHERE
+                    sources[-1].left_out = REASON_REMOTE_COMPOSE_FILE
         for source in sources:
             source.users.add(user.name)
-            source.is_expected |= folder != "/" and is_within(source.path, [folder])
+            source.is_expected |= directory != "/" and is_within(source.path, [directory])
 
     def _add_project_file(self, name: str) -> DataSource:
         """Add a project file; mark it unsavable if a container may have redirected its path."""
-        link = find_link_out(name, self._written)
+        link = find_escaping_symlink(name, self._written)
         path = os.path.realpath(name)
-        settled = [*self._settings.include, *self._settings.exclude]
-        if not link or is_within(path, map(os.path.realpath, settled)):
+        confirmed = [*self._settings.include, *self._settings.exclude]
+        if not link or is_within(path, map(os.path.realpath, confirmed)):
             return self.add_path(name, is_wanted=True)
         source = self._paths.setdefault(link, DataSource(path=link, is_wanted=True))
         source.lack = (
@@ -308,9 +321,9 @@ class _SourceFinder:
         )
         return source
 
-    def add_site_files(self, folder: str, users: list[DataUser]) -> None:
-        for name in list_site_files(folder):
-            source = self._add_project_file(f"{folder}/{name}")
+    def add_site_files(self, directory: str, users: list[DataUser]) -> None:
+        for name in list_site_files(directory):
+            source = self._add_project_file(f"{directory}/{name}")
             source.users |= {user.name for user in users if is_site_file(name, user.labels)}
 
     def finish(self) -> list[DataSource]:
@@ -331,36 +344,40 @@ class _SourceFinder:
             is_included = is_within(source.path, include)
             source.is_wanted |= is_included
             source.is_expected |= is_included
-            is_insisted = is_included and (os.path.isdir(path) or os.path.isfile(path))
-            if is_within(path, self._barred) or (is_of_system(path) and not is_insisted):
-                source.left_out = OF_SYSTEM
-            elif source.is_wanted and is_within(self._root, [path]):
+            is_forced = is_included and (os.path.isdir(path) or os.path.isfile(path))
+            if is_within(path, self._forbidden) or (is_system_path(path) and not is_forced):
+                source.left_out = REASON_SYSTEM
+            elif source.is_wanted and is_within(self._data_root, [path]):
                 source.left_out = "holds the data root, so its other entries are saved one by one"
                 pending += self._split(source)
-        wanted = [source.path for source in sources if source.is_wanted]
-        labelled = [
-            path for path in self._labelled if not any(is_within(p, [path]) for p in wanted)
+        wanted_paths = [source.path for source in sources if source.is_wanted]
+        label_exclusions = [
+            path
+            for path in self._label_exclusions
+            if not any(is_within(p, [path]) for p in wanted_paths)
         ]
         for source in sources:
-            self._exclude(source, exclude + patterns, labelled)
-            _check_path(source)
+            self._apply_exclusions(source, exclude + patterns, label_exclusions)
+            _mark_invalid_path(source)
         return sorted(sources, key=lambda source: (not source.volume, source.name))
 
-    def _exclude(self, source: DataSource, excluded: list[str], labelled: list[str]) -> None:
+    def _apply_exclusions(
+        self, source: DataSource, excluded: list[str], label_exclusions: list[str]
+    ) -> None:
         """Record what the settings' paths and patterns, and the labels' paths, leave out."""
         if source.volume:  # an exclusion above the data root says nothing about the volumes
             excluded = [
-                name for name in excluded if name[0] != "/" or is_within(name, [self._root])
+                name for name in excluded if name[0] != "/" or is_within(name, [self._data_root])
             ]
         paths = [name for name in excluded if not is_pattern(name)]
         patterns: set[str] = set()
         for pattern in filter(is_pattern, excluded):
             patterns |= narrow_pattern(pattern, source.path)
         is_excluded = not source.is_wanted or is_within(source.path, paths) or "" in patterns
-        if is_excluded and source.left_out in {"", ELSEWHERE}:
-            source.left_out = EXCLUDED
+        if is_excluded and source.left_out in {"", REASON_REMOTE_COMPOSE_FILE}:
+            source.left_out = REASON_EXCLUDED
         source.excluded = sorted(
-            {path for path in paths + labelled if is_within(path, [source.path])}
+            {path for path in paths + label_exclusions if is_within(path, [source.path])}
         )
         source.patterns = sorted(patterns - {""})
 
@@ -373,7 +390,7 @@ class _SourceFinder:
                 yield part
 
 
-def _check_path(source: DataSource) -> None:
+def _mark_invalid_path(source: DataSource) -> None:
     """Set `lack` on a source that doesn't exist or whose path isn't UTF-8.
 
     A missing source that no container needs is marked as left out. A non-UTF-8 path is escaped.
@@ -381,8 +398,8 @@ def _check_path(source: DataSource) -> None:
     if not (source.left_out or os.path.exists(source.path)):
         users = ", ".join(sorted(source.users))
         source.lack = "it doesn't exist" + (f": create it, or remove {users}" if users else "")
-        source.left_out = "" if source.is_needed else MISSING
-    text = name_path(source.path)
+        source.left_out = "" if source.is_needed else REASON_MISSING
+    text = escape_non_utf8(source.path)
     if text != source.path:
         source.path = text  # our records are JSON
         source.excluded = []

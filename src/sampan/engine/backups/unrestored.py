@@ -15,8 +15,12 @@ async def block_unrestored(claims: DataClaims, records: Sequence[RestoreRecord])
     unrestored = []
     for record in reversed(records):  # a refusal names the latest restore
         for item in record.blocked:
-            place = located.get(item.volume or item.name)
-            place = place or await claims.users.locate(volume=item.volume, path=item.name)
-            if place:
-                unrestored.append(UnrestoredData(place, record.backup, record.state == "running"))
+            location = located.get(item.volume or item.name)
+            location = location or await claims.users.resolve_source(
+                volume=item.volume, path=item.name
+            )
+            if location:
+                unrestored.append(
+                    UnrestoredData(location, record.backup, record.state == "running")
+                )
     claims.unrestored = unrestored

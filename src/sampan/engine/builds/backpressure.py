@@ -6,27 +6,27 @@ A waiting process holds its slot and its locked cache mounts, which other builds
 import asyncio
 from collections.abc import Callable
 
-PATIENCE_S = 30.0
+STALL_TIMEOUT_S = 30.0
 
 
 class ReaderPace:
-    """The pace of one reader. `is_stalled`: it has read nothing for `PATIENCE_S`."""
+    """The pace of one reader. `is_stalled`: it has read nothing for `STALL_TIMEOUT_S`."""
 
     def __init__(self) -> None:
         self.is_stalled = False
-        self._read = asyncio.Event()
+        self._read_event = asyncio.Event()
 
-    def note_read(self) -> None:
+    def record_read(self) -> None:
         """Record that the reader made progress, and wake the waiting writers."""
         self.is_stalled = False
-        self._read.set()
+        self._read_event.set()
 
     async def wait_while(self, is_behind: Callable[[], bool]) -> None:
         """Wait until the reader has caught up, or has stalled."""
         while is_behind() and not self.is_stalled:
-            self._read.clear()
+            self._read_event.clear()
             try:
-                async with asyncio.timeout(PATIENCE_S):
-                    await self._read.wait()
+                async with asyncio.timeout(STALL_TIMEOUT_S):
+                    await self._read_event.wait()
             except TimeoutError:
                 self.is_stalled = True

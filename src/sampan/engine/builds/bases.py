@@ -8,7 +8,7 @@ from msgspec import field
 
 from sampan.builder import progress
 from sampan.builder.progress import Emit
-from sampan.engine.builds.source_policy import ImageFacts, SourcePolicy
+from sampan.engine.builds.source_policy import SourceImageMetadata, SourcePolicy
 from sampan.engine.images.remote.pull import Puller
 from sampan.errors import NotFound, Unavailable
 from sampan.lib.concurrency.workers import Workers
@@ -30,7 +30,7 @@ class CredentialSource(Protocol):
     async def for_domain(self, domain: str) -> Credentials: ...
 
 
-class GivenCredentials:
+class RequestCredentials:
     """Credentials that came with the request."""
 
     def __init__(self, keychain: Mapping[str, Credentials]) -> None:
@@ -40,7 +40,7 @@ class GivenCredentials:
         return for_domain(self._keychain, domain)
 
 
-class StoredBases(Collaborator, kw_only=True):
+class BaseImageResolver(Collaborator, kw_only=True):
     """Finds or pulls base images, with the credentials of one build (ops.source.BaseImages).
 
     With `verify_layers`, a pull reuses local layers only after verifying that the registry has
@@ -51,8 +51,8 @@ class StoredBases(Collaborator, kw_only=True):
     puller: Puller
     workers: Workers
     credentials: CredentialSource
-    proven: bool = False
-    found: dict[str, Image] = field(default_factory=dict)  # the resolved base images, by name
+    verify_layers: bool = False
+    resolved: dict[str, Image] = field(default_factory=dict)  # the resolved base images, by name
     policy: SourcePolicy | None = None
 
     async def resolve(
@@ -63,44 +63,44 @@ class StoredBases(Collaborator, kw_only=True):
         Records the image in `resolved`. The source policy may substitute another image. Raises
         SourceDenied, BasePullFailed and registry errors.
         """
-        wanted = await self._choose(reference, platform, emit, pull=pull)
-        image = self.found[reference] = await self._get(wanted, platform, emit, pull=pull)
+        name = await self._apply_policy(reference, platform, emit, pull=pull)
+        image = self.resolved[reference] = await self._get_or_pull(name, platform, emit, pull=pull)
         return image
 
-    async def _choose(
+    async def _apply_policy(
         self, reference: str, platform: Platform | None, emit: Emit, *, pull: bool
     ) -> str:
         """Return the image name after applying the source policy. Raises SourceDenied."""
         if self.policy is None:
             return reference
 
-        async def learn() -> ImageFacts:
-            image = await self._get(reference, platform, emit, pull=pull)
+        async def describe() -> SourceImageMetadata:
+            image = await self._get_or_pull(reference, platform, emit, pull=pull)
             return await self.workers.run(self._describe, image)
 
-        named = parse_reference(reference).with_default_tag()
-        chosen = await self.policy.check_image(named, platform, learn)
-        return reference if chosen == named else str(chosen)
+        parsed = parse_reference(reference).with_default_tag()
+        selected = await self.policy.check_image(parsed, platform, describe)
+        return reference if selected == parsed else str(selected)
 
-    def _describe(self, image: Image) -> ImageFacts:
+    def _describe(self, image: Image) -> SourceImageMetadata:
         """Return the image's published digest, or else its id, and its encoded config."""
         published = self.images.tops.of_image(image.id)
-        return ImageFacts(published or image.id, image_config.encode(image.spec))
+        return SourceImageMetadata(published or image.id, image_config.encode(image.spec))
 
-    async def _get(
+    async def _get_or_pull(
         self, reference: str, platform: Platform | None, emit: Emit, *, pull: bool
     ) -> Image:
         """Return the stored image for the platform, pulled first if missing or if `pull`."""
         if not pull:
             with suppress(NotFound):
-                image = await self.workers.run(self._resolve, reference, platform)
+                image = await self.workers.run(self._resolve_local, reference, platform)
                 if _is_for_platform(image, platform):
                     return image
-        wanted = parse_reference(reference)
-        await self._pull(wanted.with_default_tag(), platform, emit)
-        return await self.workers.run(self._resolve, reference, platform)
+        parsed = parse_reference(reference)
+        await self._pull(parsed.with_default_tag(), platform, emit)
+        return await self.workers.run(self._resolve_local, reference, platform)
 
-    def _resolve(self, reference: str, platform: Platform | None) -> Image:
+    def _resolve_local(self, reference: str, platform: Platform | None) -> Image:
         """Return the local image for `platform`, or else the name's default image."""
         with suppress(PlatformMismatch):
             return self.images.resolve(reference, platform)
@@ -111,7 +111,7 @@ class StoredBases(Collaborator, kw_only=True):
         credentials = await self.credentials.for_domain(reference.domain)
         name = reference.familiar
         stream = self.puller.pull(
-            name, platform=platform, credentials=credentials, proven=self.proven
+            name, platform=platform, credentials=credentials, verify_source=self.verify_layers
         )
         async for message in stream:
             if "error" in message:

@@ -37,10 +37,10 @@ from sampan.builder.lower.scope import list_unused_arguments
 from sampan.builder.ops.source import LocalBuildContext
 from sampan.builder.results import ImageState
 from sampan.builder.workspace import Workspaces
-from sampan.engine.builds.bases import CredentialSource, GivenCredentials, StoredBases
+from sampan.engine.builds.bases import BaseImageResolver, CredentialSource, RequestCredentials
 from sampan.engine.builds.caches import INLINE, BuildCaches, CacheOption
 from sampan.engine.builds.classic_stream import Message, make_stream_message
-from sampan.engine.builds.messages import ClassicProgress, read_build
+from sampan.engine.builds.messages import ClassicProgress, stream_build
 from sampan.engine.builds.remote import UrlDownloader
 from sampan.engine.builds.request import (
     DEFAULT_DOCKERFILE,
@@ -62,9 +62,9 @@ from sampan.oci.digest import Digest
 from sampan.store.images import Image
 from sampan.store.storage import StoreUser
 
-_PREFIX = "build-"
-_STEP_SNAPSHOTS = "build-"
-LEFT_LAYERS = "left-"  # layers committed from the snapshots of failed steps
+_SCRATCH_PREFIX = "build-"
+_STEP_SNAPSHOT_PREFIX = "build-"
+FAILED_STEP_LAYER_PREFIX = "left-"  # layers committed from the snapshots of failed steps
 
 
 class EmptyDockerfile(InvalidArgument):
@@ -95,33 +95,35 @@ class Builds(StoreUser, kw_only=True):
         async def work(messages: ClassicProgress) -> None:
             await self._build(request, body, messages)
 
-        return read_build(work, quiet=request.quiet)
+        return stream_build(work, quiet=request.quiet)
 
     async def keep_result(self, image: Digest) -> None:
         """Mark an unnamed image as user-owned, so that a cache prune retains it."""
         await self.cache.mark_result(image)
 
-    def tell_of(self, image: Image) -> None:
+    def publish_created(self, image: Image) -> None:
         """Publish the event that a build has created this image."""
-        self.events.named("create", image, image.id)
+        self.events.publish_named("create", image, image.id)
 
-    def clean(self) -> None:
+    def remove_leftovers(self) -> None:
         """Remove the mounts, directories and snapshots of a dead daemon's builds. Blocks."""
         self.scratch.mkdir(parents=True, exist_ok=True, mode=0o700)
         mounts.unmount_below(self.scratch)
-        for path in self.scratch.glob(f"{_PREFIX}*"):
+        for path in self.scratch.glob(f"{_SCRATCH_PREFIX}*"):
             shutil.rmtree(path, ignore_errors=True)
         for snapshot in reversed(list(self.snapshots.walk())):  # children before parents
-            if snapshot.key.startswith(LEFT_LAYERS if snapshot.committed else _STEP_SNAPSHOTS):
+            if snapshot.key.startswith(
+                FAILED_STEP_LAYER_PREFIX if snapshot.committed else _STEP_SNAPSHOT_PREFIX
+            ):
                 self.snapshots.remove(snapshot.key)
 
     async def _build(
         self, request: BuildRequest, body: AsyncIterator[bytes], messages: ClassicProgress
     ) -> None:
         """Run a classic build from the context in `body`, reporting to `messages`."""
-        scratch = self.scratch / f"{_PREFIX}{random_id()[:12]}"
+        scratch = self.scratch / f"{_SCRATCH_PREFIX}{random_id()[:12]}"
         downloader = UrlDownloader(scratch, self.workers)
-        async with self._removing(scratch):
+        async with self._remove_on_exit(scratch):
             with ExitStack() as stack:
                 dockerfile, visible, rules = await self._read_context(
                     request, body, scratch, downloader, stack
@@ -141,21 +143,21 @@ class Builds(StoreUser, kw_only=True):
                     platform=request.platform,
                     host=request.host,
                 )
-                credentials = GivenCredentials(request.credentials)
-                space = get_cache_namespace(request.build_args)
+                credentials = RequestCredentials(request.credentials)
+                namespace = get_cache_namespace(request.build_args)
                 # An image's inline cache could refer to other users' layers, so a build with a
                 # private cache namespace imports none.
-                named = () if space else request.cache_from
-                imports = await self.caches.sources(
-                    [CacheOption(INLINE, {"ref": name}) for name in named],
+                cache_refs = () if namespace else request.cache_from
+                imports = await self.caches.import_caches(
+                    [CacheOption(INLINE, {"ref": name}) for name in cache_refs],
                     credentials,
                     lambda text: messages.put(make_stream_message(f"{text}\n")),
                 )
-                builder = self.builder(
+                builder = self.make_builder(
                     credentials,
                     cache_from=request.cache_from,
                     imports=imports,
-                    space=space,
+                    namespace=namespace,
                 )
                 state = await builder.build(
                     spec,
@@ -193,19 +195,19 @@ class Builds(StoreUser, kw_only=True):
             messages.put(make_stream_message(f"Successfully built {short(identifier)}\n"))
         if not request.tags:
             await self.keep_result(identifier)
-        self.tell_of(image)
+        self.publish_created(image)
         for reference in request.tags:
-            await self.tagger.give_name(image, reference)
+            await self.tagger.apply_tag(image, reference)
             if not request.quiet:
                 messages.put(make_stream_message(f"Successfully tagged {reference.familiar}\n"))
 
-    def builder(
+    def make_builder(
         self,
         credentials: CredentialSource,
         *,
         cache_from: Sequence[str] = (),
         imports: Sequence[ImportedCache] = (),
-        space: str = "",
+        namespace: str = "",
         base_images: dict[str, Image] | None = None,
         policy: SourcePolicy | None = None,
     ) -> Builder:
@@ -215,18 +217,18 @@ class Builds(StoreUser, kw_only=True):
         caches, and `namespace` selects a private cache namespace, overriding `cache_from`. The
         builder checks base images against `policy` and adds them to `base_images`.
         """
-        bases = StoredBases(
+        bases = BaseImageResolver(
             images=self.images,
             puller=self.puller,
             workers=self.workers,
             credentials=credentials,
-            proven=bool(space),
-            found={} if base_images is None else base_images,
+            verify_layers=bool(namespace),
+            resolved={} if base_images is None else base_images,
             policy=policy,
         )
         cache: StepCache = self.cache
-        if space:
-            cache = NamespacedCache(self.cache, space)
+        if namespace:
+            cache = NamespacedCache(self.cache, namespace)
         elif cache_from:
             cache = CacheFrom(**self.stores, cache=self.cache, names=cache_from)
         if imports:
@@ -240,7 +242,7 @@ class Builds(StoreUser, kw_only=True):
         )
 
     @asynccontextmanager
-    async def files_of(self, state: ImageState) -> AsyncIterator[DirectoryTree]:
+    async def mount_readonly(self, state: ImageState) -> AsyncIterator[DirectoryTree]:
         """Mount the file system of a built image read-only."""
         async with self.scratch_directory() as scratch:
             with self.leases.hold() as lease:
@@ -251,17 +253,21 @@ class Builds(StoreUser, kw_only=True):
     @asynccontextmanager
     async def scratch_directory(self) -> AsyncIterator[Path]:
         """Yield a new temporary directory, and remove it on exit."""
-        path = Path(await self.workers.run(tempfile.mkdtemp, prefix=_PREFIX, dir=self.scratch))
-        async with self._removing(path):
+        path = Path(
+            await self.workers.run(tempfile.mkdtemp, prefix=_SCRATCH_PREFIX, dir=self.scratch)
+        )
+        async with self._remove_on_exit(path):
             yield path
 
     @asynccontextmanager
-    async def _removing(self, path: Path) -> AsyncIterator[None]:
+    async def _remove_on_exit(self, path: Path) -> AsyncIterator[None]:
         """Remove the directory on exit from the context, even after cancellation."""
         try:
             yield
         finally:
-            await run_shielded(lambda: self.workers.run(_remove, path), what="build scratch")
+            await run_shielded(
+                lambda: self.workers.run(_remove_scratch, path), what="build scratch"
+            )
 
     async def _read_context(
         self,
@@ -278,20 +284,22 @@ class Builds(StoreUser, kw_only=True):
 
         def read_body(source: BlockingSource) -> tuple[Dockerfile, ContextTree, IgnoreRules]:
             scratch.mkdir(0o700)
-            return _read(stack.enter_context(read_context(source, scratch)), request.dockerfile)
+            return _load_dockerfile(
+                stack.enter_context(read_context(source, scratch)), request.dockerfile
+            )
 
         if not request.remote:
             return await stream_to_thread(body, read_body)
         async for _ in body:
             pass
         await self.workers.run(scratch.mkdir, 0o700)
-        keep = is_true(request.build_args.get(KEEP_GIT_ARGUMENT))
-        path = await downloader.context(request.remote, keep_git_dir=keep)
+        keep_git_dir = is_true(request.build_args.get(KEEP_GIT_ARGUMENT))
+        path = await downloader.fetch_context(request.remote, keep_git_dir=keep_git_dir)
         tree, name = await self.workers.run(read_remote_context, path, scratch, request.dockerfile)
-        return await self.workers.run(_read, stack.enter_context(tree), name)
+        return await self.workers.run(_load_dockerfile, stack.enter_context(tree), name)
 
 
-def _remove(scratch: Path) -> None:
+def _remove_scratch(scratch: Path) -> None:
     """Remove a scratch directory if it exists. Tries rmdir first, because most are empty."""
     try:
         scratch.rmdir()
@@ -316,23 +324,25 @@ def read_remote_context(path: Path, scratch: Path, dockerfile: str) -> tuple[Con
             return make_single_file(source.read(), name, scratch), name
 
 
-def _read(context: ContextTree, name: str) -> tuple[Dockerfile, ContextTree, IgnoreRules]:
+def _load_dockerfile(
+    context: ContextTree, name: str
+) -> tuple[Dockerfile, ContextTree, IgnoreRules]:
     """Return the parsed Dockerfile, the context without ignored files, and the ignore rules.
 
     The default name falls back to `dockerfile`. Raises ContextFileMissing, EmptyDockerfile or a
     parse error.
     """
-    wanted = name or DEFAULT_DOCKERFILE
+    filename = name or DEFAULT_DOCKERFILE
     try:
-        text = context.read_text(wanted)
+        text = context.read_text(filename)
     except ContextFileMissing:
         if name not in {"", DEFAULT_DOCKERFILE}:
             raise
-        wanted = DEFAULT_DOCKERFILE.lower()
-        text = _read_lower_case(context, wanted)
+        filename = DEFAULT_DOCKERFILE.lower()
+        text = _read_lower_case(context, filename)
     if not text:
-        raise EmptyDockerfile(wanted)
-    rules = read_ignore_rules(context, wanted)
+        raise EmptyDockerfile(filename)
+    rules = read_ignore_rules(context, filename)
     visible = context.without(rules.is_excluded) if rules else context
     return parse_dockerfile(text), visible, rules
 

@@ -25,7 +25,7 @@ from sampan.oci.digest import Digest, parse_digest
 from sampan.oci.manifest import Index, encode, parse_manifest
 from sampan.store.layout.documents import INDEX, LAYOUT, LAYOUT_DOCUMENT, blob_path
 
-_MODE = 0o644  # readable by the client, which runs as another user
+_FILE_MODE = 0o644  # readable by the client, which runs as another user
 
 
 class EngineDirectory(Struct, frozen=True):
@@ -34,7 +34,7 @@ class EngineDirectory(Struct, frozen=True):
     root: Path
     workers: Workers
 
-    def pieces(self, digest: Digest) -> AsyncIterator[bytes]:
+    def read_chunks(self, digest: Digest) -> AsyncIterator[bytes]:
         def read(out: BlockingSink) -> None:
             with (self.root / blob_path(parse_digest(digest))).open("rb") as source:
                 shutil.copyfileobj(source, out)
@@ -45,18 +45,18 @@ class EngineDirectory(Struct, frozen=True):
         """Atomically store a blob under its digest, unless it already exists."""
         target = self.root / blob_path(digest)
 
-        def take(source: BlockingSource) -> None:
+        def write_blob(source: BlockingSource) -> None:
             target.parent.mkdir(parents=True, exist_ok=True)
-            partial = target.with_name(f".{random_id()}")
+            temp_path = target.with_name(f".{random_id()}")
             try:
-                with partial.open("xb") as out:
+                with temp_path.open("xb") as out:
                     out.writelines(iter(lambda: source.read(1 << 20), b""))
-                partial.rename(target)
+                temp_path.rename(target)
             finally:
-                partial.unlink(missing_ok=True)
+                temp_path.unlink(missing_ok=True)
 
         if not await self.workers.run(target.exists):
-            await stream_to_thread(data, take)
+            await stream_to_thread(data, write_blob)
 
     def read_index(self) -> Digest | None:
         """Return the digest of the cache's manifest, if there is one. Blocks."""
@@ -66,5 +66,5 @@ class EngineDirectory(Struct, frozen=True):
     def write_index(self, entry: Descriptor) -> None:
         """Atomically point the index at the manifest `entry`. This is the commit point. Blocks."""
         index = Index(mediaType=mediatypes.OCI_INDEX, manifests=(entry,))
-        write_atomic(self.root / LAYOUT, LAYOUT_DOCUMENT, mode=_MODE)
-        write_atomic(self.root / INDEX, encode(index), mode=_MODE)
+        write_atomic(self.root / LAYOUT, LAYOUT_DOCUMENT, mode=_FILE_MODE)
+        write_atomic(self.root / INDEX, encode(index), mode=_FILE_MODE)

@@ -18,7 +18,7 @@ from sampan.builder.cache.document import (
 )
 from sampan.builder.cache.history import ImageHistory
 from sampan.builder.cache.imports import DocumentCache, ImportedCache
-from sampan.engine.images.layers import LayersHere
+from sampan.engine.images.layers import LocalLayerFinder
 from sampan.engine.images.remote.fetch_layers import LayerFetcher
 from sampan.engine.images.remote.push_layers import LayerPusher
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
@@ -39,12 +39,12 @@ from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
 from sampan.store.storage import StoreUser
 
-Encoded = Callable[[Mapping[str, Descriptor]], bytes]
+EncodeDocument = Callable[[Mapping[str, Descriptor]], bytes]
 
-_BUILDKITS = "application/vnd.buildkit.cacheconfig.v0"  # as config or index entry
+_BUILDKIT_CACHE_TYPE = "application/vnd.buildkit.cacheconfig.v0"  # as config or index entry
 
 
-class OtherFormat(Unsupported):
+class UnsupportedCacheFormat(Unsupported):
     def __init__(self) -> None:
         super().__init__("it was written by BuildKit, whose caches are not read")
 
@@ -58,7 +58,7 @@ class RegistryCaches(StoreUser, kw_only=True):
         self,
         reference: Reference,
         layers: Sequence[LocalLayer],
-        document: Encoded,
+        encode_document: EncodeDocument,
         credentials: Credentials,
         lease: Lease,
     ) -> None:
@@ -76,12 +76,12 @@ class RegistryCaches(StoreUser, kw_only=True):
             limit=asyncio.Semaphore(self.registries.settings.max_uploads),
             report=_ignore_progress,
         )
-        sent = await pusher.push_layers(layers)
-        data = await self.workers.run(document, sent)
+        pushed_layers = await pusher.push_layers(layers)
+        data = await self.workers.run(encode_document, pushed_layers)
         lease.add_content(sha256_of(data))
         blob = await self.workers.run(self.content.put, data)
         config = await pusher.push_config(blob.digest, CONFIG_TYPE)
-        blobs = tuple(dict.fromkeys(sent.values()))
+        blobs = tuple(dict.fromkeys(pushed_layers.values()))
         manifest = Manifest(mediaType=mediatypes.OCI_MANIFEST, config=config, layers=blobs)
         target = reference.tag or "latest"
         await pusher.pusher.put_manifest(
@@ -98,8 +98,10 @@ class RegistryCaches(StoreUser, kw_only=True):
         )
         cache_manifest = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
         if isinstance(cache_manifest, Index):
-            if any(manifest.mediaType == _BUILDKITS for manifest in cache_manifest.manifests):
-                raise OtherFormat
+            if any(
+                manifest.mediaType == _BUILDKIT_CACHE_TYPE for manifest in cache_manifest.manifests
+            ):
+                raise UnsupportedCacheFormat
             entry = select(cache_manifest, host_platform())
             blob = await fetch_manifest(repository, entry.digest, expected=entry)
             cache_manifest = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
@@ -109,8 +111,8 @@ class RegistryCaches(StoreUser, kw_only=True):
         blobs = _RegistryLayers(**self.stores, repository=repository, fetcher=self.fetcher)
         if cache_manifest.config.mediaType == CONFIG_TYPE:
             return DocumentCache(decode(config), blobs)
-        if cache_manifest.config.mediaType == _BUILDKITS:
-            raise OtherFormat
+        if cache_manifest.config.mediaType == _BUILDKIT_CACHE_TYPE:
+            raise UnsupportedCacheFormat
         document = extract_inline_cache(config, cache_manifest.layers)
         if document is not None:
             return DocumentCache(document, blobs)
@@ -121,7 +123,7 @@ class RegistryCaches(StoreUser, kw_only=True):
         )
 
 
-class _RegistryLayers(LayersHere, kw_only=True):
+class _RegistryLayers(LocalLayerFinder, kw_only=True):
     """Downloads the layers of an imported cache from a registry (imports.LayerBlobs)."""
 
     repository: Repository
@@ -131,10 +133,10 @@ class _RegistryLayers(LayersHere, kw_only=True):
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
         """Download the layers that are missing locally, and return all layers' descriptors."""
-        present = await self.workers.run(self.find, spec, layers, lease)
+        local_layers = await self.workers.run(self.find, spec, layers, lease)
         fetched = []
         async with AsyncExitStack() as stack:
-            for local_layer, layer in zip(present, layers, strict=True):
+            for local_layer, layer in zip(local_layers, layers, strict=True):
                 if local_layer is None:
                     await self.fetcher.fetch(stack, self.repository, layer, _ignore_progress)
                 fetched.append(local_layer or layer)

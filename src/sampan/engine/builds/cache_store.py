@@ -14,7 +14,7 @@ from sampan.builder.cache.document import (
     CacheDocument,
     decode,
 )
-from sampan.engine.images.layers import LayersHere
+from sampan.engine.images.layers import LocalLayerFinder
 from sampan.lib.concurrency.thread_streams import (
     BlockingSink,
     BlockingSource,
@@ -31,13 +31,13 @@ from sampan.oci.manifest import Manifest, parse_manifest
 from sampan.store.content import ContentStore
 from sampan.store.leases import Lease
 
-_CHUNK = 1 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 class BlobStore(Protocol):
     """The blobs in a cache directory. Methods propagate the client's errors."""
 
-    def pieces(self, digest: Digest, /) -> AsyncIterator[bytes]:
+    def read_chunks(self, digest: Digest, /) -> AsyncIterator[bytes]:
         """Yield a blob's content in chunks."""
 
     async def write(
@@ -45,7 +45,7 @@ class BlobStore(Protocol):
     ) -> None: ...
 
 
-StoreOf = Callable[[str], Awaitable[BlobStore]]  # takes the client's directory path
+OpenBlobStore = Callable[[str], Awaitable[BlobStore]]  # takes the client's directory path
 
 
 async def write_store(
@@ -58,9 +58,9 @@ async def write_store(
     """Write a cache's layers, document and manifest; return the manifest's descriptor."""
     for layer in layers:
         await copy_blob(store, layer, content, workers)
-    config = await _put(store, document, CONFIG_TYPE)
+    config = await _write_blob(store, document, CONFIG_TYPE)
     manifest = Manifest(mediaType=mediatypes.OCI_MANIFEST, config=config, layers=tuple(layers))
-    return await _put(store, manifests.encode(manifest), mediatypes.OCI_MANIFEST)
+    return await _write_blob(store, manifests.encode(manifest), mediatypes.OCI_MANIFEST)
 
 
 async def copy_blob(
@@ -70,7 +70,7 @@ async def copy_blob(
 
     def write(out: BlockingSink) -> None:
         with content.open(blob.digest) as source:
-            while data := source.read(_CHUNK):
+            while data := source.read(_CHUNK_BYTES):
                 out.write(data)
 
     await store.write(blob.digest, blob.size, stream_from_thread(write))
@@ -78,26 +78,26 @@ async def copy_blob(
 
 async def read_store(store: BlobStore, manifest: Digest) -> CacheDocument:
     """Read the cache whose manifest has that digest. Raises BadCacheDocument."""
-    cache_manifest = parse_manifest(await _get(store, manifest), mediatypes.OCI_MANIFEST)
+    cache_manifest = parse_manifest(await _read_blob(store, manifest), mediatypes.OCI_MANIFEST)
     if not isinstance(cache_manifest, Manifest) or cache_manifest.config.mediaType != CONFIG_TYPE:
         raise BadCacheDocument("the directory has no build cache of this engine")
-    return decode(await _get(store, cache_manifest.config.digest))
+    return decode(await _read_blob(store, cache_manifest.config.digest))
 
 
-async def _put(store: BlobStore, data: bytes, media_type: str) -> Descriptor:
-    async def once() -> AsyncIterator[bytes]:
+async def _write_blob(store: BlobStore, data: bytes, media_type: str) -> Descriptor:
+    async def chunks() -> AsyncIterator[bytes]:
         yield data
 
     digest = sha256_of(data)
-    await store.write(digest, len(data), once())
+    await store.write(digest, len(data), chunks())
     return Descriptor(mediaType=media_type, digest=digest, size=len(data))
 
 
-async def _get(store: BlobStore, digest: Digest) -> bytes:
+async def _read_blob(store: BlobStore, digest: Digest) -> bytes:
     """Read a whole blob. Raises BadCacheDocument if it is too large or has the wrong digest."""
     data = bytearray()
-    async for piece in store.pieces(digest):
-        data += piece
+    async for chunk in store.read_chunks(digest):
+        data += chunk
         if len(data) > MAX_BYTES:
             raise BadCacheDocument("it is too large")
     if sha256_of(bytes(data)) != digest:
@@ -105,7 +105,7 @@ async def _get(store: BlobStore, digest: Digest) -> bytes:
     return bytes(data)
 
 
-class StoreLayers(LayersHere, kw_only=True):
+class StoreLayers(LocalLayerFinder, kw_only=True):
     """Copies the layers of an imported cache from a `BlobStore` (imports.LayerBlobs)."""
 
     store: BlobStore
@@ -114,22 +114,22 @@ class StoreLayers(LayersHere, kw_only=True):
         self, spec: ImageSpec, layers: Sequence[Descriptor], lease: Lease
     ) -> tuple[Descriptor, ...]:
         """Fetch the missing layers and return all descriptors. Raises DataLoss on corruption."""
-        present = await self.workers.run(self.find, spec, layers, lease)
-        for local_layer, layer in zip(present, layers, strict=True):
+        local_layers = await self.workers.run(self.find, spec, layers, lease)
+        for local_layer, layer in zip(local_layers, layers, strict=True):
             if local_layer is None and not self.content.has(layer.digest):
                 lease.add_content(layer.digest)
                 await self._fetch(layer)
         return tuple(
-            local_layer or layer for local_layer, layer in zip(present, layers, strict=True)
+            local_layer or layer for local_layer, layer in zip(local_layers, layers, strict=True)
         )
 
     async def _fetch(self, layer: Descriptor) -> None:
         """Copy a layer's blob from the client's directory into the content store."""
 
-        def take(source: BlockingSource) -> None:
+        def ingest(source: BlockingSource) -> None:
             with self.content.writer() as writer:
-                while data := source.read(_CHUNK):
+                while data := source.read(_CHUNK_BYTES):
                     writer.write(data)
                 writer.commit(layer.digest, layer.size)
 
-        await stream_to_thread(self.store.pieces(layer.digest), take)
+        await stream_to_thread(self.store.read_chunks(layer.digest), ingest)

@@ -23,7 +23,7 @@ from msgspec import Struct
 from sampan.builder.cache.mounts import CacheDirectory, CacheMounts
 from sampan.builder.cache.records import BuildCache, CachedStep
 from sampan.builder.files.context_copies import ContextCopies
-from sampan.engine.builds.prune_options import PruneWish
+from sampan.engine.builds.prune_options import CachePruneOptions
 from sampan.engine.events import EventLog
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import NotFound
@@ -38,8 +38,8 @@ from sampan.wire.filters import Filters
 REGULAR = "regular"
 CACHE_MOUNT = "exec.cachemount"
 LOCAL = "source.local"
-MOST_STEPS = 5000
-_TRIMMED_STEPS = 500  # extra steps removed once the limit is exceeded
+MAX_CACHED_STEPS = 5000
+_TRIM_HEADROOM_STEPS = 500  # extra steps removed once the limit is exceeded
 
 
 class CacheRecord(Struct, frozen=True, kw_only=True):
@@ -68,7 +68,7 @@ class PrunedCache(Struct, frozen=True):
         return sum(record.freed_bytes for record in self.records)
 
 
-class BuildCacheUse(StoreUser, kw_only=True):
+class BuildCacheUsage(StoreUser, kw_only=True):
     """Lists and prunes cached steps, cache mounts and copies of contexts."""
 
     cache: BuildCache
@@ -79,57 +79,66 @@ class BuildCacheUse(StoreUser, kw_only=True):
     events: EventLog
     root: Path
 
-    async def records(self, wish: PruneWish | None = None) -> list[CacheRecord]:
+    async def list_records(self, options: CachePruneOptions | None = None) -> list[CacheRecord]:
         """Return the records, most recently used first; may omit those irrelevant to `options`.
 
         Also deletes the cache entries whose image turns out to be missing.
         """
-        everything = PruneWish(everything=True)
-        steps = await self.workers.run(self._list_steps, self.users.list_used(), wish or everything)
+        everything = CachePruneOptions(everything=True)
+        steps = await self.workers.run(
+            self._list_steps, self.users.list_used(), options or everything
+        )
         mounts = await self.mounts.list()
         copies = await self.copies.list()
         records = [
             *steps,
-            *(_describe_files(mount, CACHE_MOUNT, f"cached mount {mount.id}") for mount in mounts),
-            *(_describe_files(copy, LOCAL, f"local source for {copy.id}") for copy in copies),
+            *(
+                _describe_directory(mount, CACHE_MOUNT, f"cached mount {mount.id}")
+                for mount in mounts
+            ),
+            *(_describe_directory(copy, LOCAL, f"local source for {copy.id}") for copy in copies),
         ]
         return sorted(records, key=lambda record: (-record.used_ns, record.id))
 
-    async def prune(self, wish: PruneWish) -> PrunedCache:
+    async def prune(self, options: CachePruneOptions) -> PrunedCache:
         """Remove the records that `options` selects, and publish an event. Raises InvalidFilter."""
-        wish.filters.check_keys(_FILTERS)
-        removed = await self._remove(await self._choose(wish))
+        options.filters.check_keys(_FILTERS)
+        removed = await self._remove(await self._select(options))
         pruned = PrunedCache(tuple(removed))
         self.events.publish("builder", "prune", "", {"reclaimed": str(pruned.freed_bytes)})
         return pruned
 
-    async def collect(self, wish: PruneWish) -> PrunedCache:
+    async def prune_if_needed(self, options: CachePruneOptions) -> PrunedCache:
         """Prune, but do nothing and publish no event if no record is selected."""
-        return await self.prune(wish) if await self._choose(wish) else PrunedCache()
+        return await self.prune(options) if await self._select(options) else PrunedCache()
 
     async def trim(self) -> int:
         """Remove the least recently used steps if there are too many; return the number removed."""
         entries = await self.workers.run(self.cache.list_entries)
-        if len(entries) <= MOST_STEPS:
+        if len(entries) <= MAX_CACHED_STEPS:
             return 0
-        keys = sorted(entries, key=lambda key: entries[key].used_ns)[: _TRIMMED_STEPS - MOST_STEPS]
-        return len(await self.workers.run(self._forget, keys, self.users.list_used()))
+        keys = sorted(entries, key=lambda key: entries[key].used_ns)[
+            : _TRIM_HEADROOM_STEPS - MAX_CACHED_STEPS
+        ]
+        return len(await self.workers.run(self._remove_steps, keys, self.users.list_used()))
 
     def list_images(self) -> set[str]:
         """Return the images of all cached steps. Blocks."""
         return {entry.image for entry in self.cache.list_entries().values()}
 
-    async def _choose(self, wish: PruneWish) -> list[CacheRecord]:
-        records = await self.records(wish)
+    async def _select(self, options: CachePruneOptions) -> list[CacheRecord]:
+        records = await self.list_records(options)
         free_bytes = shutil.disk_usage(self.root).free
-        return choose(records, wish, now_ns=gotime.now_ns(), free_bytes=free_bytes)
+        return select_records(records, options, now_ns=gotime.now_ns(), free_bytes=free_bytes)
 
-    async def _remove(self, chosen: Sequence[CacheRecord]) -> list[CacheRecord]:
+    async def _remove(self, selected: Sequence[CacheRecord]) -> list[CacheRecord]:
         """Remove the chosen steps, mounts and context copies; return the removed records."""
-        keys = [record.id for record in chosen if record.kind == REGULAR]
-        gone = await self.workers.run(self._forget, keys, self.users.list_used()) if keys else ()
-        removed = [record for record in chosen if record.id in gone]
-        for record in chosen:
+        keys = [record.id for record in selected if record.kind == REGULAR]
+        removed_keys = (
+            await self.workers.run(self._remove_steps, keys, self.users.list_used()) if keys else ()
+        )
+        removed = [record for record in selected if record.id in removed_keys]
+        for record in selected:
             if record.kind == CACHE_MOUNT and await self.mounts.remove([record.id]):
                 removed.append(record)
             if record.kind == LOCAL and await self.copies.remove([record.id]):
@@ -138,25 +147,27 @@ class BuildCacheUse(StoreUser, kw_only=True):
 
     # --- in a worker ------------------------------------------------------------------------
 
-    def _list_steps(self, contained: set[str], wish: PruneWish) -> list[CacheRecord]:
+    def _list_steps(
+        self, container_images: set[str], options: CachePruneOptions
+    ) -> list[CacheRecord]:
         """Describe the steps that `options` could select; delete entries whose image is missing."""
-        private = self.images.uses.list_private(contained)
-        entries = self.cache.list_entries() if private or wish.everything else {}
-        is_by_age = wish.unused_for_ns and not wish.has_sizes
-        until_ns = gotime.now_ns() - wish.unused_for_ns if is_by_age else inf
-        old = {entry.image for entry in entries.values() if entry.used_ns <= until_ns}
-        if not (wanted := old if wish.everything else old & private):
+        private = self.images.uses.list_private(container_images)
+        entries = self.cache.list_entries() if private or options.everything else {}
+        is_by_age = options.unused_for_ns and not options.has_size_limits
+        until_ns = gotime.now_ns() - options.unused_for_ns if is_by_age else inf
+        old_images = {entry.image for entry in entries.values() if entry.used_ns <= until_ns}
+        if not (image_ids := old_images if options.everything else old_images & private):
             return []
-        images = {image.id: image for image in self.images.get_many(wanted)}
-        gone = wanted.difference(images)
-        self.cache.forget(key for key, entry in entries.items() if entry.image in gone)
-        makers = {entry.image: key for key, entry in entries.items()}
+        images = {image.id: image for image in self.images.get_many(image_ids)}
+        missing = image_ids.difference(images)
+        self.cache.forget(key for key, entry in entries.items() if entry.image in missing)
+        keys_by_image = {entry.image: key for key, entry in entries.items()}
         records = []
         for key, entry in entries.items():
             image = images.get(entry.image)
             if image is None:
                 continue
-            parent = makers.get(image.parent) if image.parent is not None else None
+            parent = keys_by_image.get(image.parent) if image.parent is not None else None
             records.append(
                 CacheRecord(
                     id=key,
@@ -180,52 +191,52 @@ class BuildCacheUse(StoreUser, kw_only=True):
             return 0
         return sum(map(self.measure_part, (image.layers[-1].digest, LAYER + image.chain_id)))
 
-    def _forget(self, keys: Sequence[str], contained: set[str]) -> set[str]:
+    def _remove_steps(self, keys: Sequence[str], container_images: set[str]) -> set[str]:
         """Remove cached steps, and free what only they need; return the removed keys."""
-        makers = Counter(entry.image for entry in self.cache.list_entries().values())
+        ref_counts = Counter(entry.image for entry in self.cache.list_entries().values())
 
-        def drop(entry: CachedStep) -> None:
+        def remove_images(entry: CachedStep) -> None:
             """Remove the entry's image and its ancestors, stopping at the first still in use."""
-            makers[entry.image] -= 1
+            ref_counts[entry.image] -= 1
             identifier: Digest | None = entry.image
-            while identifier is not None and makers[identifier] <= 0:
+            while identifier is not None and ref_counts[identifier] <= 0:
                 try:
                     image = self.images.get(identifier)
                 except NotFound:
                     return
-                is_users = image.id in contained or self.images.uses.is_owned(image.id)
-                if is_users or self.images.has_children(image.id):
+                is_user_owned = image.id in container_images or self.images.uses.is_owned(image.id)
+                if is_user_owned or self.images.has_children(image.id):
                     return
                 self.images.remove(image.id)
                 identifier = image.parent
 
-        gone = {key for key in keys if self.cache.remove_if_unused(key, drop)}
+        removed_keys = {key for key in keys if self.cache.remove_if_unused(key, remove_images)}
         self.cache.remove_dangling()
         self.garbage.collect(only_released=True)
-        return gone
+        return removed_keys
 
 
-def choose(
-    records: Sequence[CacheRecord], wish: PruneWish, *, now_ns: int, free_bytes: int
+def select_records(
+    records: Sequence[CacheRecord], options: CachePruneOptions, *, now_ns: int, free_bytes: int
 ) -> list[CacheRecord]:
     """Return the records that `options` selects, in removal order. Pure."""
     total = sum(record.freed_bytes for record in records)
-    kept = wish.kept_bytes(total, free_bytes)
-    chosen = []
+    target_bytes = options.compute_target_bytes(total, free_bytes)
+    selected = []
     for record in sorted(
         records, key=lambda record: (record.used_ns, -record.created_ns, record.id)
     ):
-        if kept and total <= kept:
+        if target_bytes and total <= target_bytes:
             break
-        if record.in_use or (record.shared and not wish.everything):
+        if record.in_use or (record.shared and not options.everything):
             continue
-        if wish.unused_for_ns and record.used_ns > now_ns - wish.unused_for_ns:
+        if options.unused_for_ns and record.used_ns > now_ns - options.unused_for_ns:
             continue
-        if not is_match(record, wish.filters):
+        if not matches_filters(record, options.filters):
             continue
-        chosen.append(record)
+        selected.append(record)
         total -= record.freed_bytes
-    return chosen
+    return selected
 
 
 _FILTERS = (
@@ -234,10 +245,10 @@ _FILTERS = (
 )
 
 
-def is_match(record: CacheRecord, filters: Filters) -> bool:
+def matches_filters(record: CacheRecord, filters: Filters) -> bool:
     """Return whether a record passes the filters, apart from those by age."""
-    switches = {"inuse": record.in_use, "shared": record.shared, "private": not record.shared}
-    for name, value in switches.items():
+    flags = {"inuse": record.in_use, "shared": record.shared, "private": not record.shared}
+    for name, value in flags.items():
         if name in filters and filters.boolean(name, default=True) != value:
             return False
     return (
@@ -254,7 +265,7 @@ def _get_command(image: Image) -> str:
     return image.spec.history[-1].created_by if image.spec.history else ""
 
 
-def _describe_files(info: CacheDirectory, kind: str, description: str) -> CacheRecord:
+def _describe_directory(info: CacheDirectory, kind: str, description: str) -> CacheRecord:
     return CacheRecord(
         id=info.key,
         kind=kind,

@@ -34,9 +34,9 @@ from sampan.builder.results import ImageState
 from sampan.engine.builds.bases import CredentialSource
 from sampan.engine.builds.cache_directory import EngineDirectory
 from sampan.engine.builds.cache_registry import RegistryCaches
-from sampan.engine.builds.cache_store import StoreLayers, StoreOf, read_store, write_store
-from sampan.engine.builds.compression import parse_form
-from sampan.engine.images.layers import LayersHere
+from sampan.engine.builds.cache_store import OpenBlobStore, StoreLayers, read_store, write_store
+from sampan.engine.builds.compression import parse_compression_options
+from sampan.engine.images.layers import LocalLayerFinder
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unsupported
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.oci.descriptor import Descriptor
@@ -53,22 +53,22 @@ INLINE = "inline"
 REGISTRY = "registry"
 LOCAL = "local"
 _MODES = frozenset({"min", "max"})
-_FORM_OPTIONS = frozenset({"compression", "compression-level", "force-compression"})
-_TRUE = ("", *(word for word, on in BOOLEANS.items() if on))
+_COMPRESSION_OPTIONS = frozenset({"compression", "compression-level", "force-compression"})
+_TRUE_VALUES = ("", *(word for word, on in BOOLEANS.items() if on))
 
 # The options of each cache type and their supported values; None allows any value.
-_SHARED: Mapping[str, tuple[str, ...] | None] = {
+_COMMON_OPTIONS: Mapping[str, tuple[str, ...] | None] = {
     "mode": None,
     "ignore-error": None,
-    "oci-mediatypes": _TRUE,
+    "oci-mediatypes": _TRUE_VALUES,
     "image-manifest": None,  # a manifest is always written
-    **dict.fromkeys(_FORM_OPTIONS),
+    **dict.fromkeys(_COMPRESSION_OPTIONS),
 }
-_KNOWN_OPTIONS: Mapping[str, Mapping[str, tuple[str, ...] | None]] = {
+_SUPPORTED_OPTIONS: Mapping[str, Mapping[str, tuple[str, ...] | None]] = {
     INLINE: {"mode": None},
-    REGISTRY: {"ref": None, **_SHARED},
+    REGISTRY: {"ref": None, **_COMMON_OPTIONS},
     # The client handles tag and reset.
-    LOCAL: {"dest": None, "tag": None, "reset": None, **_SHARED},
+    LOCAL: {"dest": None, "tag": None, "reset": None, **_COMMON_OPTIONS},
 }
 
 
@@ -88,7 +88,7 @@ class CacheOption(Struct, frozen=True):
     kind: str
     options: Mapping[str, str] = field(default_factory=dict)
 
-    def get(self, name: str) -> str:
+    def require(self, name: str) -> str:
         """Return a required option. Raises InvalidArgument."""
         value = self.options.get(name, "")
         if not value:
@@ -96,17 +96,21 @@ class CacheOption(Struct, frozen=True):
         return value
 
     @property
-    def form(self) -> Form | None:
+    def compression_options(self) -> Form | None:
         """The requested compression of layers, or None."""
-        return parse_form(self.options) if _FORM_OPTIONS & self.options.keys() else None
+        return (
+            parse_compression_options(self.options)
+            if _COMPRESSION_OPTIONS & self.options.keys()
+            else None
+        )
 
     @property
-    def may_fail(self) -> bool:
+    def ignores_errors(self) -> bool:
         """Whether `ignore-error` is set, so that a failed export doesn't fail the build."""
         return BOOLEANS.get(self.options.get("ignore-error", ""), False)
 
     @property
-    def everything(self) -> bool:
+    def is_max_mode(self) -> bool:
         """Whether the steps of all stages are exported (mode=max)."""
         return self.options.get("mode", "min") == "max"
 
@@ -120,28 +124,32 @@ def check_targets(targets: Sequence[CacheOption]) -> None:
         mode = target.options.get("mode", "min")
         if mode not in _MODES:
             raise InvalidArgument(f"unsupported cache export mode: {mode}")
-        if target.kind in _KNOWN_OPTIONS:
+        if target.kind in _SUPPORTED_OPTIONS:
             _check_options(target)
         match target.kind:
             case "inline":
                 continue
             case "registry":
-                parse_reference(target.get("ref"))
+                parse_reference(target.require("ref"))
             case "local":
-                target.get("dest")
+                target.require("dest")
             case _:
                 raise CacheTypeUnsupported(target.kind)
 
 
 def _check_options(target: CacheOption) -> None:
     """Raise CacheOptionUnsupported for an unknown option or an unsupported value."""
-    known = _KNOWN_OPTIONS[target.kind]
+    supported = _SUPPORTED_OPTIONS[target.kind]
     for name, value in target.options.items():
-        allowed = known.get(name, ())
+        allowed = supported.get(name, ())
         if allowed is not None and value not in allowed:
             raise CacheOptionUnsupported(target.kind, name, value)
-    form = target.form
-    if form is not None and form.compression is Compression.PLAIN and target.kind == REGISTRY:
+    compression = target.compression_options
+    if (
+        compression is not None
+        and compression.compression is Compression.PLAIN
+        and target.kind == REGISTRY
+    ):
         raise CacheOptionUnsupported(target.kind, "compression", "uncompressed")
 
 
@@ -150,64 +158,64 @@ class BuildCaches(StoreUser, kw_only=True):
 
     registries: RegistryCaches
 
-    async def sources(
+    async def import_caches(
         self,
-        wanted: Sequence[CacheOption],
+        options: Sequence[CacheOption],
         credentials: CredentialSource,
-        note: Callable[[str], None],
-        stores: StoreOf | None = None,
+        warn: Callable[[str], None],
+        open_store: OpenBlobStore | None = None,
     ) -> list[ImportedCache]:
         """Read the cache documents, without their layers.
 
         An unreadable cache is skipped and reported to `warn`.
         """
         caches: list[ImportedCache] = []
-        for option in wanted:
+        for option in options:
             try:
-                caches += await self._read_source(option, credentials, stores)
+                caches += await self._read_source(option, credentials, open_store)
             except (SampanError, OSError) as error:
-                note(f"the build cache {_format_option(option)} is not used: {error}")
+                warn(f"the build cache {_format_option(option)} is not used: {error}")
         return caches
 
-    async def write(
+    async def export_cache(
         self,
         target: CacheOption,
         steps: Sequence[SolvedStep],
         results: Sequence[ImageState],
         credentials: CredentialSource,
-        stores: StoreOf,
+        open_store: OpenBlobStore,
     ) -> Mapping[str, str]:
         """Export steps to a registry or a directory; return the response entries for the client.
 
         `results` are the final states of all platforms. Registry and client errors propagate.
         """
-        chosen = list(steps) if target.everything else select_final_steps(results, steps)
-        layers = list_new_layers(chosen)
+        selected = list(steps) if target.is_max_mode else select_final_steps(results, steps)
+        layers = list_new_layers(selected)
 
-        def document(blobs: Mapping[str, Descriptor]) -> CacheDocument:
-            known = {
+        def make_document(blobs: Mapping[str, Descriptor]) -> CacheDocument:
+            layer_blobs = {
                 layer.diff_id: blobs[layer.diff_id] for layer in layers if layer.diff_id in blobs
             }
-            return make_cache_document(chosen, known, self.content.read)
+            return make_cache_document(selected, layer_blobs, self.content.read)
 
         with self.leases.hold() as lease:
             for layer in layers:
                 lease.add_content(layer.blob.digest)
-            if (form := target.form) is not None:
-                layers = await self.workers.run(self._pack, layers, form, lease)
+            if (compression := target.compression_options) is not None:
+                layers = await self.workers.run(self._recompress, layers, compression, lease)
             if target.kind == REGISTRY:
-                reference = parse_reference(target.get("ref")).with_default_tag()
+                reference = parse_reference(target.require("ref")).with_default_tag()
                 await self.registries.push(
                     reference,
                     layers,
-                    lambda blobs: encode(document(blobs)),
+                    lambda blobs: encode(make_document(blobs)),
                     await credentials.for_domain(reference.domain),
                     lease,
                 )
             elif target.kind == LOCAL:
                 blobs: dict[str, Descriptor] = {layer.diff_id: layer.blob for layer in layers}
-                data = await self.workers.run(lambda: encode(document(blobs)))
-                store = await stores(target.get("dest"))
+                data = await self.workers.run(lambda: encode(make_document(blobs)))
+                store = await open_store(target.require("dest"))
                 blob_list = list(blobs.values())
                 entry = await write_store(store, data, blob_list, self.content, self.workers)
                 if isinstance(store, EngineDirectory):
@@ -215,23 +223,25 @@ class BuildCaches(StoreUser, kw_only=True):
                 return {"cache.manifest": msgspec.json.encode(entry).decode()}
         return {}
 
-    def _pack(self, layers: Sequence[LocalLayer], form: Form, lease: Lease) -> list[LocalLayer]:
+    def _recompress(
+        self, layers: Sequence[LocalLayer], compression: Form, lease: Lease
+    ) -> list[LocalLayer]:
         """Return the layers with their blobs converted to the requested compression. Blocks."""
         return [
-            LocalLayer(layer.diff_id, pack(self.content, layer.blob, lease, form))
+            LocalLayer(layer.diff_id, pack(self.content, layer.blob, lease, compression))
             for layer in layers
         ]
 
     async def _read_source(
-        self, option: CacheOption, credentials: CredentialSource, stores: StoreOf | None
+        self, option: CacheOption, credentials: CredentialSource, open_store: OpenBlobStore | None
     ) -> Sequence[ImportedCache]:
         """Load the caches of one `--cache-from`: a directory, a local image or a registry.
 
         The registry is not contacted for `type=inline` or if the local image has an inline cache. A
         registry error is ignored if the image exists locally.
         """
-        if option.kind == LOCAL and stores is not None:
-            store = await stores(option.get("src"))
+        if option.kind == LOCAL and open_store is not None:
+            store = await open_store(option.require("src"))
             digest = option.options.get("digest")
             if not digest and isinstance(store, EngineDirectory):
                 digest = await self.workers.run(store.read_index)
@@ -241,21 +251,21 @@ class BuildCaches(StoreUser, kw_only=True):
             return [DocumentCache(cache, StoreLayers(**self.stores, store=store))]
         if option.kind not in {REGISTRY, INLINE}:
             raise CacheTypeUnsupported(option.kind)
-        reference = parse_reference(option.get("ref"))
-        here = await self.workers.run(self._read_image, str(reference))
+        reference = parse_reference(option.require("ref"))
+        local_caches = await self.workers.run(self._read_image, str(reference))
         if option.kind == INLINE or any(
-            isinstance(local_layer, DocumentCache) for local_layer in here
+            isinstance(local_cache, DocumentCache) for local_cache in local_caches
         ):
-            return here
+            return local_caches
         try:
             imported = await self.registries.fetch(
                 reference, await credentials.for_domain(reference.domain)
             )
         except SampanError:
-            if not here:
+            if not local_caches:
                 raise
-            return here
-        return here if imported is None else [imported, *here]
+            return local_caches
+        return local_caches if imported is None else [imported, *local_caches]
 
     def _read_image(self, name: str) -> Sequence[ImportedCache]:
         """Return a local image's inline cache and history; empty if missing or unreadable."""
@@ -269,7 +279,7 @@ class BuildCaches(StoreUser, kw_only=True):
         return [history] if document is None else [DocumentCache(document, blobs), history]
 
 
-class _StoredLayers(LayersHere):
+class _StoredLayers(LocalLayerFinder):
     """Provides the layers of a local image (imports.LayerBlobs)."""
 
     async def fetch(
@@ -288,5 +298,5 @@ class _StoredLayers(LayersHere):
 
 
 def _format_option(option: CacheOption) -> str:
-    named = [f"{name}={value}" for name, value in sorted(option.options.items())]
-    return ",".join([f"type={option.kind}", *named])
+    pairs = [f"{name}={value}" for name, value in sorted(option.options.items())]
+    return ",".join([f"type={option.kind}", *pairs])

@@ -20,15 +20,15 @@ from sampan.lib.ids import short
 Message = dict[str, Any]
 
 _RED = "\x1b[91m"
-_PLAIN = "\x1b[0m"
+_RESET = "\x1b[0m"
 
 
 class EventRenderer:
     """Renders build events, buffering UTF-8 sequences that are split across output chunks."""
 
     def __init__(self) -> None:
-        make = codecs.getincrementaldecoder("utf-8")
-        self._decoders = {False: make("replace"), True: make("replace")}
+        decoder_type = codecs.getincrementaldecoder("utf-8")
+        self._decoders = {False: decoder_type("replace"), True: decoder_type("replace")}
 
     def render(self, event: progress.Event) -> Iterator[Message]:
         match event:
@@ -46,7 +46,7 @@ class EventRenderer:
     def _render_output(self, event: progress.ProgramOutput) -> Iterator[Message]:
         text = self._decoders[event.is_stderr].decode(event.data)
         if text:
-            yield make_stream_message(f"{_RED}{text}{_PLAIN}" if event.is_stderr else text)
+            yield make_stream_message(f"{_RED}{text}{_RESET}" if event.is_stderr else text)
 
 
 def _render_text(event: progress.Event) -> str:
@@ -67,7 +67,7 @@ def _render_text(event: progress.Event) -> str:
             line = event.where.first_line
             return f"[Warning] {event.rule}: {event.message} (line {line})\n"
         case progress.UserNotice():
-            return f"{_RED}{event.text}\n{_PLAIN}" if event.is_warning else event.text
+            return f"{_RED}{event.text}\n{_RESET}" if event.is_warning else event.text
         case _:
             return ""
 

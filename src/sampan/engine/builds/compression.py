@@ -19,14 +19,14 @@ COMPRESSIONS = {
     "zstd": Compression.ZSTD,
     "uncompressed": Compression.PLAIN,
 }
-_LEVELS = {Compression.GZIP: 9, Compression.ZSTD: 22, Compression.PLAIN: 0}
+_MAX_LEVELS = {Compression.GZIP: 9, Compression.ZSTD: 22, Compression.PLAIN: 0}
 
 
-class BadForm(InvalidArgument):
+class InvalidCompressionOptions(InvalidArgument):
     pass
 
 
-def parse_form(options: Mapping[str, str], *, is_oci: bool = True) -> Form:
+def parse_compression_options(options: Mapping[str, str], *, is_oci: bool = True) -> Form:
     """Parse the compression options; `is_oci` selects OCI media types.
 
     Raises InvalidCompressionOptions.
@@ -34,22 +34,26 @@ def parse_form(options: Mapping[str, str], *, is_oci: bool = True) -> Form:
     name = options.get("compression", "gzip")
     compression = COMPRESSIONS.get(name)
     if compression is None:
-        raise BadForm(f"compression={name} is not supported: use one of {', '.join(COMPRESSIONS)}")
-    word = options.get("force-compression", "false") or "true"
-    if word not in BOOLEANS:
-        raise BadForm(f"non-bool value specified for force-compression: {word}")
+        raise InvalidCompressionOptions(
+            f"compression={name} is not supported: use one of {', '.join(COMPRESSIONS)}"
+        )
+    force = options.get("force-compression", "false") or "true"
+    if force not in BOOLEANS:
+        raise InvalidCompressionOptions(f"non-bool value specified for force-compression: {force}")
     return Form(
         compression,
-        _parse_level(options.get("compression-level", ""), name, _LEVELS[compression]),
-        forces=BOOLEANS[word],
+        _parse_level(options.get("compression-level", ""), name, _MAX_LEVELS[compression]),
+        forces=BOOLEANS[force],
         is_oci=is_oci,
     )
 
 
-def _parse_level(text: str, name: str, most: int) -> int | None:
+def _parse_level(text: str, name: str, max_level: int) -> int | None:
     """Parse a level from 0 to `max_level` for the compression `name`; "" gives None."""
     if not text:
         return None
-    if not text.isdecimal() or int(text) > most:
-        raise BadForm(f"compression-level={text}: {name} has levels from 0 to {most}")
+    if not text.isdecimal() or int(text) > max_level:
+        raise InvalidCompressionOptions(
+            f"compression-level={text}: {name} has levels from 0 to {max_level}"
+        )
     return int(text)

@@ -14,7 +14,8 @@ from urllib.parse import urlsplit
 from sampan.builder.secrets import BuildSecrets
 from sampan.errors import InvalidArgument
 
-_ANYBODY = "x-access-token"  # the user name that GitHub, GitLab and others accept with a token
+# The user name that GitHub, GitLab and others accept with a token.
+_TOKEN_USERNAME = "x-access-token"
 
 
 async def find_git_authorization(secrets: BuildSecrets, remote: str) -> str:
@@ -23,33 +24,33 @@ async def find_git_authorization(secrets: BuildSecrets, remote: str) -> str:
     if parts.scheme not in {"http", "https"}:
         return ""
     for suffix in (f".{parts.netloc.rpartition('@')[2]}", ""):
-        header = await _get(secrets, f"GIT_AUTH_HEADER{suffix}")
+        header = await _read_secret(secrets, f"GIT_AUTH_HEADER{suffix}")
         if " " in header:
             return header
-        if token := await _get(secrets, f"GIT_AUTH_TOKEN{suffix}"):
+        if token := await _read_secret(secrets, f"GIT_AUTH_TOKEN{suffix}"):
             return _add_scheme(header or "basic", token)
         if header:
             return header
     return ""
 
 
-async def find_web_authorization(secrets: BuildSecrets, url: str) -> str:
+async def find_http_authorization(secrets: BuildSecrets, url: str) -> str:
     """Return the Authorization header for a download, or "" if its host has no secret."""
     host = urlsplit(url).hostname or ""
-    if token := await _get(secrets, f"HTTP_AUTH_TOKEN_{host}"):
+    if token := await _read_secret(secrets, f"HTTP_AUTH_TOKEN_{host}"):
         return f"Bearer {token}"
-    return await _get(secrets, f"HTTP_AUTH_HEADER_{host}")
+    return await _read_secret(secrets, f"HTTP_AUTH_HEADER_{host}")
 
 
 def _add_scheme(scheme: str, token: str) -> str:
     """Build an Authorization header's value; a Basic token is base64-encoded."""
     if scheme.lower() != "basic":
         return f"{scheme} {token}"
-    pair = token if ":" in token else f"{_ANYBODY}:{token}"
+    pair = token if ":" in token else f"{_TOKEN_USERNAME}:{token}"
     return f"{scheme} {base64.b64encode(pair.encode()).decode()}"
 
 
-async def _get(secrets: BuildSecrets, name: str) -> str:
+async def _read_secret(secrets: BuildSecrets, name: str) -> str:
     """Return a secret's stripped text, or "" if it is missing.
 
     Raises InvalidArgument if the text contains control characters.

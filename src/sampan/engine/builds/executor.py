@@ -32,14 +32,14 @@ from sampan.builder.executor import (
 )
 from sampan.builder.parallelism import StepSlots
 from sampan.engine.builds.insecure_devices import list_insecure_devices
-from sampan.engine.builds.monitored_containers import HeldTasks, MonitoredContainer
-from sampan.engine.builds.network import BuildNetwork, FindProcess, StepNetwork
+from sampan.engine.builds.monitored_containers import BuildTasks, MonitoredContainer
+from sampan.engine.builds.network import BuildNetwork, GetContainerPid, StepNetwork
 from sampan.engine.builds.step_output import OutputPump
-from sampan.engine.builds.userns_mounts import ShownFiles, hide_below
-from sampan.engine.containers.create.validate import check_extra_host
+from sampan.engine.builds.userns_mounts import StepUsernsMounts, unmount_and_remove
+from sampan.engine.containers.create.validate import parse_extra_host
 from sampan.engine.containers.spec.mount_destinations import resolve_destinations
-from sampan.engine.containers.spec.mounts import with_locked_options
-from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
+from sampan.engine.containers.spec.mounts import add_locked_options
+from sampan.engine.containers.spec.seccomp_choice import SeccompResolver
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import short
@@ -64,9 +64,9 @@ from sampan.runtime.spec.users import resolve_user
 from sampan.runtime.tasks import TaskService
 from sampan.wire.containers import HostSettings
 
-_BIND = ("rbind", "rprivate")
-_GUARDED = ("nosuid", "nodev", "noexec")
-_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+_BIND_OPTIONS = ("rbind", "rprivate")
+_RESTRICTED_OPTIONS = ("nosuid", "nodev", "noexec")
+_RUNTIME_ENV = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 
 
 class BuildExecutor:
@@ -80,14 +80,14 @@ class BuildExecutor:
         self,
         *,
         networks: NodeNetworking,
-        find_process: FindProcess,
+        find_process: GetContainerPid,
         runtimes: Runtimes,
-        facts: HostLimits,
+        host_limits: HostLimits,
         layout: CgroupLayout,
         programs: seccomp.SeccompPrograms,
         workers: Workers,
         root: Path,
-        place: Callable[[str, str], str],
+        get_cgroup_path: Callable[[str, str], str],
         private_cgroupns: bool,
         userns: UserNamespace | None = None,
         tasks: TaskService,
@@ -96,42 +96,44 @@ class BuildExecutor:
         self.slots = slots
         self._networks = networks
         self._find_process = find_process
-        self._facts = facts
+        self._host_limits = host_limits
         self._layout = layout
-        self._seccomp = SeccompChoice(facts=facts, programs=programs)
+        self._seccomp = SeccompResolver(host_limits=host_limits, programs=programs)
         self._workers = workers
-        self._steps = root / "steps"
+        self._steps_dir = root / "steps"
         self._userns = userns
-        self._shown_root = root / "shown"
-        self._shown = ShownFiles(self._shown_root, userns) if userns else None
-        self._place = place
+        self._userns_mount_root = root / "shown"
+        self._userns_mounts = StepUsernsMounts(self._userns_mount_root, userns) if userns else None
+        self._get_cgroup_path = get_cgroup_path
         self._private_cgroupns = private_cgroupns
         self._hierarchies = HierarchyMounts()
         runtime = runtimes.get("")
-        self._held = HeldTasks(tasks=tasks, runtime=runtime, workers=workers, root=root / "tasks")
-        self._program = partial(RuntimeProgram, runtime.path, runtime.args, root, workers)
-        self._runtime = self._program()
+        self._tasks = BuildTasks(tasks=tasks, runtime=runtime, workers=workers, root=root / "tasks")
+        self._make_runtime = partial(RuntimeProgram, runtime.path, runtime.args, root, workers)
+        self._runtime = self._make_runtime()
 
     def session(self, host: HostSettings) -> AbstractAsyncContextManager[StepSession]:
         """Open the network and limits that a build's steps share. Raises InvalidArgument."""
-        limits.check(host, self._facts)
+        limits.check(host, self._host_limits)
         for entry in host.ExtraHosts or ():
-            check_extra_host(entry)
+            parse_extra_host(entry)
         return self._open_session(limits.fill_defaults(host))
 
-    async def clean(self) -> None:
+    async def remove_leftovers(self) -> None:
         """Kill the steps left by a daemon crash and remove their files. Call at startup."""
-        await self._held.end_left()
-        for bundle in list(self._steps.iterdir()) if self._steps.exists() else ():
+        await self._tasks.stop_leftovers()
+        for bundle in list(self._steps_dir.iterdir()) if self._steps_dir.exists() else ():
             await self._runtime.delete(bundle.name)
             await self._workers.run(shutil.rmtree, bundle)
-        for folder in list(self._shown_root.iterdir()) if self._shown_root.exists() else ():
-            await self._workers.run(hide_below, folder)
+        for directory in (
+            list(self._userns_mount_root.iterdir()) if self._userns_mount_root.exists() else ()
+        ):
+            await self._workers.run(unmount_and_remove, directory)
 
     @asynccontextmanager
     async def _open_session(self, host: HostSettings) -> AsyncIterator[StepSession]:
-        make = self._userns.make_netns if self._userns else None
-        network = BuildNetwork(self._networks, host, self._find_process, make)
+        make_netns = self._userns.make_netns if self._userns else None
+        network = BuildNetwork(self._networks, host, self._find_process, make_netns)
         try:
             yield _Session(self, host, network)
         finally:
@@ -144,15 +146,21 @@ class BuildExecutor:
 
         Raises a launch error if the process cannot start. Cancellation kills the container.
         """
-        host = _add_own(host, step.own)
-        joined = await network.join(step.network)
-        async with self._reserve_bundle(step) as (bundle, shown):
-            await self._workers.run(self._write_bundle, bundle, shown, host, network, joined)
-            group = self._place(step.id, host.CgroupParent)
+        host = _merge_step_settings(host, step.own)
+        step_network = await network.join(step.network)
+        async with self._reserve_bundle(step) as (bundle, mapped_step):
+            await self._workers.run(
+                self._write_bundle, bundle, mapped_step, host, network, step_network
+            )
+            cgroup = self._get_cgroup_path(step.id, host.CgroupParent)
             try:
-                return await self._run(self._program(group=group), bundle, shown, output)
+                return await self._run(
+                    self._make_runtime(group=cgroup), bundle, mapped_step, output
+                )
             except BaseException:
-                await run_shielded(lambda: self._end_rest(step.id, group), what="build step")
+                await run_shielded(
+                    lambda: self._clean_up_container(step.id, cgroup), what="build step"
+                )
                 raise
 
     @asynccontextmanager
@@ -160,20 +168,28 @@ class BuildExecutor:
         self, step: ExecStep, host: HostSettings, network: BuildNetwork
     ) -> AsyncIterator[InteractiveContainer]:
         """Yield a container for several processes; kill them and remove its bundle on exit."""
-        joined = await network.join(step.network)
+        step_network = await network.join(step.network)
 
-        def write(first: ExecStep) -> Path:
+        def write_bundle(first_step: ExecStep) -> Path:
             shutil.rmtree(bundle, ignore_errors=True)  # left by a process that failed to start
-            self._write_bundle(bundle, first, _add_own(host, first.own), network, joined)
+            self._write_bundle(
+                bundle,
+                first_step,
+                _merge_step_settings(host, first_step.own),
+                network,
+                step_network,
+            )
             return bundle
 
-        def describe(other: ExecStep) -> dict[str, Any]:
-            own = _add_own(host, other.own)
-            return build_process(self._make_spec_input(other, own, joined, ()))
+        def describe_process(exec_step: ExecStep) -> dict[str, Any]:
+            settings = _merge_step_settings(host, exec_step.own)
+            return build_process(self._make_spec_input(exec_step, settings, step_network, ()))
 
-        async with self._reserve_bundle(step) as (bundle, shown):
-            cgroup = self._place(step.id, host.CgroupParent)
-            container = MonitoredContainer(self._held, write, describe, shown, cgroup)
+        async with self._reserve_bundle(step) as (bundle, mapped_step):
+            cgroup = self._get_cgroup_path(step.id, host.CgroupParent)
+            container = MonitoredContainer(
+                self._tasks, write_bundle, describe_process, mapped_step, cgroup
+            )
             try:
                 yield container
             finally:
@@ -182,21 +198,21 @@ class BuildExecutor:
     @asynccontextmanager
     async def _reserve_bundle(self, step: ExecStep) -> AsyncIterator[tuple[Path, ExecStep]]:
         """Yield the bundle's future path, and the step with the paths that its container sees."""
-        bundle = self._steps / step.id
+        bundle = self._steps_dir / step.id
         try:
-            if self._shown is not None:
-                step = await self._workers.run(self._shown.show, step)
+            if self._userns_mounts is not None:
+                step = await self._workers.run(self._userns_mounts.mount, step)
             yield bundle, step
         finally:
             await run_shielded(
-                lambda: self._workers.run(self._put_away, bundle), what="step bundle"
+                lambda: self._workers.run(self._remove_bundle, bundle), what="step bundle"
             )
 
-    def _put_away(self, bundle: Path) -> None:
+    def _remove_bundle(self, bundle: Path) -> None:
         """Delete a step's bundle, and remove the mounts made for its user namespace."""
         shutil.rmtree(bundle, ignore_errors=True)
-        if self._shown is not None:
-            self._shown.hide(bundle.name)
+        if self._userns_mounts is not None:
+            self._userns_mounts.unmount(bundle.name)
 
     # --- the bundle -------------------------------------------------------------------------
 
@@ -206,43 +222,52 @@ class BuildExecutor:
         step: ExecStep,
         host: HostSettings,
         network: BuildNetwork,
-        joined: StepNetwork,
+        step_network: StepNetwork,
     ) -> None:
         """Write config.json and the files for /etc into a new bundle directory. Blocks."""
         self._hierarchies.complete()
         bundle.mkdir(parents=True, mode=0o711)
         mounts = []
-        for name, text in network.etc_files(joined, _choose_hostname(step), host).items():
+        for name, text in network.render_etc_files(
+            step_network, _choose_hostname(step), host
+        ).items():
             path = bundle / name
             path.write_text(text)
             path.chmod(0o644)
             if self._userns:
                 os.chown(path, *self._userns.ids.root)
-            mounts.append(SpecMount("bind", str(path), f"/etc/{name}", _BIND))
+            mounts.append(SpecMount("bind", str(path), f"/etc/{name}", _BIND_OPTIONS))
         mounts += [_convert_mount(mount) for mount in step.mounts]
-        if self._userns or self._facts.privileges.ids:
-            mounts = [*with_locked_options(mounts)]
-        spec = build_spec(self._make_spec_input(step, host, joined, tuple(mounts)))
+        if self._userns or self._host_limits.privileges.ids:
+            mounts = [*add_locked_options(mounts)]
+        spec = build_spec(self._make_spec_input(step, host, step_network, tuple(mounts)))
         resolve_destinations(spec)
         config = bundle / "config.json"
         config.write_bytes(msgspec.json.encode(spec))
         config.chmod(0o600)  # its environment may hold secrets
 
     def _make_spec_input(
-        self, step: ExecStep, host: HostSettings, joined: StepNetwork, mounts: tuple[SpecMount, ...]
+        self,
+        step: ExecStep,
+        host: HostSettings,
+        step_network: StepNetwork,
+        mounts: tuple[SpecMount, ...],
     ) -> SpecInput:
         user = resolve_user(step.rootfs, step.user)
         hostname = _choose_hostname(step)
         env = {"HOME": user.home, "HOSTNAME": hostname, **step.env}
-        plain = HostSettings(Privileged=host.Privileged)  # steps can't set custom profiles
-        profile, annotations = self._seccomp.of(plain, list_capabilities(host, self._facts))
+        # Steps can't set custom profiles.
+        seccomp_settings = HostSettings(Privileged=host.Privileged)
+        profile, annotations = self._seccomp.resolve_profile(
+            seccomp_settings, list_capabilities(host, self._host_limits)
+        )
         return SpecInput(
             host=host,
             args=step.argv,
             env=tuple(f"{name}={value}" for name, value in env.items()),
             rootfs=str(step.rootfs),
-            facts=self._facts,
-            cgroup_path=self._place(step.id, host.CgroupParent),
+            facts=self._host_limits,
+            cgroup_path=self._get_cgroup_path(step.id, host.CgroupParent),
             cwd=step.cwd,
             uid=user.uid,
             gid=user.gid,
@@ -251,13 +276,13 @@ class BuildExecutor:
             mounts=mounts,
             terminal=step.terminal,
             namespaces=SpecNamespaces(
-                network=joined.namespace,
+                network=step_network.namespace,
                 cgroup="" if self._private_cgroupns else "host",
                 user=self._userns.path if self._userns else "host",
             ),
             ids=self._userns.ids if self._userns else None,
             apparmor=apparmor.apply(
-                None, privileged=host.Privileged, supported=self._facts.apparmor
+                None, privileged=host.Privileged, supported=self._host_limits.apparmor
             ),
             seccomp=profile,
             annotations=annotations,
@@ -268,41 +293,41 @@ class BuildExecutor:
     # --- the process ------------------------------------------------------------------------
 
     async def _run(
-        self, program: RuntimeProgram, bundle: Path, step: ExecStep, output: OnOutput
+        self, runtime: RuntimeProgram, bundle: Path, step: ExecStep, output: OnOutput
     ) -> int:
         """Run a step's bundle with the OCI runtime, forward its output, and return the exit code.
 
         A signal gives 128 plus its number. Raises a launch error if the runtime logged a failure.
         Cancellation kills the container.
         """
-        log = bundle / "runtime.log"
-        null = open_null()
+        log_path = bundle / "runtime.log"
+        null_fd = open_null()
         try:
             process = await asyncio.create_subprocess_exec(
-                *program.argv,
+                *runtime.argv,
                 "--log",
-                str(log),
+                str(log_path),
                 "run",
                 "--bundle",
                 str(bundle),
                 step.id,
-                stdin=null if step.talk is None else PIPE,
+                stdin=null_fd if step.talk is None else PIPE,
                 stdout=PIPE,
                 stderr=PIPE,
-                env=_ENVIRONMENT,
+                env=_RUNTIME_ENV,
             )
         finally:
-            os.close(null)
-        following = OutputPump(process, output, step.talk)
+            os.close(null_fd)
+        pump = OutputPump(process, output, step.talk)
         try:
-            code = await following.end()
+            code = await pump.run()
         except BaseException:
             await run_shielded(lambda: self._kill(process, step.id), what="cancelled build step")
             raise
-        said = log.read_text(errors="replace") if code and log.exists() else ""
-        if said.strip():
-            raise make_launch_error(said, runtime=self._runtime.name, command=step.argv[0])
-        await following.release()
+        runtime_log = log_path.read_text(errors="replace") if code and log_path.exists() else ""
+        if runtime_log.strip():
+            raise make_launch_error(runtime_log, runtime=self._runtime.name, command=step.argv[0])
+        await pump.flush()
         return code if code >= 0 else 128 - code
 
     async def _kill(self, process: Process, identifier: str) -> None:
@@ -311,28 +336,28 @@ class BuildExecutor:
         with suppress(ProcessLookupError):
             process.kill()
 
-    async def _end_rest(self, identifier: str, group: str) -> None:
+    async def _clean_up_container(self, identifier: str, cgroup: str) -> None:
         """Clean up a container that a killed runtime had started but not yet registered."""
         await self._runtime.delete(identifier)
-        await self._workers.run(self._layout.clear, group)
+        await self._workers.run(self._layout.clear, cgroup)
 
 
-def _add_own(host: HostSettings, own: StepOverrides | None) -> HostSettings:
+def _merge_step_settings(host: HostSettings, overrides: StepOverrides | None) -> HostSettings:
     """Merge a step's settings into the build's, whose limits take precedence.
 
     Raises InvalidArgument for an invalid extra host.
     """
-    if own is None:
+    if overrides is None:
         return host
-    for entry in own.extra_hosts:
-        check_extra_host(entry)
+    for entry in overrides.extra_hosts:
+        parse_extra_host(entry)
     return msgspec.structs.replace(
         host,
-        ExtraHosts=[*(host.ExtraHosts or ()), *own.extra_hosts],
-        Ulimits=[*own.ulimits, *(host.Ulimits or ())],
-        CgroupParent=host.CgroupParent or own.cgroup_parent,
-        ReadonlyRootfs=own.readonly_root,
-        Privileged=own.privileged,
+        ExtraHosts=[*(host.ExtraHosts or ()), *overrides.extra_hosts],
+        Ulimits=[*overrides.ulimits, *(host.Ulimits or ())],
+        CgroupParent=host.CgroupParent or overrides.cgroup_parent,
+        ReadonlyRootfs=overrides.readonly_root,
+        Privileged=overrides.privileged,
     )
 
 
@@ -341,11 +366,14 @@ def _choose_hostname(step: ExecStep) -> str:
 
 
 def _convert_mount(mount: StepMount) -> SpecMount:
-    options = [*(("ro",) if mount.readonly else ()), *(_GUARDED if mount.guarded else ())]
+    options = [
+        *(("ro",) if mount.readonly else ()),
+        *(_RESTRICTED_OPTIONS if mount.guarded else ()),
+    ]
     if mount.source is None:
         size = (f"size={mount.size_bytes}",) if mount.size_bytes else ()
         return SpecMount("tmpfs", "tmpfs", mount.target, ("nosuid", "nodev", *size, *options))
-    return SpecMount("bind", str(mount.source), mount.target, (*_BIND, *options))
+    return SpecMount("bind", str(mount.source), mount.target, (*_BIND_OPTIONS, *options))
 
 
 class _Session(Struct, frozen=True):

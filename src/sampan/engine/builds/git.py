@@ -27,13 +27,13 @@ from sampan.lib.ids import random_id
 from sampan.lib.web.url_secrets import hide_credentials
 from sampan.linux.beneath import resolve_beneath
 
-_SHALLOW = ("--depth", "1")
-_BRANCHES = "refs/heads/"
-_NO_REF = "couldn't find remote ref"
-_NOT_SHALLOW = "does not support shallow"
-_AGENT = "default"
-_PATIENCE = ("http.lowSpeedLimit=1", "http.lowSpeedTime=300")  # see remote.READ_TIMEOUT_S
-_STORE, _CONFIG = "credentials", ".gitconfig"  # old git versions only find this name
+_SHALLOW_ARGS = ("--depth", "1")
+_BRANCH_PREFIX = "refs/heads/"
+_MISSING_REF_ERROR = "couldn't find remote ref"
+_NO_SHALLOW_ERROR = "does not support shallow"
+_SSH_AGENT_ID = "default"
+_TIMEOUT_SETTINGS = ("http.lowSpeedLimit=1", "http.lowSpeedTime=300")  # see remote.READ_TIMEOUT_S
+_CREDENTIAL_FILE, _CONFIG_FILE = "credentials", ".gitconfig"  # old git versions only find this name
 # Best effort for submodules, as in BuildKit and GitHub's checkout action.
 _SHARED_SCOPES = ("https://github.com/", "https://www.github.com/")
 
@@ -47,14 +47,14 @@ class BuildNeedsGit(Unsupported):
 
 
 class CloneFailed(Unavailable):
-    def __init__(self, remote: str, said: str) -> None:
-        super().__init__(hide_credentials(f"failed to fetch remote {remote}: {said}"))
+    def __init__(self, remote: str, output: str) -> None:
+        super().__init__(hide_credentials(f"failed to fetch remote {remote}: {output}"))
 
 
-class NoAgent(NotFound):
+class SshAgentMissing(NotFound):
     def __init__(self) -> None:
         super().__init__(
-            f'no SSH key "{_AGENT}" forwarded from the client',
+            f'no SSH key "{_SSH_AGENT_ID}" forwarded from the client',
             hint="to fetch a repository over SSH, forward your keys with `build --ssh default`",
         )
 
@@ -67,17 +67,17 @@ class SubdirMissing(InvalidArgument):
 class GitClones:
     """Clones repositories into a build's scratch directory, which is removed after the build."""
 
-    def __init__(self, scratch: Path, workers: Workers, lent: ClientSecrets) -> None:
+    def __init__(self, scratch: Path, workers: Workers, client_secrets: ClientSecrets) -> None:
         self._scratch = scratch
         self._workers = workers
-        self._lent = lent
+        self._client_secrets = client_secrets
 
     async def clone(self, url: GitUrl, *, keep_git_dir: bool = False, checksum: str = "") -> Path:
         """Check out the commit that `url` refers to, and return the requested directory.
 
-        Raises BuildNeedsGit, NoAgent, CloneFailed, InvalidArgument, SubdirMissing.
+        Raises BuildNeedsGit, SshAgentMissing, CloneFailed, InvalidArgument, SubdirMissing.
         """
-        git, repository, remote = await self._begin(url.remote)
+        git, repository, remote = await self._prepare(url.remote)
         await git.run("init", "--quiet")
         await git.run("remote", "add", "origin", remote)
         await self._fetch(git, url.commit or url.ref)
@@ -86,56 +86,61 @@ class GitClones:
             if not commit.startswith(expected.lower()):
                 raise InvalidArgument(f"expected checksum to match {expected}, got {commit}")
         if url.by_commit and url.ref not in {"", url.commit}:
-            await git.run("update-ref", f"{_BRANCHES}{url.ref.removeprefix(_BRANCHES)}", commit)
+            await git.run(
+                "update-ref", f"{_BRANCH_PREFIX}{url.ref.removeprefix(_BRANCH_PREFIX)}", commit
+            )
         if url.submodules and (repository / ".gitmodules").is_file():
             await git.run_shallow(
-                "submodule", "--quiet", "update", "--init", "--recursive", last=()
+                "submodule", "--quiet", "update", "--init", "--recursive", trailing=()
             )
         time_s = int(await git.run("log", "-1", "--format=%ct")) if url.commit_times else None
         if url.keep_git_dir is not None:
             keep_git_dir = url.keep_git_dir
-        return await self._workers.run(_finish, repository, url.subdir, keep_git_dir, time_s)
+        return await self._workers.run(
+            _finalize_checkout, repository, url.subdir, keep_git_dir, time_s
+        )
 
     async def find_commit(self, url: GitUrl) -> str:
         """Resolve `url` to a commit without fetching files. Raises the same errors as `clone`."""
         if url.commit:
             return url.commit
-        git, _, remote = await self._begin(url.remote)
+        git, _, remote = await self._prepare(url.remote)
         ref = url.ref or "HEAD"
-        listed = await git.run("ls-remote", remote, ref, f"{ref}^{{}}")
-        lines = (line.partition("\t") for line in listed.splitlines())
+        output = await git.run("ls-remote", remote, ref, f"{ref}^{{}}")
+        lines = (line.partition("\t") for line in output.splitlines())
         commits = {name: commit for commit, _, name in lines}
         tag = f"refs/tags/{ref.removeprefix('refs/tags/')}"
-        names = (f"{_BRANCHES}{ref}", f"{tag}^{{}}", tag, ref)
+        names = (f"{_BRANCH_PREFIX}{ref}", f"{tag}^{{}}", tag, ref)
         commit = next((commits[name] for name in names if name in commits), None)
         if commit is None:
-            raise CloneFailed(url.remote, f"{_NO_REF} {ref}")
+            raise CloneFailed(url.remote, f"{_MISSING_REF_ERROR} {ref}")
         return commit
 
-    async def _begin(self, remote: str) -> tuple["_Git", Path, str]:
+    async def _prepare(self, remote: str) -> tuple["_Git", Path, str]:
         """Create a clone directory and credential files.
 
-        Returns the git runner, the directory, and the URL without credentials. Raises NoAgent.
+        Returns the git runner, the directory, and the URL without credentials. Raises
+        SshAgentMissing.
         """
         home = self._scratch / f"git-{random_id()[:12]}"
         repository = home / "tree"
         agent = None
         await self._workers.run(repository.mkdir, parents=True)
         if _is_ssh(remote):
-            agent = await self._lent.ssh.open(_AGENT)
+            agent = await self._client_secrets.ssh.open(_SSH_AGENT_ID)
             if agent is None:
-                raise NoAgent
-        authorization = await find_git_authorization(self._lent.secrets, remote)
-        remote, own = _split_credentials(remote)
-        await self._workers.run(_write_credentials, home, remote, own, authorization)
+                raise SshAgentMissing
+        authorization = await find_git_authorization(self._client_secrets.secrets, remote)
+        remote, credential_line = _split_credentials(remote)
+        await self._workers.run(_write_credentials, home, remote, credential_line, authorization)
         program = Git(
             repository,
             home=home,
             settings=[
-                f"credential.helper=store --file={shlex.quote(str(home / _STORE))}",
-                *_PATIENCE,
+                f"credential.helper=store --file={shlex.quote(str(home / _CREDENTIAL_FILE))}",
+                *_TIMEOUT_SETTINGS,
             ],
-            config_file=str(home / _CONFIG),
+            config_file=str(home / _CONFIG_FILE),
             agent=agent,
         )
         return _Git(program, remote), repository, remote
@@ -143,11 +148,11 @@ class GitClones:
     async def _fetch(self, git: "_Git", ref: str) -> None:
         """Fetch and check out `ref`; a branch takes precedence over a tag of the same name."""
         is_name = ref and not is_commit(ref) and not ref.startswith("refs/")
-        names = [f"{_BRANCHES}{ref}", ref] if is_name else [ref or "HEAD"]
+        names = [f"{_BRANCH_PREFIX}{ref}", ref] if is_name else [ref or "HEAD"]
         while names:
             try:
                 await git.run_shallow(
-                    "fetch", "--quiet", "--no-tags", last=("origin", names.pop(0))
+                    "fetch", "--quiet", "--no-tags", trailing=("origin", names.pop(0))
                 )
                 ref = "FETCH_HEAD"
                 break
@@ -155,7 +160,7 @@ class GitClones:
                 if is_commit(ref):
                     # A server may refuse to serve a commit by hash, so fetch all branches.
                     await git.run("fetch", "--quiet", "--tags", "origin", "+refs/heads/*:refs/x/*")
-                elif not names or _NO_REF not in error.message:
+                elif not names or _MISSING_REF_ERROR not in error.message:
                     raise
         await git.run("checkout", "--quiet", "--force", "--detach", ref)
 
@@ -167,14 +172,14 @@ class _Git:
         self._git = program
         self._remote = remote
 
-    async def run_shallow(self, *arguments: str, last: tuple[str, ...]) -> None:
+    async def run_shallow(self, *arguments: str, trailing: tuple[str, ...]) -> None:
         """Run git with depth 1, or without if the server can't do that (plain files over HTTP)."""
         try:
-            await self.run(*arguments, *_SHALLOW, *last)
+            await self.run(*arguments, *_SHALLOW_ARGS, *trailing)
         except CloneFailed as error:
-            if _NOT_SHALLOW not in error.message:
+            if _NO_SHALLOW_ERROR not in error.message:
                 raise
-            await self.run(*arguments, *last)
+            await self.run(*arguments, *trailing)
 
     async def run(self, *arguments: str) -> str:
         """Run git and return its stdout. Raises BuildNeedsGit, or CloneFailed with git's error."""
@@ -193,20 +198,23 @@ def _is_ssh(remote: str) -> bool:
 def _split_credentials(remote: str) -> tuple[str, str]:
     """Return the URL without credentials, and the line for git's credential store or ""."""
     parts = urlsplit(remote)
-    user, at, host = parts.netloc.rpartition("@")
-    if parts.scheme not in {"http", "https"} or not at:
+    user, separator, host = parts.netloc.rpartition("@")
+    if parts.scheme not in {"http", "https"} or not separator:
         return remote, ""
     return parts._replace(netloc=host).geturl(), f"{parts.scheme}://{user}@{host}"
 
 
-def _write_credentials(home: Path, remote: str, own: str, authorization: str) -> None:
+def _write_credentials(home: Path, remote: str, credential_line: str, authorization: str) -> None:
     """Write git's credential store and configuration into `home`, with mode 0600."""
     config = ""
     if authorization:
         scope = next((scope for scope in _SHARED_SCOPES if remote.startswith(scope)), remote)
         config = f"[http {_quote(scope)}]\n\textraHeader = "
         config += _quote(f"Authorization: {authorization}") + "\n"
-    for name, text in ((_STORE, f"{own}\n" if own else ""), (_CONFIG, config)):
+    for name, text in (
+        (_CREDENTIAL_FILE, f"{credential_line}\n" if credential_line else ""),
+        (_CONFIG_FILE, config),
+    ):
         (home / name).touch(mode=0o600)
         (home / name).write_text(text)
 
@@ -217,7 +225,9 @@ def _quote(text: str) -> str:
     return f'"{escaped}"'
 
 
-def _finish(repository: Path, subdir: str, keep_git_dir: bool, time_s: int | None = None) -> Path:
+def _finalize_checkout(
+    repository: Path, subdir: str, keep_git_dir: bool, time_s: int | None = None
+) -> Path:
     """Remove `.git` unless retained, set file times to `time_s`, and return the path of `subdir`.
 
     Raises SubdirMissing.

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from sampan.runtime.spec.devices import Device
 
-_MISC = (
+_CHAR_DEVICES = (
     ("/dev/kmsg", 1, 11),
     ("/dev/cuse", 10, 203),
     ("/dev/fuse", 10, 229),
@@ -27,7 +27,7 @@ def list_insecure_devices() -> tuple[Device, ...]:
     """Return the nodes for a privileged step, with loop devices up to a few free ones."""
     loops = range(_find_free_loop() + _SPARE_LOOPS)
     return (
-        *(_make_node(path, "c", major, minor) for path, major, minor in _MISC),
+        *(_make_node(path, "c", major, minor) for path, major, minor in _CHAR_DEVICES),
         *(_make_node(f"/dev/loop{number}", "b", _LOOP_MAJOR, number) for number in loops),
     )
 

@@ -23,11 +23,11 @@ from sampan.lib.concurrency.tasks import read_while
 
 log = logging.getLogger(__name__)
 
-_UNREAD_BYTES = 256 << 10  # above this, processes wait before writing more
-_HELD_BACK_BYTES = 8 << 20  # per buffered stage; above this, the oldest output is dropped
-_KEPT_MESSAGES = 10_000  # retained in case a quiet build fails
-_LEFT_OUT = progress.UserNotice("[some output was omitted]\n")
-_EVENT_BYTES = 256  # overhead counted per event
+_MAX_UNREAD_BYTES = 256 << 10  # above this, processes wait before writing more
+_MAX_BUFFERED_BYTES = 8 << 20  # per buffered stage; above this, the oldest output is dropped
+_MAX_QUIET_MESSAGES = 10_000  # retained in case a quiet build fails
+_OMITTED_NOTICE = progress.UserNotice("[some output was omitted]\n")
+_EVENT_OVERHEAD_BYTES = 256  # overhead counted per event
 
 
 class ClassicProgress:
@@ -39,88 +39,88 @@ class ClassicProgress:
     def __init__(self, *, quiet: bool) -> None:
         self._renderer = EventRenderer()
         self._quiet = quiet
-        self._kept: deque[Message] = deque(maxlen=_KEPT_MESSAGES)
-        self._items: deque[Message] = deque()
+        self._suppressed: deque[Message] = deque(maxlen=_MAX_QUIET_MESSAGES)
+        self._queue: deque[Message] = deque()
         self._changed = asyncio.Event()
         self._pace = ReaderPace()
         self._unread_bytes = 0
-        self._is_leaving_out = False
-        self._begun = False  # a message was read
-        self._ended = False
+        self._is_dropping = False
+        self._started = False  # a message was read
+        self._closed = False
         self._stages: deque[StageMessages] = deque()  # the first stage is being displayed
 
     def __call__(self, event: progress.Event) -> None:
-        self.tell(self._renderer, event)
+        self.render_event(self._renderer, event)
 
     def stage(self, index: int) -> "StageMessages":
         """Return the event receiver for a new stage, which is displayed after all earlier stages."""
         stage = StageMessages(self)
         self._stages.append(stage)
         if len(self._stages) == 1:
-            stage.begin_turn()
+            stage.activate()
         return stage
 
-    def tell(self, renderer: EventRenderer, event: progress.Event) -> None:
+    def render_event(self, renderer: EventRenderer, event: progress.Event) -> None:
         """Render and queue an event; process output is dropped while the reader is stalled."""
         if isinstance(event, progress.ProgramOutput):
-            was_leaving_out, self._is_leaving_out = self._is_leaving_out, self._pace.is_stalled
-            if self._is_leaving_out:
-                if was_leaving_out:
+            was_dropping, self._is_dropping = self._is_dropping, self._pace.is_stalled
+            if self._is_dropping:
+                if was_dropping:
                     return
-                event = _LEFT_OUT
+                event = _OMITTED_NOTICE
         for message in renderer.render(event):
             if self._quiet:
-                self._kept.append(message)
+                self._suppressed.append(message)
             else:
                 self.put(message)
 
-    def stage_ended(self) -> None:
+    def advance_stage(self) -> None:
         """Flush the leading finished stages, and start displaying the first unfinished stage."""
-        while self._stages and self._stages[0].ended:
+        while self._stages and self._stages[0].finished:
             self._stages.popleft()
             if self._stages:
-                self._stages[0].begin_turn()
+                self._stages[0].activate()
 
     async def ready(self) -> None:
         """Wait while the client has too many bytes of messages still to read."""
-        await self._pace.wait_while(lambda: self._unread_bytes > _UNREAD_BYTES)
+        await self._pace.wait_while(lambda: self._unread_bytes > _MAX_UNREAD_BYTES)
 
     def put(self, message: Message) -> None:
         """Queue a message for the reader, even in a quiet build."""
-        self._items.append(message)
-        self._unread_bytes += _weigh(message)
+        self._queue.append(message)
+        self._unread_bytes += _estimate_size(message)
         self._changed.set()
 
     def fail(self, error: SampanError) -> None:
         """Queue the buffered output of failed stages and of a quiet build, then the error."""
         for stage in self._stages:
             if stage.failed:
-                stage.begin_turn()
-        for message in self._kept:
+                stage.activate()
+        for message in self._suppressed:
             if "stream" in message:
                 self.put(message)
-        self._kept.clear()
+        self._suppressed.clear()
         self.put(make_error_message(error))
 
     @property
-    def has_begun(self) -> bool:
+    def has_started(self) -> bool:
         """Whether there is output, so that a failure can no longer become an HTTP status."""
-        there = self._begun or self._items or self._kept
-        return bool(there) or any(stage.waits for stage in self._stages)
+        has_messages = self._started or self._queue or self._suppressed
+        return bool(has_messages) or any(stage.has_buffered_failure for stage in self._stages)
 
-    def end(self) -> None:
-        self._ended = True
+    def close(self) -> None:
+        self._closed = True
         self._changed.set()
 
-    async def items(self) -> AsyncIterator[Message]:
+    async def read_messages(self) -> AsyncIterator[Message]:
         """Yield the queued messages until `close` is called."""
         while True:
-            while self._items:
-                self._begun = True
-                self._unread_bytes -= _weigh(self._items[0])
-                self._pace.note_read()
-                yield self._items.popleft()
-            if self._ended:
+            while self._queue:
+                self._started = True
+                self._unread_bytes -= _estimate_size(self._queue[0])
+                self._pace.record_read()
+                yield self._queue.popleft()
+            if self._closed:
                 return
             self._changed.clear()
             await self._changed.wait()
@@ -132,63 +132,63 @@ class StageMessages:
     def __init__(self, owner: ClassicProgress) -> None:
         self._owner = owner
         self._renderer = EventRenderer()
-        self._held: deque[progress.Event] = deque()
-        self._held_bytes = 0
-        self._has_turn = False
-        self.ended = False
+        self._buffer: deque[progress.Event] = deque()
+        self._buffered_bytes = 0
+        self._is_active = False
+        self.finished = False
         self.failed = False
 
     def __call__(self, event: progress.Event) -> None:
         if isinstance(event, progress.StepFailed):
             self.failed = self.failed or not event.cancelled
             return
-        if self._has_turn:
-            self._owner.tell(self._renderer, event)
+        if self._is_active:
+            self._owner.render_event(self._renderer, event)
         else:
-            self._hold_back(event)
+            self._buffer_event(event)
         if isinstance(event, progress.StageFinished):
-            self.ended = True
-            self._owner.stage_ended()
+            self.finished = True
+            self._owner.advance_stage()
 
     @property
-    def waits(self) -> bool:
+    def has_buffered_failure(self) -> bool:
         """Whether the stage has failed and still has buffered events."""
-        return self.failed and bool(self._held)
+        return self.failed and bool(self._buffer)
 
     async def ready(self) -> None:
         """Wait while the client is far behind, if this stage is the one being shown."""
-        if self._has_turn:
+        if self._is_active:
             await self._owner.ready()
 
-    def _hold_back(self, event: progress.Event) -> None:
+    def _buffer_event(self, event: progress.Event) -> None:
         """Buffer an event until the stage is displayed, dropping the oldest output over the limit."""
-        self._held.append(event)
+        self._buffer.append(event)
         if isinstance(event, progress.ProgramOutput):
-            self._held_bytes += _EVENT_BYTES + len(event.data)
-        if self._held_bytes <= _HELD_BACK_BYTES:
+            self._buffered_bytes += _EVENT_OVERHEAD_BYTES + len(event.data)
+        if self._buffered_bytes <= _MAX_BUFFERED_BYTES:
             return
-        earlier: list[progress.Event] = []
-        while self._held_bytes > _HELD_BACK_BYTES // 2:
-            oldest = self._held.popleft()
+        retained: list[progress.Event] = []
+        while self._buffered_bytes > _MAX_BUFFERED_BYTES // 2:
+            oldest = self._buffer.popleft()
             if isinstance(oldest, progress.ProgramOutput):
-                self._held_bytes -= _EVENT_BYTES + len(oldest.data)
-            elif oldest is not _LEFT_OUT:
-                earlier.append(oldest)
-        self._held.extendleft([_LEFT_OUT, *reversed(earlier)])
+                self._buffered_bytes -= _EVENT_OVERHEAD_BYTES + len(oldest.data)
+            elif oldest is not _OMITTED_NOTICE:
+                retained.append(oldest)
+        self._buffer.extendleft([_OMITTED_NOTICE, *reversed(retained)])
 
-    def begin_turn(self) -> None:
+    def activate(self) -> None:
         """Flush the buffered events, and forward later events immediately."""
-        self._has_turn = True
-        while self._held:
-            self._owner.tell(self._renderer, self._held.popleft())
+        self._is_active = True
+        while self._buffer:
+            self._owner.render_event(self._renderer, self._buffer.popleft())
 
 
-def _weigh(message: Message) -> int:
+def _estimate_size(message: Message) -> int:
     """Estimate a message's size in bytes."""
-    return _EVENT_BYTES + len(message.get("stream", ""))
+    return _EVENT_OVERHEAD_BYTES + len(message.get("stream", ""))
 
 
-def read_build(
+def stream_build(
     work: Callable[[ClassicProgress], Awaitable[None]], *, quiet: bool
 ) -> AsyncGenerator[Message, None]:
     """Run `work` and yield its messages. A failure before the first message is raised."""
@@ -198,11 +198,11 @@ def read_build(
         try:
             await _convert_failures(work(messages))
         except SampanError as error:
-            if not messages.has_begun:
+            if not messages.has_started:
                 raise
             messages.fail(error)
 
-    return read_while(run, messages.items(), messages.end)
+    return read_while(run, messages.read_messages(), messages.close)
 
 
 async def _convert_failures(work: Awaitable[None]) -> None:

@@ -3,8 +3,8 @@
     <exec root>/build/tasks/<id>/    the monitor's directory, see runtime/monitor/main.py
 
 As in ordinary containers, the first process is a task whose terminal, streams and exit code are
-managed by a monitor. Later processes are execs. The monitor survives a daemon crash, so `end_left`
-stops its container at the next startup.
+managed by a monitor. Later processes are execs. The monitor survives a daemon crash, so
+`stop_leftovers` stops its container at the next startup.
 """
 
 import asyncio
@@ -30,15 +30,15 @@ from sampan.runtime.task_spec import ContainerTaskSpec, ExecSpec
 from sampan.runtime.tasks import TaskService
 from sampan.wire.stdcopy import Demultiplexer, Stream
 
-_CANCELLED = "context canceled"  # BuildKit's message for a released container
+_CANCELLED_MESSAGE = "context canceled"  # BuildKit's message for a released container
 
 
-class ContainerEnded(Conflict):
+class GatewayContainerExited(Conflict):
     def __init__(self) -> None:
         super().__init__("the container's main process has exited")
 
 
-class HeldTasks(Collaborator, kw_only=True):
+class BuildTasks(Collaborator, kw_only=True):
     """The monitored tasks of build containers. `root` is <exec root>/build/tasks."""
 
     tasks: TaskService
@@ -46,7 +46,7 @@ class HeldTasks(Collaborator, kw_only=True):
     workers: Workers
     root: Path
 
-    def spec(self, identifier: str, bundle: Path, **more: Any) -> ContainerTaskSpec:
+    def spec(self, identifier: str, bundle: Path, **fields: Any) -> ContainerTaskSpec:
         """Return a task's spec, with `fields` as additional fields."""
         return ContainerTaskSpec(
             id=identifier,
@@ -54,13 +54,13 @@ class HeldTasks(Collaborator, kw_only=True):
             state_dir=self.root / identifier,
             runtime_path=self.runtime.path,
             runtime_args=self.runtime.args,
-            **more,
+            **fields,
         )
 
-    async def end_left(self) -> None:
+    async def stop_leftovers(self) -> None:
         """Stop the containers left by a daemon crash. Call at startup."""
-        for folder in list(self.root.iterdir()) if self.root.exists() else ():
-            spec = self.spec(folder.name, folder / "bundle")
+        for directory in list(self.root.iterdir()) if self.root.exists() else ():
+            spec = self.spec(directory.name, directory / "bundle")
             task = await self.tasks.adopt(spec)
             if isinstance(task, ContainerTask):
                 await task.end()
@@ -74,13 +74,13 @@ class MonitoredContainer(Collaborator):
     `step` has the settings that its processes share.
     """
 
-    held: HeldTasks
+    build_tasks: BuildTasks
     write_bundle: Callable[[ExecStep], Path]  # replaces the bundle; blocks
     describe_process: Callable[[ExecStep], dict[str, Any]]  # OCI process spec; blocks
     step: ExecStep
     cgroup: str
     _task: ContainerTask | None = None
-    _ended: bool = False
+    _exited: bool = False
     _closed: bool = False
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -100,17 +100,17 @@ class MonitoredContainer(Collaborator):
         )
         async with self._lock:
             if self._closed:
-                raise Cancelled(_CANCELLED)
-            if self._ended:
-                raise ContainerEnded
+                raise Cancelled(_CANCELLED_MESSAGE)
+            if self._exited:
+                raise GatewayContainerExited
             if self._task is None:
-                return await self._begin(step, stdin=stdin)
-        return await self._join(self._task, step, stdin=stdin)
+                return await self._start_task(step, stdin=stdin)
+        return await self._start_exec(self._task, step, stdin=stdin)
 
-    async def _begin(self, step: ExecStep, *, stdin: bool) -> ContainerProcess:
+    async def _start_task(self, step: ExecStep, *, stdin: bool) -> ContainerProcess:
         """Write the bundle and start the container's first process; remove the task on failure."""
-        bundle = await self.held.workers.run(self.write_bundle, step)
-        spec = self.held.spec(
+        bundle = await self.build_tasks.workers.run(self.write_bundle, step)
+        spec = self.build_tasks.spec(
             step.id,
             bundle,
             terminal=step.terminal,
@@ -118,7 +118,7 @@ class MonitoredContainer(Collaborator):
             stdin_once=True,
             cgroup_path=self.cgroup,
         )
-        task = await self.held.tasks.create(spec)
+        task = await self.build_tasks.tasks.create(spec)
         try:
             stream = await task.attach(stdin=stdin, stdout=True, stderr=True)
             await task.launch()
@@ -129,25 +129,27 @@ class MonitoredContainer(Collaborator):
 
         async def wait() -> int:
             code = (await task.wait()).code
-            self._ended = True
+            self._exited = True
             return code
 
-        return _Program(stream, task, self._guard_wait(wait), terminal=step.terminal)
+        return _Process(stream, task, self._guard_wait(wait), terminal=step.terminal)
 
     def _guard_wait(self, wait: Callable[[], Awaitable[int]]) -> Callable[[], Awaitable[int]]:
         """Wrap `wait` so that it raises Cancelled if the container was closed meanwhile."""
 
-        async def wait_for_it() -> int:
+        async def guarded_wait() -> int:
             code = await wait()
             if self._closed:
-                raise Cancelled(_CANCELLED)
+                raise Cancelled(_CANCELLED_MESSAGE)
             return code
 
-        return wait_for_it
+        return guarded_wait
 
-    async def _join(self, task: ContainerTask, step: ExecStep, *, stdin: bool) -> ContainerProcess:
+    async def _start_exec(
+        self, task: ContainerTask, step: ExecStep, *, stdin: bool
+    ) -> ContainerProcess:
         """Start an additional process as an exec. Raises GatewayContainerExited."""
-        process = await self.held.workers.run(self.describe_process, step)
+        process = await self.build_tasks.workers.run(self.describe_process, step)
         spec = ExecSpec(
             id=random_id(),
             process=process,
@@ -158,20 +160,20 @@ class MonitoredContainer(Collaborator):
         try:
             exec_task = await task.exec(spec)
         except (MonitorGone, FileNotFoundError):
-            raise ContainerEnded from None
+            raise GatewayContainerExited from None
         wait = self._guard_wait(exec_task.wait)
-        return _Program(exec_task.stream, exec_task, wait, terminal=step.terminal)
+        return _Process(exec_task.stream, exec_task, wait, terminal=step.terminal)
 
     async def close(self) -> None:
         """Stop the container and reject new processes. Idempotent."""
-        self._ended = self._closed = True
+        self._exited = self._closed = True
         async with self._lock:  # the first process may be starting
             task, self._task = self._task, None
             if task is not None:
                 await task.end()
 
 
-class _Program:
+class _Process:
     """A running task or exec with its streams (executor.ContainerProcess)."""
 
     def __init__(
@@ -206,8 +208,8 @@ class _Program:
     async def resize(self, rows: int, columns: int) -> None:
         await self._handle.resize(min(rows, LARGEST_EXTENT), min(columns, LARGEST_EXTENT))
 
-    async def kill(self, number: int) -> None:
-        await self._handle.kill(number)
+    async def kill(self, signal_number: int) -> None:
+        await self._handle.kill(signal_number)
 
     async def wait(self) -> int:
         return await self._wait()

@@ -32,15 +32,15 @@ from sampan.network.model import (
 from sampan.network.service import NodeNetworking
 from sampan.wire.containers import HostSettings
 
-_HOST_HOSTS = Path("/etc/hosts")
-_SHARED = "container:"
+_HOST_HOSTS_FILE = Path("/etc/hosts")
+_CONTAINER_PREFIX = "container:"
 _SHARED_FILES = ("hosts", "resolv.conf")
-_FILE_BYTES = 1 << 20
+_MAX_FILE_BYTES = 1 << 20
 
-FindProcess = Callable[[str], int]  # takes a running container's name
+GetContainerPid = Callable[[str], int]  # takes a running container's name
 
 
-def make_finder(registry: ContainerRegistry) -> FindProcess:
+def make_pid_lookup(registry: ContainerRegistry) -> GetContainerPid:
     """Return a function that finds a running container's pid, or raises NotFound or Conflict."""
 
     def find(name: str) -> int:
@@ -65,68 +65,72 @@ class BuildNetwork:
         self,
         networks: NodeNetworking,
         host: HostSettings,
-        find_process: FindProcess,
-        make: MakeNetns | None = None,
+        find_process: GetContainerPid,
+        make_netns: MakeNetns | None = None,
     ) -> None:
-        self._make = make
+        self._make_netns = make_netns
         self._networks = networks
-        self._find_process = find_process
+        self._get_pid = find_process
         self._mode = BRIDGE if host.NetworkMode in {"", "default"} else host.NetworkMode
         self._sandbox_id = random_id()
-        self._joined: StepNetwork | None = None
-        self._begun = False
+        self._step_network: StepNetwork | None = None
+        self._has_sandbox = False
         self._lock = asyncio.Lock()
 
-    async def join(self, own: str = "") -> StepNetwork:
+    async def join(self, step_mode: str = "") -> StepNetwork:
         """Return the network of a step; the first call creates the sandbox that all steps share.
 
         `step_mode` is "none" or "host" for a step outside the build's network. Raises
         NoSuchNetwork, and the failures of `find_process`.
         """
-        if own == HOST:
+        if step_mode == HOST:
             return StepNetwork(HOST)
-        if own == NONE:
+        if step_mode == NONE:
             return StepNetwork("")  # the runtime creates a loopback-only namespace
         async with self._lock:
-            if self._joined is None:
-                self._joined = await self._join()
-            return self._joined
+            if self._step_network is None:
+                self._step_network = await self._set_up()
+            return self._step_network
 
     async def close(self) -> None:
         """Destroy the sandbox, if one was created; shielded from cancellation."""
-        if self._begun:
+        if self._has_sandbox:
             await run_shielded(
                 lambda: self._networks.destroy_sandbox(self._sandbox_id), what="build sandbox"
             )
 
-    def etc_files(self, joined: StepNetwork, hostname: str, host: HostSettings) -> dict[str, str]:
+    def render_etc_files(
+        self, step_network: StepNetwork, hostname: str, host: HostSettings
+    ) -> dict[str, str]:
         """Return the texts of hostname, hosts and resolv.conf for a step, by name."""
         extra = resolve_extra_hosts(host.ExtraHosts or (), self._networks.host_gateways)
-        if joined.namespace == HOST:
-            hosts = _HOST_HOSTS.read_text(errors="replace") if _HOST_HOSTS.exists() else ""
+        if step_network.namespace == HOST:
+            hosts = (
+                _HOST_HOSTS_FILE.read_text(errors="replace") if _HOST_HOSTS_FILE.exists() else ""
+            )
             hosts += "".join(f"{address}\t{name}\n" for name, address in extra)
         else:
             hosts = files.render_hosts(
-                hostname=hostname, addresses=joined.addresses, extra_hosts=extra
+                hostname=hostname, addresses=step_network.addresses, extra_hosts=extra
             )
         return {
             "hostname": files.render_hostname(hostname),
             "hosts": hosts,
             "resolv.conf": files.render_resolv_conf(
-                read_host_resolv_conf(), embedded=joined.embedded
+                read_host_resolv_conf(), embedded=step_network.embedded
             ),
-            **joined.files,
+            **step_network.files,
         }
 
-    async def _join(self) -> StepNetwork:
+    async def _set_up(self) -> StepNetwork:
         """Set up the steps' network: the host's, a container's, or a new sandbox."""
         if self._mode == HOST:
             return StepNetwork(HOST)
-        if self._mode.startswith(_SHARED):
-            process = self._find_process(self._mode.removeprefix(_SHARED))
-            root = Path(f"/proc/{process}/root")
-            shared = {name: _read_beneath(root, f"etc/{name}") for name in _SHARED_FILES}
-            return StepNetwork(f"/proc/{process}/ns/net", files=shared)
+        if self._mode.startswith(_CONTAINER_PREFIX):
+            pid = self._get_pid(self._mode.removeprefix(_CONTAINER_PREFIX))
+            root = Path(f"/proc/{pid}/root")
+            etc_files = {name: _read_beneath(root, f"etc/{name}") for name in _SHARED_FILES}
+            return StepNetwork(f"/proc/{pid}/ns/net", files=etc_files)
         network = None
         try:
             if self._mode != NONE:
@@ -135,8 +139,8 @@ class BuildNetwork:
             if self._mode != BRIDGE:
                 raise
         # Set first, so that `close` also removes a partly created sandbox.
-        self._begun = True
-        path = await self._networks.create_sandbox(self._sandbox_id, make=self._make)
+        self._has_sandbox = True
+        path = await self._networks.create_sandbox(self._sandbox_id, make=self._make_netns)
         if network is None:
             return StepNetwork(str(path))
         name = f"build-{short(self._sandbox_id)}"
@@ -154,4 +158,4 @@ def _read_beneath(root: Path, path: str) -> str:
         return ""
     with os.fdopen(descriptor, "rb") as file:
         is_file = stat.S_ISREG(os.fstat(descriptor).st_mode)
-        return file.read(_FILE_BYTES).decode("utf-8", "replace") if is_file else ""
+        return file.read(_MAX_FILE_BYTES).decode("utf-8", "replace") if is_file else ""

@@ -5,7 +5,7 @@ from msgspec import Struct, field
 from sampan.wire.filters import Filters
 
 
-class PruneWish(Struct, frozen=True, kw_only=True):
+class CachePruneOptions(Struct, frozen=True, kw_only=True):
     """Selects the cache records to prune, with BuildKit's size limits.
 
     The cache shrinks to `max_used_bytes`, or until the disk has `min_free_bytes` free, but not
@@ -20,15 +20,17 @@ class PruneWish(Struct, frozen=True, kw_only=True):
     min_free_bytes: int = 0
 
     @property
-    def has_sizes(self) -> bool:
+    def has_size_limits(self) -> bool:
         return bool(self.reserved_bytes or self.max_used_bytes or self.min_free_bytes)
 
-    def kept_bytes(self, total_bytes: int, free_bytes: int) -> int:
+    def compute_target_bytes(self, total_bytes: int, free_bytes: int) -> int:
         """Return the target cache size; 0 means that all matching records are removed."""
-        if not self.has_sizes:
+        if not self.has_size_limits:
             return 0
-        kept = self.max_used_bytes
-        missing = self.min_free_bytes - free_bytes
-        if missing > 0:
-            kept = total_bytes - missing if kept == 0 else min(kept, total_bytes - missing)
-        return max(kept, self.reserved_bytes)
+        target = self.max_used_bytes
+        shortfall = self.min_free_bytes - free_bytes
+        if shortfall > 0:
+            target = (
+                total_bytes - shortfall if target == 0 else min(target, total_bytes - shortfall)
+            )
+        return max(target, self.reserved_bytes)

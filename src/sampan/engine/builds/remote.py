@@ -15,7 +15,7 @@ import aiohttp
 from sampan.builder.files.remote_sources import Downloaded, digest_file
 from sampan.builder.git_url import GitUrl, parse_git_url
 from sampan.builder.secrets import ClientSecrets
-from sampan.engine.builds.credentials import find_web_authorization
+from sampan.engine.builds.credentials import find_http_authorization
 from sampan.engine.builds.git import GitClones
 from sampan.engine.builds.source_policy import SourcePolicy
 from sampan.errors import InvalidArgument, Unavailable
@@ -26,8 +26,8 @@ from sampan.lib.web.download import open_url
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.url_secrets import hide_credentials
 
-CONNECT_S = 30.0
-READ_S = 300.0
+CONNECT_TIMEOUT_S = 30.0
+READ_TIMEOUT_S = 300.0
 
 
 class RemoteFailed(Unavailable):
@@ -37,8 +37,8 @@ class RemoteFailed(Unavailable):
 
 class BadRemoteContext(InvalidArgument):
     def __init__(self, url: str) -> None:
-        shown = hide_credentials(url)
-        super().__init__(f"unable to prepare context: {shown} is neither a URL nor a repository")
+        redacted = hide_credentials(url)
+        super().__init__(f"unable to prepare context: {redacted} is neither a URL nor a repository")
 
 
 class UrlDownloader:
@@ -48,14 +48,14 @@ class UrlDownloader:
         self,
         scratch: Path,
         workers: Workers,
-        lent: ClientSecrets | None = None,
+        client_secrets: ClientSecrets | None = None,
         policy: SourcePolicy | None = None,
     ) -> None:
         self._policy = policy
         self._workers = workers
         self._scratch = scratch
-        self._lent = lent or ClientSecrets()
-        self._clones = GitClones(scratch, workers, self._lent)
+        self._client_secrets = client_secrets or ClientSecrets()
+        self._clones = GitClones(scratch, workers, self._client_secrets)
 
     async def download(self, url: str) -> Downloaded:
         """Download a URL into the scratch directory.
@@ -66,7 +66,7 @@ class UrlDownloader:
         if name in {"", ".", ".."} or "/" in name or "\0" in name:
             raise InvalidArgument(f"cannot determine filename from url: {hide_credentials(url)}")
         path = self._scratch / f"download-{random_id()[:12]}"
-        modified = await self._fetch_allowed(url, path)
+        modified = await self._fetch_if_allowed(url, path)
         return Downloaded(path, name, path.stat().st_size, _parse_time_ns(modified))
 
     async def clone(self, url: GitUrl, *, keep_git_dir: bool, checksum: str) -> Path:
@@ -74,19 +74,19 @@ class UrlDownloader:
 
         Raises SourceDenied and the errors of `GitClones.clone`.
         """
-        learned: list[str] = []
+        commits: list[str] = []
 
-        async def learn() -> str:
-            learned.append(await self._clones.find_commit(url))
-            return learned[-1]
+        async def resolve_commit() -> str:
+            commits.append(await self._clones.find_commit(url))
+            return commits[-1]
 
         if self._policy is not None:
-            await self._policy.check_repository(url, learn)
-        if learned:  # pin the commit that the policy checked: the branch may have moved
-            checksum = checksum or learned[-1]
+            await self._policy.check_repository(url, resolve_commit)
+        if commits:  # pin the commit that the policy checked: the branch may have moved
+            checksum = checksum or commits[-1]
         return await self._clones.clone(url, keep_git_dir=keep_git_dir, checksum=checksum)
 
-    async def context(self, url: str, *, keep_git_dir: bool = False) -> Path:
+    async def fetch_context(self, url: str, *, keep_git_dir: bool = False) -> Path:
         """Fetch a remote context; return a repository directory, a tar file or a Dockerfile.
 
         Raises BadRemoteContext, SourceDenied, and download or clone errors.
@@ -97,28 +97,30 @@ class UrlDownloader:
         if not url.startswith(("http://", "https://")):
             raise BadRemoteContext(url)
         path = self._scratch / f"context-{random_id()[:12]}"
-        await self._fetch_allowed(url, path)
+        await self._fetch_if_allowed(url, path)
         return path
 
-    async def _fetch_allowed(self, url: str, path: Path) -> str:
+    async def _fetch_if_allowed(self, url: str, path: Path) -> str:
         """Download as `_fetch` does, if the policy allows it. Raises SourceDenied."""
         if self._policy is None:
             return await self._fetch(url, path)
-        fetched: list[str] = []
+        modified_times: list[str] = []
 
-        async def learn() -> str:
-            fetched.append(await self._fetch(url, path))
+        async def resolve_digest() -> str:
+            modified_times.append(await self._fetch(url, path))
             return await self._workers.run(digest_file, path)
 
-        await self._policy.check_file(url, learn)
-        return fetched[-1] if fetched else await self._fetch(url, path)
+        await self._policy.check_file(url, resolve_digest)
+        return modified_times[-1] if modified_times else await self._fetch(url, path)
 
     async def _fetch(self, url: str, path: Path) -> str:
         """Download a URL to `path`, and return its Last-Modified header. Raises RemoteFailed."""
-        authorization = await find_web_authorization(self._lent.secrets, url)
-        limits = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=READ_S)
+        authorization = await find_http_authorization(self._client_secrets.secrets, url)
+        timeout = aiohttp.ClientTimeout(
+            total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=READ_TIMEOUT_S
+        )
         try:
-            async with open_url(url, limits, authorization=authorization) as response:
+            async with open_url(url, timeout, authorization=authorization) as response:
                 if response.status >= 400:
                     raise RemoteFailed(url, f"status {response.status} {response.reason}")
                 with path.open("wb") as out:

@@ -19,14 +19,14 @@ from sampan.wire.containers import HostSettings, Ulimit
 
 Query = Mapping[str, Sequence[str]]
 
-_OFF = frozenset({"", "0", "no", "false", "none"})
+_FALSE_VALUES = frozenset({"", "0", "no", "false", "none"})
 DEFAULT_DOCKERFILE = "Dockerfile"
 KEEP_GIT_ARGUMENT = "BUILDKIT_CONTEXT_KEEP_GIT_DIR"
 
 
 class UnreadableParameter(InvalidArgument):
-    def __init__(self, what: str, error: Exception) -> None:
-        super().__init__(f"error reading {what}: {error}")
+    def __init__(self, label: str, error: Exception) -> None:
+        super().__init__(f"error reading {label}: {error}")
 
 
 class BuildRequest(Struct, frozen=True, kw_only=True):
@@ -58,27 +58,27 @@ def parse_build_query(query: Query, credentials: Mapping[str, Credentials]) -> B
 
     Raises InvalidArgument, Unsupported.
     """
-    _refuse_unbuilt(query)
+    _reject_unsupported(query)
     platform = _get_text(query, "platform")
     return BuildRequest(
         tags=_parse_tags(query),
         dockerfile=_get_text(query, "dockerfile"),
         remote=_get_text(query, "remote"),
-        quiet=_is_on(query, "q"),
-        use_cache=not _is_on(query, "nocache"),
-        pull=_is_on(query, "pull"),
-        squash=_is_on(query, "squash"),
+        quiet=_parse_bool(query, "q"),
+        use_cache=not _parse_bool(query, "nocache"),
+        pull=_parse_bool(query, "pull"),
+        squash=_parse_bool(query, "squash"),
         target=_get_text(query, "target"),
         cache_from=tuple(_decode_json(query, "cachefrom", "cache-from", list[str]) or ()),
         platform=parse_platform(platform) if platform else None,
         build_args=_decode_json(query, "buildargs", "build args", dict[str, str | None]) or {},
         labels=_decode_json(query, "labels", "labels", dict[str, str]) or {},
-        host=_parse_host(query),
+        host=_parse_host_settings(query),
         credentials=credentials,
     )
 
 
-def _refuse_unbuilt(query: Query) -> None:
+def _reject_unsupported(query: Query) -> None:
     """Raise InvalidArgument for unsupported isolation, output and security options."""
     isolation = _get_text(query, "isolation")
     if isolation not in {"", "default"}:
@@ -89,7 +89,7 @@ def _refuse_unbuilt(query: Query) -> None:
         raise InvalidArgument("security options are not supported on linux")
 
 
-def _parse_host(query: Query) -> HostSettings:
+def _parse_host_settings(query: Query) -> HostSettings:
     """Read the network, limits and cgroup settings for RUN steps from a build's query."""
     ulimits = _decode_json(query, "ulimits", "ulimit settings", list[Ulimit])
     return HostSettings(
@@ -127,8 +127,8 @@ def _get_text(query: Query, name: str) -> str:
     return values[0] if values else ""
 
 
-def _is_on(query: Query, name: str) -> bool:
-    return _get_text(query, name).strip().lower() not in _OFF
+def _parse_bool(query: Query, name: str) -> bool:
+    return _get_text(query, name).strip().lower() not in _FALSE_VALUES
 
 
 def _parse_number(query: Query, name: str) -> int:
@@ -139,12 +139,12 @@ def _parse_number(query: Query, name: str) -> int:
         return 0
 
 
-def _decode_json(query: Query, name: str, what: str, kind: Any) -> Any:
+def _decode_json(query: Query, name: str, label: str, value_type: Any) -> Any:
     """Decode a JSON parameter; None if it is absent or null. Raises UnreadableParameter."""
     text = _get_text(query, name)
     if not text:
         return None
     try:
-        return msgspec.json.decode(text, type=kind | None)
+        return msgspec.json.decode(text, type=value_type | None)
     except msgspec.MsgspecError as error:
-        raise UnreadableParameter(what, error) from error
+        raise UnreadableParameter(label, error) from error

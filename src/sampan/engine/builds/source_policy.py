@@ -22,7 +22,7 @@ class SourceDenied(Denied):
         super().__init__(": ".join([text, *reasons]))
 
 
-class ImageFacts(Struct, frozen=True):
+class SourceImageMetadata(Struct, frozen=True):
     digest: str
     config: bytes
 
@@ -34,15 +34,15 @@ class SourcePolicy(Protocol):
         self,
         name: Reference,
         platform: Platform | None,
-        learn: Callable[[], Awaitable[ImageFacts]],
+        resolve: Callable[[], Awaitable[SourceImageMetadata]],
     ) -> Reference:
         """Check an image, and return the reference to use, which differs if the policy pins it."""
         ...
 
-    async def check_file(self, url: str, learn: Callable[[], Awaitable[str]]) -> None:
+    async def check_file(self, url: str, resolve: Callable[[], Awaitable[str]]) -> None:
         """Check a download; `resolve` returns the digest of its content."""
         ...
 
-    async def check_repository(self, url: GitUrl, learn: Callable[[], Awaitable[str]]) -> None:
+    async def check_repository(self, url: GitUrl, resolve: Callable[[], Awaitable[str]]) -> None:
         """Check a repository; `resolve` returns its commit."""
         ...

@@ -17,49 +17,49 @@ from sampan.linux.mounts import bind, unmount_below
 from sampan.linux.userns import UserNamespace
 
 
-class ShownFiles:
+class StepUsernsMounts:
     """Creates and removes the mounts of steps. All methods block."""
 
     def __init__(self, root: Path, userns: UserNamespace) -> None:
         self._root = root
         self._userns = userns
 
-    def show(self, step: ExecStep) -> ExecStep:
+    def mount(self, step: ExecStep) -> ExecStep:
         """Mount the step's files where its user can access them; return the updated step."""
-        folder = self._root / step.id
-        folder.mkdir(parents=True, mode=0o711)
-        root = folder / "root"
+        directory = self._root / step.id
+        directory.mkdir(parents=True, mode=0o711)
+        root = directory / "root"
         root.mkdir()
         bind(step.rootfs, root, recursive=False, propagation="private")
-        return replace(step, rootfs=root, mounts=tuple(self._show_mounts(step.mounts, folder)))
+        return replace(step, rootfs=root, mounts=tuple(self._mount_sources(step.mounts, directory)))
 
-    def _show_mounts(self, mounts: Sequence[StepMount], folder: Path) -> list[StepMount]:
-        """Mount each unshifted source id-mapped below `folder`; return the updated mounts."""
+    def _mount_sources(self, mounts: Sequence[StepMount], directory: Path) -> list[StepMount]:
+        """Mount each unshifted source id-mapped below `directory`; return the updated mounts."""
         mapped_mounts = []
         for number, mount in enumerate(mounts):
             if mount.source is not None and not mount.shifted:
-                place = folder / str(number)
+                mount_point = directory / str(number)
                 if mount.source.is_dir():
-                    place.mkdir()
+                    mount_point.mkdir()
                 else:
-                    place.touch()
-                self._userns.show(mount.source, place)
-                mount = replace(mount, source=place)
+                    mount_point.touch()
+                self._userns.show(mount.source, mount_point)
+                mount = replace(mount, source=mount_point)
             mapped_mounts.append(mount)
         return mapped_mounts
 
-    def hide(self, step_id: str) -> None:
+    def unmount(self, step_id: str) -> None:
         """Remove a step's mounts. Idempotent."""
-        hide_below(self._root / step_id)
+        unmount_and_remove(self._root / step_id)
 
 
-def hide_below(folder: Path) -> None:
-    """Unmount everything below `folder`, and remove it with its mount points."""
-    unmount_below(folder)
+def unmount_and_remove(directory: Path) -> None:
+    """Unmount everything below `directory`, and remove it with its mount points."""
+    unmount_below(directory)
     with suppress(FileNotFoundError):
-        for place in list(folder.iterdir()):
-            if place.is_dir():
-                place.rmdir()
+        for mount_point in list(directory.iterdir()):
+            if mount_point.is_dir():
+                mount_point.rmdir()
             else:
-                place.unlink()
-        folder.rmdir()
+                mount_point.unlink()
+        directory.rmdir()

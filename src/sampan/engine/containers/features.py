@@ -16,22 +16,22 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.network.model import PortRequest, PublishedPort, SandboxEndpoint
 from sampan.wire.containers import CreateRequest
 
 
-class RunSetting(Struct, frozen=True):
+class RunEnvironment(Struct, frozen=True):
     """The mounts of a run that is about to start, and its endpoint for published ports."""
 
     mounts: tuple[MountPoint, ...]
     outward: SandboxEndpoint | None
 
 
-class ContainerFeature(ContainerVerb):
+class ContainerFeature(ContainerOperation):
     """The base of all features. A hook that raises rejects the creation or the start."""
 
-    async def adapt(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
+    async def adapt_request(self, request: CreateRequest) -> tuple[CreateRequest, list[str]]:
         """Return the request, modified as the feature requires, and warnings."""
         return request, []
 
@@ -56,11 +56,11 @@ class ContainerFeature(ContainerVerb):
         """Return the ports to publish in addition to the user's."""
         return []
 
-    def list_shown_ports(self, container: Container) -> tuple[PublishedPort, ...]:
+    def list_visible_ports(self, container: Container) -> tuple[PublishedPort, ...]:
         """Return the published ports without those of this feature."""
         return container.ports
 
-    async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
+    async def acquire(self, container: Container, run: RunEnvironment) -> RunEnvironment:
         """Check or change a run whose volumes are mounted and whose networks are joined."""
         return run
 
@@ -71,7 +71,7 @@ class ContainerFeature(ContainerVerb):
 Features = Sequence[ContainerFeature]
 
 
-def list_all_requests(features: Features, container: Container) -> list[PortRequest]:
+def list_all_port_requests(features: Features, container: Container) -> list[PortRequest]:
     """Return the ports to publish for a container: the user's, and those of the features."""
     requests = list(list_port_requests(container.config, container.host))
     for feature in features:
@@ -79,10 +79,10 @@ def list_all_requests(features: Features, container: Container) -> list[PortRequ
     return requests
 
 
-def hide_own_ports(features: Features, container: Container) -> Container:
+def hide_feature_ports(features: Features, container: Container) -> Container:
     """Return the record as clients see it, without the ports that features have published."""
     for feature in features if container.ports else ():
-        shown = feature.list_shown_ports(container)
-        if shown != container.ports:
-            container = replace(container, ports=shown)
+        visible = feature.list_visible_ports(container)
+        if visible != container.ports:
+            container = replace(container, ports=visible)
     return container

@@ -14,8 +14,8 @@ from sampan.lib.text.latepattern import compile_late
 JOB_LABEL = "com.docker.job.id"
 PROJECT_LABEL = f"{COMPOSE}project"
 SERVICE_LABEL = f"{COMPOSE}service"
-TRIAL_NAME = "sampan-restore-test"  # name prefix of everything that a restore test creates
-INTERIM_NAME = compile_late(r"^[0-9a-f]{12}_")  # Compose's temporary name for a replacement
+RESTORE_TEST_PREFIX = "sampan-restore-test"  # name prefix of everything that a restore test creates
+COMPOSE_TEMP_NAME = compile_late(r"^[0-9a-f]{12}_")  # Compose's temporary name for a replacement
 
 _ONE_OFF_LABEL = f"{COMPOSE}oneoff"
 _SWARM_SERVICE_LABEL = "com.docker.swarm.service.name"
@@ -36,34 +36,34 @@ class ContainerKind(Struct, frozen=True):
 # fmt: off
 #                                                   saved  data   trash  update alert  domain
 ORDINARY        = ContainerKind("ordinary",         True,  True,  True,  True,  True,  True)
-PASSING         = ContainerKind("run --rm",         False, True,  False, False, False, True)
+AUTO_REMOVE         = ContainerKind("run --rm",         False, True,  False, False, False, True)
 ONE_OFF         = ContainerKind("compose run",      True,  True,  True,  False, True,  False)
-PASSING_ONE_OFF = ContainerKind("compose run --rm", False, True,  False, False, False, False)
+AUTO_REMOVE_ONE_OFF = ContainerKind("compose run --rm", False, True,  False, False, False, False)
 TASK            = ContainerKind("swarm's task",     False, True,  False, False, True,  True)
 JOB_RUN         = ContainerKind("job's run",        False, True,  True,  False, False, True)
-TRIAL           = ContainerKind("restore test",     False, False, False, False, False, False)
-HALF            = ContainerKind("hidden half",      False, True,  False, False, False, True)
+RESTORE_TEST           = ContainerKind("restore test",     False, False, False, False, False, False)
+HIDDEN_BY_UPDATE            = ContainerKind("hidden half",      False, True,  False, False, False, True)
 # fmt: on
 
 
 def choose_kind(
-    labels: Mapping[str, str], *, removes_itself: bool = False, is_half: bool = False
+    labels: Mapping[str, str], *, auto_remove: bool = False, is_hidden: bool = False
 ) -> ContainerKind:
     """Return the kind of a container, given the labels that its creator set."""
-    if is_half:
-        return HALF
+    if is_hidden:
+        return HIDDEN_BY_UPDATE
     if BACKUP_TRIAL in labels:
-        return TRIAL
+        return RESTORE_TEST
     if TASK_LABEL in labels:
         return TASK
     if JOB_LABEL in labels:
         return JOB_RUN
     if labels.get(_ONE_OFF_LABEL) == "True":
-        return PASSING_ONE_OFF if removes_itself else ONE_OFF
-    return PASSING if removes_itself else ORDINARY
+        return AUTO_REMOVE_ONE_OFF if auto_remove else ONE_OFF
+    return AUTO_REMOVE if auto_remove else ORDINARY
 
 
-def name_service(labels: Mapping[str, str], name: str) -> str:
+def make_service_key(labels: Mapping[str, str], name: str) -> str:
     """Return the key that a container shares with its replicas and its replacements.
 
     That is `PROJECT/SERVICE`, `job NAME`, the name of a swarm service, or else its own name.
@@ -73,10 +73,10 @@ def name_service(labels: Mapping[str, str], name: str) -> str:
         job = name.removeprefix("job-").rsplit("-", 2)[0]  # the runs are job-NAME-NUMBER-ID
         return f"job {job}"
     if kind is ORDINARY and PROJECT_LABEL in labels and SERVICE_LABEL in labels:
-        return join_service(labels[PROJECT_LABEL], labels[SERVICE_LABEL])
+        return make_compose_service_key(labels[PROJECT_LABEL], labels[SERVICE_LABEL])
     return labels.get(_SWARM_SERVICE_LABEL) or name
 
 
-def join_service(project: str, service: str) -> str:
+def make_compose_service_key(project: str, service: str) -> str:
     """Return the key of a Compose project's service."""
     return f"{project}/{service}"

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec import Struct
 
-from sampan.engine.containers.run.starts import Starts
+from sampan.engine.containers.run.starts import StartTracker
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
 from sampan.runtime.task import ContainerTask
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-Result = TypeVar("Result")
+T = TypeVar("T")
 
 
 class NotRunning(Conflict):
@@ -47,7 +47,7 @@ class LiveContainers:
     """Tasks and waiters by container, and the starts that are underway."""
 
     def __init__(self) -> None:
-        self.starts = Starts()
+        self.starts = StartTracker()
         self.tasks: dict[ContainerId, ContainerTask] = {}
         # Awaited before a run gets a signal that is meant to stop it; they must not raise.
         self.stop_observers: list[Callable[[ContainerId], Awaitable[None]]] = []
@@ -55,26 +55,26 @@ class LiveContainers:
         self.stop_request_observers: list[Callable[[ContainerId], Awaitable[None]]] = []
         # Awaited before a new container with a domain runs; they raise if its authentication is not
         # active.
-        self.guard_loaders: list[Callable[[ContainerId], Awaitable[None]]] = []
+        self.auth_loaders: list[Callable[[ContainerId], Awaitable[None]]] = []
         # Stopped containers that a command will start or replace, with a monotonic deadline.
-        self.returning: dict[ContainerId, float] = {}
+        self.expected_restarts: dict[ContainerId, float] = {}
         # Set by the wiring; it must not raise.
         self.diagnoser: Callable[[Container, Symptom], Awaitable[Diagnosis | None]] | None = None
         self._exits: _Waiters = {}
         self._removals: _Waiters = {}
         self._attached: _Waiters = {}
 
-    def task(self, identifier: ContainerId) -> ContainerTask:
+    def get_task(self, identifier: ContainerId) -> ContainerTask:
         """Return the container's running task. Raises NotRunning."""
         if identifier not in self.tasks:
             raise NotRunning(identifier)
         return self.tasks[identifier]
 
-    def is_returning(self, identifier: ContainerId) -> bool:
+    def is_restart_expected(self, identifier: ContainerId) -> bool:
         """Return whether requests should wait for a container although it was stopped."""
-        return time.monotonic() < self.returning.get(identifier, 0.0)
+        return time.monotonic() < self.expected_restarts.get(identifier, 0.0)
 
-    async def announce_stop(self, identifier: ContainerId) -> None:
+    async def notify_stopping(self, identifier: ContainerId) -> None:
         """Await the stop observers, which drain traffic from a container that is about to stop."""
         for observer in self.stop_observers:
             await observer(identifier)
@@ -87,24 +87,24 @@ class LiveContainers:
         """Return a future that completes when the current or next run ends."""
         return _add_waiter(self._exits, identifier)
 
-    def attend(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
+    def register_attached(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         """Return a future for the exit, and count a client as attached until it completes."""
         return _add_waiter(self._attached, identifier)
 
-    def is_attended(self, identifier: ContainerId) -> bool:
+    def has_attached_client(self, identifier: ContainerId) -> bool:
         return identifier in self._attached
 
     def wait_for_removal(self, identifier: ContainerId) -> asyncio.Future[WaitOutcome]:
         return _add_waiter(self._removals, identifier)
 
-    def tell_exit(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
+    def notify_exit(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
         """Resolve the container's exit waiters and attached clients with the outcome."""
         _resolve_waiters(self._exits, identifier, outcome)
         _resolve_waiters(self._attached, identifier, outcome)
 
-    def tell_removal(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
+    def notify_removal(self, identifier: ContainerId, outcome: WaitOutcome) -> None:
         """Resolve the container's removal waiters, and its exit waiters too."""
-        self.tell_exit(identifier, outcome)
+        self.notify_exit(identifier, outcome)
         _resolve_waiters(self._removals, identifier, outcome)
 
 
@@ -128,12 +128,12 @@ def _resolve_waiters(waiters: _Waiters, identifier: ContainerId, outcome: WaitOu
             future.set_result(outcome)
 
 
-class Background:
+class BackgroundTasks:
     """Owner of the engine's own asyncio tasks: watchers, restart timers and deferred cleanup."""
 
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[None]] = set()
-        self._finishing: set[asyncio.Task[Any]] = set()
+        self._shielded: set[asyncio.Task[Any]] = set()
 
     def spawn(self, work: Coroutine[Any, Any, None], *, what: str) -> asyncio.Task[None]:
         """Run `work` in a task that `aclose` cancels; a failure is logged with the label `what`."""
@@ -142,25 +142,25 @@ class Background:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def finish(self, work: Coroutine[Any, Any, Result], *, what: str) -> Result:
+    async def run_to_completion(self, work: Coroutine[Any, Any, T], *, what: str) -> T:
         """Run `work` to its end and return its result, even if the caller is cancelled."""
         task = asyncio.get_running_loop().create_task(work, name=what)
-        self._finishing.add(task)
-        task.add_done_callback(self._finishing.discard)
+        self._shielded.add(task)
+        task.add_done_callback(self._shielded.discard)
         return await asyncio.shield(task)
 
     async def aclose(self) -> None:
         """Wait for `run_to_completion` tasks, then cancel and await those started by `spawn`."""
-        while self._finishing or self._tasks:
-            finishing = list(self._finishing)
-            await asyncio.gather(*finishing, return_exceptions=True)
+        while self._shielded or self._tasks:
+            shielded = list(self._shielded)
+            await asyncio.gather(*shielded, return_exceptions=True)
             tasks = list(self._tasks)
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
             # Since Python 3.12, gathering finished tasks does not yield to the loop, so the done
             # callbacks that remove them may not have run.
-            self._finishing.difference_update(finishing)
+            self._shielded.difference_update(shielded)
             self._tasks.difference_update(tasks)
 
 

@@ -22,9 +22,9 @@ from sampan.linux.cgroups import join_group
 
 
 @lru_cache(1024)
-def _join(folder: Path, name: str) -> Path:
+def _join(directory: Path, name: str) -> Path:
     """Join a path, with a cache: a start asks for dozens of paths, most of them repeatedly."""
-    return folder / name
+    return directory / name
 
 
 class ContainerPaths(Struct, frozen=True):
@@ -54,9 +54,9 @@ class ContainerPaths(Struct, frozen=True):
     def image_mounts(self) -> Path:
         return _join(self.exec_root, "images")
 
-    def image_mount(self, identifier: ContainerId, number: int) -> Path:
+    def image_mount(self, identifier: ContainerId, index: int) -> Path:
         """Return the mount point of the image that is the container's mount at `index`."""
-        return self.image_mounts / identifier / str(number)
+        return self.image_mounts / identifier / str(index)
 
     def home(self, identifier: ContainerId) -> Path:
         """Return the container's persistent directory, with its log and its /etc files."""

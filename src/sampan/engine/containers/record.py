@@ -21,7 +21,12 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from sampan.engine.containers.kinds import PROJECT_LABEL, ContainerKind, choose_kind, name_service
+from sampan.engine.containers.kinds import (
+    PROJECT_LABEL,
+    ContainerKind,
+    choose_kind,
+    make_service_key,
+)
 from sampan.errors import Unsupported
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import read_labels
@@ -33,7 +38,7 @@ from sampan.runtime.state import derive
 from sampan.wire.containers import ContainerConfig, CreateRequest, EndpointSettings, HostSettings
 from sampan.wire.projects.replacement import DataOutcome
 
-VERSION = 1
+RECORD_VERSION = 1
 
 HEALTH_NONE = "none"
 HEALTH_STARTING = "starting"
@@ -42,11 +47,11 @@ HEALTH_UNHEALTHY = "unhealthy"
 
 # Roles in an update. The new container starts alongside the old one, after the old one stops, or
 # not at all. The old container is then retired.
-BESIDE = "beside"
-AFTER = "after"
-UNSTARTED = "unstarted"
-RETIRED = "retired"
-UNDONE = "undone"  # a failed new container: the data is reverted, and the old one may run
+ROLE_START_FIRST = "beside"
+ROLE_STOP_FIRST = "after"
+ROLE_UNSTARTED = "unstarted"
+ROLE_RETIRED = "retired"
+ROLE_REVERTED = "undone"  # a failed new container: the data is reverted, and the old one may run
 
 
 class HealthResult(Struct, frozen=True):
@@ -190,8 +195,8 @@ class ReplacementState(Struct, frozen=True):
     answered: tuple[str, ...] = ()  # the sites whose HTTP probes the old container passed
 
     @property
-    def is_beside(self) -> bool:
-        return self.role == BESIDE
+    def is_start_first(self) -> bool:
+        return self.role == ROLE_START_FIRST
 
 
 class Container(Struct, frozen=True):
@@ -220,7 +225,7 @@ class Container(Struct, frozen=True):
     lineage: str = ""  # outside of projects: the history key inherited through updates
     is_socket_checked: bool = False  # False: predates the restricted socket checks, or is exempt
     mounted_files: tuple[str, ...] = ()  # the bind sources that were files at the last start
-    version: int = VERSION
+    version: int = RECORD_VERSION
 
     @property
     def image_name(self) -> str:
@@ -232,12 +237,12 @@ class Container(Struct, frozen=True):
         return self.config.Labels or {}
 
     @property
-    def own_labels(self) -> Mapping[str, str]:
+    def control_labels(self) -> Mapping[str, str]:
         """The creator's labels with Sampan's keys normalized; only these control the engine."""
-        return read_labels(self.given_labels)
+        return read_labels(self.explicit_labels)
 
     @property
-    def given_labels(self) -> Mapping[str, str]:
+    def explicit_labels(self) -> Mapping[str, str]:
         """The labels as the container's creator wrote them, without those of its image."""
         if self.asked_labels is None:
             return self.labels
@@ -246,23 +251,25 @@ class Container(Struct, frozen=True):
     @property
     def kind(self) -> ContainerKind:
         return choose_kind(
-            self.given_labels, removes_itself=self.auto_remove, is_half=self.succession is not None
+            self.explicit_labels,
+            auto_remove=self.auto_remove,
+            is_hidden=self.succession is not None,
         )
 
     @property
-    def known_name(self) -> str:
+    def display_name(self) -> str:
         """The user-visible name, even while an update hides the container."""
         return self.succession.name if self.succession else self.name
 
     @property
     def service(self) -> str:
         """The key that the container shares with its replicas and its replacements."""
-        return name_service(self.given_labels, self.known_name)
+        return make_service_key(self.explicit_labels, self.display_name)
 
     @property
     def project(self) -> str:
         """The name of the container's Compose project; "" if it has none."""
-        return self.given_labels.get(PROJECT_LABEL, "")
+        return self.explicit_labels.get(PROJECT_LABEL, "")
 
     @property
     def history_key(self) -> str:
@@ -270,7 +277,7 @@ class Container(Struct, frozen=True):
         return self.project or self.lineage or f"/{self.id}"
 
     @property
-    def part(self) -> ReplacementState:
+    def replacement_state(self) -> ReplacementState:
         """The update state. The container must be the hidden container of an update."""
         assert self.succession is not None
         return self.succession
@@ -290,38 +297,38 @@ def encode(container: Container) -> bytes:
 
 
 class _RecordHeader(Struct):
-    version: int = VERSION
+    version: int = RECORD_VERSION
 
 
 def decode(body: bytes) -> Container:
     """Decode a stored record. Raises Unsupported if a newer version has written it."""
     version = msgspec.json.decode(body, type=_RecordHeader).version
-    if version > VERSION:
+    if version > RECORD_VERSION:
         raise Unsupported(
             f"a container's record was written by a newer version of Sampan (format {version})",
             hint="upgrade, or use another --data-root",
         )
-    container = msgspec.json.decode(body, type=Container, dec_hook=_from_text)
+    container = msgspec.json.decode(body, type=Container, dec_hook=_decode_hook)
     host = msgspec.structs.replace(
         container.host,
-        MaskedPaths=_share(container.host.MaskedPaths),
-        ReadonlyPaths=_share(container.host.ReadonlyPaths),
+        MaskedPaths=_intern_paths(container.host.MaskedPaths),
+        ReadonlyPaths=_intern_paths(container.host.ReadonlyPaths),
     )
     return replace(container, host=host, image_id=Digest(sys.intern(container.image_id)))
 
 
-def _share(paths: list[str] | None) -> list[str] | None:
+def _intern_paths(paths: list[str] | None) -> list[str] | None:
     """Return one shared list for equal paths, which are a quarter of each record's memory."""
-    return paths and _keep(tuple(paths))
+    return paths and _get_cached_list(tuple(paths))
 
 
 @lru_cache(64)
-def _keep(paths: tuple[str, ...]) -> list[str]:
+def _get_cached_list(paths: tuple[str, ...]) -> list[str]:
     """Return the paths as a cached list that all containers with these paths share."""
     return list(paths)
 
 
-def _from_text(kind: type, value: Any) -> Any:
+def _decode_hook(kind: type, value: Any) -> Any:
     """Decode a string to a path or an IP address, as the JSON decoder's hook."""
     if issubclass(kind, Path | ipaddress.IPv4Address | ipaddress.IPv6Address):
         return kind(value)
@@ -349,13 +356,13 @@ def mark_started(
 
     A stop that was requested while a policy restarted the container stays requested.
     """
-    before = container.state
+    previous = container.state
     state = RunState(
         pid=pid,
         started_ns=now_ns,
-        finished_ns=before.finished_ns,
+        finished_ns=previous.finished_ns,
         health=health,
-        manually_stopped=before.manually_stopped and not by_user,
+        manually_stopped=previous.manually_stopped and not by_user,
     )
     return replace(
         container,
@@ -387,10 +394,10 @@ def mark_exited(
     container: Container, *, exit_code: int, now_ns: int, oom_killed: bool, restarting: bool
 ) -> Container:
     """Record the end of a run; `restarting` is ignored if a user has requested a stop."""
-    before = container.state
-    restarting = restarting and not before.manually_stopped
+    previous = container.state
+    restarting = restarting and not previous.manually_stopped
     state = replace(
-        before,
+        previous,
         pid=0,
         paused=False,
         restarting=restarting,
@@ -398,7 +405,7 @@ def mark_exited(
         oom_killed=oom_killed,
         finished_ns=now_ns,
         # Even if it exited before its first probe: clients wait while the status is `starting`.
-        health=before.health and replace(before.health, status=HEALTH_UNHEALTHY),
+        health=previous.health and replace(previous.health, status=HEALTH_UNHEALTHY),
     )
     count = container.restart_count + 1 if restarting else container.restart_count
     return _clear_endpoints(replace(container, state=state, restart_count=count))
@@ -450,8 +457,10 @@ def mark_dead(container: Container) -> Container:
 def set_name(container: Container, name: str) -> Container:
     """Give the container a new name, also in its endpoints."""
     networks = {
-        network: replace(joined, endpoint=joined.endpoint and rename(joined.endpoint, name))
-        for network, joined in container.networks.items()
+        network: replace(
+            membership, endpoint=membership.endpoint and rename(membership.endpoint, name)
+        )
+        for network, membership in container.networks.items()
     }
     return replace(container, name=name, networks=networks)
 
@@ -461,8 +470,8 @@ def with_network(container: Container, name: str, attachment: NetworkMembership)
 
 
 def without_network(container: Container, name: str) -> Container:
-    rest = {key: value for key, value in container.networks.items() if key != name}
-    return replace(container, networks=rest)
+    remaining = {key: value for key, value in container.networks.items() if key != name}
+    return replace(container, networks=remaining)
 
 
 def with_health(container: Container, health: Health | None) -> Container:
@@ -477,6 +486,6 @@ def _clear_endpoints(container: Container) -> Container:
     return replace(container, networks=networks, ports=(), sandbox="")
 
 
-def count_run_seconds(container: Container, *, now_ns: int) -> int:
+def get_run_duration_s(container: Container, *, now_ns: int) -> int:
     """Return the whole seconds of the last run, for the `execDuration` of `die`."""
     return max(0, now_ns - container.state.started_ns) // NANOS

@@ -21,7 +21,7 @@ from contextlib import (
 from operator import attrgetter
 
 from sampan.engine.containers import record
-from sampan.engine.containers.record import AFTER, Container
+from sampan.engine.containers.record import ROLE_STOP_FIRST, Container
 from sampan.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.concurrency.workers import Workers
@@ -30,16 +30,16 @@ from sampan.store.metadata import Documents
 
 log = logging.getLogger(__name__)
 
-KIND = "container"  # in the metadata database
-PATIENCE_S = 30.0
+DOCUMENT_KIND = "container"  # in the metadata database
+LOCK_TIMEOUT_S = 30.0
 
-_CREATED = attrgetter("created_ns")
-_MOUNTS = attrgetter("mounts")
+_get_created_ns = attrgetter("created_ns")
+_get_mounts = attrgetter("mounts")
 
 
 class NoSuchContainer(NotFound):
-    def __init__(self, text: str) -> None:
-        super().__init__(f"No such container: {text}")
+    def __init__(self, name_or_id: str) -> None:
+        super().__init__(f"No such container: {name_or_id}")
 
 
 class AmbiguousId(InvalidArgument):
@@ -55,7 +55,7 @@ class ContainerNameTaken(Conflict):
         )
 
 
-class Busy(Unavailable):
+class ContainerBusy(Unavailable):
     def __init__(self, identifier: str) -> None:
         super().__init__(
             f"container {identifier} is still being started or removed",
@@ -64,7 +64,7 @@ class Busy(Unavailable):
 
 
 Containers = list[Container]  # the registry has a method named list
-Edit = Callable[[Container], Container]
+RecordChange = Callable[[Container], Container]
 VolumeUsers = dict[str, list[str]]
 
 
@@ -77,12 +77,13 @@ class ContainerRegistry:
         self._records: dict[ContainerId, Container] = {}
         self._names: dict[str, ContainerId] = {}
         self._image_users: dict[str, set[ContainerId]] | None = None  # built lazily
-        self._leaving: set[ContainerId] = set()
-        self.found_failed: dict[ContainerId, Container] = {}  # as loaded, before any restart
-        self._coming: dict[ContainerId, Container] = {}
-        self.image_removal = asyncio.Lock()  # held from the in-use check until the image is removed
-        self._lifecycle = KeyedLocks()
-        self._writes = KeyedLocks()
+        self._unsynced_ids: set[ContainerId] = set()
+        self.restarting_at_load: dict[ContainerId, Container] = {}  # as loaded, before any restart
+        self._pending: dict[ContainerId, Container] = {}
+        # Held from the in-use check until the image is removed.
+        self.image_removal_lock = asyncio.Lock()
+        self._lifecycle_locks = KeyedLocks()
+        self._write_locks = KeyedLocks()
 
     async def load(self) -> None:
         """Load all records from the database. Raises Unsupported for a newer record format."""
@@ -91,40 +92,40 @@ class ContainerRegistry:
             self._records[container.id] = container
             self._names[container.name] = container.id
             if container.state.restarting:
-                self.found_failed[container.id] = container
+                self.restarting_at_load[container.id] = container
 
     # --- lookup -----------------------------------------------------------------------------------
 
-    def get(self, text: str) -> Container:
+    def get(self, name_or_id: str) -> Container:
         """Return a container by id, name or unique id prefix. Raises NoSuchContainer."""
-        container = self.find(text)
+        container = self.find(name_or_id)
         if container is None:
-            raise NoSuchContainer(text)
+            raise NoSuchContainer(name_or_id)
         return container
 
-    def find(self, text: str) -> Container | None:
+    def find(self, name_or_id: str) -> Container | None:
         """Return a container by id, name, id prefix or link (`parent/alias`), or None.
 
         Raises AmbiguousId.
         """
-        if not text:
+        if not name_or_id:
             return None
-        exact = self._records.get(ContainerId(text))
+        exact = self._records.get(ContainerId(name_or_id))
         if exact is not None:
             return exact
-        named = self._names.get(text.removeprefix("/"))
-        if named is not None and named in self._records:
-            return self._records[named]
-        parent, slash, alias = text.removeprefix("/").partition("/")
+        id_by_name = self._names.get(name_or_id.removeprefix("/"))
+        if id_by_name is not None and id_by_name in self._records:
+            return self._records[id_by_name]
+        parent, slash, alias = name_or_id.removeprefix("/").partition("/")
         if slash:
             return self._find_linked(parent, alias)
         matches = [
             container
             for identifier, container in self._records.items()
-            if identifier.startswith(text)
+            if identifier.startswith(name_or_id)
         ]
         if len(matches) > 1:
-            raise AmbiguousId(text)
+            raise AmbiguousId(name_or_id)
         return matches[0] if matches else None
 
     def _find_linked(self, parent: str, alias: str) -> Container | None:
@@ -139,9 +140,9 @@ class ContainerRegistry:
 
     def list_all(self) -> Containers:
         """Return all containers, oldest first; use this to count processes, mounts or rules."""
-        return sorted(self._records.values(), key=_CREATED)
+        return sorted(self._records.values(), key=_get_created_ns)
 
-    def list_halves(self) -> Containers:
+    def list_hidden(self) -> Containers:
         """Return the hidden containers of all unfinished updates."""
         return [container for container in self._records.values() if container.succession]
 
@@ -152,18 +153,18 @@ class ContainerRegistry:
 
     def lock(self, identifier: ContainerId) -> AbstractAsyncContextManager[None]:
         """Hold the lifecycle lock of one container. Never hold two at once."""
-        return self._lifecycle.hold(identifier)
+        return self._lifecycle_locks.hold(identifier)
 
     @asynccontextmanager
-    async def lock_in_time(
-        self, identifier: ContainerId, limit_s: float = PATIENCE_S
+    async def lock_with_timeout(
+        self, identifier: ContainerId, timeout_s: float = LOCK_TIMEOUT_S
     ) -> AsyncIterator[None]:
         """Hold the lifecycle lock; raise ContainerBusy if it isn't acquired within `timeout_s`."""
-        async with AsyncExitStack() as held:
+        async with AsyncExitStack() as stack:
             try:
-                await held.enter_async_context(self._lifecycle.hold(identifier, limit_s))
+                await stack.enter_async_context(self._lifecycle_locks.hold(identifier, timeout_s))
             except TimeoutError as error:
-                raise Busy(identifier) from error
+                raise ContainerBusy(identifier) from error
             yield
 
     async def add(self, *containers: Container) -> None:
@@ -173,47 +174,49 @@ class ContainerRegistry:
         self._records.update((container.id, container) for container in containers)
         self._image_users = None
 
-    async def update(self, identifier: ContainerId, change: Edit) -> Container:
+    async def update(self, identifier: ContainerId, change: RecordChange) -> Container:
         """Apply `change` to the latest record, commit it, then make it visible and return it.
 
         An unchanged record is not written. Raises NoSuchContainer.
         """
-        async with self._locking_record(identifier) as present:
-            changed = change(present)
-            if changed != present:
+        async with self._lock_record(identifier) as current:
+            changed = change(current)
+            if changed != current:
                 documents = self._documents
-                put = documents.put_unsynced if identifier in self._leaving else documents.put
+                put = documents.put_unsynced if identifier in self._unsynced_ids else documents.put
                 await self._workers.run(put, identifier, record.encode(changed))
-                self._replace(present, changed)
+                self._replace(current, changed)
         return changed
 
-    async def exchange(self, *changes: tuple[ContainerId, Edit]) -> Containers:
+    async def swap_names(self, *changes: tuple[ContainerId, RecordChange]) -> Containers:
         """Apply changes to containers that swap names, in one commit; return the new records.
 
         Raises NoSuchContainer.
         """
-        async with AsyncExitStack() as held:
+        async with AsyncExitStack() as stack:
             for identifier, _ in changes:
-                await held.enter_async_context(self._locking_record(identifier))
+                await stack.enter_async_context(self._lock_record(identifier))
             changed = [change(self._records[identifier]) for identifier, change in changes]
             await self.add(*changed)
             self._names.update((container.name, container.id) for container in changed)
         return changed
 
-    def _replace(self, present: Container, changed: Container) -> None:
+    def _replace(self, current: Container, changed: Container) -> None:
         """Swap a record in memory; drop the cache of image users if its mounts changed."""
-        self._records[present.id] = changed
-        if changed.mounts is not present.mounts:
+        self._records[current.id] = changed
+        if changed.mounts is not current.mounts:
             self._image_users = None
 
-    async def update_unsaved(self, identifier: ContainerId, change: Edit) -> Container:
+    async def update_in_memory(self, identifier: ContainerId, change: RecordChange) -> Container:
         """Apply `change` in memory only; the next `update` saves it."""
-        async with self._locking_record(identifier) as present:
-            changed = change(present)
-            self._replace(present, changed)
+        async with self._lock_record(identifier) as current:
+            changed = change(current)
+            self._replace(current, changed)
         return changed
 
-    async def update_anyway(self, identifier: ContainerId, change: Edit) -> tuple[Container, bool]:
+    async def update_best_effort(
+        self, identifier: ContainerId, change: RecordChange
+    ) -> tuple[Container, bool]:
         """Apply `change`; return the new record and whether it was committed.
 
         If the commit fails, as on a full disk, logs the error and applies the change in memory
@@ -225,37 +228,37 @@ class ContainerRegistry:
             raise
         except Exception:
             log.exception("change of container not saved id=%s", identifier)
-            return await self.update_unsaved(identifier, change), False
+            return await self.update_in_memory(identifier, change), False
 
     @contextmanager
-    def leaving(self, identifier: ContainerId) -> Iterator[None]:
+    def skip_fsync(self, identifier: ContainerId) -> Iterator[None]:
         """Skip fsync during the block for updates of a container that is about to be removed.
 
         The updates survive a daemon crash. A power failure may lose them, but only before the
         removal has been acknowledged.
         """
-        self._leaving.add(identifier)
+        self._unsynced_ids.add(identifier)
         try:
             yield
         finally:
-            self._leaving.discard(identifier)
+            self._unsynced_ids.discard(identifier)
 
     async def remove(self, identifier: ContainerId) -> None:
         """Delete the record and free its name: the commit point of a removal.
 
         Raises NoSuchContainer.
         """
-        async with self._locking_record(identifier) as present:
+        async with self._lock_record(identifier) as current:
             await self._workers.run(self._documents.remove, identifier)
             del self._records[identifier]
             self._image_users = None
-            if self._names.get(present.name) == identifier:
-                del self._names[present.name]
+            if self._names.get(current.name) == identifier:
+                del self._names[current.name]
 
     @asynccontextmanager
-    async def _locking_record(self, identifier: ContainerId) -> AsyncIterator[Container]:
+    async def _lock_record(self, identifier: ContainerId) -> AsyncIterator[Container]:
         """Hold the container's write lock and yield its record. Raises NoSuchContainer."""
-        async with self._writes.hold(identifier):
+        async with self._write_locks.hold(identifier):
             if identifier not in self._records:
                 raise NoSuchContainer(identifier)
             yield self._records[identifier]
@@ -273,7 +276,7 @@ class ContainerRegistry:
         """Free a name."""
         self._names.pop(name, None)
 
-    def claimed(self) -> "set[str]":
+    def list_claimed_snapshots(self) -> "set[str]":
         """Return the snapshots that gc must keep. May be called from any thread.
 
         These are the containers' snapshots, including those of containers being created, and the
@@ -289,7 +292,7 @@ class ContainerRegistry:
         return name in self._names
 
     @contextmanager
-    def reserved(self, name: str, identifier: ContainerId) -> Iterator[None]:
+    def reserve_name_or_undo(self, name: str, identifier: ContainerId) -> Iterator[None]:
         """Reserve a name, and free it again if the block fails."""
         self.reserve(name, identifier)
         try:
@@ -299,20 +302,20 @@ class ContainerRegistry:
             raise
 
     @contextmanager
-    def coming(self, container: Container) -> Iterator[None]:
+    def track_pending(self, container: Container) -> Iterator[None]:
         """Count a container among its image's users while it is being created."""
-        self._coming[container.id] = container
+        self._pending[container.id] = container
         try:
             yield
         finally:
-            del self._coming[container.id]
+            del self._pending[container.id]
 
     # --- queries for other components -------------------------------------------------------------
 
-    def volumes_in_use(self) -> VolumeUsers:
+    def map_volume_users(self) -> VolumeUsers:
         """Map each volume's name to the containers that mount it, running or not."""
         users: dict[str, list[str]] = {}
-        for container in filter(_MOUNTS, self._records.values()):
+        for container in filter(_get_mounts, self._records.values()):
             names = {mount.name for mount in container.mounts if mount.type == "volume"}
             for name in names - {""}:
                 users.setdefault(name, []).append(container.id)
@@ -325,23 +328,38 @@ class ContainerRegistry:
 
     def list_counterparts(self, identifier: ContainerId) -> Containers:
         """Return the hidden containers that are to replace this one, or that it has replaced."""
-        return [half for half in self.list_halves() if half.part.other == identifier]
+        return [
+            container
+            for container in self.list_hidden()
+            if container.replacement_state.other == identifier
+        ]
 
-    def find_stand_in(self, identifier: ContainerId) -> Container | None:
+    def find_stop_first_successor(self, identifier: ContainerId) -> Container | None:
         """Return the successor for which this container has to stay stopped, if there is one."""
         hidden = self.list_counterparts(identifier)
-        return next((half for half in hidden if half.part.role == AFTER), None)
+        return next(
+            (
+                container
+                for container in hidden
+                if container.replacement_state.role == ROLE_STOP_FIRST
+            ),
+            None,
+        )
 
-    def linking(self) -> Containers:
+    def list_with_links(self) -> Containers:
         """Return the containers that have links to others."""
         return [container for container in self._records.values() if container.links]
 
-    def using_image(self, image_id: str) -> Containers:
+    def list_image_users(self, image_id: str) -> Containers:
         """Return the containers that use or mount the image, including those being created."""
         user_ids = self._map_image_users().get(image_id, ())
-        users = {new.id: new for new in self._coming.values() if new.image_id == image_id}
+        users = {
+            pending.id: pending
+            for pending in self._pending.values()
+            if pending.image_id == image_id
+        }
         users |= {identifier: self._records[identifier] for identifier in user_ids}
-        return sorted(users.values(), key=_CREATED)
+        return sorted(users.values(), key=_get_created_ns)
 
     def list_images(self) -> set[str]:
         """Return the ids of the images that containers were created from or mount."""

@@ -26,13 +26,13 @@ class Symptom(Struct, frozen=True):
     stop_signal: int = 0
 
 
-def find_symptom(state: RunState, if_running: SymptomKind) -> Symptom | None:
+def find_symptom(state: RunState, running_kind: SymptomKind) -> Symptom | None:
     """Return the symptom that a container's state shows; `running_kind` if it is running.
 
     Returns None if it is paused, exited successfully, was stopped by a user or was OOM-killed.
     """
     if state.pid:
-        return None if state.paused else Symptom(if_running)
+        return None if state.paused else Symptom(running_kind)
     if not state.exit_code or state.manually_stopped or state.oom_killed:
         return None
     return Symptom(SymptomKind.START_FAILED if state.error else SymptomKind.EXITED, state.exit_code)

@@ -3,7 +3,7 @@
 from typing import TypedDict
 
 from sampan.engine.containers.claims.claims import DataClaims
-from sampan.engine.containers.live import Background, LiveContainers
+from sampan.engine.containers.live import BackgroundTasks, LiveContainers
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import Container, make_event_attributes
 from sampan.engine.containers.registry import ContainerRegistry
@@ -12,23 +12,23 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
 
 
-class Shared(TypedDict):
+class OperationDependencies(TypedDict):
     registry: ContainerRegistry
     live: LiveContainers
     claims: DataClaims
-    background: Background
+    background: BackgroundTasks
     paths: ContainerPaths
     events: EventLog
     workers: Workers
 
 
-class ContainerVerb(Collaborator, kw_only=True):
+class ContainerOperation(Collaborator, kw_only=True):
     """Base class of container operations, with the fields of `OperationDependencies`."""
 
     registry: ContainerRegistry
     live: LiveContainers
     claims: DataClaims
-    background: Background
+    background: BackgroundTasks
     paths: ContainerPaths
     events: EventLog
     workers: Workers
@@ -39,7 +39,7 @@ class ContainerVerb(Collaborator, kw_only=True):
             attributes = make_event_attributes(container, **extra)
             self.events.publish("container", action, container.id, attributes, container=container)
 
-    def note(self, container: Container | None, action: str, **facts: str) -> None:
+    def record_note(self, container: Container | None, action: str, **attributes: str) -> None:
         """Report a note about the container to the recorder only; clients get no event."""
         if container is not None:
-            self.events.note("container", action, container.id, container, **facts)
+            self.events.record_note("container", action, container.id, container, **attributes)

@@ -9,12 +9,16 @@ from msgspec.structs import asdict, replace
 
 from sampan.engine.containers.create.create import Creator, PlannedContainer
 from sampan.engine.containers.create.mounts import MountPlan
-from sampan.engine.containers.create.own_settings import SHORT_ID, read_own_settings, subtract_image
+from sampan.engine.containers.create.own_settings import (
+    SHORT_ID,
+    extract_explicit_settings,
+    subtract_image,
+)
 from sampan.engine.containers.io import injected
-from sampan.engine.containers.record import AFTER, BESIDE, Container, MountPoint
-from sampan.engine.containers.run.dependencies import change_owner, name_owner
-from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.definitions.inspected import name_references, split_hostname
+from sampan.engine.containers.record import ROLE_START_FIRST, ROLE_STOP_FIRST, Container, MountPoint
+from sampan.engine.containers.run.dependencies import get_namespace_owner, replace_namespace_owner
+from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.definitions.inspected import map_container_references, split_hostname
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.errors import NotFound
 from sampan.lib.ids import short
@@ -25,10 +29,10 @@ from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings,
 from sampan.wire.projects.replacement import InjectedFile
 
 
-class ContainerDefinitions(ContainerVerb, kw_only=True):
+class ContainerDefinitions(ContainerOperation, kw_only=True):
     creator: Creator
 
-    def list_lasting(self) -> list[Container]:
+    def list_persistent(self) -> list[Container]:
         """Return one container per name, excluding swarm tasks, job runs and `--rm` containers.
 
         Containers that are being removed are excluded too.
@@ -41,56 +45,61 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
 
     async def export(self, container: Container) -> ContainerDefinition:
         """Return the container's definition; it counts as running if an update has stopped it."""
-        halves = self.registry.list_counterparts(container.id)
-        is_updated = any(half.part.role in {BESIDE, AFTER} for half in halves)
-        own, files = await self.workers.run(self._read_stored, container)
+        counterparts = self.registry.list_counterparts(container.id)
+        is_updating = any(
+            counterpart.replacement_state.role in {ROLE_START_FIRST, ROLE_STOP_FIRST}
+            for counterpart in counterparts
+        )
+        user_config, files = await self.workers.run(self._read_stored, container)
         endpoints = {
             name: replace(membership.asked, NetworkID="")
             for name, membership in container.networks.items()
         }
         request = CreateRequest(
-            **asdict(own),
+            **asdict(user_config),
             HostConfig=self._export_host(container),
             NetworkingConfig=NetworkingRequest(EndpointsConfig=endpoints),
         )
         hostname = container.config.Hostname
         return ContainerDefinition(
             Id=container.id,
-            Name=self._name(container.id),
+            Name=self._resolve_name(container.id),
             ImageId=container.image_id,
-            Hostname=hostname if not own.Hostname and SHORT_ID.fullmatch(hostname) else "",
+            Hostname=hostname if not user_config.Hostname and SHORT_ID.fullmatch(hostname) else "",
             Request=request,
             Mounts=list(map(describe_mount, container.mounts)),
             Files=files,
-            Running=container.state.running or is_updated,
+            Running=container.state.running or is_updating,
             Paused=container.state.paused,
             StartedNs=container.state.started_ns,
         )
 
-    def _name(self, text: str) -> str:
+    def _resolve_name(self, reference: str) -> str:
         """Return the user-visible name of a container, or `reference` if it does not exist."""
-        container = self.registry.find(text)
-        return container.known_name if container else text
+        container = self.registry.find(reference)
+        return container.display_name if container else reference
 
     def _export_host(self, container: Container) -> HostSettings:
         """Return the current host config, with names for IDs and without this engine's defaults."""
-        host = name_references(container.host, self._name)
+        host = map_container_references(container.host, self._resolve_name)
         defaults = self.creator.defaults
         share = container.share
-        if share and share.owner_names and not self.registry.find(name_owner(host)):
-            host = change_owner(host, share.owner_names[0])
+        if share and share.owner_names and not self.registry.find(get_namespace_owner(host)):
+            host = replace_namespace_owner(host, share.owner_names[0])
         mode = host.NetworkMode
-        by_id = (
+        names_by_id = (
             name
             for name, membership in container.networks.items()
             if membership.network_id.startswith(mode)
         )
-        links = [f"{self._name(link.container_id)}:{link.alias}" for link in container.links]
+        links = [
+            f"{self._resolve_name(link.container_id)}:{link.alias}" for link in container.links
+        ]
         masked = list(defaults.masked_paths)
         readonly = list(defaults.readonly_paths)
         return replace(
             host,
-            NetworkMode=mode if mode in container.networks else next(by_id, mode),
+            NetworkMode=mode if mode in container.networks else next(names_by_id, mode),
             Links=links or (None if mode == "bridge" else host.Links),
             Runtime="" if host.Runtime == defaults.runtime else host.Runtime,
             CgroupParent="" if host.CgroupParent == defaults.cgroup_parent else host.CgroupParent,
@@ -105,15 +114,17 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
         files in its writable layer.
         """
         files = injected.read_files(self.paths.home(container.id))
-        own = container.own_config or self._recover_settings(container)
-        if not container.own_config and f"{COMPOSE}service" in container.given_labels:
+        user_config = container.own_config or self._recover_settings(container)
+        if not container.own_config and f"{COMPOSE}service" in container.explicit_labels:
             with suppress(NotFound, FileNotFoundError):  # the container is being removed
                 upper = self.creator.rootfs.snapshots.upper(container.id)
                 detected = injected.detect_files(
                     upper, container.created_ns, container.state.started_ns
                 )
                 files = list({file.Path: file for file in (*detected, *files)}.values())
-        return replace(own, Image=container.image_name, Labels=dict(container.given_labels)), files
+        return replace(
+            user_config, Image=container.image_name, Labels=dict(container.explicit_labels)
+        ), files
 
     def _recover_settings(self, container: Container) -> ContainerConfig:
         """Reconstruct the user-specified config of a container from an earlier version. Blocks."""
@@ -122,12 +133,12 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
         with suppress(NotFound):  # the image was force-removed
             image = self.creator.images.get(container.image_id).spec.config
         if container.request:
-            return read_own_settings(container.request, image)
-        own = subtract_image(replace(config, Labels=dict(container.given_labels)), image)
+            return extract_explicit_settings(container.request, image)
+        user_config = subtract_image(replace(config, Labels=dict(container.explicit_labels)), image)
         is_copy = SHORT_ID.fullmatch(config.Hostname) and config.Hostname != short(container.id)
         if container.asked_labels is not None and not is_copy:
-            own = replace(own, Labels=dict(container.given_labels))
-        return split_hostname(own, container.id, container.host)[0]
+            user_config = replace(user_config, Labels=dict(container.explicit_labels))
+        return split_hostname(user_config, container.id, container.host)[0]
 
     async def correct_labels(self) -> None:
         """Stop treating image labels as user labels in earlier versions' records.
@@ -138,16 +149,16 @@ class ContainerDefinitions(ContainerVerb, kw_only=True):
             if container.own_config is None:
                 labels = (await self.workers.run(self._recover_settings, container)).Labels or {}
                 request = container.request if UPDATE in read_labels(labels) else None
-                asked = tuple(key for key in labels if key in container.labels)
+                user_keys = tuple(key for key in labels if key in container.labels)
                 with suppress(NotFound):
-                    change = partial(replace, asked_labels=asked, request=request)
-                    await self.registry.update_unsaved(container.id, change)
+                    change = partial(replace, asked_labels=user_keys, request=request)
+                    await self.registry.update_in_memory(container.id, change)
 
     async def create(self, definition: ContainerDefinition) -> Container:
         """Create the container with its files, completely or not at all; don't start it."""
-        planned = await plan_again(self.creator, definition, is_restored=True)
-        [made] = await self.creator.make_all([planned])
-        return self.registry.get(made.id)
+        planned = await plan_from_definition(self.creator, definition, is_restored=True)
+        [created] = await self.creator.create_all([planned])
+        return self.registry.get(created.id)
 
 
 def describe_mount(point: MountPoint) -> ResolvedMount:
@@ -162,43 +173,43 @@ def describe_mount(point: MountPoint) -> ResolvedMount:
     )
 
 
-async def plan_again(
+async def plan_from_definition(
     creator: Creator,
     definition: ContainerDefinition,
     platform: str | None = None,
     *,
     is_restored: bool = False,
 ) -> PlannedContainer:
-    """Plan the container of a definition, for `Creator.make_all`. Raises as `Creator.plan` does.
+    """Plan the container of a definition, for `Creator.create_all`. Raises as `Creator.plan` does.
 
     If a container whose volumes it shares is gone, the new container gets the mounts that it had
     inherited from it. Anonymous volumes keep their names.
     """
     request = definition.Request
     name = definition.Name
-    asked = request.HostConfig.VolumesFrom or []
+    requested = request.HostConfig.VolumesFrom or []
     sources = [
         bind
-        for bind in asked
+        for bind in requested
         if not definition.Mounts or creator.registry.find(bind.partition(":")[0])
     ]
     host = replace(request.HostConfig, VolumesFrom=sources or None)
     pinned = replace(request, Image=definition.ImageId or request.Image, HostConfig=host)
     planned = await creator.plan(pinned, name=name, platform=platform, is_restored=is_restored)
-    former = {
+    old_mounts = {
         mount.Destination: mount for mount in definition.Mounts if mount.Type in {"volume", "bind"}
     }
     mounts = []
     for plan in planned.mounts:
-        old = former.pop(plan.point.destination, None)
+        old = old_mounts.pop(plan.point.destination, None)
         point = plan.point
         is_anonymous = point.type == "volume" and not point.name
         mounts.append(
             replace(plan, point=replace(point, name=old.Name)) if old and is_anonymous else plan
         )
-    for mount in former.values() if sources != asked else ():
+    for mount in old_mounts.values() if sources != requested else ():
         point = MountPoint(mount.Type, mount.Destination, mount.Source, mount.Name, rw=mount.RW)
-        point, _ = await creator.workers.run(creator.host_binds.settle, point)
+        point, _ = await creator.workers.run(creator.host_binds.resolve, point)
         mounts.append(MountPlan(replace(point, subpath=mount.Subpath)))
     new = planned.container
     hostname = new.config.Hostname
@@ -213,7 +224,7 @@ async def plan_again(
         ),
         host=replace(new.host, VolumesFrom=request.HostConfig.VolumesFrom),
         mounts=tuple(plan.point for plan in mounts),
-        is_socket_checked=new.is_socket_checked and sources == asked,
+        is_socket_checked=new.is_socket_checked and sources == requested,
     )
     inject = partial(_inject, definition.Files, new, creator.paths.home(new.id))
     return replace(planned, container=new, mounts=mounts, fill=inject if definition.Files else None)
@@ -224,7 +235,7 @@ def _inject(files: list[InjectedFile], container: Container, home: Path, root: P
 
     Blocks. Files below a mount are not written, because the volume already contains them.
     """
-    injected.keep_files(home, files)
+    injected.save_files(home, files)
     for file in files:
         if not any(Path(file.Path).is_relative_to(point.destination) for point in container.mounts):
             plain_extract(

@@ -54,7 +54,7 @@ def define_container(
     default_runtime: str = "",
 ) -> ContainerDefinition:
     """Return a container's definition; `names` has the names of containers and networks by id."""
-    host = name_references(container.HostConfig, lambda text: names.get(text, text))
+    host = map_container_references(container.HostConfig, lambda text: names.get(text, text))
     links = [text.removeprefix("/").partition(":") for text in host.Links or ()]
     host = replace(
         host,
@@ -65,9 +65,11 @@ def define_container(
         MaskedPaths=None if host.MaskedPaths else host.MaskedPaths,
         ReadonlyPaths=None if host.ReadonlyPaths else host.ReadonlyPaths,
     )
-    own, hostname = split_hostname(subtract_image(container.Config, image), container.Id, host)
+    user_config, hostname = split_hostname(
+        subtract_image(container.Config, image), container.Id, host
+    )
     if host.NetworkMode.startswith("container:"):  # these settings belong to the other container
-        own = replace(own, Domainname="", ExposedPorts=None)
+        user_config = replace(user_config, Domainname="", ExposedPorts=None)
         host = replace(host, PortBindings=None)
     endpoints = {
         names.get(network, network): EndpointSettings(
@@ -86,7 +88,7 @@ def define_container(
         Name=container.Name.removeprefix("/"),
         ImageId=container.Image,
         Hostname=hostname,
-        Request=CreateRequest(**asdict(own), HostConfig=host, NetworkingConfig=networking),
+        Request=CreateRequest(**asdict(user_config), HostConfig=host, NetworkingConfig=networking),
         Mounts=container.Mounts,
         Running=container.State.Running,
         Paused=container.State.Paused,
@@ -105,12 +107,12 @@ def split_hostname(
     return config, ""
 
 
-def name_references(host: HostSettings, name: Callable[[str], str]) -> HostSettings:
+def map_container_references(host: HostSettings, resolve: Callable[[str], str]) -> HostSettings:
     """Apply `resolve` to each container whose namespaces or volumes these settings share."""
 
     def convert(mode: str) -> str:
-        kind, _, other = mode.partition(":")
-        return f"container:{name(other)}" if kind == "container" else mode
+        kind, _, container = mode.partition(":")
+        return f"container:{resolve(container)}" if kind == "container" else mode
 
     sources = [text.partition(":") for text in host.VolumesFrom or ()]
     return replace(
@@ -118,7 +120,8 @@ def name_references(host: HostSettings, name: Callable[[str], str]) -> HostSetti
         NetworkMode=convert(host.NetworkMode),
         IpcMode=convert(host.IpcMode),
         PidMode=convert(host.PidMode),
-        VolumesFrom=[name(other) + colon + mode for other, colon, mode in sources] or None,
+        VolumesFrom=[resolve(container) + colon + mode for container, colon, mode in sources]
+        or None,
     )
 
 

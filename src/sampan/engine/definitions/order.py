@@ -2,19 +2,19 @@
 
 from collections.abc import Callable, Iterable, Sequence
 
-from sampan.engine.containers.kinds import PROJECT_LABEL, join_service, name_service
+from sampan.engine.containers.kinds import PROJECT_LABEL, make_compose_service_key, make_service_key
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.lib.labels import COMPOSE
 
 Definitions = Sequence[ContainerDefinition]
 
 
-def order_to_create(containers: Definitions) -> list[ContainerDefinition]:
+def sort_for_create(containers: Definitions) -> list[ContainerDefinition]:
     """Keep the order, but put each container before those that refer to it."""
-    return _order(containers, _list_references)
+    return _sort_topologically(containers, _list_references)
 
 
-def order_to_start(containers: Definitions) -> list[ContainerDefinition]:
+def sort_for_start(containers: Definitions) -> list[ContainerDefinition]:
     """Sort containers by their last start time, each after its dependencies.
 
     Containers with static IPv4 addresses come first, so that no other container takes such an
@@ -24,17 +24,19 @@ def order_to_start(containers: Definitions) -> list[ContainerDefinition]:
     def rank(definition: ContainerDefinition) -> tuple[bool, int]:
         endpoints = (definition.Request.NetworkingConfig.EndpointsConfig or {}).values()
         return not any(
-            end.IPAMConfig and end.IPAMConfig.IPv4Address for end in endpoints
+            endpoint.IPAMConfig and endpoint.IPAMConfig.IPv4Address for endpoint in endpoints
         ), definition.StartedNs
 
-    def list_needs(definition: ContainerDefinition) -> list[str]:
+    def list_dependencies(definition: ContainerDefinition) -> list[str]:
         labels = definition.Request.Labels or {}
         project = labels.get(PROJECT_LABEL, "")
         entries = labels.get(f"{COMPOSE}depends_on", "").split(",")
-        needed = [join_service(project, entry.partition(":")[0]) for entry in entries if entry]
+        needed = [
+            make_compose_service_key(project, entry.partition(":")[0]) for entry in entries if entry
+        ]
         return [*_list_references(definition), *needed]
 
-    return _order(sorted(containers, key=rank), list_needs)
+    return _sort_topologically(sorted(containers, key=rank), list_dependencies)
 
 
 def _list_references(definition: ContainerDefinition) -> list[str]:
@@ -46,21 +48,26 @@ def _list_references(definition: ContainerDefinition) -> list[str]:
     ]
 
 
-def _order(
-    containers: Definitions, list_needs: Callable[[ContainerDefinition], Iterable[str]]
+def _sort_topologically(
+    containers: Definitions, list_dependencies: Callable[[ContainerDefinition], Iterable[str]]
 ) -> list[ContainerDefinition]:
     """Sort containers after their dependencies, tolerating cycles."""
-    known: dict[str, list[ContainerDefinition]] = {}
+    by_key: dict[str, list[ContainerDefinition]] = {}
     for container in containers:
-        for key in {container.Name, name_service(container.Request.Labels or {}, container.Name)}:
-            known.setdefault(key, []).append(container)
+        for key in {
+            container.Name,
+            make_service_key(container.Request.Labels or {}, container.Name),
+        }:
+            by_key.setdefault(key, []).append(container)
     ordered: dict[str, ContainerDefinition] = {}
     seen: set[str] = set()
     pending = list(reversed(containers))
     while pending:
         seen.add(pending[-1].Name)
         needed = [
-            candidate for name in list_needs(pending[-1]) for candidate in known.get(name, ())
+            candidate
+            for name in list_dependencies(pending[-1])
+            for candidate in by_key.get(name, ())
         ]
         if missing := [dependency for dependency in needed if dependency.Name not in seen]:
             pending += missing

@@ -14,9 +14,9 @@ from sampan.engine.definitions.model import (
     RegistryAuths,
     UpdateDocuments,
 )
-from sampan.engine.definitions.order import order_to_create
+from sampan.engine.definitions.order import sort_for_create
 from sampan.engine.jobs.store import JobStore
-from sampan.engine.networks import LocalNetworks, view
+from sampan.engine.networks import LocalNetworks, describe_network
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.atomicfile import write_atomic
@@ -45,12 +45,12 @@ class DefinitionService(Collaborator, kw_only=True):
 
     async def export(self, names: Collection[str] = ()) -> EngineDefinitions:
         """Return all definitions, or only those of the named containers that exist."""
-        chosen = [
+        selected = [
             container
-            for container in self.containers.list_lasting()
+            for container in self.containers.list_persistent()
             if not names or container.name in names
         ]
-        containers = [await self.containers.export(container) for container in chosen]
+        containers = [await self.containers.export(container) for container in selected]
         if names:
             return EngineDefinitions(Containers=containers)
         run = self.containers.workers.run
@@ -58,7 +58,7 @@ class DefinitionService(Collaborator, kw_only=True):
         return EngineDefinitions(
             Volumes=list(map(define_volume, (await self.volumes.list(Filters({}))).Volumes)),
             Networks=[
-                define_network(view(network, {}))
+                define_network(describe_network(network, {}))
                 for network in sorted(networks, key=lambda network: not network.config_only)
                 if network.scope == "local"
                 and not network.predefined
@@ -76,7 +76,7 @@ class DefinitionService(Collaborator, kw_only=True):
             Updates=await self.updates.export(),
         )
 
-    async def create(self, wanted: EngineDefinitions) -> list[str]:
+    async def create(self, definitions: EngineDefinitions) -> list[str]:
         """Create the objects whose names are free, each atomically; start no container.
 
         Also restores the state of automatic updates and adds registry logins. Stops at the first
@@ -84,13 +84,13 @@ class DefinitionService(Collaborator, kw_only=True):
         warning for each network that got another subnet.
         """
         warnings = []
-        if wanted.Updates:
-            await self.updates.restore(wanted.Updates)
-        if wanted.Logins:
-            await self.containers.workers.run(self._add_logins, wanted.Logins)
-        for volume in wanted.Volumes:
+        if definitions.Updates:
+            await self.updates.restore(definitions.Updates)
+        if definitions.Logins:
+            await self.containers.workers.run(self._add_logins, definitions.Logins)
+        for volume in definitions.Volumes:
             await self.volumes.create(volume)
-        for network in wanted.Networks:
+        for network in definitions.Networks:
             if all(
                 existing.name != network.Name for existing in await self.networks.service.list()
             ):
@@ -99,10 +99,10 @@ class DefinitionService(Collaborator, kw_only=True):
                 except SampanError as error:
                     await self.networks.create(msgspec.structs.replace(network, IPAM=None))
                     warnings.append(f"network {network.Name} has a new subnet: {error.message}")
-        for container in order_to_create(wanted.Containers):
+        for container in sort_for_create(definitions.Containers):
             if not self.containers.registry.is_taken(container.Name):
                 await self.containers.create(container)
-        for job in wanted.Jobs:
+        for job in definitions.Jobs:
             await self.create_job(job)
         return warnings
 
@@ -110,8 +110,8 @@ class DefinitionService(Collaborator, kw_only=True):
         """Return the content of config.json and its logins. Blocks. Raises InvalidArgument."""
         try:
             text = decode_text(self.logins.read_bytes()).strip() or "{}"
-            members = msgspec.json.decode(text, type=dict[str, object])
-            return members, msgspec.convert(members.get("auths") or {}, RegistryAuths)
+            config = msgspec.json.decode(text, type=dict[str, object])
+            return config, msgspec.convert(config.get("auths") or {}, RegistryAuths)
         except FileNotFoundError:
             return {}, {}
         except (OSError, ValueError, msgspec.DecodeError) as error:
@@ -119,6 +119,6 @@ class DefinitionService(Collaborator, kw_only=True):
 
     def _add_logins(self, logins: RegistryAuths) -> None:
         """Add registry logins to config.json; existing logins take precedence. Blocks."""
-        members, present = self._read_logins()
+        config, existing = self._read_logins()
         self.logins.parent.mkdir(parents=True, exist_ok=True)
-        write_atomic(self.logins, msgspec.json.encode({**members, "auths": logins | present}))
+        write_atomic(self.logins, msgspec.json.encode({**config, "auths": logins | existing}))

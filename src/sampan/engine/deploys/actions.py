@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.containers.run.run_resources import together
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.run.run_resources import gather_all
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.conditions import RUNNING_OR_HEALTHY, ChangeConditions
-from sampan.engine.deploys.containers import ChangeContainers, get_template, poll
+from sampan.engine.deploys.containers import ChangeContainers, get_template, wait_until
 from sampan.engine.deploys.jobs import ChangeJobs
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.outcome import DATA_OVERWRITTEN
@@ -26,24 +26,24 @@ from sampan.engine.deploys.throttle import ReplacementThrottle
 from sampan.engine.deploys.units import SharingUnit
 from sampan.engine.trash.rules import removing_for
 from sampan.engine.updates.data_rollback import DataRollback
-from sampan.engine.updates.project import COMPLETED, get_service
-from sampan.engine.updates.undo import quote_log
+from sampan.engine.updates.project import COMPLETED_CONDITION, get_service
+from sampan.engine.updates.undo import format_log_lines
 from sampan.errors import Conflict, SampanError
 from sampan.lib.labels import COMPOSE
 from sampan.wire.projects.deploys import TargetAction, TargetContainer, TargetService
 from sampan.wire.projects.replacement import DataRollbackRequest
 
-SETTLE_S = 0.5  # for `up --wait`, a container that exits this early doesn't count as running
+MIN_UPTIME_S = 0.5  # for `up --wait`, a container that exits this early doesn't count as running
 
 
 class ResultUnknown(Conflict):
     """The daemon stopped as a migration or hook began, so it may or may not have run."""
 
-    def __init__(self, what: str) -> None:
-        super().__init__(f"the engine stopped as {what} began, so it was not run again")
+    def __init__(self, operation: str) -> None:
+        super().__init__(f"the engine stopped as {operation} began, so it was not run again")
 
 
-class StepActions(ContainerVerb, kw_only=True):
+class StepActions(ContainerOperation, kw_only=True):
     containers: ChangeContainers
     conditions: ChangeConditions
     renamer: Renamer
@@ -72,16 +72,16 @@ class StepActions(ContainerVerb, kw_only=True):
             StepKind.SWITCH_JOBS: lambda *_: self.jobs.switch(run),
             StepKind.REMOVE_ORPHANS: self._remove,
         }
-        await self._hold_during_shutdown(run)
+        await self._block_if_shutting_down(run)
         try:
             await actions[step.kind](run, step)
         except SampanError:
-            await self._hold_during_shutdown(run)
+            await self._block_if_shutting_down(run)
             raise
         if step.kind.only_waits:  # a migration that the shutdown has stopped may exit with status 0
-            await self._hold_during_shutdown(run)
+            await self._block_if_shutting_down(run)
 
-    async def _hold_during_shutdown(self, run: ChangeRun) -> None:
+    async def _block_if_shutting_down(self, run: ChangeRun) -> None:
         """If the engine is stopping all containers, close the run and block until the daemon exits.
 
         The next daemon resumes the change.
@@ -89,7 +89,7 @@ class StepActions(ContainerVerb, kw_only=True):
         members = [
             member for member in self.registry.list_all() if member.history_key == run.intent.key
         ]
-        if any(self.containers.replacer.is_shut_down(member.id) for member in members):
+        if any(self.containers.replacer.is_stopping_for_shutdown(member.id) for member in members):
             run.close()
             await asyncio.Future()
 
@@ -103,15 +103,15 @@ class StepActions(ContainerVerb, kw_only=True):
             if old.state.running or self._has_run_on_data(run, old):
                 run.progress.done.discard(StepKind.RESTORE_DATA)
 
-    async def settle(self, run: ChangeRun) -> None:
+    async def clean_up_replacements(self, run: ChangeRun) -> None:
         """Clean up after replacements that began but did not finish; record errors in `run`."""
         for step in run.steps.values():
             is_unfinished = step.id in run.progress.attempts and step.id not in run.progress.done
             if step.kind is StepKind.REPLACE and is_unfinished:
                 try:
-                    await self._make_replacement(run, step).settle()
+                    await self._make_replacement(run, step).recover()
                 except SampanError as error:
-                    run.fail(f"undo {step.service}", error)
+                    run.record_failure(f"undo {step.service}", error)
 
     def _make_replacement(self, run: ChangeRun, step: DeployStep) -> ServiceReplacement:
         service = run.get_service(step.service)
@@ -132,15 +132,15 @@ class StepActions(ContainerVerb, kw_only=True):
 
     async def take_snapshots(self, run: ChangeRun) -> None:
         """Snapshot the data of the replaced services that request it, and of their dependencies."""
-        saved: list[Container] = []
+        containers: list[Container] = []
         for service in run.target.Services:
             if service.WantsSnapshot:
                 replaced = service.list_with(TargetAction.RECREATE, TargetAction.REPLACE)
-                saved += map(self.containers.get_current, replaced)
-        if saved:
-            await self.data.data.save_all(saved, run.intent.entry.Snapshot)
+                containers += map(self.containers.get_current, replaced)
+        if containers:
+            await self.data.data.snapshot_all(containers, run.intent.entry.Snapshot)
 
-    def identify(self, data: DataRollbackRequest) -> DataRollbackRequest:
+    def resolve_container_ids(self, data: DataRollbackRequest) -> DataRollbackRequest:
         """Return the request with the current IDs of the containers that it names."""
         return replace(
             data,
@@ -152,12 +152,12 @@ class StepActions(ContainerVerb, kw_only=True):
         """Save the start times of the old containers in the progress, then restore the data."""
         assert run.intent.data is not None
         for member in run.target.containers:
-            await self.containers.await_decided(member)
-        request = self.identify(run.intent.data)
+            await self.containers.await_earlier_update(member)
+        request = self.resolve_container_ids(run.intent.data)
         stopped = map(self.registry.get, request.Replaced)
         run.progress.data_starts_ns = {old.id: old.state.started_ns for old in stopped}
         await run.save()
-        await self.data.roll_back(run.intent.key, request, is_repeated=run.is_repeated(step))
+        await self.data.roll_back(run.intent.key, request, is_retry=run.is_repeated(step))
 
     def _has_run_on_data(self, run: ChangeRun, old: Container) -> bool:
         """Return whether a container has started since the change restored its data."""
@@ -182,7 +182,7 @@ class StepActions(ContainerVerb, kw_only=True):
 
         is_early = step.kind is StepKind.REMOVE_CONFLICTS
         ids = run.intent.early_removals if is_early else run.target.Removals
-        await together(*map(remove, filter(None, map(self.registry.find, ids))))
+        await gather_all(*map(remove, filter(None, map(self.registry.find, ids))))
 
     async def _stop(self, run: ChangeRun, step: DeployStep) -> None:
         for container in self._list_current(run, step, [TargetAction.SUSPEND]):
@@ -192,7 +192,7 @@ class StepActions(ContainerVerb, kw_only=True):
     async def _create(self, run: ChangeRun, step: DeployStep) -> None:
         service = run.get_service(step.service)
         members = service.list_with(TargetAction.CREATE, TargetAction.RECREATE)
-        await together(*(self._create_replica(run, service, member) for member in members))
+        await gather_all(*(self._create_replica(run, service, member) for member in members))
 
     async def _create_replica(
         self, run: ChangeRun, service: TargetService, member: TargetContainer
@@ -200,14 +200,16 @@ class StepActions(ContainerVerb, kw_only=True):
         """Create or recreate one container and copy its files into it, without starting it."""
         containers = self.containers
         template = get_template(member)
-        await containers.await_decided(member)
-        run.check_wanted()
+        await containers.await_earlier_update(member)
+        run.check_not_cancelled()
         if old := containers.find_old(member):
             with run.reporting(member.Name, "Recreate", "Recreated"):
                 await self._recreate(run, service, member, old)
         elif not (run.is_resumed and self.registry.is_taken(member.Name)):
             with run.reporting(member.Name, "Creating", "Created"):
-                await containers.create(member.Name, template, containers.resolve(run, template))
+                await containers.create(
+                    member.Name, template, containers.resolve_request(run, template)
+                )
         await containers.copy_files(containers.get_installed(member), template)
         if service.IsMigration and run.intent.entry.Rollback:
             run.report(
@@ -224,15 +226,15 @@ class StepActions(ContainerVerb, kw_only=True):
         on the restored data.
         """
         containers = self.containers
-        old = await containers.replacer.stopper.wait_settled(old.id)
+        old = await containers.replacer.stopper.get_after_start(old.id)
         if self._has_run_on_data(run, old):
             text = (
                 f"another command has started {old.name} meanwhile: "
                 "the newer version may have changed the restored data"
             )
-            run.fail(DATA_OVERWRITTEN, Conflict(text, hint="run the same rollback again"))
+            run.record_failure(DATA_OVERWRITTEN, Conflict(text, hint="run the same rollback again"))
         if run.is_resumed:
-            await self.journal.note_retry(run.intent, old)
+            await self.journal.record_retry(run.intent, old)
         if old.state.status == "running":  # first: a hook may fail or need the PID sharers
             await containers.run_hooks(service, old, service.Hooks.PreStop)
         await self._stop_pid_sharers(run, old)
@@ -241,7 +243,9 @@ class StepActions(ContainerVerb, kw_only=True):
         template = get_template(member)
         options = containers.make_options(run, template)
         try:
-            await containers.replacer.replace(old.id, containers.resolve(run, template), options)
+            await containers.replacer.replace(
+                old.id, containers.resolve_request(run, template), options
+            )
         except (SampanError, OSError):
             run.check_not_aborted()
             if old.state.running and not run.intent.data:
@@ -274,35 +278,35 @@ class StepActions(ContainerVerb, kw_only=True):
     async def _run_pre_start(self, run: ChangeRun, step: DeployStep) -> None:
         """Run each hook in a container. A failed hook's container remains for inspection."""
         for index, hook in enumerate(run.get_service(step.service).Hooks.PreStart):
-            mark = f"{step.id} {index}"
+            progress_key = f"{step.id} {index}"
             title = f"{step.service} pre_start[{index}] hook"
-            if mark not in run.progress.done:
+            if progress_key not in run.progress.done:
                 with run.reporting(hook.Name, "Running", "Exited"):
-                    if mark not in run.progress.attempts:
-                        await self._start_hook(run, hook, mark)
+                    if progress_key not in run.progress.attempts:
+                        await self._start_hook(run, hook, progress_key)
                     await self._await_hook(hook, title)
-                await self._hold_during_shutdown(run)
-                run.progress.done.add(mark)
+                await self._block_if_shutting_down(run)
+                run.progress.done.add(progress_key)
                 await run.save()
             if finished := self.registry.find(hook.Name):
                 await self.containers.remove(finished, volumes=True)
 
-    async def _start_hook(self, run: ChangeRun, hook: TargetContainer, mark: str) -> None:
+    async def _start_hook(self, run: ChangeRun, hook: TargetContainer, progress_key: str) -> None:
         """Remove any leftover hook container, then create and start a new one."""
-        run.check_wanted()
+        run.check_not_cancelled()
         leftover = self.registry.find(hook.Name)
         if (
             leftover
             and leftover.project == run.intent.key
-            and f"{COMPOSE}hook" in leftover.given_labels
+            and f"{COMPOSE}hook" in leftover.explicit_labels
         ):
             await self.containers.remove(leftover)
         template = get_template(hook)
-        request = self.containers.resolve(run, template)
+        request = self.containers.resolve_request(run, template)
         container = await self.containers.create(hook.Name, template, request)
         await self.containers.copy_files(container, template)
         # Save the attempt before the start, so that a crash cannot make the hook run twice.
-        run.progress.attempts[mark] = 1
+        run.progress.attempts[progress_key] = 1
         await run.save()
         await self.containers.start(container)
 
@@ -311,12 +315,12 @@ class StepActions(ContainerVerb, kw_only=True):
 
         Raises Conflict if it failed, and ResultUnknown if it never started.
         """
-        await poll(lambda: not self.registry.get(hook.Name).state.running)
+        await wait_until(lambda: not self.registry.get(hook.Name).state.running)
         container = self.registry.get(hook.Name)
         if not container.state.started_ns:
             raise ResultUnknown(f"the {title}")
         if status := container.state.exit_code:
-            log = quote_log(await self.conditions.undoer.read_last_lines(container))
+            log = format_log_lines(await self.conditions.undoer.read_last_lines(container))
             raise Conflict(f"{title} exited with status {status}{log}")
 
     def _was_started(self, run: ChangeRun, container: Container) -> bool:
@@ -335,13 +339,13 @@ class StepActions(ContainerVerb, kw_only=True):
                 return
             if run.is_repeated(step) and is_migration:
                 raise ResultUnknown(f"the migration {container.name}")
-            run.check_wanted()
+            run.check_not_cancelled()
             if is_migration and run.intent.digest:
-                self.live.attend(container.id)  # its failure is reported as the update's
+                self.live.register_attached(container.id)  # its failure is reported as the update's
             with run.reporting(container.name, "Starting", "Started"):
                 await self.containers.start(container)
 
-        await together(*map(start, self._list_current(run, step, STARTED_ACTIONS)))
+        await gather_all(*map(start, self._list_current(run, step, STARTED_ACTIONS)))
 
     async def _run_post_start(self, run: ChangeRun, step: DeployStep) -> None:
         """Run the service's `post_start` hooks. Raises ResultUnknown if the step is repeated."""
@@ -367,7 +371,7 @@ class StepActions(ContainerVerb, kw_only=True):
     async def _await_drained(self, run: ChangeRun, step: DeployStep) -> None:
         """Wait until the service's replaced containers have been removed."""
         replaced = run.get_service(step.service).list_with(TargetAction.REPLACE)
-        await poll(lambda: not any(member.Id in self.registry for member in replaced))
+        await wait_until(lambda: not any(member.Id in self.registry for member in replaced))
 
     async def _check(self, run: ChangeRun, step: DeployStep) -> None:
         """Run the readiness check of each started container, and report its progress."""
@@ -380,14 +384,14 @@ class StepActions(ContainerVerb, kw_only=True):
                 run.report(container.name, f"Waiting: {line}")
 
             try:
-                await self.containers.replacer.check_first(container.id, report)
+                await self.containers.replacer.await_first_ready(container.id, report)
             except SampanError:
                 run.report(container.name, "Error", "error")
                 raise
             if lines:
                 run.report(container.name, "Ready", "done")
 
-        await together(*map(check, self._list_current(run, step, STARTED_ACTIONS)))
+        await gather_all(*map(check, self._list_current(run, step, STARTED_ACTIONS)))
 
     async def _verify(self, run: ChangeRun, _step: DeployStep) -> None:
         """Raise Conflict unless the whole target is installed and no updated container has died.
@@ -396,11 +400,11 @@ class StepActions(ContainerVerb, kw_only=True):
         """
         units = map_units(run.target)
         if run.target.Wait:
-            await asyncio.sleep(SETTLE_S)
+            await asyncio.sleep(MIN_UPTIME_S)
         for service in run.target.Services:
             for member in service.Containers:
                 if run.target.Wait:
-                    condition = COMPLETED if service.IsMigration else RUNNING_OR_HEALTHY
+                    condition = COMPLETED_CONDITION if service.IsMigration else RUNNING_OR_HEALTHY
                     await self.conditions.await_condition(
                         run, self.containers.get_current(member), condition
                     )
@@ -409,6 +413,6 @@ class StepActions(ContainerVerb, kw_only=True):
                 container = self.containers.get_installed(member)
                 is_checked = service.IsChecked or member.Action is TargetAction.REPLACE
                 # After a crash, the owner of a unit commits without a check of its sharers.
-                is_doubtful = not container.state.pid or (run.is_resumed and service.Name in units)
-                if is_checked and is_doubtful and not service.IsMigration:
-                    await self.containers.replacer.check_first(container.id)
+                needs_check = not container.state.pid or (run.is_resumed and service.Name in units)
+                if is_checked and needs_check and not service.IsMigration:
+                    await self.containers.replacer.await_first_ready(container.id)

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from sampan.engine.causes import find_cause
+from sampan.engine.causes import get_current_cause
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.definitions.containers import plan_again
+from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.definitions.containers import plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.deploys.containers import get_template
 from sampan.engine.deploys.journal import ChangeJournal
@@ -40,7 +40,7 @@ from sampan.wire.projects.replacement import (
 )
 
 
-class ChangeAdmission(ContainerVerb, kw_only=True):
+class ChangeAdmission(ContainerOperation, kw_only=True):
     journal: ChangeJournal
     replacer: Replacer
 
@@ -52,14 +52,14 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
         creating a container.
         """
         if request.Command != ROLLBACK:
-            await self.journal.review(key)
+            await self.journal.accept_recovered_change(key)
         entries = self.journal.histories.list_entries(key)
         target = request.Target
         members = self.journal.list_members(key)
         if request.Driver is ChangeDriver.NONE:
             members = [member for member in members if member.id in request.Seen]
         else:
-            self._check_current(key, request, entries, members)
+            self._check_plan_is_current(key, request, entries, members)
         warnings: list[str] = []
         stop_first: list[str] = []
         conflicts: list[str] = []
@@ -67,8 +67,8 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
             target = await self._pin_images(request, warnings)
             stop_first = await self._list_stop_first(target)
             conflicts = await self._list_conflicts(target)
-        cause = find_cause()
-        entry = await self._describe(key, request, entries, members)
+        cause = get_current_cause()
+        entry = await self._build_entry(key, request, entries, members)
         entry = replace(entry, Owner=await self.workers.run(cause.describe))
         if warning := explain_earlier_attempt(entries, entry):
             warnings.append(warning)
@@ -89,7 +89,7 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
         )
         return intent, warnings
 
-    def _check_current(
+    def _check_plan_is_current(
         self,
         key: str,
         request: DeployRequest,
@@ -97,13 +97,13 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
         members: Sequence[Container],
     ) -> None:
         """Raise ProjectChanged if the history or the containers changed since the plan."""
-        named = [member.Id for member in request.Target.containers if member.Id]
-        last = entries[-1].Number if entries else 0
+        target_ids = [member.Id for member in request.Target.containers if member.Id]
+        last_number = entries[-1].Number if entries else 0
         has_unseen = {member.id for member in members} - set(request.Seen)
         if (
-            last != request.Last
+            last_number != request.Last
             or has_unseen
-            or any(map(self.journal.histories.is_replaced, named))
+            or any(map(self.journal.histories.is_replaced, target_ids))
         ):
             raise ProjectChanged(key)
 
@@ -146,7 +146,7 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
         if member.Action is TargetAction.REPLACE:
             old = self.registry.get(member.Id)
             mounts = [plan.point for plan in planned.mounts]
-            await self.workers.run(check_sources, old, mounts, with_folders=False)
+            await self.workers.run(check_sources, old, mounts, with_directories=False)
             await self.workers.run(check_devices, old, new)
         elif not is_exact:
             warnings += planned.warnings
@@ -187,7 +187,7 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
                 template = get_template(member)
                 config = self._drop_future_references(template.Config, target)
                 definition = ContainerDefinition(Name="", ImageId=template.ImageId, Request=config)
-                planned = await plan_again(
+                planned = await plan_from_definition(
                     self.replacer.creator, definition, template.Platform or None
                 )
                 starting.append(planned.container)
@@ -198,8 +198,8 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
             is_surplus = any(service.Name == get_service(old) for service in target.Services)
             is_named = any(member.Name == old.name for member in target.containers)
             collisions = [
-                _list_exclusive(old) & _list_exclusive(new)
-                or await self.claims.users.have_common_data(old, new)
+                _list_exclusive_resources(old) & _list_exclusive_resources(new)
+                or await self.claims.users.has_shared_data(old, new)
                 for new in starting
             ]
             if is_surplus or is_named or list_shared(old.host) or any(collisions):
@@ -208,7 +208,7 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
 
     # --- the history entry ------------------------------------------------------------------------
 
-    async def _describe(
+    async def _build_entry(
         self,
         key: str,
         request: DeployRequest,
@@ -224,26 +224,26 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
             for member in target.containers
             if member.is_new and member.Id
         ]
-        entry = await histories.begin_replacing(key, entries, request.Command, replaced)
-        wanted = {service.Name for service in target.Services}
+        entry = await histories.make_change(key, entries, request.Command, replaced)
+        desired = {service.Name for service in target.Services}
         orphans = [
             member
             for member in members
-            if member.id in target.Removals and get_service(member) not in wanted
+            if member.id in target.Removals and get_service(member) not in desired
         ]
-        present = set(map(get_service, members))
-        created = {service.Name for service in target.Services if service.has_new} - present
+        existing = set(map(get_service, members))
+        created = {service.Name for service in target.Services if service.has_new} - existing
         # Without a previous record, a missing container may just have been removed by hand.
-        known = set(previous.Members or ()) if previous else created
+        recorded = set(previous.Members or ()) if previous else created
         job_images = previous.JobImages if previous else {}
         return replace(
             entry,
             Id=request.Id,
             State=ChangeState.RUNNING,
             IsFirst=not members,
-            Members=sorted((known | present | wanted) - set(map(get_service, orphans))),
+            Members=sorted((recorded | existing | desired) - set(map(get_service, orphans))),
             Created=sorted(created),
-            Added=sorted(created - known),
+            Added=sorted(created - recorded),
             Removed=[await histories.describe(orphan) for orphan in orphans],
             Jobs=await self._list_previous_jobs(key, target, job_images) if members else [],
             JobImages=job_images,
@@ -257,7 +257,7 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
     ) -> list[JobVersion]:
         """Return the previous versions of the jobs whose definition or image changes."""
         jobs = self.journal.jobs
-        current = await jobs.map_current(key) if target.Jobs else {}
+        current = await jobs.load_current(key) if target.Jobs else {}
         changed = []
         for job in target.Jobs:
             previous = current.get(job.Name, JobVersion(Name=job.Name))
@@ -268,16 +268,18 @@ class ChangeAdmission(ContainerVerb, kw_only=True):
         return changed
 
 
-def _list_exclusive(container: Container) -> set[str]:
+def _list_exclusive_resources(container: Container) -> set[str]:
     """Return the kinds of resources that a container holds and may be unable to share."""
     host = container.host
     resources = {
         "host ports": host.PortBindings or host.NetworkMode == HOST,
         "devices": host.Devices,
-        "domains": DOMAIN in container.own_labels,
-        "fixed addresses": any(joined.asked.IPAMConfig for joined in container.networks.values()),
+        "domains": DOMAIN in container.control_labels,
+        "fixed addresses": any(
+            membership.asked.IPAMConfig for membership in container.networks.values()
+        ),
     }
-    return {kind for kind, is_held in resources.items() if is_held}
+    return {kind for kind, is_used in resources.items() if is_used}
 
 
 def explain_earlier_attempt(entries: Sequence[ProjectChange], entry: ProjectChange) -> str:

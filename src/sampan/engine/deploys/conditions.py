@@ -9,11 +9,11 @@ import asyncio
 import time
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.containers import POLL_INTERVAL_S
 from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.updates.project import COMPLETED, ProjectReplicas, get_service
-from sampan.engine.updates.undo import UpdateUndo, quote_diagnosis, quote_log
+from sampan.engine.updates.project import COMPLETED_CONDITION, ProjectReplicas, get_service
+from sampan.engine.updates.undo import UpdateUndo, format_diagnosis, format_log_lines
 from sampan.errors import Conflict, Unavailable
 from sampan.wire.projects.deploys import TargetDependency
 
@@ -38,8 +38,8 @@ class MigrationExited(ConditionFailed):
 def is_met(container: Container, condition: str) -> bool:
     """Return whether a condition holds. Raises ConditionFailed if it never can."""
     state = container.state
-    name = container.known_name
-    if condition == COMPLETED:
+    name = container.display_name
+    if condition == COMPLETED_CONDITION:
         if not state.running and state.exit_code:
             raise MigrationExited(container)
         return state.status == "exited"
@@ -50,12 +50,12 @@ def is_met(container: Container, condition: str) -> bool:
             raise ConditionFailed(f"container {name} has no healthcheck configured")
         return state.status == "running"
     if state.health.status == "unhealthy":
-        why = f": it exited ({state.exit_code}) and is restarting" if state.restarting else ""
-        raise ConditionFailed(f"container {name} is unhealthy{why}")
+        detail = f": it exited ({state.exit_code}) and is restarting" if state.restarting else ""
+        raise ConditionFailed(f"container {name} is unhealthy{detail}")
     return state.health.status == "healthy"
 
 
-class ChangeConditions(ContainerVerb, kw_only=True):
+class ChangeConditions(ContainerOperation, kw_only=True):
     undoer: UpdateUndo
 
     async def await_dependency(
@@ -66,7 +66,7 @@ class ChangeConditions(ContainerVerb, kw_only=True):
         Raises Conflict if a required dependency is missing or fails; an optional dependency only
         causes a warning. Raises Unavailable after the wait timeout.
         """
-        if dependency.Condition not in {HEALTHY, COMPLETED}:
+        if dependency.Condition not in {HEALTHY, COMPLETED_CONDITION}:
             return
         project = ProjectReplicas(run.intent.key, self.registry.list())
         replicas = project.list_service(dependency.Service)
@@ -89,13 +89,13 @@ class ChangeConditions(ContainerVerb, kw_only=True):
 
         Raises ConditionFailed with the last log lines, and Unavailable after the timeout.
         """
-        reached = "Exited" if condition == COMPLETED else "Healthy"
-        with run.reporting(container.known_name, "Waiting", reached):
+        done_status = "Exited" if condition == COMPLETED_CONDITION else "Healthy"
+        with run.reporting(container.display_name, "Waiting", done_status):
             try:
                 await self._poll(container, condition, run.target.WaitTimeout)
             except ConditionFailed as error:
-                log = quote_log(await self.undoer.read_last_lines(container))
-                log += quote_diagnosis(await self.undoer.diagnose(container))
+                log = format_log_lines(await self.undoer.read_last_lines(container))
+                log += format_diagnosis(await self.undoer.diagnose(container))
                 if isinstance(error, MigrationExited):
                     raise MigrationExited(error.migration, log) from error
                 raise ConditionFailed(f"{error.message}{log}") from error
@@ -106,11 +106,11 @@ class ChangeConditions(ContainerVerb, kw_only=True):
         Raises ConditionFailed if it never can hold or the container is in a restart loop, and
         Unavailable after the timeout.
         """
-        begun_s = time.monotonic()
+        started_s = time.monotonic()
         while not is_met(
-            current := await self.undoer.stopper.wait_settled(container.id), condition
+            current := await self.undoer.stopper.get_after_start(container.id), condition
         ):
-            waited_s = time.monotonic() - begun_s
+            waited_s = time.monotonic() - started_s
             exits = current.restart_count - container.restart_count
             if current.state.status == "created":
                 raise ConditionFailed(f"container {container.name} was not started")

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.execs import Execs
-from sampan.engine.containers.record import RETIRED, Container
+from sampan.engine.containers.record import ROLE_RETIRED, Container
 from sampan.engine.containers.run.remove import RemovalInProgress
-from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.definitions.containers import plan_again
+from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.definitions.containers import plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.engine.deploys.references import list_shared, rewrite_shared
 from sampan.engine.deploys.runner import ChangeRun
@@ -25,11 +25,11 @@ from sampan.wire.projects.deploys import ContainerTemplate, TargetContainer, Tar
 from sampan.wire.stdcopy import Demultiplexer
 
 POLL_INTERVAL_S = 0.05
-CONFIG_HASH = f"{COMPOSE}config-hash"
-_HOOK_OUTPUT_BYTES = 16 << 10
+CONFIG_HASH_LABEL = f"{COMPOSE}config-hash"
+_MAX_HOOK_OUTPUT_BYTES = 16 << 10
 
 
-async def poll(condition: Callable[[], object]) -> None:
+async def wait_until(condition: Callable[[], object]) -> None:
     while not condition():  # noqa: ASYNC110 - hidden containers publish no events
         await asyncio.sleep(POLL_INTERVAL_S)
 
@@ -39,7 +39,7 @@ def get_template(member: TargetContainer) -> ContainerTemplate:
     return member.Template
 
 
-class ChangeContainers(ContainerVerb, kw_only=True):
+class ChangeContainers(ContainerOperation, kw_only=True):
     replacer: Replacer
     archives: Archives
     execs: Execs
@@ -57,23 +57,25 @@ class ChangeContainers(ContainerVerb, kw_only=True):
         """Return the member's new container. Raises Conflict if another client has replaced it."""
         container = self.registry.get(member.Name)
         template = get_template(member)
-        wanted = (template.Config.Labels or {}).get(CONFIG_HASH)
-        has_config = template.HashText or container.given_labels.get(CONFIG_HASH) == wanted
+        expected_hash = (template.Config.Labels or {}).get(CONFIG_HASH_LABEL)
+        has_config = (
+            template.HashText or container.explicit_labels.get(CONFIG_HASH_LABEL) == expected_hash
+        )
         if container.image_id != template.ImageId or not has_config:
             raise Conflict(f"another command has replaced {member.Name} meanwhile")
         return container
 
-    async def await_decided(self, member: TargetContainer) -> None:
+    async def await_earlier_update(self, member: TargetContainer) -> None:
         """Wait until an update of the member that an earlier daemon began is finished or undone."""
 
         def is_decided() -> bool:
             old = self.find_old(member)
             hidden = self.registry.list_counterparts(old.id) if old else ()
-            return all(container.part.role == RETIRED for container in hidden)
+            return all(container.replacement_state.role == ROLE_RETIRED for container in hidden)
 
-        await poll(is_decided)
+        await wait_until(is_decided)
 
-    def resolve(
+    def resolve_request(
         self, run: ChangeRun, template: ContainerTemplate, new_ids: Mapping[str, str] | None = None
     ) -> CreateRequest:
         """Return the create request, with shared project containers referenced by ID.
@@ -93,7 +95,10 @@ class ChangeContainers(ContainerVerb, kw_only=True):
             return replace(request, HostConfig=host)
         for name, identifier in ids.items():
             text = text.replace(f"{{id of {name}}}", identifier)
-        labels = {**(request.Labels or {}), CONFIG_HASH: hashlib.sha256(text.encode()).hexdigest()}
+        labels = {
+            **(request.Labels or {}),
+            CONFIG_HASH_LABEL: hashlib.sha256(text.encode()).hexdigest(),
+        }
         return replace(request, HostConfig=host, Labels=labels)
 
     def make_options(self, run: ChangeRun, template: ContainerTemplate) -> ReplaceOptions:
@@ -120,8 +125,8 @@ class ChangeContainers(ContainerVerb, kw_only=True):
             ],
         )
         creator = self.replacer.creator
-        planned = await plan_again(creator, definition, template.Platform or None)
-        [created] = await creator.make_all([planned])
+        planned = await plan_from_definition(creator, definition, template.Platform or None)
+        [created] = await creator.create_all([planned])
         return self.registry.get(created.id)
 
     async def copy_files(self, container: Container, template: ContainerTemplate) -> None:
@@ -167,7 +172,7 @@ class ChangeContainers(ContainerVerb, kw_only=True):
             async with aclosing(session):
                 while data := await session.read():
                     output += b"".join(payload for _, payload in frames.feed(data))
-                    output = output[-_HOOK_OUTPUT_BYTES:]
+                    output = output[-_MAX_HOOK_OUTPUT_BYTES:]
             if status := await self.execs.wait(exec_id):
                 text = output.decode(errors="replace").strip()
                 raise Conflict(f"{service.Name} hook exited with status {status}\n{text}".rstrip())

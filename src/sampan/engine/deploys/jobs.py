@@ -28,7 +28,7 @@ def read_image(job: JobVersion) -> str:
     return codec.decode(decode(JobSpec, job.Spec).container_spec, CreateRequest).Image
 
 
-def set_image(job: JobVersion, image: str) -> JobVersion:
+def replace_image(job: JobVersion, image: str) -> JobVersion:
     """Return the job with another image name or ID."""
     if read_image(job) == image:
         return job
@@ -43,7 +43,7 @@ class ChangeJobs(Collaborator, kw_only=True):
     workers: Workers
     put: Callable[[str, JobSpec | None], Awaitable[None]]
 
-    async def map_current(self, project: str) -> dict[str, JobVersion]:
+    async def load_current(self, project: str) -> dict[str, JobVersion]:
         """Return the project's jobs by name, each with the image that its next run would use."""
         jobs = {}
         for record in await self.workers.run(self.store.load):
@@ -67,9 +67,11 @@ class ChangeJobs(Collaborator, kw_only=True):
 
         Idempotent. Raises AlreadyExists if a job outside the project has the same name.
         """
-        own = await self.map_current(run.intent.key)
+        project_jobs = await self.load_current(run.intent.key)
         records = await self.workers.run(self.store.load)
-        foreign = {record.job.name for record in records if not record.removal} - own.keys()
+        foreign = {
+            record.job.name for record in records if not record.removal
+        } - project_jobs.keys()
         for job in run.target.Jobs:
             if job.Name in foreign:
                 raise AlreadyExists(f"job {job.Name} already exists with a different spec")

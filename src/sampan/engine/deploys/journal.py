@@ -14,12 +14,12 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.jobs import ChangeJobs
 from sampan.engine.deploys.model import VERSION, ChangeIntent, ChangeProgress
-from sampan.engine.deploys.outcome import ReplicaFacts, conclude_entry, settle_earlier
+from sampan.engine.deploys.outcome import ReplicaStatus, finalize_entry, settle_earlier
 from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.updates.changes import is_unsettled, list_touched, name_job
+from sampan.engine.updates.changes import format_job_name, is_unsettled, list_touched
 from sampan.engine.updates.history import ProjectHistories
 from sampan.engine.updates.outcomes import is_failure_of
 from sampan.engine.updates.project import get_service
@@ -31,14 +31,15 @@ from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
 from sampan.wire.projects.replacement import ChangeState, ProjectChange
 
-STABLE_NS = 60 * NANOS  # a restarted container that has run this long is not in a restart loop
+# A restarted container that has run this long is not in a restart loop.
+MIN_STABLE_UPTIME_NS = 60 * NANOS
 
 
-class ChangeJournal(ContainerVerb, kw_only=True):
+class ChangeJournal(ContainerOperation, kw_only=True):
     documents: Documents
     histories: ProjectHistories
     jobs: ChangeJobs
-    _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _write_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def list_members(self, key: str) -> list[Container]:
         """Return the replicas of a project's services, or the one container without a project."""
@@ -47,7 +48,7 @@ class ChangeJournal(ContainerVerb, kw_only=True):
             for container in self.registry.list()
             if container.history_key == key
             and container.kind.is_updated
-            and f"{COMPOSE}hook" not in container.given_labels
+            and f"{COMPOSE}hook" not in container.explicit_labels
             and (get_service(container) or not container.project)
         ]
 
@@ -80,7 +81,7 @@ class ChangeJournal(ContainerVerb, kw_only=True):
 
     async def _write(self, run: ChangeRun, bodies: dict[str, bytes]) -> None:
         await pass_point(StoppingPoint.CHANGE_SAVING)
-        async with self._writing:
+        async with self._write_lock:
             if not run.is_over:  # else the documents are gone, or belong to the next change
                 bodies[f"progress/{run.intent.key}"] = msgspec.json.encode(run.progress)
                 await self.workers.run(self.documents.put_many, bodies)
@@ -88,14 +89,14 @@ class ChangeJournal(ContainerVerb, kw_only=True):
 
     async def discard(self, key: str) -> None:
         """Delete the stored intent and progress of a change."""
-        async with self._writing:
+        async with self._write_lock:
             await self.workers.run(self.documents.remove_many, [f"intent/{key}", f"progress/{key}"])
 
     async def begin_entry(self, intent: ChangeIntent) -> None:
         """Add the change to the history, unless it already has an entry."""
         await self.histories.edit(intent.key, lambda entries: _ensure_entry(entries, intent))
 
-    async def note_retry(self, intent: ChangeIntent, old: Container) -> None:
+    async def record_retry(self, intent: ChangeIntent, old: Container) -> None:
         """List a container as replaced again, after a daemon restart undid its update.
 
         Raises Conflict if the update was undone because the new version failed.
@@ -104,10 +105,12 @@ class ChangeJournal(ContainerVerb, kw_only=True):
         for failure in recorded.Failed:
             if is_failure_of(failure, old) and not failure.IsInterrupted:
                 raise Conflict(f"the update of {old.name} was undone: {failure.Reason}")
-        planned = [former for former in intent.entry.Replaced if former.Id == old.id]
+        planned = [replaced for replaced in intent.entry.Replaced if replaced.Id == old.id]
 
         def retry(entry: ProjectChange) -> ProjectChange:
-            if entry.Id != intent.entry.Id or any(former.Id == old.id for former in entry.Replaced):
+            if entry.Id != intent.entry.Id or any(
+                replaced.Id == old.id for replaced in entry.Replaced
+            ):
                 return entry
             failed = [
                 failure
@@ -118,25 +121,25 @@ class ChangeJournal(ContainerVerb, kw_only=True):
 
         await self.histories.edit(intent.key, lambda entries: list(map(retry, entries)))
 
-    async def conclude(self, run: ChangeRun) -> None:
+    async def record_result(self, run: ChangeRun) -> None:
         """Write the result to the change's history entry; on a full disk, only in memory.
 
         A complete change also marks the earlier failures that it covers as settled. Idempotent.
         """
         intent = run.intent
         has_jobs = intent.entry.Jobs or intent.entry.JobImages or intent.target.Jobs
-        jobs = await self.jobs.map_current(intent.key) if has_jobs else {}
+        jobs = await self.jobs.load_current(intent.key) if has_jobs else {}
         replicas = {
-            member.name: ReplicaFacts(
+            member.name: ReplicaStatus(
                 member.id, member.state.running, bool(member.state.started_ns)
             )
             for member in self.list_members(intent.key)
         }
-        present = {*map(get_service, self.list_members(intent.key)), *map(name_job, jobs)}
+        services = {*map(get_service, self.list_members(intent.key)), *map(format_job_name, jobs)}
 
-        def conclude(entry: ProjectChange) -> ProjectChange:
+        def finalize(entry: ProjectChange) -> ProjectChange:
             if entry.Id != intent.entry.Id:
-                return settle_earlier(run, entry, present) if run.is_complete else entry
+                return settle_earlier(run, entry, services) if run.is_complete else entry
             if entry.State is not ChangeState.RUNNING:
                 return entry
             changed = [
@@ -145,18 +148,18 @@ class ChangeJournal(ContainerVerb, kw_only=True):
             images = {name: entry.JobImages.get(name, job.ImageId) for name, job in jobs.items()}
             images |= {job.Name: jobs[job.Name].ImageId for job in changed if job.Name in jobs}
             entry = replace(entry, Jobs=changed, JobImages=images, EndedNs=gotime.now_ns())
-            return conclude_entry(run, entry, replicas)
+            return finalize_entry(run, entry, replicas)
 
         await pass_point(StoppingPoint.CHANGE_SAVING)
         await self.histories.edit(
             intent.key,
-            lambda entries: list(map(conclude, _ensure_entry(entries, intent))),
-            anyway=True,
+            lambda entries: list(map(finalize, _ensure_entry(entries, intent))),
+            best_effort=True,
         )
         await pass_point(StoppingPoint.CHANGE_SAVED)
-        self.histories.forget_gone([intent.key])
+        self.histories.prune_orphaned([intent.key])
 
-    async def note_delivered(self, key: str, identifier: str) -> None:
+    async def record_delivered(self, key: str, identifier: str) -> None:
         """Record that a client has the result of a rollback, so the next rollback reverses it."""
 
         def deliver(entry: ProjectChange) -> ProjectChange:
@@ -164,21 +167,23 @@ class ChangeJournal(ContainerVerb, kw_only=True):
                 return entry
             return replace(entry, Rollback=replace(entry.Rollback, IsDelivered=True))
 
-        await self.histories.edit(key, lambda entries: list(map(deliver, entries)), anyway=True)
+        await self.histories.edit(
+            key, lambda entries: list(map(deliver, entries)), best_effort=True
+        )
 
     def is_repair(self, run: ChangeRun) -> bool:
         """Return whether an `up` with nothing to replace accepts the state that a failure left."""
         members = self.list_members(run.intent.key)
-        present = set(map(get_service, members))
+        services = set(map(get_service, members))
         for entry in self.histories.list_entries(run.intent.key):
             changed = list_touched(entry) | set(entry.Created)
-            if changed and settle_earlier(run, entry, present) is not entry:
+            if changed and settle_earlier(run, entry, services) is not entry:
                 return all(
                     is_working(member) for member in members if get_service(member) in changed
                 )
         return False
 
-    async def review(self, key: str) -> None:
+    async def accept_recovered_change(self, key: str) -> None:
         """Before a deploy, mark the last change as done if it failed but its target now works.
 
         For example, the user has freed a port and run `start`.
@@ -196,7 +201,7 @@ class ChangeJournal(ContainerVerb, kw_only=True):
             await self.histories.edit(
                 key,
                 lambda entries: [done if entry is last else entry for entry in entries],
-                anyway=True,
+                best_effort=True,
             )
 
 
@@ -213,7 +218,9 @@ def is_working(container: Container) -> bool:
     state = container.state
     if not state.running:
         return bool(state.started_ns) and not (state.exit_code or state.manually_stopped)
-    is_stable = not container.restart_count or gotime.now_ns() - state.started_ns > STABLE_NS
+    is_stable = (
+        not container.restart_count or gotime.now_ns() - state.started_ns > MIN_STABLE_UPTIME_NS
+    )
     return (
         bool(state.pid) and is_stable and (state.health is None or state.health.status == "healthy")
     )

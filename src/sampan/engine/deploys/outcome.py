@@ -11,12 +11,12 @@ from sampan.engine.deploys.references import map_units
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.deploys.steps import StepKind
 from sampan.engine.updates.changes import (
+    format_job_name,
     get_service,
     has_effect,
     is_release,
     is_unsettled,
     list_touched,
-    name_job,
 )
 from sampan.wire.projects.deploys import ChangeDriver, TargetAction, TargetContainer, TargetService
 from sampan.wire.projects.replacement import ChangeState, FailedUpdate, ProjectChange
@@ -24,7 +24,7 @@ from sampan.wire.projects.replacement import ChangeState, FailedUpdate, ProjectC
 DATA_OVERWRITTEN = "data overwritten"  # a key of `ChangeProgress.failures`
 
 
-class ReplicaFacts(Struct, frozen=True):
+class ReplicaStatus(Struct, frozen=True):
     """A replica's state. `has_started` is true if the container has ever started."""
 
     id: str
@@ -32,17 +32,19 @@ class ReplicaFacts(Struct, frozen=True):
     has_started: bool
 
 
-Replicas = Mapping[str, ReplicaFacts]  # the project's visible containers, by name
+Replicas = Mapping[str, ReplicaStatus]  # the project's visible containers, by name
 
 
-def conclude_entry(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> ProjectChange:
+def finalize_entry(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> ProjectChange:
     """Return the entry with its result, and with only those effects that have happened."""
     progress = run.progress
     ids = {replica.id for replica in replicas.values()}
-    behind = [member.Id for member in run.target.containers if member.is_new and member.Id in ids]
-    has_data = StepKind.RESTORE_DATA in progress.done and not behind
+    outdated_ids = [
+        member.Id for member in run.target.containers if member.is_new and member.Id in ids
+    ]
+    has_data = StepKind.RESTORE_DATA in progress.done and not outdated_ids
     has_data &= DATA_OVERWRITTEN not in progress.failures
-    present = {
+    existing = {
         service.Name
         for service in run.target.Services
         if any(member.Name in replicas for member in service.Containers)
@@ -50,9 +52,9 @@ def conclude_entry(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> 
     entry = replace(
         entry,
         State=ChangeState.DONE,
-        Replaced=[former for former in entry.Replaced if former.Id not in ids],
-        Removed=[former for former in entry.Removed if former.Id not in ids],
-        Added=[service for service in entry.Added if service in present],
+        Replaced=[old for old in entry.Replaced if old.Id not in ids],
+        Removed=[old for old in entry.Removed if old.Id not in ids],
+        Added=[service for service in entry.Added if service in existing],
         HasMigrated=any(_has_migrated(run, service, replicas) for service in run.target.Services),
         Rollback=entry.Rollback and replace(entry.Rollback, HasRestoredData=has_data),
     )
@@ -68,11 +70,11 @@ def conclude_entry(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> 
         State=ChangeState.CANCELLED if progress.cancel else ChangeState.FAILED,
         Error=reason,
         Members=sorted(members),
-        Failed=_list_failures(run, entry, behind, reason),
-        Behind=behind + [former.Id for former in planned.Removed if former.Id in ids],
+        Failed=_list_failures(run, entry, outdated_ids, reason),
+        Behind=outdated_ids + [old.Id for old in planned.Removed if old.Id in ids],
         Suspended=_list_suspended(run, replicas),
         Unstarted=_list_unstarted(run, replicas),
-        OneWay=_explain_one_way(run, entry, replicas),
+        OneWay=_explain_irreversibility(run, entry, replicas),
     )
 
 
@@ -84,26 +86,27 @@ def _has_new_started(member: TargetContainer, replicas: Replicas) -> bool:
 def _has_migrated(run: ChangeRun, service: TargetService, replicas: Replicas) -> bool:
     """Return whether a hook or a new version of a migration service may have changed data."""
     attempts = run.progress.attempts
-    if StepKind.PRE_START.of(service.Name) in attempts:
+    if StepKind.PRE_START.make_id(service.Name) in attempts:
         return True
     if not (service.IsMigration and service.has_new):
         return False
     has_started = any(_has_new_started(member, replicas) for member in service.Containers)
-    return has_started or StepKind.START.of(service.Name) in attempts
+    return has_started or StepKind.START.make_id(service.Name) in attempts
 
 
 def _list_failures(
-    run: ChangeRun, entry: ProjectChange, behind: Sequence[str], reason: str
+    run: ChangeRun, entry: ProjectChange, outdated_ids: Sequence[str], reason: str
 ) -> list[FailedUpdate]:
     """Return the failed updates. After a migration, each outdated service counts as failed."""
     if entry.Rollback or (entry.Failed and not entry.HasMigrated):
         return entry.Failed
     failures = [replace(failure, LeftTraces=True) for failure in entry.Failed]
-    known = {failure.Service for failure in failures}
+    failed_services = {failure.Service for failure in failures}
     return failures + [
         FailedUpdate(Service=service.Name, Reason=reason, LeftTraces=has_effect(entry))
         for service in run.target.Services
-        if service.Name not in known and any(member.Id in behind for member in service.Containers)
+        if service.Name not in failed_services
+        and any(member.Id in outdated_ids for member in service.Containers)
     ]
 
 
@@ -130,16 +133,16 @@ def _list_unstarted(run: ChangeRun, replicas: Replicas) -> list[str]:
     for service in run.target.Services:
         for member in () if service.IsMigration else service.Containers:
             replica = replicas.get(member.Name)
-            has_failed = StepKind.CHECK.of(service.Name) in run.progress.failures
+            has_failed = StepKind.CHECK.make_id(service.Name) in run.progress.failures
             is_up = replica and replica.is_running and not has_failed
             if member.Action is not TargetAction.KEEP and not is_up:
                 names.append(member.Name)
     if StepKind.SWITCH_JOBS not in run.progress.done:
-        names += [name_job(job.Name) for job in run.intent.entry.Jobs]
+        names += [format_job_name(job.Name) for job in run.intent.entry.Jobs]
     return names
 
 
-def _explain_one_way(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> str:
+def _explain_irreversibility(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -> str:
     """Return why the old version may not work on the data any more, or ""."""
     if entry.HasMigrated:
         return "a migration or a pre_start hook has run"
@@ -160,22 +163,22 @@ def _explain_one_way(run: ChangeRun, entry: ProjectChange, replicas: Replicas) -
     return ""
 
 
-def settle_earlier(run: ChangeRun, change: ProjectChange, present: set[str]) -> ProjectChange:
+def settle_earlier(run: ChangeRun, change: ProjectChange, services: set[str]) -> ProjectChange:
     """Return a failed `change` as settled, if `run` covers the existing services it touched.
 
     Otherwise returns `change` itself.
     """
     covered = {service.Name for service in run.target.Services} | list_touched(run.intent.entry)
-    covered |= {name_job(job.Name) for job in run.target.Jobs}
+    covered |= {format_job_name(job.Name) for job in run.target.Jobs}
     if rollback := run.intent.entry.Rollback:
         covered |= rollback.Releases.keys()
-    concerned = present & (list_touched(change) or set(change.Versions))
+    affected = services & (list_touched(change) or set(change.Versions))
     return (
-        replace(change, IsSettled=True) if is_unsettled(change) and concerned <= covered else change
+        replace(change, IsSettled=True) if is_unsettled(change) and affected <= covered else change
     )
 
 
-def list_half_done(changes: Sequence[ProjectChange]) -> list[ProjectChange]:
+def list_partially_applied(changes: Sequence[ProjectChange]) -> list[ProjectChange]:
     """Return the failed and cancelled changes whose effects remain."""
     return [change for change in changes if is_unsettled(change) and has_effect(change)]
 
@@ -185,14 +188,14 @@ def _list_since_release(changes: Sequence[ProjectChange]) -> list[ProjectChange]
     return list(takewhile(lambda change: not is_release(change), reversed(changes)))
 
 
-def wants_rollback(run: ChangeRun, changes: Sequence[ProjectChange]) -> bool:
+def needs_rollback(run: ChangeRun, changes: Sequence[ProjectChange]) -> bool:
     """Return whether an atomic change left the project partially changed since its last release.
 
     Returns False if the change was cancelled in a mode that declines a rollback.
     """
     is_declined = run.progress.cancel in {CancelMode.YIELD, CancelMode.ABORT}
-    is_half_done = bool(list_half_done(_list_since_release(changes)))
-    return run.target.IsAtomic and is_half_done and not is_declined
+    is_partial = bool(list_partially_applied(_list_since_release(changes)))
+    return run.target.IsAtomic and is_partial and not is_declined
 
 
 def explain_rollback_risk(changes: Sequence[ProjectChange]) -> str:

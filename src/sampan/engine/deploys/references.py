@@ -61,14 +61,14 @@ def _list_services(target: DeployTarget, names: set[str]) -> set[str]:
     }
 
 
-def list_needed(target: DeployTarget, service: TargetService) -> set[str]:
+def list_dependencies(target: DeployTarget, service: TargetService) -> set[str]:
     """Return the target's services that must be up before this service starts."""
-    known = {other.Name for other in target.Services}
-    named = {dependency.Service for dependency in service.DependsOn} & known
-    return named | list_owners(target, service) | list_linked(target, service)
+    target_services = {other.Name for other in target.Services}
+    declared = {dependency.Service for dependency in service.DependsOn} & target_services
+    return declared | list_owners(target, service) | list_linked(target, service)
 
 
-def walk(start: Iterable[str], edges: Callable[[str], Iterable[str]]) -> set[str]:
+def collect_reachable(start: Iterable[str], edges: Callable[[str], Iterable[str]]) -> set[str]:
     """Return the given nodes of a graph, and all nodes that can be reached from them."""
     reached = set(start)
     pending = list(reached)
@@ -86,7 +86,7 @@ def map_units(target: DeployTarget) -> dict[str, str]:
     moves its old container to the new owner, and the service is replaced afterwards.
     """
     services = {service.Name: service for service in target.Services}
-    needs = {service.Name: list_needed(target, service) for service in target.Services}
+    dependencies = {service.Name: list_dependencies(target, service) for service in target.Services}
     units: dict[str, str] = {}
     for service in target.Services:
         is_new = all(container.is_new for container in service.Containers)
@@ -94,9 +94,13 @@ def map_units(target: DeployTarget) -> dict[str, str]:
             continue
         for owner in sorted(units.get(name, name) for name in list_owners(target, service)):
             actions = [container.Action for container in services[owner].Containers]
-            outside = {name for name in needs[service.Name] if units.get(name, name) != owner}
-            if actions == [TargetAction.REPLACE] and owner not in walk(outside, needs.__getitem__):
+            outside = {
+                name for name in dependencies[service.Name] if units.get(name, name) != owner
+            }
+            if actions == [TargetAction.REPLACE] and owner not in collect_reachable(
+                outside, dependencies.__getitem__
+            ):
                 units[service.Name] = owner
-                needs[owner] |= outside
+                dependencies[owner] |= outside
                 break
     return units

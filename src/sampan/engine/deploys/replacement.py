@@ -10,19 +10,19 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.dependencies import is_reconnecting, name_owner
+from sampan.engine.containers.run.dependencies import get_namespace_owner, is_reconnecting
 from sampan.engine.deploys.containers import get_template
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.model import CancelMode
 from sampan.engine.deploys.throttle import ReplacementThrottle
 from sampan.engine.deploys.units import SharingUnit
-from sampan.engine.updates.readiness import UpdateCalledOff
+from sampan.engine.updates.readiness import UpdateCancelled
 from sampan.errors import Conflict, SampanError
 from sampan.wire.execs import ExecCreate
 from sampan.wire.projects.deploys import TargetAction, TargetContainer
 
-RECONNECT_S = 120.0  # for a container whose network namespace owner has just been replaced
-HOOK_LIMIT_S = 300.0
+RECONNECT_TIMEOUT_S = 120.0  # for a container whose network namespace owner has just been replaced
+HOOK_TIMEOUT_S = 300.0
 _STAGE_TEXTS = {
     "started": "Waiting",
     "waiting": "Waiting",
@@ -47,14 +47,14 @@ class ServiceReplacement:
     async def replace_all(self) -> None:
         """Replace the outdated replicas, one at a time. Raises as `Replacer.replace` does."""
         retirement = None
-        await self.settle()
+        await self.recover()
         for member in self._members:
             if retirement:  # only one replica at a time has two containers
                 await asyncio.wait([retirement])
             if self._containers.find_old(member):
                 async with AsyncExitStack() as stack:
                     if self._run.intent.digest:
-                        await stack.enter_async_context(self._throttle.hold(member.Id))
+                        await stack.enter_async_context(self._throttle.acquire(member.Id))
                     retirement = await self._replace(member)
             new = self._containers.get_installed(member)
             if not new.state.started_ns and self._run.progress.cancel is not CancelMode.ABORT:
@@ -63,18 +63,18 @@ class ServiceReplacement:
                 await self._run_hooks(new, self._service.Hooks.PostStart)
                 await self._unit.stop_old()
                 await self._unit.start_new(new)
-                await self._containers.replacer.check_first(new.id)
-        await self._unit.settle()
+                await self._containers.replacer.await_first_ready(new.id)
+        await self._unit.finish_or_undo()
 
-    async def settle(self) -> None:
+    async def recover(self) -> None:
         """Clean up after an undone or interrupted update.
 
         Finishes or undoes the replacement of the sharers. If no replica of an exclusive service was
         replaced, starts the old replicas again, unless the change is aborted.
         """
         for member in self._members:
-            await self._containers.await_decided(member)
-        await self._unit.settle()
+            await self._containers.await_earlier_update(member)
+        await self._unit.finish_or_undo()
         replicas = [old for old in map(self._containers.find_old, self._members) if old]
         is_all_old = len(replicas) == len(self._members)
         if (
@@ -93,16 +93,18 @@ class ServiceReplacement:
         change is cancelled or has failed.
         """
         run = self._run
-        await self._containers.live.starts.until(lambda: self._is_connected(member), RECONNECT_S)
+        await self._containers.live.starts.wait_until(
+            lambda: self._is_connected(member), RECONNECT_TIMEOUT_S
+        )
         is_stopped_for_update = self._service.IsExclusive and member is not self._members[0]
         old = self._registry.get(member.Id)
         if is_stopped_for_update:
             return old
         if old.state.manually_stopped and not old.state.running:
             await run.cancel(CancelMode.ABORT, f"{old.name} was stopped")
-        run.check_wanted(is_update=True)
+        run.check_not_cancelled(is_update=True)
         if run.is_resumed:
-            await self._journal.note_retry(run.intent, old)
+            await self._journal.record_retry(run.intent, old)
             # After a reboot, only a running container gives the update something to return to.
             await self._containers.start(old)
         for replica in self._members[1:] if self._service.IsExclusive else ():
@@ -112,7 +114,7 @@ class ServiceReplacement:
     def _is_connected(self, member: TargetContainer) -> bool:
         """Return whether a container has its own namespaces, or has joined those of its owner."""
         container = self._registry.get(member.Id)
-        owner = name_owner(container.host)
+        owner = get_namespace_owner(container.host)
         return not owner or (
             self._registry.find(owner) is not None and not is_reconnecting(container)
         )
@@ -128,14 +130,14 @@ class ServiceReplacement:
         template = get_template(member)
         switched = asyncio.Future[None]()
 
-        async def listen(stage: str, container: Container, detail: str) -> None:
+        async def on_stage(stage: str, container: Container, detail: str) -> None:
             await self._handle_stage(member, stage, container, detail)
             if stage == "switched" and not switched.done():
                 switched.set_result(None)
 
         options = replace(
             self._containers.make_options(run, template),
-            listener=listen,
+            listener=on_stage,
             is_prepared=bool(self._service.Hooks.PreStart),
             stop_first="other containers share its namespaces or volumes"
             if self._has_sharers
@@ -146,7 +148,7 @@ class ServiceReplacement:
         async def update() -> None:
             try:
                 with run.reporting(member.Name, "Replacing", "Replaced"):
-                    request = self._containers.resolve(run, template)
+                    request = self._containers.resolve_request(run, template)
                     await self._containers.replacer.replace(old.id, request, options)
             except Exception as error:  # noqa: BLE001 - the step raises it
                 if switched.done():
@@ -158,9 +160,9 @@ class ServiceReplacement:
         run.retirements.append(retirement)
         await switched
         if digest := run.intent.digest:
-            facts = {"previous": old.image_id, "previous_image": old.image_name}
+            attributes = {"previous": old.image_id, "previous_image": old.image_name}
             new = self._registry.find(member.Name)
-            self._containers.publish(new, "auto_update", digest=digest, **facts)
+            self._containers.publish(new, "auto_update", digest=digest, **attributes)
         return retirement
 
     @cached_property
@@ -182,7 +184,7 @@ class ServiceReplacement:
                 await self._containers.copy_files(container, get_template(member))
                 if detail:
                     run.report(member.Name, f"Stopping first: {detail}")
-                if not container.part.is_beside:
+                if not container.replacement_state.is_start_first:
                     run.progress.stopped_first.add(member.Id)
                     await run.save()
             case "stopping":
@@ -200,16 +202,16 @@ class ServiceReplacement:
                 run.warn(_explain_kill(container))
         # `down` has listed the old container, and would not remove a new one.
         if stage in {"created", "ready"} and run.progress.cancel is CancelMode.ABORT:
-            raise UpdateCalledOff(run.progress.cancel_reason)
+            raise UpdateCancelled(run.progress.cancel_reason)
 
     async def _run_hooks(self, container: Container, hooks: list[ExecCreate]) -> None:
         """Run hooks in a container. Raises Conflict if one fails or they exceed the timeout."""
         try:
-            async with asyncio.timeout(HOOK_LIMIT_S):
+            async with asyncio.timeout(HOOK_TIMEOUT_S):
                 await self._containers.run_hooks(self._service, container, hooks)
         except TimeoutError as error:
             raise Conflict(
-                f"{self._service.Name} hook ran longer than {HOOK_LIMIT_S:g} s"
+                f"{self._service.Name} hook ran longer than {HOOK_TIMEOUT_S:g} s"
             ) from error
 
 
@@ -218,6 +220,6 @@ def _explain_kill(old: Container) -> str:
     if not old.host.Init:
         advice = "set `init: true` if the program does not handle the signal"
     return (
-        f"the old container of {old.known_name} did not exit at its stop signal "
+        f"the old container of {old.display_name} did not exit at its stop signal "
         f"and was killed: {advice}"
     )

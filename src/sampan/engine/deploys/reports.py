@@ -9,20 +9,20 @@ from collections.abc import Iterable
 from msgspec import field
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.journal import ChangeJournal, is_working
-from sampan.engine.deploys.outcome import list_half_done
+from sampan.engine.deploys.outcome import list_partially_applied
 from sampan.engine.deploys.rollback_choice import drop_reverted
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates.changes import (
     find_release_before,
+    format_job_name,
     get_service,
     has_effect,
     is_release,
     list_touched,
-    name_job,
 )
-from sampan.engine.updates.outcomes import name_in_history
+from sampan.engine.updates.outcomes import get_history_name
 from sampan.engine.updates.project import list_awaited
 from sampan.lib.go import gotime
 from sampan.lib.ids import short
@@ -33,10 +33,10 @@ from sampan.wire.projects.replacement import ChangeState, JobVersion, ProjectCha
 from sampan.wire.recorder.commands import join_command
 
 # For an older client to start the services after it restores their data.
-RESTART_WAIT_NS = 300 * NANOS
+RESTART_GRACE_NS = 300 * NANOS
 
 
-class ReleaseReports(ContainerVerb, kw_only=True):
+class ReleaseReports(ContainerOperation, kw_only=True):
     journal: ChangeJournal
     _began_ns: int = field(default_factory=gotime.now_ns)
 
@@ -46,16 +46,16 @@ class ReleaseReports(ContainerVerb, kw_only=True):
         described = await self.journal.histories.describe_changes(key, failed=True)
         replaced = {entry.Number: entry.Replaced for entry in described}
         entries = [entry for entry in entries if entry.State or entry.Number in replaced]
-        standing = [
+        effective = [
             entry for entry in drop_reverted(entries) if is_release(entry) or has_effect(entry)
         ]
         views = []
         for entry in entries:
-            formers = {get_service(former): former for former in replaced.get(entry.Number, ())}
-            changed = {service: former.Differences for service, former in formers.items()}
+            previous = {get_service(old): old for old in replaced.get(entry.Number, ())}
+            changed = {service: old.Differences for service, old in previous.items()}
             changed |= dict.fromkeys(entry.Created, "created")
             changed |= dict.fromkeys(map(get_service, entry.Removed), "removed")
-            changed |= {name_job(job.Name): _describe_job(job, entry) for job in entry.Jobs}
+            changed |= {format_job_name(job.Name): _describe_job(job, entry) for job in entry.Jobs}
             if entry.Rollback and entry.Rollback.HasRestoredData:
                 for service in entry.Rollback.DataChanges:
                     changed[service] = ", ".join(
@@ -67,11 +67,11 @@ class ReleaseReports(ContainerVerb, kw_only=True):
                 Command=entry.Command,
                 State=entry.State or (ChangeState.FAILED if entry.Failed else ChangeState.DONE),
                 Owner=entry.Owner,
-                IsActive=is_release(entry) and entry is standing[-1],
+                IsActive=is_release(entry) and entry is effective[-1],
                 Changed=changed,
                 PreviousImages={
-                    service: f"{former.Config.Image} ({short(former.Images[0].partition(':')[2])})"
-                    for service, former in formers.items()
+                    service: f"{old.Config.Image} ({short(old.Images[0].partition(':')[2])})"
+                    for service, old in previous.items()
                 },
                 Failures={
                     failure.Service: (failure.Reason, failure.Differences)
@@ -91,19 +91,19 @@ class ReleaseReports(ContainerVerb, kw_only=True):
             running = [entry for entry in entries if entry.State is ChangeState.RUNNING]
             if any(entry.Rollback and entry.Rollback.IsAutomatic for entry in running):
                 continue
-            if half_done := self._list_open(key):
-                if bool(half_done[0].Repository) == is_automatic:
-                    problems.append(self._describe(key, half_done))
+            if partial_changes := self._list_unresolved(key):
+                if bool(partial_changes[0].Repository) == is_automatic:
+                    problems.append(self._describe_problem(key, partial_changes))
             elif not (is_automatic or running) and any(entry.Stopped for entry in entries):
                 problems += await self._find_left_stopped(key)
         return problems
 
     def describe_state(self, key: str) -> str:
         """Describe the state after a failed or cancelled change and the next step, or return ""."""
-        if half_done := self._list_open(key):
-            problem = self._describe(key, half_done)
+        if partial_changes := self._list_unresolved(key):
+            problem = self._describe_problem(key, partial_changes)
             return f"{problem.detail}: {problem.command}".removesuffix(": ")
-        for entry in list_half_done(self.journal.histories.list_entries(key)[-1:]):
+        for entry in list_partially_applied(self.journal.histories.list_entries(key)[-1:]):
             if entry.State is ChangeState.CANCELLED and not entry.Rollback:
                 return (
                     f"all containers of change {entry.Number} are in place: confirm it with "
@@ -111,19 +111,19 @@ class ReleaseReports(ContainerVerb, kw_only=True):
                 )
         return ""
 
-    def _list_open(self, key: str) -> list[ProjectChange]:
+    def _list_unresolved(self, key: str) -> list[ProjectChange]:
         """Return the partially applied changes, if they left containers outdated or unstarted.
 
         Returns [] for a first deploy, and for a container without a project.
         """
-        half_done = list_half_done(self.journal.histories.list_entries(key))
-        is_open = any(
-            self._list_behind(entry) or self._list_unstarted(entry) for entry in half_done
+        partial_changes = list_partially_applied(self.journal.histories.list_entries(key))
+        is_unresolved = any(
+            self._list_outdated(entry) or self._list_unstarted(entry) for entry in partial_changes
         )
-        has_release = not any(entry.IsFirst for entry in half_done)
-        return half_done if is_open and has_release and not key.startswith("/") else []
+        has_release = not any(entry.IsFirst for entry in partial_changes)
+        return partial_changes if is_unresolved and has_release and not key.startswith("/") else []
 
-    def _list_behind(self, entry: ProjectChange) -> list[Container]:
+    def _list_outdated(self, entry: ProjectChange) -> list[Container]:
         containers = map(self.registry.find, entry.Behind)
         return [container for container in containers if container and not container.succession]
 
@@ -135,69 +135,73 @@ class ReleaseReports(ContainerVerb, kw_only=True):
             if container is None:
                 names.append(name)
             elif _is_still_down(container, entry):
-                names.append(name_in_history(container))
+                names.append(get_history_name(container))
         return names
 
-    def _describe(self, key: str, half_done: list[ProjectChange]) -> ProblemFinding:
+    def _describe_problem(self, key: str, partial_changes: list[ProjectChange]) -> ProblemFinding:
         entries = self.journal.histories.list_entries(key)
-        last = half_done[-1]
-        release = find_release_before(entries, half_done[0].Number)
+        last = partial_changes[-1]
+        release = find_release_before(entries, partial_changes[0].Number)
         members = self.journal.list_members(key)
-        migrations = {name for member in members for name in list_awaited(member.given_labels)}
-        behind = {name_in_history(old) for entry in half_done for old in self._list_behind(entry)}
-        ahead = {service for entry in half_done for service in list_touched(entry)}
-        unstarted = set(self._list_unstarted(last)) - ahead.difference(
-            map(name_in_history, members)
+        migrations = {name for member in members for name in list_awaited(member.explicit_labels)}
+        outdated = {
+            get_history_name(old) for entry in partial_changes for old in self._list_outdated(entry)
+        }
+        updated = {service for entry in partial_changes for service in list_touched(entry)}
+        unstarted = set(self._list_unstarted(last)) - updated.difference(
+            map(get_history_name, members)
         )
-        has_migrated = any(entry.HasMigrated for entry in half_done)
+        has_migrated = any(entry.HasMigrated for entry in partial_changes)
         parts = [f"{key} is between releases {release} and {last.Number}"]
-        groups = {"changed": ahead - migrations, "unchanged": behind, "not ready": unstarted}
+        groups = {"changed": updated - migrations, "unchanged": outdated, "not ready": unstarted}
         parts += [f"{title}: {_join(names)}" for title, names in groups.items() if names]
-        if has_migrated and behind:
+        if has_migrated and outdated:
             parts.append(
-                f"a migration has run, so the old code of {_join(behind)} runs on migrated data"
+                f"a migration has run, so the old code of {_join(outdated)} runs on migrated data"
             )
-        concerned = [member for member in members if name_in_history(member) in ahead | behind]
+        affected = [member for member in members if get_history_name(member) in updated | outdated]
         has_snapshots = any(
-            member.own_labels.get(f"{UPDATE_SETTING}snapshot") == "true" for member in concerned
+            member.control_labels.get(f"{UPDATE_SETTING}snapshot") == "true" for member in affected
         )
-        words = ["sampan", "compose", "-p", key, "rollback"]
+        args = ["sampan", "compose", "-p", key, "rollback"]
         if last.Rollback:
             parts.append("finish it with the same rollback, or deploy with `sampan compose up -d`")
             return ProblemFinding(
-                f"rollback of {key}", "did not finish", "; ".join(parts), "", concerned
+                f"rollback of {key}", "did not finish", "; ".join(parts), "", affected
             )
         if any(has_effect(entry) and entry.Number > last.Number for entry in entries):
-            words += ["--to", str(release)]
+            args += ["--to", str(release)]
         if has_migrated and has_snapshots:
-            words.append("--with-data")
+            args.append("--with-data")
         elif has_migrated:
             parts.append("only a backup has the earlier data")
-        if repository := half_done[0].Repository:
+        if repository := partial_changes[0].Repository:
             parts.append(f"publish a fixed image, or return to release {release}")
             subject = f"release of {repository} in {key}"
-            what = "was left half installed"
+            summary = "was left half installed"
         else:
             parts.append(f"finish with `sampan compose up -d`, or return to release {release}")
             subject = f"deploy of {key}"
-            what = "did not finish"
-        return ProblemFinding(subject, what, "; ".join(parts), join_command(words), concerned)
+            summary = "did not finish"
+        return ProblemFinding(subject, summary, "; ".join(parts), join_command(args), affected)
 
     async def _find_left_stopped(self, key: str) -> list[ProblemFinding]:
         """Return a problem if a data rollback stopped services and didn't start them again."""
         members = self.journal.list_members(key)
-        down, since_ns = await self.journal.histories.find_left_stopped(key, members)
-        is_recent = since_ns > max(self._began_ns, gotime.now_ns() - RESTART_WAIT_NS)
-        has_ended = any(
+        stopped, since_ns = await self.journal.histories.find_left_stopped(key, members)
+        is_recent = since_ns > max(self._began_ns, gotime.now_ns() - RESTART_GRACE_NS)
+        has_finished = any(
             entry.EndedNs > since_ns for entry in self.journal.histories.list_entries(key)
         )
-        if not down or (is_recent and not has_ended) or any(map(self.claims.is_barred, down)):
+        if (
+            not stopped
+            or (is_recent and not has_finished)
+            or any(map(self.claims.is_blocked, stopped))
+        ):
             return []
-        subject = f"rollback of {down[0].project or down[0].name}"
-        detail = (
-            f"it has left {_join(map(name_in_history, down))} stopped: run the same rollback again"
-        )
-        return [ProblemFinding(subject, "was interrupted", detail, containers=down)]
+        subject = f"rollback of {stopped[0].project or stopped[0].name}"
+        detail = f"it has left {_join(map(get_history_name, stopped))} stopped: run the same rollback again"
+        return [ProblemFinding(subject, "was interrupted", detail, containers=stopped)]
 
 
 def _describe_job(previous: JobVersion, entry: ProjectChange) -> str:

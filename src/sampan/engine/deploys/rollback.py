@@ -12,12 +12,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.deploys.containers import CONFIG_HASH
-from sampan.engine.deploys.jobs import set_image
+from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.deploys.containers import CONFIG_HASH_LABEL
+from sampan.engine.deploys.jobs import replace_image
 from sampan.engine.deploys.journal import ChangeJournal
-from sampan.engine.deploys.outcome import list_half_done
-from sampan.engine.deploys.references import list_needed, list_shared, rewrite_shared
+from sampan.engine.deploys.outcome import list_partially_applied
+from sampan.engine.deploys.references import list_dependencies, list_shared, rewrite_shared
 from sampan.engine.deploys.rollback_choice import (
     History,
     RollbackChoice,
@@ -52,7 +52,7 @@ from sampan.wire.projects.replacement import (
     RollbackRecord,
 )
 
-_NUMBER = f"{COMPOSE}container-number"
+_CONTAINER_NUMBER_LABEL = f"{COMPOSE}container-number"
 _ANONYMOUS_VOLUME = re.compile("[0-9a-f]{64}")
 
 
@@ -82,7 +82,7 @@ class _Draft(Struct):
         return [entry for entry in self.entries if entry.Number > release]
 
 
-class RollbackPlanner(ContainerVerb, kw_only=True):
+class RollbackPlanner(ContainerOperation, kw_only=True):
     journal: ChangeJournal
 
     def read_history(self, key: str) -> list[ProjectChange]:
@@ -110,13 +110,15 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
             for entry in complete_history(entries)
         ]
 
-    def check_no_migration_runs(self, key: str) -> None:
+    def check_no_running_migration(self, key: str) -> None:
         """Raise Conflict while a migration or a hook runs, which a rollback would interrupt."""
         containers = [member for member in self.registry.list() if member.history_key == key]
-        awaited = {name for member in containers for name in list_awaited(member.given_labels)}
+        awaited = {name for member in containers for name in list_awaited(member.explicit_labels)}
         for container in containers:
             is_awaited = get_service(container) in awaited and container.kind.is_updated
-            if container.state.pid and (is_awaited or f"{COMPOSE}hook" in container.given_labels):
+            if container.state.pid and (
+                is_awaited or f"{COMPOSE}hook" in container.explicit_labels
+            ):
                 raise Conflict(
                     f"{container.name} is still running, and a service is waiting for it to "
                     "complete: try again after it exits",
@@ -131,61 +133,63 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
         """
         entries = self.read_history(key)
         members = self.journal.list_members(key)
-        awaited = {get_service(member): list_awaited(member.given_labels) for member in members}
+        awaited = {get_service(member): list_awaited(member.explicit_labels) for member in members}
         choice = choose_rollback(entries, request, awaited)
-        self.check_no_migration_runs(key)
+        self.check_no_running_migration(key)
         draft = _Draft(key, request, choice, entries, members, set().union(*awaited.values()))
         releases = choice.record.Releases
         for service in releases:
-            for former in _find_formers(draft.list_undone(service), service) or ():
-                draft.migrations |= list_awaited(former.Config.Labels or {})
+            for previous in _find_previous_versions(draft.list_undone(service), service) or ():
+                draft.migrations |= list_awaited(previous.Config.Labels or {})
         for service in sorted(releases):
             await self._plan_service(draft, service)
         target = DeployTarget(
-            Services=_order(draft.services),
+            Services=_sort_by_dependencies(draft.services),
             Removals=[container.id for container in draft.removals],
             Jobs=await self._plan_jobs(draft),
         )
         data = _plan_data(draft) if choice.restores_data else None
-        is_idle = all(service.is_kept for service in target.Services)
-        is_idle &= not (target.Removals or target.Jobs or data or list_half_done(entries))
-        if is_idle and request.To is None and not request.Cancelled:
+        is_noop = all(service.is_kept for service in target.Services)
+        is_noop &= not (target.Removals or target.Jobs or data or list_partially_applied(entries))
+        if is_noop and request.To is None and not request.Cancelled:
             release = max(releases.values(), default=0)
             raise NotFound(
                 f"nothing to roll back: release {release} is running already",
                 hint="select an earlier release from `sampan compose history` with --to",
             )
-        return RollbackPlan(target, choice.record, data, _preview(draft, target))
+        return RollbackPlan(target, choice.record, data, _build_preview(draft, target))
 
     async def _plan_service(self, draft: _Draft, service: str) -> None:
         """Add the rollback of one service to `draft`: a target service, removals or a warning."""
         undone = draft.list_undone(service)
         replicas = [member for member in draft.members if get_service(member) == service]
-        formers = _find_formers(undone, service)
-        if formers is None:
-            if any(service in entry.Suspended for entry in list_half_done(undone)):
+        versions = _find_previous_versions(undone, service)
+        if versions is None:
+            if any(service in entry.Suspended for entry in list_partially_applied(undone)):
                 _plan_start(draft, service, replicas)
             if any(service in entry.Created for entry in undone) and replicas:
                 draft.warnings.append(
                     f"{service} is not rolled back: it had no container before the change"
                 )
             return
-        if not formers:
+        if not versions:
             draft.removals += replicas
             return
-        await self._check_images(f"service {service or formers[0].Name}", formers[0].Images)
+        await self._check_images(f"service {service or versions[0].Name}", versions[0].Images)
         if replicas:
             containers = [
-                await self._plan_replica(draft, formers[0], old, replicas) for old in replicas
+                await self._plan_replica(draft, versions[0], old, replicas) for old in replicas
             ]
         else:
-            containers = list(_plan_removed(draft, service, formers))
-        needs = parse_dependencies(formers[0].Config.Labels or {})
+            containers = list(_plan_removed(draft, service, versions))
+        dependencies = parse_dependencies(versions[0].Config.Labels or {})
         draft.services.append(
             TargetService(
                 Name=service,
                 Containers=containers,
-                DependsOn=[TargetDependency(Service=dependency.service) for dependency in needs],
+                DependsOn=[
+                    TargetDependency(Service=dependency.service) for dependency in dependencies
+                ],
                 Hooks=replace(draft.request.Hooks.get(service, ServiceHooks()), PreStart=[]),
                 IsMigration=service in draft.migrations,
                 IsChecked=bool(service),
@@ -203,40 +207,44 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
     async def _plan_replica(
         self,
         draft: _Draft,
-        former: ReplacedContainer,
+        previous: ReplacedContainer,
         old: Container,
         replicas: Sequence[Container],
     ) -> TargetContainer:
         """Choose the action for one replica; record it in `draft.previous` if it is replaced."""
         service = get_service(old)
         current = await self.journal.histories.describe(old)
-        template = self._fit(draft, former, current)
+        template = self._adapt_template(draft, previous, current)
         is_migration = service in draft.migrations
-        touching = [entry for entry in draft.entries if service in changes.list_touched(entry)]
+        service_changes = [
+            entry for entry in draft.entries if service in changes.list_touched(entry)
+        ]
         # After a deploy, an equal definition is still recreated: its mounted files may differ.
-        if touching[-1].Rollback and _is_same(replace(former, Config=template.Config), current):
+        if service_changes[-1].Rollback and _is_same_definition(
+            replace(previous, Config=template.Config), current
+        ):
             action = TargetAction.KEEP if old.state.running or is_migration else TargetAction.START
             return TargetContainer(Name=old.name, Id=old.id, Action=action)
-        is_rolled = old.state.running and not (is_migration or draft.choice.restores_data)
-        if is_rolled and not read_policy(read_labels(former.Config.Labels)).share_volumes:
+        is_rolling = old.state.running and not (is_migration or draft.choice.restores_data)
+        if is_rolling and not read_policy(read_labels(previous.Config.Labels)).share_volumes:
             for replica in replicas:
-                if replica is not old and await self.claims.users.have_common_data(old, replica):
-                    is_rolled = False  # two versions would write to one volume
-        draft.previous[old.name] = former
-        action = TargetAction.REPLACE if is_rolled else TargetAction.RECREATE
+                if replica is not old and await self.claims.users.has_shared_data(old, replica):
+                    is_rolling = False  # two versions would write to one volume
+        draft.previous[old.name] = previous
+        action = TargetAction.REPLACE if is_rolling else TargetAction.RECREATE
         return TargetContainer(Name=old.name, Id=old.id, Action=action, Template=template)
 
-    def _fit(
-        self, draft: _Draft, former: ReplacedContainer, current: ReplacedContainer
+    def _adapt_template(
+        self, draft: _Draft, previous: ReplacedContainer, current: ReplacedContainer
     ) -> ContainerTemplate:
         """Adapt a previous definition to a replica, which keeps its number, name and volumes."""
-        config = former.Config
-        returning = {old.Name for entry in draft.entries for old in entry.Removed}
+        config = previous.Config
+        removed_names = {old.Name for entry in draft.entries for old in entry.Removed}
         owners = sorted(list_shared(current.Config.HostConfig))
 
         def find_owner(name: str) -> str:
-            is_known = name in returning or self.registry.find(name)
-            return owners[0] if not is_known and len(owners) == 1 else name  # it was renamed
+            will_exist = name in removed_names or self.registry.find(name)
+            return owners[0] if not will_exist and len(owners) == 1 else name  # it was renamed
 
         mounts = [
             replace(mount, Source="") if _ANONYMOUS_VOLUME.fullmatch(mount.Source) else mount
@@ -245,12 +253,12 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
         endpoints = {}
         for network, endpoint in (config.NetworkingConfig.EndpointsConfig or {}).items():
             aliases = endpoint.Aliases and [
-                current.Name if alias == former.Name else alias for alias in endpoint.Aliases
+                current.Name if alias == previous.Name else alias for alias in endpoint.Aliases
             ]
             endpoints[network] = replace(endpoint, Aliases=aliases)
         labels = dict(config.Labels or {})
-        if number := (current.Config.Labels or {}).get(_NUMBER):
-            labels[_NUMBER] = number
+        if number := (current.Config.Labels or {}).get(_CONTAINER_NUMBER_LABEL):
+            labels[_CONTAINER_NUMBER_LABEL] = number
         host = rewrite_shared(config.HostConfig, find_owner)
         config = replace(
             config,
@@ -260,10 +268,10 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
         )
         # Sampan's first release didn't record copied files, so use the current files.
         archives = (
-            [] if former.Files else draft.request.Archives.get(changes.get_service(former), [])
+            [] if previous.Files else draft.request.Archives.get(changes.get_service(previous), [])
         )
         return ContainerTemplate(
-            Config=config, ImageId=former.Images[0], Files=former.Files, Archives=archives
+            Config=config, ImageId=previous.Images[0], Files=previous.Files, Archives=archives
         )
 
     async def _plan_jobs(self, draft: _Draft) -> list[JobVersion]:
@@ -271,36 +279,40 @@ class RollbackPlanner(ContainerVerb, kw_only=True):
         jobs: dict[str, JobVersion] = {}
         for entry in reversed(draft.entries):
             for job in entry.Jobs:
-                release = draft.choice.record.Releases.get(changes.name_job(job.Name), entry.Number)
+                release = draft.choice.record.Releases.get(
+                    changes.format_job_name(job.Name), entry.Number
+                )
                 if release < entry.Number:
                     jobs[job.Name] = job
-        current = await self.journal.jobs.map_current(draft.key) if jobs else {}
+        current = await self.journal.jobs.load_current(draft.key) if jobs else {}
         planned = []
         for job in jobs.values():
             if job.ImageId and await self.journal.jobs.resolve_image(job) != job.ImageId:
                 await self._check_images(f"job {job.Name}", [job.ImageId])
-                job = set_image(job, job.ImageId)
+                job = replace_image(job, job.ImageId)
             if job != current.get(job.Name, JobVersion(Name=job.Name)):
                 planned.append(job)
         return planned
 
 
-def _find_formers(undone: History, service: str) -> list[ReplacedContainer] | None:
+def _find_previous_versions(undone: History, service: str) -> list[ReplacedContainer] | None:
     """Return a service's containers before these changes: [] if it is new, None if unknown."""
     for entry in undone:
-        formers = [
+        versions = [
             old for old in entry.Replaced + entry.Removed if changes.get_service(old) == service
         ]
-        if formers or service in entry.Added:
-            return formers
+        if versions or service in entry.Added:
+            return versions
         if service in entry.Created:
             break
     return None
 
 
-def _is_same(former: ReplacedContainer, current: ReplacedContainer) -> bool:
-    hashes = {(version.Config.Labels or {}).get(CONFIG_HASH) for version in (former, current)}
-    return len(hashes) == 1 and describe_differences(former, current) == UNCHANGED
+def _is_same_definition(previous: ReplacedContainer, current: ReplacedContainer) -> bool:
+    hashes = {
+        (version.Config.Labels or {}).get(CONFIG_HASH_LABEL) for version in (previous, current)
+    }
+    return len(hashes) == 1 and describe_differences(previous, current) == UNCHANGED
 
 
 def _plan_start(draft: _Draft, service: str, replicas: Sequence[Container]) -> None:
@@ -308,7 +320,7 @@ def _plan_start(draft: _Draft, service: str, replicas: Sequence[Container]) -> N
     stopped = [replica for replica in replicas if not replica.state.running]
     if not stopped:
         return
-    needs = parse_dependencies(stopped[0].given_labels)
+    dependencies = parse_dependencies(stopped[0].explicit_labels)
     draft.services.append(
         TargetService(
             Name=service,
@@ -316,7 +328,7 @@ def _plan_start(draft: _Draft, service: str, replicas: Sequence[Container]) -> N
                 TargetContainer(Name=old.name, Id=old.id, Action=TargetAction.START)
                 for old in stopped
             ],
-            DependsOn=[TargetDependency(Service=dependency.service) for dependency in needs],
+            DependsOn=[TargetDependency(Service=dependency.service) for dependency in dependencies],
             Hooks=replace(draft.request.Hooks.get(service, ServiceHooks()), PreStart=[]),
             IsChecked=True,
         )
@@ -324,7 +336,7 @@ def _plan_start(draft: _Draft, service: str, replicas: Sequence[Container]) -> N
 
 
 def _plan_removed(
-    draft: _Draft, service: str, formers: Sequence[ReplacedContainer]
+    draft: _Draft, service: str, versions: Sequence[ReplacedContainer]
 ) -> Iterator[TargetContainer]:
     """Yield the containers of a service that has none now, with their previous volumes.
 
@@ -342,22 +354,22 @@ def _plan_removed(
             f"nothing was rolled back: service {service} has no container",
             hint=f"run `{create}` in the project directory, then retry the rollback",
         )
-    for former in formers:
-        draft.previous[former.Name] = former
+    for previous in versions:
+        draft.previous[previous.Name] = previous
         template = ContainerTemplate(
-            Config=former.Config,
-            ImageId=former.Images[0],
-            Files=former.Files,
-            Volumes=former.Volumes,
+            Config=previous.Config,
+            ImageId=previous.Images[0],
+            Files=previous.Files,
+            Volumes=previous.Volumes,
         )
-        yield TargetContainer(Name=former.Name, Action=TargetAction.CREATE, Template=template)
+        yield TargetContainer(Name=previous.Name, Action=TargetAction.CREATE, Template=template)
 
 
-def _order(services: list[TargetService]) -> list[TargetService]:
+def _sort_by_dependencies(services: list[TargetService]) -> list[TargetService]:
     """Return the services with dependencies first, or unsorted if they form a cycle."""
     target = DeployTarget(Services=services)
     by_name = {service.Name: service for service in services}
-    graph = {service.Name: sorted(list_needed(target, service)) for service in services}
+    graph = {service.Name: sorted(list_dependencies(target, service)) for service in services}
     try:
         return [by_name[name] for name in TopologicalSorter(graph).static_order()]
     except CycleError:  # the definitions come from different releases
@@ -383,11 +395,15 @@ def _plan_data(draft: _Draft) -> DataRollbackRequest:
     )
 
 
-def _preview(draft: _Draft, target: DeployTarget) -> RollbackPreview:
+def _build_preview(draft: _Draft, target: DeployTarget) -> RollbackPreview:
     entries = draft.entries
-    half_done = list_half_done(entries)
+    partial_changes = list_partially_applied(entries)
     active = changes.find_release_before(entries, entries[-1].Number + 1)
-    source = f"unfinished release {half_done[-1].Number}" if half_done else f"release {active}"
+    source = (
+        f"unfinished release {partial_changes[-1].Number}"
+        if partial_changes
+        else f"release {active}"
+    )
     releases = " and ".join(map(str, sorted(set(draft.choice.record.Releases.values()))))
     subject = ", ".join(draft.request.Services) or draft.key
     if not all(service.is_kept for service in target.Services) or target.Removals or target.Jobs:
@@ -396,14 +412,16 @@ def _preview(draft: _Draft, target: DeployTarget) -> RollbackPreview:
         summary = f"Rolling back only the data of {subject}"
     else:
         summary = f"{subject} runs release {releases or active} already"
-    why = "it was changed again after the migration, and may be incompatible with the restored data"
-    left_ahead = [f"{service} is not rolled back: {why}" for service in draft.choice.left_ahead]
+    reason = (
+        "it was changed again after the migration, and may be incompatible with the restored data"
+    )
+    skipped = [f"{service} is not rolled back: {reason}" for service in draft.choice.left_ahead]
     return RollbackPreview(
         Summary=summary,
         Last=entries[-1].Number,
-        Previous={name: replace(former, Files=[]) for name, former in draft.previous.items()},
+        Previous={name: replace(previous, Files=[]) for name, previous in draft.previous.items()},
         Migrations=sorted(draft.migrations),
         Removals=[container.name for container in draft.removals],
         Jobs=[job.Name for job in target.Jobs],
-        Warnings=draft.warnings + left_ahead,
+        Warnings=draft.warnings + skipped,
     )

@@ -53,7 +53,7 @@ def complete_history(entries: History) -> list[ProjectChange]:
                 DataChanges={
                     service: last.Number
                     for service, last in undone.items()
-                    if not _reverts(last, service)
+                    if not _is_deploy_rollback(last, service)
                 },
                 IsDelivered=True,
             )
@@ -62,7 +62,7 @@ def complete_history(entries: History) -> list[ProjectChange]:
     return completed
 
 
-def _reverts(change: ProjectChange, service: str) -> bool:
+def _is_deploy_rollback(change: ProjectChange, service: str) -> bool:
     """Return whether a change is a rollback of a deploy, and not the reversal of a rollback."""
     return change.Rollback is not None and service in change.Rollback.DataChanges
 
@@ -106,24 +106,24 @@ def choose_rollback(
     restores_data = False
     selected: Sequence[str | None] = request.Services or [None]
     for service in selected:
-        last = _find_last(entries, request, service)
-        choice = _undo(entries, last, with_data=request.WithData)
-        releases |= _narrow(choice.record.Releases, service)
-        data_changes |= _narrow(choice.record.DataChanges, service)
+        last = _get_last_undoable(entries, request, service)
+        choice = _choose_undo(entries, last, with_data=request.WithData)
+        releases |= _filter_by_service(choice.record.Releases, service)
+        data_changes |= _filter_by_service(choice.record.DataChanges, service)
         restores_data |= choice.restores_data
     for release in releases.values():
-        _check_existed(entries, release)
+        _check_release_existed(entries, release)
     choice = RollbackChoice(
         RollbackRecord(Releases=releases, DataChanges=data_changes), restores_data
     )
     return (
-        _follow_migrations(entries, choice, awaited)
+        _add_migration_dependents(entries, choice, awaited)
         if restores_data and request.Services
         else choice
     )
 
 
-def _narrow(numbers: Mapping[str, int], service: str | None) -> dict[str, int]:
+def _filter_by_service(numbers: Mapping[str, int], service: str | None) -> dict[str, int]:
     return {name: number for name, number in numbers.items() if service in {None, name}}
 
 
@@ -135,7 +135,9 @@ def _list_undoable(change: ProjectChange, *, with_data: bool) -> set[str]:
     return services
 
 
-def _find_last(entries: History, request: RollbackRequest, service: str | None) -> ProjectChange:
+def _get_last_undoable(
+    entries: History, request: RollbackRequest, service: str | None
+) -> ProjectChange:
     """Return the last change with something to undo, in one service or in any.
 
     Raises NotFound if there is none.
@@ -152,7 +154,7 @@ def _find_last(entries: History, request: RollbackRequest, service: str | None) 
     raise NotFound(f"nothing to roll back: no change of service {service} is in the history")
 
 
-def _undo(entries: History, last: ProjectChange, *, with_data: bool) -> RollbackChoice:
+def _choose_undo(entries: History, last: ProjectChange, *, with_data: bool) -> RollbackChoice:
     """Choose how to undo the change `last`; an unfinished rollback is finished instead."""
     record = last.Rollback
     if record and last.State in {ChangeState.FAILED, ChangeState.CANCELLED} and not last.IsSettled:
@@ -190,7 +192,7 @@ def _choose_release(entries: History, request: RollbackRequest, number: int) -> 
         raise NotFound(f"release {number} is not in the history", hint=hint)
     if entry and not is_release(entry):
         raise Conflict(f"change {number} did not make a working release", hint=hint)
-    _check_existed(entries, number)
+    _check_release_existed(entries, number)
     later = [entry for entry in entries if entry.Number > number]
     services = _map_data_changes(later).keys() | set()
     if unknown := sorted(set(request.Services) - services):
@@ -206,39 +208,41 @@ def _choose_release(entries: History, request: RollbackRequest, number: int) -> 
     return RollbackChoice(record, request.WithData)
 
 
-def _check_existed(entries: History, release: int) -> None:
+def _check_release_existed(entries: History, release: int) -> None:
     """Raise NotFound if `release` predates the project's first deploy."""
     if any(entry.IsFirst and entry.Number > release for entry in entries):
         raise NotFound("nothing to roll back: the project has no earlier release that worked")
 
 
-def _follow_migrations(
+def _add_migration_dependents(
     entries: History, choice: RollbackChoice, awaited: Mapping[str, set[str]]
 ) -> RollbackChoice:
     """Add the services that depend on a migration whose data the rollback reverts."""
     releases = dict(choice.record.Releases)
     data_changes = dict(choice.record.DataChanges)
-    left_ahead = set()
-    for named, number in choice.record.DataChanges.items():
+    skipped = set()
+    for selected, number in choice.record.DataChanges.items():
         release = find_release_before(entries, number)
         if any(
-            entry.Number > number and _reverts(entry, named) and named in list_touched(entry)
+            entry.Number > number
+            and _is_deploy_rollback(entry, selected)
+            and selected in list_touched(entry)
             for entry in entries
         ):
             continue  # only the data is left to restore
         undone = [entry for entry in entries if release < entry.Number <= number]
-        formers = {get_service(former): former for entry in undone for former in entry.Replaced}
+        replaced = {get_service(old): old for entry in undone for old in entry.Replaced}
         later = [entry for entry in entries if entry.Number > number and has_effect(entry)]
-        for service, former in formers.items():
+        for service, old in replaced.items():
             # `up --no-deps` drops the label from the current container.
-            needs = awaited.get(service, set()) | list_awaited(former.Config.Labels or {})
-            is_migration = service in awaited.get(named, set())
-            if service in releases or not (is_migration or needs & formers.keys()):
+            migrations = awaited.get(service, set()) | list_awaited(old.Config.Labels or {})
+            is_migration = service in awaited.get(selected, set())
+            if service in releases or not (is_migration or migrations & replaced.keys()):
                 continue
             if any(service in list_touched(entry) for entry in later):
-                left_ahead.add(service)
+                skipped.add(service)
             else:
                 releases[service] = release
                 data_changes[service] = number
     record = RollbackRecord(Releases=releases, DataChanges=data_changes)
-    return RollbackChoice(record, restores_data=True, left_ahead=tuple(sorted(left_ahead)))
+    return RollbackChoice(record, restores_data=True, left_ahead=tuple(sorted(skipped)))

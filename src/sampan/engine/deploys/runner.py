@@ -23,8 +23,8 @@ from sampan.wire.projects.deploys import ChangeDriver, ChangeEvent, TargetServic
 
 log = logging.getLogger(__name__)
 
-Perform = Callable[["ChangeRun", DeployStep], Awaitable[None]]
-_BRIEF_STEP_S = 30.0
+StepPerformer = Callable[["ChangeRun", DeployStep], Awaitable[None]]
+_START_WAIT_TIMEOUT_S = 30.0
 
 
 class ChangeRun:
@@ -50,7 +50,7 @@ class ChangeRun:
         self._save = save
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self.events: list[ChangeEvent] = []
-        self._has_news = asyncio.Event()
+        self._has_new_events = asyncio.Event()
         self._is_closed = False
         self._slots = asyncio.Semaphore(intent.target.Parallel or len(self.steps))
 
@@ -65,7 +65,7 @@ class ChangeRun:
 
     # --- steps ------------------------------------------------------------------------------------
 
-    async def take_steps(self, perform: Perform) -> None:
+    async def run_steps(self, perform: StepPerformer) -> None:
         """Run steps until none is left. Their failures go to `progress` and `errors`."""
         attempted: set[str] = set()
         try:
@@ -73,7 +73,7 @@ class ChangeRun:
                 for step in list_next_steps(self.intent, self.steps, self.progress, self._tasks):
                     if step.id not in attempted:
                         attempted.add(step.id)
-                        self._tasks[step.id] = asyncio.create_task(self._attempt(step, perform))
+                        self._tasks[step.id] = asyncio.create_task(self._run_step(step, perform))
                 if not self._tasks:
                     return
                 await asyncio.wait(self._tasks.values(), return_when=asyncio.FIRST_COMPLETED)
@@ -83,7 +83,7 @@ class ChangeRun:
                 task.cancel()
             await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
-    async def _attempt(self, step: DeployStep, perform: Perform) -> None:
+    async def _run_step(self, step: DeployStep, perform: StepPerformer) -> None:
         """Run one step and save the progress. Records errors as failures instead of raising."""
         try:
             if step.kind.only_waits:
@@ -91,27 +91,27 @@ class ChangeRun:
                 self.progress.done.add(step.id)
                 return
             async with self._slots:
-                await self._begin(step)
+                await self._record_attempt(step)
                 await perform(self, step)
             self.progress.done.add(step.id)
         except ChangeCancelled:
             return
         except SampanError as error:
-            self.fail(step.id, error)
+            self.record_failure(step.id, error)
         except OSError as error:
-            self.fail(step.id, SystemFailed(error))
+            self.record_failure(step.id, SystemFailed(error))
         except Exception as error:  # the boundary of the step's task
             log.exception("step failed project=%s step=%s", self.intent.key, step.id)
-            self.fail(step.id, Internal(f"{type(error).__name__}: {error}"))
+            self.record_failure(step.id, Internal(f"{type(error).__name__}: {error}"))
         with suppress(SampanError, OSError):  # the next step fails if the disk is still full
             await self.save()
 
-    async def _begin(self, step: DeployStep) -> None:
+    async def _record_attempt(self, step: DeployStep) -> None:
         """Count and save an attempt of the step, before the step runs.
 
         Raises ChangeCancelled if the step must not begin, and Conflict after `MAX_ATTEMPTS`.
         """
-        self.check_wanted(is_update=step.is_update)
+        self.check_not_cancelled(is_update=step.is_update)
         attempts = self.progress.attempts.get(step.id, 0)
         if attempts >= MAX_ATTEMPTS:
             raise Conflict(f'the engine stopped {attempts} times during the step "{step.id}"')
@@ -122,7 +122,7 @@ class ChangeRun:
         """Return whether an earlier daemon has begun this step."""
         return self.progress.attempts.get(step.id, 0) > 1
 
-    def check_wanted(self, *, is_update: bool = False) -> None:
+    def check_not_cancelled(self, *, is_update: bool = False) -> None:
         """Raise ChangeCancelled after a cancellation; for an update, also after any failure."""
         if self.progress.cancel or (is_update and self.progress.failures):
             raise ChangeCancelled(self.progress.cancel_reason)
@@ -132,7 +132,7 @@ class ChangeRun:
         if self.progress.cancel is CancelMode.ABORT:
             raise ChangeCancelled(self.progress.cancel_reason)
 
-    def fail(self, name: str, error: SampanError) -> None:
+    def record_failure(self, name: str, error: SampanError) -> None:
         """Record a failure under `name`, in memory only."""
         self.progress.failures[name] = error.message
         self.errors.append(error)
@@ -162,7 +162,7 @@ class ChangeRun:
             task for name, task in self._tasks.items() if self.steps[name].kind is StepKind.START
         ]
         if starts:
-            await asyncio.wait(starts, timeout=_BRIEF_STEP_S)
+            await asyncio.wait(starts, timeout=_START_WAIT_TIMEOUT_S)
 
     # --- events -----------------------------------------------------------------------------------
 
@@ -171,7 +171,7 @@ class ChangeRun:
         if self.events[-1:] == [event]:  # several services wait for the same container
             return
         self.events.append(event)
-        self._has_news.set()
+        self._has_new_events.set()
 
     def warn(self, text: str) -> None:
         self.publish(ChangeEvent(Text=text, Phase="warning"))
@@ -182,15 +182,15 @@ class ChangeRun:
         )
 
     @contextmanager
-    def reporting(self, container: str, begun: str, done: str) -> Iterator[None]:
+    def reporting(self, container: str, start_text: str, done_text: str) -> Iterator[None]:
         """Report `start_text`, and after the block `done_text` or an error."""
-        self.report(container, begun)
+        self.report(container, start_text)
         try:
             yield
         except SampanError:
             self.report(container, "Error", "error")
             raise
-        self.report(container, done, "done")
+        self.report(container, done_text, "done")
 
     def describe_activity(self) -> str:
         """Return what the change is doing, such as "shop-web-1: Replacing", or ""."""
@@ -203,7 +203,7 @@ class ChangeRun:
     def close(self) -> None:
         """Close the event stream, so that `follow` returns."""
         self._is_closed = True
-        self._has_news.set()
+        self._has_new_events.set()
 
     async def await_closed(self) -> None:
         async for _ in self.follow():
@@ -234,8 +234,8 @@ class ChangeRun:
         position = 0
         while position < len(self.events) or not self._is_closed:
             if position == len(self.events):
-                self._has_news.clear()
-                await self._has_news.wait()
+                self._has_new_events.clear()
+                await self._has_new_events.wait()
             else:
                 yield self.events[position]
                 position += 1

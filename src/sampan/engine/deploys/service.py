@@ -15,15 +15,15 @@ from contextlib import contextmanager, suppress
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.causes import serving
+from sampan.engine.causes import caused_by_client
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.deploys.actions import StepActions
 from sampan.engine.deploys.admission import ChangeAdmission
-from sampan.engine.deploys.containers import poll
+from sampan.engine.deploys.containers import wait_until
 from sampan.engine.deploys.journal import ChangeJournal
 from sampan.engine.deploys.model import CancelMode, ChangeIntent, ChangeProgress, ProjectChanged
-from sampan.engine.deploys.outcome import explain_rollback_risk, wants_rollback
+from sampan.engine.deploys.outcome import explain_rollback_risk, needs_rollback
 from sampan.engine.deploys.reports import ReleaseReports
 from sampan.engine.deploys.rollback import RollbackPlanner
 from sampan.engine.deploys.rollback_choice import find_undelivered
@@ -53,7 +53,7 @@ log = logging.getLogger(__name__)
 CLIENT_LOST = "the client disconnected"
 
 
-class DeployService(ContainerVerb, kw_only=True):
+class DeployService(ContainerOperation, kw_only=True):
     journal: ChangeJournal
     admission: ChangeAdmission
     actions: StepActions
@@ -94,12 +94,12 @@ class DeployService(ContainerVerb, kw_only=True):
         Aborts a client-driven change whose project has been removed, so that a stalled client
         cannot block the project.
         """
-        await poll(lambda: key not in self._admitting)
+        await wait_until(lambda: key not in self._admitting)
         run = self._runs.get(key)
         if run and run.intent.driver is ChangeDriver.CLIENT and not self.journal.list_members(key):
             await run.cancel(CancelMode.ABORT, "the project was removed")
         if run is None:
-            return ProjectHead(Last=self._get_last(key))
+            return ProjectHead(Last=self._get_last_number(key))
         entry = run.intent.entry
         running = RunningChangeView(
             Id=entry.Id,
@@ -110,18 +110,18 @@ class DeployService(ContainerVerb, kw_only=True):
             Activity=run.describe_activity(),
             Services=list(entry.Versions),
         )
-        return ProjectHead(Last=self._get_last(key), Running=running)
+        return ProjectHead(Last=self._get_last_number(key), Running=running)
 
-    def _get_last(self, key: str) -> int:
+    def _get_last_number(self, key: str) -> int:
         entries = self.journal.histories.list_entries(key)
         return entries[-1].Number if entries else 0
 
     async def list_problems(self, *, is_automatic: bool) -> list[ProblemFinding]:
         """Return the projects between two releases, once automatic rollbacks are decided."""
-        await poll(lambda: not any(run.is_over for run in self._runs.values()))
+        await wait_until(lambda: not any(run.is_over for run in self._runs.values()))
         return await self.reports.list_problems(is_automatic=is_automatic)
 
-    def map_images(self) -> dict[str, int]:
+    def map_image_ages(self) -> dict[str, int]:
         """Map the images that prunes must keep to their age in releases."""
         ages = map_rollback_images(self.journal.histories)
         for run in list(self._runs.values()):
@@ -146,7 +146,11 @@ class DeployService(ContainerVerb, kw_only=True):
         """Return a request for a target that was computed from the project's current state."""
         seen = [str(member.id) for member in self.journal.list_members(key)]
         return DeployRequest(
-            Id=random_id(), Command=command, Target=target, Last=self._get_last(key), Seen=seen
+            Id=random_id(),
+            Command=command,
+            Target=target,
+            Last=self._get_last_number(key),
+            Seen=seen,
         )
 
     @contextmanager
@@ -177,7 +181,7 @@ class DeployService(ContainerVerb, kw_only=True):
             run.warn(warning)
         return run
 
-    async def record(self, key: str, request: DeployRequest) -> None:
+    async def record_change(self, key: str, request: DeployRequest) -> None:
         """Add a finished change that replaced nothing to the history, if it makes a new release."""
         intent, _ = await self.admission.admit(key, request)
         progress = ChangeProgress(failures={"client": request.Error} if request.Error else {})
@@ -185,23 +189,23 @@ class DeployService(ContainerVerb, kw_only=True):
         has_new_job = any(job.Name not in intent.entry.JobImages for job in request.Target.Jobs)
         is_new = intent.entry.Versions or has_effect(intent.entry) or has_new_job
         if key not in self._runs and (is_new or (run.is_complete and self.journal.is_repair(run))):
-            await self.journal.conclude(run)
+            await self.journal.record_result(run)
 
     async def preview_rollback(self, key: str, request: RollbackRequest) -> RollbackPreview:
         """Return what a rollback would do. Raises the errors that would prevent it."""
-        self.rollbacks.check_no_migration_runs(key)
+        self.rollbacks.check_no_running_migration(key)
         self.check_idle(key)
-        if done := find_undelivered(self.journal.histories.list_entries(key), request):
+        if undelivered := find_undelivered(self.journal.histories.list_entries(key), request):
             summary = (
-                f"The previous rollback (change {done.Number}) finished after its client "
+                f"The previous rollback (change {undelivered.Number}) finished after its client "
                 "disconnected. Nothing was changed now."
             )
-            return RollbackPreview(Summary=summary, Undelivered=done.Id)
+            return RollbackPreview(Summary=summary, Undelivered=undelivered.Id)
         self.actions.data.check_no_update(key)
         plan = await self.rollbacks.plan(key, request)
         if plan.data is None:
             return plan.preview
-        dry_run = replace(self.actions.identify(plan.data), DryRun=True)
+        dry_run = replace(self.actions.resolve_container_ids(plan.data), DryRun=True)
         return replace(plan.preview, Data=await self.actions.data.roll_back(key, dry_run))
 
     async def roll_back(self, key: str, request: RollbackRequest) -> ChangeRun:
@@ -211,7 +215,7 @@ class DeployService(ContainerVerb, kw_only=True):
         `RollbackPlanner.plan`.
         """
         with self._reserve(key):
-            if request.Last != self._get_last(key):
+            if request.Last != self._get_last_number(key):
                 raise ProjectChanged(key)
             return await self._commit(await self._admit_rollback(key, request))
 
@@ -230,7 +234,7 @@ class DeployService(ContainerVerb, kw_only=True):
         """Store the intent, add the history entry and run the change in the background."""
         run = ChangeRun(intent, ChangeProgress(), self.journal.save)
         await self.journal.commit(run)
-        with suppress(SampanError, OSError):  # `_take_steps` tries again
+        with suppress(SampanError, OSError):  # `_run_steps` tries again
             await self.journal.begin_entry(intent)
         self._launch(run)
         return run
@@ -239,9 +243,9 @@ class DeployService(ContainerVerb, kw_only=True):
 
     def _launch(self, run: ChangeRun) -> None:
         self._runs[run.intent.key] = run
-        self.background.spawn(self._drive(run), what=f"change of {run.intent.key}")
+        self.background.spawn(self._run_change(run), what=f"change of {run.intent.key}")
 
-    async def _drive(self, run: ChangeRun) -> None:
+    async def _run_change(self, run: ChangeRun) -> None:
         """Run a change to completion, store its result, and delete its intent.
 
         If a failed atomic change is rolled back automatically, relays the rollback's events. Closes
@@ -249,10 +253,10 @@ class DeployService(ContainerVerb, kw_only=True):
         """
         key = run.intent.key
         try:
-            with serving(lambda: run.intent.cause):
-                await self._take_steps(run)
+            with caused_by_client(lambda: run.intent.cause):
+                await self._run_steps(run)
                 run.is_over = True
-                await self.journal.conclude(run)
+                await self.journal.record_result(run)
                 log.info(fields("change.ended", project=key, complete=run.is_complete))
                 rollback = await self._roll_back_failure(run)
                 if rollback is None:
@@ -270,7 +274,7 @@ class DeployService(ContainerVerb, kw_only=True):
                 del self._runs[key]
             run.close()
 
-    async def _take_steps(self, run: ChangeRun) -> None:
+    async def _run_steps(self, run: ChangeRun) -> None:
         """Run the steps, or wait for the client that runs them.
 
         Does nothing if the history entry already has a result.
@@ -281,11 +285,13 @@ class DeployService(ContainerVerb, kw_only=True):
         try:
             await self.journal.begin_entry(run.intent)
         except (SampanError, OSError) as error:
-            run.fail("history", SystemFailed(error) if isinstance(error, OSError) else error)
+            run.record_failure(
+                "history", SystemFailed(error) if isinstance(error, OSError) else error
+            )
             return
         if run.intent.driver is ChangeDriver.ENGINE:
-            await run.take_steps(self.actions.perform)
-            await self.actions.settle(run)
+            await run.run_steps(self.actions.perform)
+            await self.actions.clean_up_replacements(run)
         elif not run.progress.cancel:
             await run.released.wait()
 
@@ -296,18 +302,18 @@ class DeployService(ContainerVerb, kw_only=True):
         """
         key = run.intent.key
         entries = self.journal.histories.list_entries(key)
-        if run.intent.entry.IsFirst or not wants_rollback(run, entries):
+        if run.intent.entry.IsFirst or not needs_rollback(run, entries):
             return None
         hooks = {service.Name: service.Hooks for service in run.target.Services}
-        if not (obstacle := explain_rollback_risk(entries)):
+        if not (reason := explain_rollback_risk(entries)):
             try:
                 request = RollbackRequest(Hooks=hooks)
                 return await self._commit(
                     await self._admit_rollback(key, request, is_automatic=True)
                 )
             except (SampanError, OSError) as error:
-                obstacle = str(error)
-        run.summary = f"{key} was not rolled back automatically: {obstacle}\n"
+                reason = str(error)
+        run.summary = f"{key} was not rolled back automatically: {reason}\n"
         return None
 
     async def _follow_rollback(self, run: ChangeRun, rollback: ChangeRun) -> None:
@@ -332,14 +338,14 @@ class DeployService(ContainerVerb, kw_only=True):
         With `for_rollback`, leaves a client-driven change running, and raises Conflict if a
         migration is running.
         """
-        await poll(lambda: key not in self._admitting)
+        await wait_until(lambda: key not in self._admitting)
         run = self._runs.get(key)
         if run is None or run.intent.entry.Id != identifier:
             return
         if for_rollback and run.intent.driver is ChangeDriver.CLIENT:
             return  # its client would continue, so the rollback waits until the client finishes
         if for_rollback:
-            self.rollbacks.check_no_migration_runs(key)
+            self.rollbacks.check_no_running_migration(key)
             await run.cancel(CancelMode.YIELD, "a rollback was requested")
         else:
             await run.cancel(CancelMode.INTERRUPT, "the user interrupted it")
@@ -352,10 +358,10 @@ class DeployService(ContainerVerb, kw_only=True):
         """
         run = self._runs.get(key)
         if run is None or run.intent.entry.Id != identifier:
-            await self.journal.note_delivered(key, identifier)
+            await self.journal.record_delivered(key, identifier)
             return ""
         if error:
-            run.fail("client", Conflict(error))
+            run.record_failure("client", Conflict(error))
         run.released.set()
         await run.await_closed()
         return run.summary

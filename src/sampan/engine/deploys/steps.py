@@ -16,7 +16,13 @@ from enum import StrEnum
 from msgspec import Struct
 
 from sampan.engine.deploys.model import ChangeIntent, ChangeProgress
-from sampan.engine.deploys.references import list_linked, list_needed, list_owners, map_units, walk
+from sampan.engine.deploys.references import (
+    collect_reachable,
+    list_dependencies,
+    list_linked,
+    list_owners,
+    map_units,
+)
 from sampan.wire.projects.deploys import TargetAction, TargetService
 
 MAX_ATTEMPTS = 3
@@ -46,7 +52,7 @@ class StepKind(StrEnum):
     SWITCH_JOBS = "switch-jobs"
     REMOVE_ORPHANS = "remove-orphans"
 
-    def of(self, service: str) -> str:
+    def make_id(self, service: str) -> str:
         """Return the ID of this kind of step for a service."""
         return f"{self} {service}".rstrip()
 
@@ -67,7 +73,7 @@ class DeployStep(Struct, frozen=True):
 
     @property
     def id(self) -> str:
-        return self.kind.of(self.service)
+        return self.kind.make_id(self.service)
 
 
 def plan_steps(intent: ChangeIntent) -> dict[str, DeployStep]:
@@ -87,37 +93,37 @@ def list_next_steps(
     """
     if progress.cancel or (progress.failures and _will_roll_back(intent, progress)):
         return []
-    wanted = _list_repairs(steps, progress) if progress.failures else steps.keys()
-    ended = progress.done | progress.failures.keys()
+    allowed = _list_repairs(steps, progress) if progress.failures else steps.keys()
+    finished = progress.done | progress.failures.keys()
     ready = []
     for step in steps.values():
-        if step.id in ended or step.id in running:
+        if step.id in finished or step.id in running:
             continue
-        if step.id not in wanted or (step.needs & ended) - progress.done:
-            ended.add(step.id)  # it will never run
-        elif step.after | step.needs <= ended:
+        if step.id not in allowed or (step.needs & finished) - progress.done:
+            finished.add(step.id)  # it will never run
+        elif step.after | step.needs <= finished:
             ready.append(step)
     return ready
 
 
 def _will_roll_back(intent: ChangeIntent, progress: ChangeProgress) -> bool:
     """Return whether an automatic rollback will follow, provided that nothing new starts."""
-    one_way = {StepKind.REMOVE_CONFLICTS.value}
+    irreversible = {StepKind.REMOVE_CONFLICTS.value}
     for service in intent.target.Services:
-        one_way.add(StepKind.PRE_START.of(service.Name))
+        irreversible.add(StepKind.PRE_START.make_id(service.Name))
         if service.list_with(TargetAction.RECREATE) or (service.IsMigration and service.has_new):
-            one_way.add(StepKind.START.of(service.Name))
-        replacement = StepKind.REPLACE.of(service.Name)
+            irreversible.add(StepKind.START.make_id(service.Name))
+        replacement = StepKind.REPLACE.make_id(service.Name)
         is_undone = replacement in progress.failures and len(service.Containers) == 1
         if service.Name in intent.stop_first and not is_undone:
-            one_way.add(replacement)
-    return intent.can_roll_back and one_way.isdisjoint(progress.attempts)
+            irreversible.add(replacement)
+    return intent.can_roll_back and irreversible.isdisjoint(progress.attempts)
 
 
 def _list_repairs(steps: Mapping[str, DeployStep], progress: ChangeProgress) -> set[str]:
     """Return the steps needed to bring up the services that attempted steps have taken down."""
     repairs = [step.id for step in steps.values() if step.repairs & progress.attempts.keys()]
-    reached = walk(repairs, lambda name: steps[name].after | steps[name].needs)
+    reached = collect_reachable(repairs, lambda name: steps[name].after | steps[name].needs)
     return {name for name in reached if not steps[name].is_update}
 
 
@@ -130,7 +136,8 @@ class _StepPlanner:
         self._steps: dict[str, DeployStep] = {}
         self._preparation: set[str] = set()  # the steps that all others need
         self._creations: set[str] = set()  # the steps that come before any start
-        self._ends: dict[str, set[str]] = {}  # by service, the steps that its dependents wait for
+        # By service, the steps that its dependents wait for.
+        self._final_steps: dict[str, set[str]] = {}
 
     def plan(self) -> dict[str, DeployStep]:
         target = self._target
@@ -184,14 +191,14 @@ class _StepPlanner:
             if service.list_with(TargetAction.SUSPEND):
                 stops |= self._add(StepKind.STOP, service.Name)
         self._creations |= stops
-        late = set(self._units)  # services that refer to a container which doesn't exist yet
+        deferred = set(self._units)  # services that refer to a container which doesn't exist yet
         for service in self._target.Services:
             owners = list_owners(self._target, service)
             referenced = owners | list_linked(self._target, service)
-            if referenced & late or any(map(self._is_replaced, owners)):
-                late.add(service.Name)
+            if referenced & deferred or any(map(self._is_replaced, owners)):
+                deferred.add(service.Name)
             elif service.list_with(TargetAction.CREATE, TargetAction.RECREATE):
-                needs = map(StepKind.CREATE.of, referenced)
+                needs = map(StepKind.CREATE.make_id, referenced)
                 self._creations |= self._add(
                     StepKind.CREATE, service.Name, after=stops, needs=needs
                 )
@@ -204,14 +211,14 @@ class _StepPlanner:
         members = [name, *(member for member, owner in self._units.items() if owner == name)]
         needed: set[str] = set()
         for member in members:
-            needed |= list_needed(self._target, self._services[member])
+            needed |= list_dependencies(self._target, self._services[member])
         return {self._units.get(other, other) for other in needed} - {name}
 
     def _plan_service(self, name: str) -> set[str]:
         """Add the steps of a service and its dependencies; return those that dependents await."""
-        if name in self._ends or name in self._units:
-            return self._ends.get(name, set())
-        self._ends[name] = set()  # labels from different releases may form a cycle
+        if name in self._final_steps or name in self._units:
+            return self._final_steps.get(name, set())
+        self._final_steps[name] = set()  # labels from different releases may form a cycle
         service = self._services[name]
         after = set(self._creations)
         for dependency in sorted(self._list_dependencies(name)):
@@ -226,7 +233,7 @@ class _StepPlanner:
             steps |= self._add(StepKind.REPLACE, name, needs=steps)
         if service.list_with(TargetAction.RESTART):
             steps |= self._add(StepKind.RESTART, name, needs=steps)
-        self._ends[name] = steps
+        self._final_steps[name] = steps
         return steps
 
     def _plan_start(self, service: TargetService, needs: set[str]) -> set[str]:
@@ -234,9 +241,9 @@ class _StepPlanner:
         is_rollback = self._intent.entry.Rollback is not None
         if not service.list_with(*STARTED_ACTIONS) or (is_rollback and service.IsMigration):
             return set()
-        repairs = {StepKind.RESTORE_DATA.value, StepKind.STOP.of(name)}
+        repairs = {StepKind.RESTORE_DATA.value, StepKind.STOP.make_id(name)}
         if service.list_with(TargetAction.RECREATE) and not service.IsMigration:
-            repairs.add(StepKind.CREATE.of(name))
+            repairs.add(StepKind.CREATE.make_id(name))
         steps = self._add(StepKind.START, name, needs=needs, repairs=repairs)
         if service.Hooks.PostStart:
             steps |= self._add(StepKind.POST_START, name, needs=steps, repairs=steps)
@@ -259,8 +266,10 @@ class _StepPlanner:
             or bool(hooks.PreStart or hooks.PostStart or service.list_with(TargetAction.RESTART))
         )
         drains: set[str] = set()
-        for name in walk(self._list_dependencies(service.Name), self._list_dependencies):
-            replacement = StepKind.REPLACE.of(name)
+        for name in collect_reachable(
+            self._list_dependencies(service.Name), self._list_dependencies
+        ):
+            replacement = StepKind.REPLACE.make_id(name)
             is_ordered = is_strict or self._services[name].Hooks.PreStop
             if replacement in self._steps and is_ordered and not service.is_kept:
                 drains |= self._add(StepKind.DRAIN, name, needs=[replacement])

@@ -18,7 +18,7 @@ class ReplacementThrottle:
         self._replacing: set[str] = set()  # the IDs of the old containers
 
     @asynccontextmanager
-    async def hold(self, identifier: str) -> AsyncIterator[None]:
+    async def acquire(self, identifier: str) -> AsyncIterator[None]:
         """Wait until all other replacements have finished or are paused, then hold the slot."""
         while not all(map(self._is_paused, self._replacing)):  # noqa: ASYNC110 - no event says so
             await asyncio.sleep(POLL_INTERVAL_S)

@@ -20,7 +20,7 @@ from sampan.engine.deploys.containers import ChangeContainers, get_template
 from sampan.engine.deploys.model import CancelMode
 from sampan.engine.deploys.references import map_units
 from sampan.engine.deploys.runner import ChangeRun
-from sampan.engine.updates.undo import quote_log
+from sampan.engine.updates.undo import format_log_lines
 from sampan.errors import Conflict, SampanError
 from sampan.lib.ids import short
 from sampan.wire.projects.deploys import TargetAction, TargetContainer, TargetService
@@ -46,11 +46,11 @@ class SharingUnit(Struct, frozen=True):
             for member in service.Containers
         ]
 
-    def _name_interim(self, member: TargetContainer) -> str:
+    def _make_interim_name(self, member: TargetContainer) -> str:
         return f"{short(member.Id or self.owner.Containers[0].Id)}_{member.Name}"
 
     def _find_new(self, member: TargetContainer) -> Container | None:
-        return self.containers.registry.find(self._name_interim(member))
+        return self.containers.registry.find(self._make_interim_name(member))
 
     async def stop_old(self) -> None:
         """Stop the old sharers in reverse order, after their `pre_stop` hooks."""
@@ -66,18 +66,20 @@ class SharingUnit(Struct, frozen=True):
         container's volumes unless volumes are renewed.
         """
         containers = self.containers
-        new_ids = {new_owner.known_name: str(new_owner.id)}
+        new_ids = {new_owner.display_name: str(new_owner.id)}
         started = {self.owner.Name: new_owner}
         for service, member in self.list_sharers():
             for dependency in service.DependsOn:
-                if dependency.Condition == HEALTHY and (needed := started.get(dependency.Service)):
-                    await self.conditions.await_condition(self.run, needed, HEALTHY)
+                if dependency.Condition == HEALTHY and (
+                    required := started.get(dependency.Service)
+                ):
+                    await self.conditions.await_condition(self.run, required, HEALTHY)
             template = get_template(member)
             if (old := containers.find_old(member)) and not self.run.target.RenewVolumes:
                 volumes = {mount.destination: mount.name for mount in old.mounts if mount.name}
                 template = replace(template, Volumes=volumes)
-            request = containers.resolve(self.run, template, new_ids)
-            new = await containers.create(self._name_interim(member), template, request)
+            request = containers.resolve_request(self.run, template, new_ids)
+            new = await containers.create(self._make_interim_name(member), template, request)
             await containers.copy_files(new, template)
             with self.run.reporting(member.Name, "Starting", "Started"):
                 await containers.start(new)
@@ -88,10 +90,12 @@ class SharingUnit(Struct, frozen=True):
     async def check_new(self) -> None:
         """Raise Conflict unless all new sharers are ready."""
         for _, member in self.list_sharers():
-            new = self.containers.registry.get(self._name_interim(member))
+            new = self.containers.registry.get(self._make_interim_name(member))
             if reason := await self._explain_unready(member, new):
                 lines = await self.conditions.undoer.read_last_lines(new)
-                self.run.report(member.Name, "Error", "error", f"it {reason}{quote_log(lines)}")
+                self.run.report(
+                    member.Name, "Error", "error", f"it {reason}{format_log_lines(lines)}"
+                )
                 raise Conflict(f"the new container of its sidecar {member.Name} {reason}")
 
     async def _explain_unready(self, member: TargetContainer, container: Container) -> str:
@@ -124,7 +128,7 @@ class SharingUnit(Struct, frozen=True):
                     await self.containers.stop(self.run, new)
                     await self.containers.remove(new)
 
-    async def settle(self) -> None:
+    async def finish_or_undo(self) -> None:
         """Finish or undo the replacement of the sharers, according to the owner. Idempotent.
 
         If the owner was replaced, removes the old sharers and renames the new ones. Otherwise
@@ -135,8 +139,8 @@ class SharingUnit(Struct, frozen=True):
         old_owner = containers.find_old(self.owner.Containers[0])
         if old_owner or not containers.registry.find(self.owner.Containers[0].Name):
             await self.remove_new()
-            is_wanted = self.run.progress.cancel is not CancelMode.ABORT
-            if is_wanted and old_owner and old_owner.state.running:
+            should_restart = self.run.progress.cancel is not CancelMode.ABORT
+            if should_restart and old_owner and old_owner.state.running:
                 await self._restart_old()
             return
         for _, member in self.list_sharers():

@@ -9,7 +9,7 @@ from sampan.store.metadata import Documents
 from sampan.wire.projects.replacement import AUTO_UPDATE, ChangeState, ProjectChange
 
 
-class _BegunRelease(msgspec.Struct, frozen=True, kw_only=True):
+class _UnfinishedRelease(msgspec.Struct, frozen=True, kw_only=True):
     """A document of the kind `update-unfinished`: an automatic update that may be half done."""
 
     project: str
@@ -26,39 +26,43 @@ async def upgrade_histories(journal: ChangeJournal, unfinished: Documents) -> No
     for key in journal.histories.list_keys():
         await journal.histories.close_interrupted(key)
     for name, body in await journal.workers.run(unfinished.all):
-        await _close_update(journal, msgspec.json.decode(body, type=_BegunRelease))
+        await _mark_update_failed(journal, msgspec.json.decode(body, type=_UnfinishedRelease))
         await journal.workers.run(unfinished.remove, name)
 
 
-async def _close_update(journal: ChangeJournal, begun: _BegunRelease) -> None:
+async def _mark_update_failed(journal: ChangeJournal, release: _UnfinishedRelease) -> None:
     """Mark an automatic update's history entries as failed, if it is partially installed."""
-    behind: list[str] = []
+    outdated_ids: list[str] = []
     has_migrated = False
     is_mixed = False
-    for member in journal.list_members(begun.project):
+    for member in journal.list_members(release.project):
         service = get_service(member)
-        if service not in begun.formers or (service in begun.waiting and not member.state.running):
+        if service not in release.formers or (
+            service in release.waiting and not member.state.running
+        ):
             continue
-        is_old = member.image_id == begun.formers[service]
-        if service in begun.migrations:
+        is_old = member.image_id == release.formers[service]
+        if service in release.migrations:
             has_run = not is_old and bool(member.state.started_ns)
-            has_migrated |= has_run or member.id == begun.failed_migration
+            has_migrated |= has_run or member.id == release.failed_migration
         elif is_old:
-            behind.append(member.id)
+            outdated_ids.append(member.id)
         else:
             is_mixed = True
 
-    def close(entry: ProjectChange) -> ProjectChange:
-        if entry.State or entry.Command != AUTO_UPDATE or entry.Time < begun.begun_s:
+    def mark_failed(entry: ProjectChange) -> ProjectChange:
+        if entry.State or entry.Command != AUTO_UPDATE or entry.Time < release.begun_s:
             return entry
         return replace(
             entry,
             State=ChangeState.FAILED,
-            Repository=begun.repository,
+            Repository=release.repository,
             Replaced=[old for old in entry.Replaced if journal.histories.is_replaced(old.Id)],
             HasMigrated=has_migrated,
-            Behind=behind,
+            Behind=outdated_ids,
         )
 
-    if behind and (is_mixed or has_migrated):
-        await journal.histories.edit(begun.project, lambda entries: list(map(close, entries)))
+    if outdated_ids and (is_mixed or has_migrated):
+        await journal.histories.edit(
+            release.project, lambda entries: list(map(mark_failed, entries))
+        )

@@ -9,14 +9,14 @@ from sampan.oci.platform import host_platform
 from sampan.wire.recorder.commands import join_command
 
 _SHELLS = frozenset({"sh", "bash", "ash", "dash", "zsh"})
-_CANNOT_RUN = frozenset({126, 127})  # the exit codes of runtimes, shells and init programs
+_EXEC_FAILURE_CODES = frozenset({126, 127})  # the exit codes of runtimes, shells and init programs
 
 
-def _find_refused_command(evidence: ContainerEvidence) -> CommandFile | None:
-    return evidence.files.command if evidence.symptom.exit_code in _CANNOT_RUN else None
+def _find_failed_command(evidence: ContainerEvidence) -> CommandFile | None:
+    return evidence.files.command if evidence.symptom.exit_code in _EXEC_FAILURE_CODES else None
 
 
-def _advise_on_file(program: str, command: CommandFile) -> str:
+def _format_file_fix(program: str, command: CommandFile) -> str:
     """Return advice to run `program` on the host or source copy of the command's file."""
     if command.mount:
         source = command.mount.source + command.path.removeprefix(command.mount.destination)
@@ -25,8 +25,8 @@ def _advise_on_file(program: str, command: CommandFile) -> str:
     return f"run `{program} {name}` in your source directory, and rebuild the image"
 
 
-def explain_option(evidence: ContainerEvidence) -> Explanation | None:
-    command = _find_refused_command(evidence)
+def explain_misplaced_option(evidence: ContainerEvidence) -> Explanation | None:
+    command = _find_failed_command(evidence)
     if not command or command.path or not command.name.startswith("-"):
         return None
     return Explanation(
@@ -36,7 +36,7 @@ def explain_option(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_hidden_file(evidence: ContainerEvidence) -> Explanation | None:
-    command = _find_refused_command(evidence)
+    command = _find_failed_command(evidence)
     if not (command and command.mount and command.hidden_path):
         return None
     mount = command.mount
@@ -49,13 +49,13 @@ def explain_hidden_file(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_missing_shell(evidence: ContainerEvidence) -> Explanation | None:
-    command = _find_refused_command(evidence)
+    command = _find_failed_command(evidence)
     if not command or command.path or posixpath.basename(command.name) not in _SHELLS:
         return None
     if evidence.files.has_shell:
         return Explanation(f"the image does not have {command.name}", "use /bin/sh instead")
     container = evidence.container
-    debug = join_command(["sampan", "debug", container.known_name])
+    debug = join_command(["sampan", "debug", container.display_name])
     fix = f"`{debug}` opens a shell with its own tools"
     if evidence.symptom.kind is SymptomKind.START_FAILED:
         if "-c" in container.argv:
@@ -65,11 +65,11 @@ def explain_missing_shell(evidence: ContainerEvidence) -> Explanation | None:
     return Explanation("the image has no shell", fix)
 
 
-def explain_mode(evidence: ContainerEvidence) -> Explanation | None:
-    command = _find_refused_command(evidence)
+def explain_not_executable(evidence: ContainerEvidence) -> Explanation | None:
+    command = _find_failed_command(evidence)
     if not command or not command.path or command.is_executable:
         return None
-    return Explanation(f"{command.path} is not executable", _advise_on_file("chmod +x", command))
+    return Explanation(f"{command.path} is not executable", _format_file_fix("chmod +x", command))
 
 
 def explain_line_endings(evidence: ContainerEvidence) -> Explanation | None:
@@ -78,7 +78,7 @@ def explain_line_endings(evidence: ContainerEvidence) -> Explanation | None:
         return None
     return Explanation(
         f"{command.path} has Windows line endings (CRLF)",
-        _advise_on_file(r"perl -pi -e 's/\r$//'", command),
+        _format_file_fix(r"perl -pi -e 's/\r$//'", command),
     )
 
 

@@ -10,7 +10,7 @@ from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.engine.diagnosis.environment import parse_environment
 from sampan.engine.diagnosis.evidence import ChangedCredential
-from sampan.engine.diagnosis.peers import name_host
+from sampan.engine.diagnosis.peers import get_display_name
 from sampan.engine.trash.rules import CONTAINER
 from sampan.engine.trash.store import Trash
 from sampan.engine.updates.history import ProjectHistories
@@ -21,7 +21,7 @@ from sampan.lib.structs import Collaborator
 from sampan.lib.units import NANOS
 from sampan.volumes.store import VolumeStore
 
-_RECENT_NS = 86400 * NANOS  # an older change has probably been made in the database too
+_MAX_CHANGE_AGE_NS = 86400 * NANOS  # an older change has probably been made in the database too
 _MYSQL_SETTINGS = ("PASSWORD", "USER", "DATABASE", "ROOT_PASSWORD")
 _VARIABLES_BY_DIRECTORY = {
     "/var/lib/mysql": [
@@ -54,7 +54,7 @@ class CredentialChanges(Collaborator, kw_only=True):
             volume = await self.workers.run(self.volumes.get, mount.name)
             if volume.created_ns > database.created_ns:
                 continue
-            since_ns = max(volume.created_ns, now_ns() - _RECENT_NS)
+            since_ns = max(volume.created_ns, now_ns() - _MAX_CHANGE_AGE_NS)
             previous = await self._find_first_environment(database, volume.name, since_ns)
             for variable in variables:
                 # Without a value, the previous container may have refused to initialize anything.
@@ -62,20 +62,20 @@ class CredentialChanges(Collaborator, kw_only=True):
                     None,
                     previous[variable],
                 }:
-                    return ChangedCredential(name_host(database), variable, volume.name)
+                    return ChangedCredential(get_display_name(database), variable, volume.name)
         return None
 
     async def _find_first_environment(
         self, database: Container, volume: str, since_ns: int
     ) -> dict[str, str]:
         """Return the environment of the first container to use the volume since `since_ns`."""
-        versions = await self.workers.run(self._list_trashed, database.known_name, volume)
+        versions = await self.workers.run(self._list_trashed, database.display_name, volume)
         for change in await self.histories.describe_changes(database.history_key, failed=False):
             for replaced in change.Replaced:
                 host = replaced.Config.HostConfig
                 sources = [bind.partition(":")[0] for bind in host.Binds or ()]
                 sources += [mount.Source for mount in host.Mounts or ()]
-                if replaced.Name == database.known_name and volume in sources:
+                if replaced.Name == database.display_name and volume in sources:
                     environment = parse_environment(replaced.Config.Env)
                     removed_ns = (change.Time + 1) * NANOS  # `Time` is rounded down
                     versions.append(_PreviousVersion(removed_ns, environment))

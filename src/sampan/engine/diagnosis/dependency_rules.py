@@ -1,15 +1,17 @@
 """Rules about what an application depends on: other containers and mounts. Pure."""
 
 from sampan.engine.diagnosis.evidence import ContainerEvidence, Explanation, ListeningPorts
-from sampan.engine.diagnosis.peers import DEFAULT_BRIDGE, list_exposed_ports, name_host
+from sampan.engine.diagnosis.peers import DEFAULT_BRIDGE, get_display_name, list_exposed_ports
 from sampan.wire.recorder.commands import join_command
 
 
 def explain_localhost(evidence: ContainerEvidence) -> Explanation | None:
     listening = evidence.listening or ListeningPorts()
-    own_ports = listening.reachable | listening.loopback_only
+    local_ports = listening.reachable | listening.loopback_only
     for reference in evidence.local_references:
-        if reference.port in own_ports or reference.port in list_exposed_ports(evidence.container):
+        if reference.port in local_ports or reference.port in list_exposed_ports(
+            evidence.container
+        ):
             continue  # the database is in this container
         names = {
             peer.name
@@ -26,7 +28,7 @@ def explain_localhost(evidence: ContainerEvidence) -> Explanation | None:
 
 def explain_separate_networks(evidence: ContainerEvidence) -> Explanation | None:
     container = evidence.container
-    name = name_host(container)
+    name = get_display_name(container)
     for peer in evidence.peers:
         if peer.is_resolvable:
             continue
@@ -82,7 +84,7 @@ def explain_mount_owner(evidence: ContainerEvidence) -> Explanation | None:
 
 
 def explain_start_order(evidence: ContainerEvidence) -> Explanation | None:
-    name = name_host(evidence.container)
+    name = get_display_name(evidence.container)
     for peer in evidence.peers:
         if not peer.is_starting or peer.condition == "service_healthy":
             continue

@@ -18,7 +18,7 @@ from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.diagnosis.credentials import CredentialChanges
 from sampan.engine.diagnosis.environment import (
     LOOPBACK_HOSTS,
@@ -50,10 +50,10 @@ from sampan.wire.recorder.records import Diagnosis
 log = logging.getLogger(__name__)
 
 _DISK_TIMEOUT_S = 3.0
-_PEER_STARTUP_NS = 300 * NANOS
+_MAX_PEER_STARTUP_NS = 300 * NANOS
 
 
-class Diagnoser(ContainerVerb, kw_only=True):
+class Diagnoser(ContainerOperation, kw_only=True):
     rootfs: RootFilesystems
     images: ImageStore
     volumes: VolumeStore
@@ -66,14 +66,14 @@ class Diagnoser(ContainerVerb, kw_only=True):
         Never raises: logs errors and returns None.
         """
         try:
-            return apply_rules(await self._collect(container, symptom))
+            return apply_rules(await self._collect_evidence(container, symptom))
         except (SampanError, OSError) as error:  # for example, the container was removed meanwhile
             log.debug(fields("container.not_diagnosed", id=container.id, why=error))
         except Exception:  # the caller must still handle the failure itself
             log.exception(fields("container.not_diagnosed", id=container.id))
         return None
 
-    async def _collect(self, container: Container, symptom: Symptom) -> ContainerEvidence:
+    async def _collect_evidence(self, container: Container, symptom: Symptom) -> ContainerEvidence:
         evidence = ContainerEvidence(container=container, symptom=symptom)
         if symptom.kind is SymptomKind.STOP_TIMED_OUT:
             is_ignored = await self.workers.run(is_signal_ignored, container, symptom.stop_signal)
@@ -112,7 +112,7 @@ class Diagnoser(ContainerVerb, kw_only=True):
         )
 
     async def _inspect_files(self, container: Container, argv: Sequence[str]) -> FileEvidence:
-        async with self.rootfs.viewed(container.id, lambda root: root, writing=False) as root:
+        async with self.rootfs.open_view(container.id, lambda root: root, writing=False) as root:
             return await self.workers.run_within(
                 _DISK_TIMEOUT_S,
                 lambda: self._read_files(root, container, argv),
@@ -137,7 +137,7 @@ class Diagnoser(ContainerVerb, kw_only=True):
             ]
             evidence = replace(evidence, hiding_mounts=hiding)
         # In a user namespace, the files' owners have other IDs on the host.
-        if not (self.remapping.of(container.host) or read_privileges().ids):
+        if not (self.remapping.get_userns(container.host) or read_privileges().ids):
             with suppress(OSError, InvalidArgument):
                 unwritable = list_unwritable_mounts(files, container)
                 evidence = replace(evidence, unwritable_mounts=unwritable)
@@ -155,7 +155,9 @@ class Diagnoser(ContainerVerb, kw_only=True):
     async def _is_starting(self, peer: Container, container: Container) -> bool:
         """Return whether a peer is not ready yet, and was started before the container exited."""
         exited_ns = now_ns() if container.state.pid else container.state.finished_ns
-        if not (peer.state.pid and now_ns() - _PEER_STARTUP_NS < peer.state.started_ns < exited_ns):
+        if not (
+            peer.state.pid and now_ns() - _MAX_PEER_STARTUP_NS < peer.state.started_ns < exited_ns
+        ):
             return False
         if peer.state.health:
             return peer.state.health.status == HEALTH_STARTING
@@ -197,7 +199,7 @@ class Diagnoser(ContainerVerb, kw_only=True):
                 requests = list_port_requests(other.config, other.host)
                 ports += [(port.proto, port.host_ip, port.host_port) for port in requests]
             if any(error.is_caused_by(*port) for port in ports):
-                return PortHolder(other.known_name, error.port)
+                return PortHolder(other.display_name, error.port)
         return None
 
 

@@ -49,8 +49,8 @@ def list_host_references(environment: Mapping[str, str]) -> list[HostReference]:
         address = _ADDRESS.fullmatch(value)
         if not address or not (address["scheme"] or variable.upper().endswith(_HOST_SUFFIXES)):
             continue
-        words = re.split(r"[\W_]+", f"{address['scheme'] or ''} {variable}".lower())
-        default_ports = [_DATABASE_PORTS[word] for word in words if word in _DATABASE_PORTS]
+        tokens = re.split(r"[\W_]+", f"{address['scheme'] or ''} {variable}".lower())
+        default_ports = [_DATABASE_PORTS[token] for token in tokens if token in _DATABASE_PORTS]
         port = int(address["port"] or max(default_ports, default=0))
         references.append(HostReference(variable, address["host"], port, bool(default_ports)))
     return references

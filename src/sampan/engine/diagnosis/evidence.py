@@ -11,7 +11,7 @@ from sampan.engine.containers.record import HEALTH_STARTING, HEALTH_UNHEALTHY, C
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
 from sampan.engine.diagnosis.environment import HostReference
 
-STARTUP_S = 10.0  # how long a container may run without listening on any port
+STARTUP_GRACE_S = 10.0  # how long a container may run without listening on any port
 
 
 class CommandFile(Struct, frozen=True, kw_only=True):
@@ -98,7 +98,7 @@ class ContainerEvidence(Struct, frozen=True, kw_only=True):
             return False
         health = self.container.state.health
         is_starting = health is not None and health.status == HEALTH_STARTING
-        return self.uptime_s >= STARTUP_S and not is_starting
+        return self.uptime_s >= STARTUP_GRACE_S and not is_starting
 
     @property
     def has_failed(self) -> bool:

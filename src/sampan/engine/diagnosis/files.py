@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path, PurePosixPath
 
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.spec.environment import PATH
+from sampan.engine.containers.spec.environment import DEFAULT_PATH
 from sampan.engine.diagnosis.environment import parse_environment
 from sampan.engine.diagnosis.evidence import CommandFile, UnwritableMount
 from sampan.linux.beneath import follow_links, open_beneath
@@ -109,7 +109,7 @@ def read_command(
     files: ContainerFileReader, container: Container, argv: Sequence[str]
 ) -> CommandFile:
     """Describe the file that a command runs. Raises OSError."""
-    name = _name_program(argv) if files.find_mode("/bin/sh") else argv[0]
+    name = _parse_program(argv) if files.find_mode("/bin/sh") else argv[0]
     candidates = _list_candidates(container, name)
     modes = {path: mode for path in candidates if (mode := files.find_mode(path))}
     if not modes:
@@ -117,7 +117,7 @@ def read_command(
     executables = [path for path, mode in modes.items() if mode & 0o111]
     path = next(iter(executables or modes))
     header = files.read_first_line(path)
-    interpreter = _name_interpreter(files, header)
+    interpreter = _parse_interpreter(files, header)
     interpreter_path = ""
     if interpreter:
         interpreter_path = next(
@@ -137,16 +137,16 @@ def read_command(
     )
 
 
-def _name_interpreter(files: ContainerFileReader, first_line: bytes) -> str:
+def _parse_interpreter(files: ContainerFileReader, first_line: bytes) -> str:
     """Return the program that a `#!` line names, directly or through `env`; "" if there is none."""
-    words: list[str] = re.findall(r"[^ \t\n]+", first_line[2:].decode(errors="replace"))
-    if not (first_line.startswith(b"#!") and words and words[0].startswith("/")):
+    args: list[str] = re.findall(r"[^ \t\n]+", first_line[2:].decode(errors="replace"))
+    if not (first_line.startswith(b"#!") and args and args[0].startswith("/")):
         return ""
-    is_env = words[0].endswith("/env") and len(words) == 2 and not words[1].startswith("-")
-    return words[1] if is_env and files.find_mode(words[0]) else words[0]
+    is_env = args[0].endswith("/env") and len(args) == 2 and not args[1].startswith("-")
+    return args[1] if is_env and files.find_mode(args[0]) else args[0]
 
 
-def _name_program(argv: Sequence[str]) -> str:
+def _parse_program(argv: Sequence[str]) -> str:
     """Return the program of a command, also of the shell form `CMD ./boot.sh`."""
     match argv:
         case ["/bin/sh", "-c", script] if plain := _PLAIN_SHELL_COMMAND.fullmatch(script):
@@ -158,7 +158,7 @@ def _name_program(argv: Sequence[str]) -> str:
 def _list_candidates(container: Container, name: str) -> list[str]:
     """Return the paths at which the container looks for a program."""
     working_directory = container.config.WorkingDir or "/"
-    search_path = parse_environment(container.config.Env).get("PATH", PATH)
+    search_path = parse_environment(container.config.Env).get("PATH", DEFAULT_PATH)
     directories = [""] if "/" in name else search_path.split(":")
     return [posixpath.join(working_directory, directory, name) for directory in directories]
 
@@ -202,8 +202,8 @@ def list_unwritable_mounts(
     for mount in files.readable if user.uid else ():
         status = Path(mount.source).stat()
         write_bit = stat.S_IWGRP if status.st_gid in user.additional_gids else stat.S_IWOTH
-        is_roots_directory = stat.S_ISDIR(status.st_mode) and status.st_uid == 0
-        if not mount.rw or not is_roots_directory or status.st_mode & write_bit:
+        is_root_owned_dir = stat.S_ISDIR(status.st_mode) and status.st_uid == 0
+        if not mount.rw or not is_root_owned_dir or status.st_mode & write_bit:
             continue
         if _is_empty(mount.source) and _ACL_ATTRIBUTE not in os.listxattr(mount.source):
             unwritable.append(UnwritableMount(mount, user.uid, user.gid))

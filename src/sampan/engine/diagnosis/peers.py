@@ -14,9 +14,9 @@ DEFAULT_BRIDGE = "bridge"
 _COMPLETED = "service_completed_successfully"
 
 
-def name_host(container: Container) -> str:
+def get_display_name(container: Container) -> str:
     """Return a container's Compose service, or else its name."""
-    return container.given_labels.get(SERVICE_LABEL) or container.known_name
+    return container.explicit_labels.get(SERVICE_LABEL) or container.display_name
 
 
 def has_own_network(container: Container) -> bool:
@@ -43,7 +43,7 @@ def list_peers(
     peers = []
     for other in others:
         is_sibling = other.project == container.project and (other.kind is ORDINARY)
-        name = aliases.get(other.id) or (name_host(other) if is_sibling else other.name)
+        name = aliases.get(other.id) or (get_display_name(other) if is_sibling else other.name)
         condition = conditions.get(name, "") if is_sibling else ""
         variable = variables.get(name) or variables.get(other.name, "")
         is_needed = condition or variable or other.id in aliases
@@ -65,7 +65,7 @@ def list_peers(
 def _read_conditions(container: Container) -> dict[str, str]:
     """Return the conditions of Compose's `depends_on`, by service."""
     conditions = {}
-    for entry in container.given_labels.get(f"{COMPOSE}depends_on", "").split(","):
+    for entry in container.explicit_labels.get(f"{COMPOSE}depends_on", "").split(","):
         service, _, options = entry.partition(":")
         conditions[service] = options.partition(":")[0] or "service_started"
     return conditions
@@ -78,5 +78,5 @@ def _list_resolvable_names(container: Container, others: Sequence[Container]) ->
     for other in others:
         for network in networks & other.networks.keys():
             aliases = other.networks[network].asked.Aliases or ()
-            names.update((other.name, name_host(other), other.config.Hostname, *aliases))
+            names.update((other.name, get_display_name(other), other.config.Hostname, *aliases))
     return names

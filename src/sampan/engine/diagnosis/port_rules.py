@@ -17,7 +17,7 @@ def _format_ports(ports: Iterable[int]) -> str:
     return f"ports {', '.join(numbers)}" if numbers[1:] else f"port {numbers[0]}"
 
 
-def explain_conflict(evidence: ContainerEvidence) -> Explanation | None:
+def explain_port_conflict(evidence: ContainerEvidence) -> Explanation | None:
     holder = evidence.port_holder
     if holder is None:
         return None
@@ -70,7 +70,7 @@ def explain_wrong_port(evidence: ContainerEvidence) -> Explanation | None:
 def explain_no_listener(evidence: ContainerEvidence) -> Explanation | None:
     if not evidence.serves_no_port:
         return None
-    logs = join_command(["sampan", "logs", evidence.container.known_name])
+    logs = join_command(["sampan", "logs", evidence.container.display_name])
     return Explanation(
         f"nothing listens on container {_format_ports(evidence.published)}, "
         f"{format_span(evidence.uptime_s)} after the start",

@@ -25,18 +25,18 @@ def read_listening_ports(container: Container) -> ListeningPorts | None:
     return ListeningPorts(reachable, ports - reachable)
 
 
-def is_signal_ignored(container: Container, number: int) -> bool:
+def is_signal_ignored(container: Container, signum: int) -> bool:
     """Return whether the kernel drops a signal, because the container's PID 1 has no handler."""
     if container.host.Init or container.host.PidMode or not _is_visible(container):
         return False
     process = Path(f"/proc/{container.state.pid}")
     try:
         lines = (process / "status").read_text(errors="replace").splitlines()
-        waits_in = (process / "wchan").read_text()
+        wait_channel = (process / "wchan").read_text()
     except (FileNotFoundError, ProcessLookupError):
         return False
-    if "sigtimedwait" in waits_in:  # init programs wait here, with empty masks
+    if "sigtimedwait" in wait_channel:  # init programs wait here, with empty masks
         return False
     names = ("SigCgt:", "SigBlk:", "SigIgn:")
     masks = [int(line.split()[1], 16) for line in lines if line.startswith(names)]
-    return not any(mask & (1 << (number - 1)) for mask in masks)
+    return not any(mask & (1 << (signum - 1)) for mask in masks)

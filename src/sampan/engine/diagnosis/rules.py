@@ -37,11 +37,11 @@ class DiagnosisRule(Struct, frozen=True):
 
 
 RULES = (
-    DiagnosisRule("port-conflict", _START, port.explain_conflict),
-    DiagnosisRule("option-as-command", _START, command.explain_option),
+    DiagnosisRule("port-conflict", _START, port.explain_port_conflict),
+    DiagnosisRule("option-as-command", _START, command.explain_misplaced_option),
     DiagnosisRule("hidden-command", _LAUNCH, command.explain_hidden_file),
     DiagnosisRule("no-shell", _START | _EXEC, command.explain_missing_shell),
-    DiagnosisRule("not-executable", _LAUNCH, command.explain_mode),
+    DiagnosisRule("not-executable", _LAUNCH, command.explain_not_executable),
     DiagnosisRule("crlf", _LAUNCH, command.explain_line_endings),
     DiagnosisRule("no-interpreter", _LAUNCH, command.explain_missing_interpreter),
     DiagnosisRule("architecture", _EXIT, command.explain_architecture),

@@ -21,9 +21,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from sampan.engine.domains.caddyfile import ADMIN, HOME, STORAGE, CaddyProgram
-from sampan.engine.domains.reloads import holding_visitors
+from sampan.engine.domains.reloads import holding_connections
 from sampan.engine.domains.targets import WEB_PORTS
-from sampan.engine.domains.upstreams import RELOADING, make_open_folder
+from sampan.engine.domains.upstreams import RELOADING_LINK, make_readable_directory
 from sampan.errors import Unavailable
 from sampan.lib import needs
 from sampan.lib.atomicfile import write_atomic
@@ -34,17 +34,24 @@ from sampan.network.ports.portmap import PortTaken, bind_port, find_listener
 log = logging.getLogger(__name__)
 
 NOBODY = 65534
-CANDIDATE = "candidate"  # the file that Caddy validates
+CANDIDATE_FILE = "candidate"  # the file that Caddy validates
 _AS_NOBODY = (
     *(f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "--no-new-privs"),
     *("--inh-caps=-all,+net_bind_service", "--ambient-caps=+net_bind_service"),
 )
-_PASSED_ON = ("PATH", "HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy", "SSL_CERT_FILE")
-_COMMAND_S = 60
-_END_S = 3
+_INHERITED_ENV_NAMES = (
+    "PATH",
+    "HTTPS_PROXY",
+    "https_proxy",
+    "NO_PROXY",
+    "no_proxy",
+    "SSL_CERT_FILE",
+)
+_COMMAND_TIMEOUT_S = 60
+_STOP_TIMEOUT_S = 3
 # Connections move between listeners at a reload, which the kernel does well only for plain TCP.
-_OWN_ENVIRONMENT = {"HOME": f"{HOME}/run", "GODEBUG": "multipathtcp=0"}
-_PACKAGED_FILE = Path("/etc/caddy/Caddyfile")
+_CADDY_ENVIRONMENT = {"HOME": f"{HOME}/run", "GODEBUG": "multipathtcp=0"}
+_PACKAGED_CADDYFILE = Path("/etc/caddy/Caddyfile")
 _WELCOME_PAGE = ":80 { root * /usr/share/caddy file_server }"
 
 
@@ -53,17 +60,17 @@ class CaddyRefused(Unavailable):
 
 
 class Caddy:
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
         self._versions: dict[str, tuple[int, ...]] = {}
 
     def find_pid(self) -> int:
         """Return the pid of this engine's Caddy, whichever daemon has started it; 0 for none."""
         for process in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):  # it has exited
-                if (process / "cwd").readlink() == self.folder:
-                    words = (process / "cmdline").read_bytes().split(b"\0")
-                    if f"{HOME}/Caddyfile".encode() in words and {b"run", b"start"} & set(words):
+                if (process / "cwd").readlink() == self.directory:
+                    argv = (process / "cmdline").read_bytes().split(b"\0")
+                    if f"{HOME}/Caddyfile".encode() in argv and {b"run", b"start"} & set(argv):
                         return int(process.name)
         return 0
 
@@ -78,30 +85,30 @@ class Caddy:
 
     def prepare(self) -> None:
         """Create Caddy's directories and chown its files, which a restore may have written."""
-        make_folder(self.folder)
-        make_open_folder(self.folder / "own")
+        make_caddy_directory(self.directory)
+        make_readable_directory(self.directory / "own")
         for name in (STORAGE, "run"):
-            (self.folder / name).mkdir(mode=0o700, exist_ok=True)
-            for _, _, files, held in os.fwalk(self.folder / name):  # follows no symlink
-                os.fchown(held, NOBODY, NOBODY)
+            (self.directory / name).mkdir(mode=0o700, exist_ok=True)
+            for _, _, files, dir_fd in os.fwalk(self.directory / name):  # follows no symlink
+                os.fchown(dir_fd, NOBODY, NOBODY)
                 for file in files:
-                    os.chown(file, NOBODY, NOBODY, dir_fd=held, follow_symlinks=False)
+                    os.chown(file, NOBODY, NOBODY, dir_fd=dir_fd, follow_symlinks=False)
 
     def validate(self, text: str) -> None:
         """Write the configuration to the candidate file; raise CaddyRefused if it is invalid."""
-        self._run("validate", *self._write(CANDIDATE, text))
+        self._run("validate", *self._write_config(CANDIDATE_FILE, text))
 
     def start(self, text: str) -> None:
         """Write the Caddyfile, start Caddy, and wait until it serves. Raises Unavailable.
 
         First disables the distribution's caddy.service if that only serves its welcome page.
         """
-        _stop_welcome_page()
+        _disable_welcome_page()
         for port in WEB_PORTS:
-            _check_free(port)
-        for name in ("run/admin.sock", RELOADING):
-            (self.folder / name).unlink(missing_ok=True)
-        self._run("start", *self._write("Caddyfile", text))
+            _check_port_free(port)
+        for name in ("run/admin.sock", RELOADING_LINK):
+            (self.directory / name).unlink(missing_ok=True)
+        self._run("start", *self._write_config("Caddyfile", text))
         log.info(fields("caddy.started"))
 
     def reload(self, text: str) -> None:
@@ -109,8 +116,8 @@ class Caddy:
 
         New connections are held during the reload. Raises CaddyRefused.
         """
-        options = self._write("Caddyfile", text)
-        with holding_visitors(self.folder, NOBODY):
+        options = self._write_config("Caddyfile", text)
+        with holding_connections(self.directory, NOBODY):
             self._run("reload", *options, "--address", ADMIN, "--force")
         log.info(fields("caddy.reloaded"))
 
@@ -119,54 +126,60 @@ class Caddy:
         if not (pid := self.find_pid()):
             return
         with suppress(ProcessLookupError), open(libc.pidfd_open(pid)) as process:  # noqa: PTH123
-            ended = select.poll()
-            ended.register(process, select.POLLIN)
-            for number in (signal.SIGTERM, signal.SIGKILL):
-                libc.pidfd_send_signal(process.fileno(), number)
-                if ended.poll(_END_S * 1000):
+            poller = select.poll()
+            poller.register(process, select.POLLIN)
+            for signum in (signal.SIGTERM, signal.SIGKILL):
+                libc.pidfd_send_signal(process.fileno(), signum)
+                if poller.poll(_STOP_TIMEOUT_S * 1000):
                     break
         log.info(fields("caddy.stopped"))
 
-    def _write(self, name: str, text: str) -> tuple[str, ...]:
+    def _write_config(self, name: str, text: str) -> tuple[str, ...]:
         """Write a configuration, and return the options that name it."""
-        write_atomic(self.folder / name, text.encode(), mode=0o644, durable=False)
+        write_atomic(self.directory / name, text.encode(), mode=0o644, durable=False)
         return "--config", f"{HOME}/{name}", "--adapter", "caddyfile"
 
-    def _run(self, verb: str, *words: str) -> str:
+    def _run(self, subcommand: str, *args: str) -> str:
         """Run a Caddy subcommand as `nobody`, and return its output.
 
         The output goes to a file, which a started Caddy keeps open. Raises CaddyRefused, or
         Unavailable on a timeout or a missing program.
         """
         program = [_get_program(needs.SETPRIV), *_AS_NOBODY, _get_program(needs.CADDY)]
-        environment = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
-        path = self.folder / ("start.log" if verb == "start" else "command.log")
+        environment = {
+            name: os.environ[name] for name in _INHERITED_ENV_NAMES if name in os.environ
+        }
+        path = self.directory / ("start.log" if subcommand == "start" else "command.log")
         with path.open("wb") as output:
             try:
                 status = subprocess.run(
-                    [*program, verb, *words],
-                    cwd=self.folder,
-                    env=environment | _OWN_ENVIRONMENT,
+                    [*program, subcommand, *args],
+                    cwd=self.directory,
+                    env=environment | _CADDY_ENVIRONMENT,
                     stdin=subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,
                     start_new_session=True,
-                    timeout=_COMMAND_S,
+                    timeout=_COMMAND_TIMEOUT_S,
                     check=False,
                 ).returncode
             except subprocess.TimeoutExpired as error:
-                raise Unavailable(f"caddy {verb} took more than {_COMMAND_S} s") from error
-        said = path.read_text(errors="replace")
+                raise Unavailable(
+                    f"caddy {subcommand} took more than {_COMMAND_TIMEOUT_S} s"
+                ) from error
+        text = path.read_text(errors="replace")
         if status:
-            raise CaddyRefused(_find_reason(said) or f"caddy {verb} exited with status {status}")
-        return said
+            raise CaddyRefused(
+                _find_reason(text) or f"caddy {subcommand} exited with status {status}"
+            )
+        return text
 
 
-def make_folder(folder: Path) -> None:
+def make_caddy_directory(directory: Path) -> None:
     """Create Caddy's directory inside a parent that only root can enter."""
-    folder.parent.mkdir(mode=0o700, exist_ok=True)
-    folder.parent.chmod(0o700)
-    make_open_folder(folder)
+    directory.parent.mkdir(mode=0o700, exist_ok=True)
+    directory.parent.chmod(0o700)
+    make_readable_directory(directory)
 
 
 def _find_reason(output: str) -> str:
@@ -175,14 +188,14 @@ def _find_reason(output: str) -> str:
     return next(plain, output.strip().rpartition("\n")[2]).removeprefix("Error: ")
 
 
-def _get_program(need: needs.Need) -> str:
+def _get_program(dependency: needs.Need) -> str:
     """Return the path of a required program. Raises Unavailable if it is missing."""
-    if not (program := need.find()):
-        raise Unavailable(f"{need.name} is missing", hint=need.hint())
+    if not (program := dependency.find()):
+        raise Unavailable(f"{dependency.name} is missing", hint=dependency.hint())
     return program
 
 
-def _check_free(port: int) -> None:
+def _check_port_free(port: int) -> None:
     """Raise Unavailable if a listener has the port, and PortTaken if binding it fails."""
     if owner := find_listener("tcp", port):
         hint = "systemctl disable --now caddy" if owner.startswith("caddy ") else ""
@@ -193,15 +206,18 @@ def _check_free(port: int) -> None:
         raise PortTaken("tcp", "0.0.0.0", port, (error.strerror or "").lower()) from error
 
 
-def _stop_welcome_page() -> None:
+def _disable_welcome_page() -> None:
     """Disable the service that Caddy's package has started, if it only shows its welcome page."""
-    with suppress(OSError, subprocess.SubprocessError):  # `_check_free` then reports the conflict
+    # `_check_port_free` then reports the conflict.
+    with suppress(OSError, subprocess.SubprocessError):
         match = re.fullmatch(r"caddy \(pid (\d+)\)", find_listener("tcp", WEB_PORTS[0]))
         if not match or "/caddy.service\n" not in Path(f"/proc/{match[1]}/cgroup").read_text():
             return
-        words = re.sub(r"#.*", "", _PACKAGED_FILE.read_text(errors="replace")).split()
+        tokens = re.sub(r"#.*", "", _PACKAGED_CADDYFILE.read_text(errors="replace")).split()
         command = Path(f"/proc/{match[1]}/cmdline").read_bytes()
-        if " ".join(words) == _WELCOME_PAGE and command.endswith(bytes(_PACKAGED_FILE) + b"\0"):
+        if " ".join(tokens) == _WELCOME_PAGE and command.endswith(
+            bytes(_PACKAGED_CADDYFILE) + b"\0"
+        ):
             log.info(fields("caddy.disabling_welcome_page", unit="caddy.service"))
-            disabling = ["systemctl", "disable", "--now", "caddy.service"]
-            subprocess.run(disabling, check=True, capture_output=True, timeout=_COMMAND_S)
+            argv = ["systemctl", "disable", "--now", "caddy.service"]
+            subprocess.run(argv, check=True, capture_output=True, timeout=_COMMAND_TIMEOUT_S)

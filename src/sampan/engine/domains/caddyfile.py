@@ -22,19 +22,19 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from sampan.engine.domains.routes import derive_key
-from sampan.engine.domains.settings import INTERNAL, DomainSettings
+from sampan.engine.domains.routes import derive_pool_key
+from sampan.engine.domains.settings import INTERNAL_CA, DomainSettings
 from sampan.engine.domains.sites import DomainSite, SiteFiles, SiteRoute, Sites
 from sampan.engine.domains.targets import derive_first_slot
 from sampan.engine.domains.upstreams import (
-    ALL,
-    CLOSED,
-    LONGEST_WAIT_S,
-    ONLY,
-    POOLED,
-    RELOADING,
+    ALL_DIR,
+    CLOSED_FILE,
+    MAX_WAIT_S,
+    ONLY_DIR,
+    POOLED_LINK,
+    POOLS_DIR,
+    RELOADING_LINK,
     WAITING_SOCKET,
-    WAYS,
 )
 
 HOME = "/proc/self/cwd"  # Caddy's directory: its user can't pass through the data root
@@ -42,15 +42,15 @@ ADMIN = f"unix/{HOME}/run/admin.sock"
 STORAGE = "storage"
 CERTIFICATE_LOG = "run/certificates.log"
 
-_OF_VISITORS = (
+_CLIENT_LOG_FIELDS = (
     *("request>remote_ip", "request>remote_port", "request>client_ip", "request>proto"),
     *("request>method", "request>uri", "request>headers", "request>tls"),
     *("request>transfer_encoding", "resp_headers", "user_id", "bytes_read", "size"),
 )
-_FORGOTTEN = "\n".join(f"{field} delete" for field in _OF_VISITORS)
+_DELETE_CLIENT_FIELDS = "\n".join(f"{field} delete" for field in _CLIENT_LOG_FIELDS)
 # Caddy encodes each request in advance for every log that could record an error for it.
-_WITHOUT_REQUESTS = "format filter {\nwrap json\nfields {\nrequest delete\n}\n}"
-_OPTIONS = f"""admin {ADMIN}
+_OMIT_REQUEST_FORMAT = "format filter {\nwrap json\nfields {\nrequest delete\n}\n}"
+_GLOBAL_OPTIONS = f"""admin {ADMIN}
 storage file_system {HOME}/{STORAGE}
 skip_install_trust
 log default {{
@@ -59,7 +59,7 @@ roll_size 5MiB
 roll_keep 1
 }}
 level WARN
-{_WITHOUT_REQUESTS}
+{_OMIT_REQUEST_FORMAT}
 }}
 log certificates {{
 output file {HOME}/{CERTIFICATE_LOG} {{
@@ -67,7 +67,7 @@ roll_size 1MiB
 roll_keep 1
 }}
 include tls.obtain tls.renew tls.issuance http.acme_client
-{_WITHOUT_REQUESTS}
+{_OMIT_REQUEST_FORMAT}
 }}
 log requests {{
 include http.log.access
@@ -83,24 +83,24 @@ level_key ""
 name_key ""
 }}
 fields {{
-{_FORGOTTEN}
+{_DELETE_CLIENT_FIELDS}
 }}
 }}
 }}"""
 # The recorder's own checks aren't counted as requests.
-_UNCOUNTED = """@sampan_check {
+_SKIP_PROBE_LOG = """@sampan_check {
 header User-Agent sampan-check
 remote_ip 127.0.0.1
 }
 skip_log @sampan_check"""
 # Before a reload, each response closes its keep-alive connection. HTTP/2 shuts down gracefully
 # without this.
-_LAST_ANSWER = f"""@sampan_reloading {{
+_CLOSE_ON_RELOAD = f"""@sampan_reloading {{
 protocol http/1.1
 not header Upgrade *
 file {{
 root .
-try_files /{RELOADING}
+try_files /{RELOADING_LINK}
 }}
 }}
 header @sampan_reloading Connection close"""
@@ -120,23 +120,23 @@ _AMBIGUOUS_PATH = r"^(?:[^/]|$)|[/\x5c][.][.]?\s*(?:$|[/;\x5c])"  # no browser s
 # timeout is set. With HTTP/1.1, a drain can tell from TCP's counters that a response is pending.
 _POOL_OPTIONS = "keepalive 1s\nkeepalive_idle_conns_per_host 32\nversions 1.1"
 # From "forged, client, proxy", this keeps only the address that the trusted proxy has added.
-_LAST_CLIENT = r'header_up X-Forwarded-For "^(?:.*,)?\s*([^,\s]+),[^,]*$" "$1"'
-_OUTSIDE = "not remote_ip 127.0.0.0/8 ::1"
+_LAST_FORWARDED_FOR = r'header_up X-Forwarded-For "^(?:.*,)?\s*([^,\s]+),[^,]*$" "$1"'
+_NOT_LOOPBACK = "not remote_ip 127.0.0.0/8 ::1"
 # `basicauth` without accounts is the only rejection that Caddy sorts before a snippet's `handle`.
-_LOCAL_GUARD = f"""@sampan_outside {_OUTSIDE}
+_LOCAL_ONLY_AUTH = f"""@sampan_outside {_NOT_LOOPBACK}
 basicauth @sampan_outside {{
 }}"""
-_LOCAL_PAGE = f"""@sampan_stranger {_OUTSIDE}
+_LOCAL_ONLY_PAGE = f"""@sampan_stranger {_NOT_LOOPBACK}
 respond @sampan_stranger "This site answers only its own machine." 403"""
 # Without this, Caddy answers an unknown `Host` with an empty 200. If it had no `log`, Caddy would
 # also not log a site's requests whose `Host` is spelled differently.
-_OTHER_NAMES = """https:// {
+_CATCH_ALL_SITE = """https:// {
 log
 respond "No site has this name." 421
 }"""
-_UNAVAILABLE = '"This site is not available at the moment."'
+_UNAVAILABLE_BODY = '"This site is not available at the moment."'
 _ERROR_PAGE = f"""@sampan_failed vars {{http.error.status_code}} 502
-respond @sampan_failed {_UNAVAILABLE} 502"""
+respond @sampan_failed {_UNAVAILABLE_BODY} 502"""
 
 
 class CaddyProgram(Struct, frozen=True):
@@ -146,12 +146,12 @@ class CaddyProgram(Struct, frozen=True):
     version: tuple[int, ...]
 
     @property
-    def keeps_streams(self) -> bool:
+    def supports_stream_close_delay(self) -> bool:
         """Return whether WebSockets can stay open through a reload."""
         return self.version >= (2, 7)
 
     @property
-    def finds_client(self) -> bool:
+    def supports_client_ip(self) -> bool:
         """Return whether Caddy can find a request's client behind several trusted proxies."""
         return self.version >= (2, 8)
 
@@ -160,35 +160,36 @@ def render_caddyfile(sites: Sites, settings: DomainSettings, program: CaddyProgr
     """Return the Caddyfile. `settings.acme_root` must be a path in Caddy's directory."""
     options = {
         "email": settings.email,
-        "acme_ca": "" if settings.acme == INTERNAL else settings.acme,
+        "acme_ca": "" if settings.acme == INTERNAL_CA else settings.acme,
         "acme_ca_root": settings.acme_root and f"{HOME}/{settings.acme_root}",
     }
-    lines = ["{", _OPTIONS, *(f"{key} {text}" for key, text in options.items() if text)]
+    lines = ["{", _GLOBAL_OPTIONS, *(f"{key} {text}" for key, text in options.items() if text)]
     lines.append("servers {")
-    if not program.keeps_streams:  # before 2.7, HTTP/3 fails for domains added by a reload
+    # Before 2.7, HTTP/3 fails for domains added by a reload.
+    if not program.supports_stream_close_delay:
         lines.append("protocols h1 h2")
-    if settings.trusted_proxies and program.finds_client:
+    if settings.trusted_proxies and program.supports_client_ip:
         lines += [f"trusted_proxies static {settings.trusted_proxies}", "trusted_proxies_strict"]
     lines += ["}", "}"]
     for name, site in sites.items():
         lines += [f"{name} {{", *_render_site(name, site, settings, program), "}"]
     snippets = [site.files.snippet if site.files else "" for site in sites.values()]
     if not all(_has_directive(snippet, "bind") for snippet in snippets):
-        lines.append(_OTHER_NAMES)  # only where a site listens on all addresses anyway
+        lines.append(_CATCH_ALL_SITE)  # only where a site listens on all addresses anyway
     return "\n".join(lines) + "\n"
 
 
 def find_snippet_line(text: str, name: str, snippet: str, number: int) -> int:
     """Return the line of a site's snippet that is nearest to line `number` of the Caddyfile."""
-    opening = text.splitlines().index(f"{name} {{") + 1
-    return max(min(number - opening, len(snippet.splitlines())), 1)
+    site_line = text.splitlines().index(f"{name} {{") + 1
+    return max(min(number - site_line, len(snippet.splitlines())), 1)
 
 
 def _render_site(
     name: str, site: DomainSite, settings: DomainSettings, program: CaddyProgram
 ) -> list[str]:
     files = site.files or SiteFiles()
-    lines = [files.snippet, _UNCOUNTED, _LAST_ANSWER]
+    lines = [files.snippet, _SKIP_PROBE_LOG, _CLOSE_ON_RELOAD]
     if not _has_directive(files.snippet, "log"):
         lines.append("log")
     if files.certificate:
@@ -196,11 +197,11 @@ def _render_site(
     elif settings.is_internal(name):
         lines.append("tls internal")
     if site.files is None:  # fail closed: the snippet may have restricted access
-        return [*lines, f"respond {_UNAVAILABLE} 503"]
+        return [*lines, f"respond {_UNAVAILABLE_BODY} 503"]
     pages = [_ERROR_PAGE]
     if f".{name}".endswith(".localhost"):
-        lines.append(_LOCAL_GUARD)
-        pages.append(_LOCAL_PAGE)
+        lines.append(_LOCAL_ONLY_AUTH)
+        pages.append(_LOCAL_ONLY_PAGE)
     if not _has_directive(files.snippet, "handle_errors"):
         lines += ["handle_errors {", *pages, "}"]
     if site.redirect:
@@ -213,46 +214,56 @@ def _render_routes(
 ) -> list[str]:
     lines = []
     keys = {
-        route: derive_key(site.project, name + route.path, is_guarded=route.login is not None)
+        route: derive_pool_key(
+            site.project, name + route.path, is_protected=route.login is not None
+        )
         for route in site.routes
     }
-    way = "{sampan_way}"
+    pool_key = "{sampan_way}"
     slot = "{sampan_slot}"
     if [route.path for route in site.routes] == [""]:
-        way = keys[site.routes[0]]
+        pool_key = keys[site.routes[0]]
         slot = derive_first_slot(name)
     else:
         lines += _render_paths(name, keys, site.files.snippet if site.files else "")
     for number, route in enumerate(site.routes):
         if route.login is not None:
-            matcher = "*" if way == keys[route] else f"@sampan_login{number}"
+            matcher = "*" if pool_key == keys[route] else f"@sampan_login{number}"
             if matcher != "*":
-                lines.append(f"{matcher} vars {way} {keys[route]}")
+                lines.append(f"{matcher} vars {pool_key} {keys[route]}")
             accounts = route.login.replace(":", " ").split(",")
             lines += [f"basicauth {matcher} {{", *accounts, "}"]
     pooled = []
-    passing = []
+    unpooled = []
     for protocol in sorted({route.protocol for route in site.routes}):
-        chosen = [route for route in keys if route.protocol == protocol]
+        routes = [route for route in keys if route.protocol == protocol]
         conditions = []
-        if len(chosen) < len(keys):
-            conditions.append(f"vars {way} {' '.join(keys[route] for route in chosen)}")
+        if len(routes) < len(keys):
+            conditions.append(f"vars {pool_key} {' '.join(keys[route] for route in routes)}")
         matcher = f"@sampan_{protocol}"
-        lines += _render_replica_matcher(matcher, way, slot, conditions)
+        lines += _render_replica_matcher(matcher, pool_key, slot, conditions)
         options = _render_proxy_options(protocol, settings, program)
-        passing += _render_proxy(
+        unpooled += _render_proxy(
             matcher, options, _render_transport(name, protocol, "keepalive off")
         )
-        if any(route.keepalive for route in chosen):
+        if any(route.keepalive for route in routes):
             matcher += "_pooled"
             # Go can't resend a body, so that request would fail if its connection just closed.
             conditions += ["method GET HEAD", "header !Content-Length"]
-            lines += _render_replica_matcher(matcher, f"{way}/{POOLED}", slot, conditions)
+            lines += _render_replica_matcher(matcher, f"{pool_key}/{POOLED_LINK}", slot, conditions)
             pooled += _render_proxy(
                 matcher, options, _render_transport(name, protocol, _POOL_OPTIONS)
             )
-    nowhere = f"reverse_proxy unix/{HOME}/nowhere"
-    return [*lines, _PLACEHOLDERS, *pooled, *passing, *_render_waiting(way), *passing, nowhere]
+    fallback = f"reverse_proxy unix/{HOME}/nowhere"
+    return [
+        *lines,
+        _PLACEHOLDERS,
+        *pooled,
+        *unpooled,
+        *_render_wait_subrequest(pool_key),
+        *unpooled,
+        fallback,
+    ]
 
 
 def _has_directive(snippet: str, directive: str) -> bool:
@@ -264,14 +275,14 @@ def _render_paths(name: str, keys: Mapping[SiteRoute, str], snippet: str) -> lis
     lines = ["map {http.request.orig_uri.path} {sampan_way} {sampan_slot} {"]
     if any(route.login is not None for route in keys):
         lines.append(f"~{_AMBIGUOUS_PATH} ambiguous none")
-    whole = "unknown none"
+    default = "unknown none"
     for route in sorted(keys, key=lambda route: len(route.path), reverse=True):
         outputs = f"{keys[route]} {derive_first_slot(name + route.path)}"
         if route.path:
             lines.append(f"~{_render_pattern(route)} {outputs}")
         else:
-            whole = outputs
-    lines += [f"default {whole}", "}"]
+            default = outputs
+    lines += [f"default {default}", "}"]
     lines += ["@sampan_ambiguous vars {sampan_way} ambiguous", "respond @sampan_ambiguous 400"]
     if not _has_directive(snippet, "(reverse_proxy|php_fastcgi)"):
         lines += ["@sampan_unknown vars {sampan_way} unknown", "respond @sampan_unknown 404"]
@@ -291,11 +302,11 @@ def _render_replica_matcher(
     matcher: str, directory: str, slot: str, conditions: list[str]
 ) -> list[str]:
     """Define a matcher that selects a ready replica from a directory of `upstreams.py`."""
-    candidates = f"try_files /{ONLY}/{slot} /{{sampan_turn}}/* /{ALL}/*"
+    candidates = f"try_files /{ONLY_DIR}/{slot} /{{sampan_turn}}/* /{ALL_DIR}/*"
     return [
         f"{matcher} {{",
         "file {",
-        f"root {WAYS}/{directory}",
+        f"root {POOLS_DIR}/{directory}",
         candidates,
         "}",
         *conditions,
@@ -321,23 +332,28 @@ def _render_proxy_options(
     protocol: str, settings: DomainSettings, program: CaddyProgram
 ) -> list[str]:
     lines = []
-    if program.keeps_streams:
+    if program.supports_stream_close_delay:
         lines.append("stream_close_delay 12h")
     if protocol == "h2c" and program.version >= (2, 8):  # with 2.6 this makes requests hang
         lines.append("header_up Connection close")
-    if settings.trusted_proxies and program.finds_client:
+    if settings.trusted_proxies and program.supports_client_ip:
         lines.append("header_up X-Forwarded-For {client_ip}")
     elif settings.trusted_proxies:
-        lines += [f"trusted_proxies {settings.trusted_proxies}", _LAST_CLIENT]
+        lines += [f"trusted_proxies {settings.trusted_proxies}", _LAST_FORWARDED_FOR]
     return lines
 
 
-def _render_waiting(way: str) -> list[str]:
+def _render_wait_subrequest(pool_key: str) -> list[str]:
     """Render the subrequest that holds a request at the daemon until a replica is ready."""
     return [
-        *("@sampan_expected not file {", f"root {WAYS}/{way}", f"try_files /{CLOSED}", "}"),
+        *(
+            "@sampan_expected not file {",
+            f"root {POOLS_DIR}/{pool_key}",
+            f"try_files /{CLOSED_FILE}",
+            "}",
+        ),
         f"reverse_proxy @sampan_expected unix/{HOME}/{WAITING_SOCKET} {{",
-        *("method GET", f"rewrite /{way}?", "header_up -Authorization", "header_up -Cookie"),
-        *(f"lb_try_duration {LONGEST_WAIT_S:g}s", "lb_try_interval 250ms"),  # without a daemon
+        *("method GET", f"rewrite /{pool_key}?", "header_up -Authorization", "header_up -Cookie"),
+        *(f"lb_try_duration {MAX_WAIT_S:g}s", "lb_try_interval 250ms"),  # without a daemon
         *("handle_response {", "vars sampan_waited true", "}", "}"),
     ]

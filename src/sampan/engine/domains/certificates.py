@@ -19,12 +19,12 @@ from sampan.engine.domains.settings import DomainSettings
 from sampan.engine.domains.sites import DomainSite
 from sampan.linux.beneath import open_regular_beneath
 
-_MOST_BYTES = 1 << 20
+_MAX_READ_BYTES = 1 << 20
 _INTERNAL_ISSUER = "local"  # its directory in the storage
-_CANCELLED = "context canceled"  # caused by a reload, after which Caddy orders again
-_REFUSED = "urn:ietf:params:acme:error:"
-_OWN_WARNING = timedelta(days=14)
-_OVERDUE_SHARE = 6  # Caddy renews in the last third of a lifetime; this is the last sixth
+_CANCELLED_ERROR = "context canceled"  # caused by a reload, after which Caddy orders again
+_ACME_ERROR_PREFIX = "urn:ietf:params:acme:error:"
+_CUSTOM_EXPIRY_WARNING = timedelta(days=14)
+_OVERDUE_DIVISOR = 6  # Caddy renews in the last third of a lifetime; this is the last sixth
 # ACME problem types (RFC 8555, 6.7), then Caddy's own messages. The first match wins.
 _CAUSES = {
     "error:dns": "the domain has no address in DNS",
@@ -59,44 +59,50 @@ class _LogEntry(Struct):
 class CertificateReader:
     """Reads certificate state from Caddy's directory. The log is read once, on creation."""
 
-    def __init__(self, folder: Path, settings: DomainSettings) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, settings: DomainSettings) -> None:
+        self._directory = directory
         self._settings = settings
-        self._failed: dict[str, float] = {}  # when each domain's order last failed
+        self._failed_at: dict[str, float] = {}  # when each domain's order last failed
         self._errors: dict[str, str] = {}
-        self._challenges: dict[str, str] = {}
+        self._challenge_errors: dict[str, str] = {}
         for line in self._read(CERTIFICATE_LOG).splitlines():
             with suppress(msgspec.DecodeError):  # a line that is being written
-                self._note(msgspec.json.decode(line, type=_LogEntry))
+                self._record_log_entry(msgspec.json.decode(line, type=_LogEntry))
 
-    def _note(self, entry: _LogEntry) -> None:
+    def _record_log_entry(self, entry: _LogEntry) -> None:
         name = entry.identifier
         if entry.msg == "validating authorization":  # another kind of challenge may still pass
-            self._challenges[name] = entry.error
-        elif _CANCELLED in entry.error:
+            self._challenge_errors[name] = entry.error
+        elif _CANCELLED_ERROR in entry.error:
             return
         elif entry.level == "error" and entry.logger in {"tls.obtain", "tls.renew"}:
             has_no_cause = "no solvers available" in entry.error  # all challenges have failed
-            self._errors[name] = (has_no_cause and self._challenges.get(name)) or entry.error
-            self._failed[name] = entry.ts
+            self._errors[name] = (has_no_cause and self._challenge_errors.get(name)) or entry.error
+            self._failed_at[name] = entry.ts
         elif entry.msg.endswith("successfully"):
             self._errors.pop(name, None)
 
-    def find_order(self, name: str, loaded: float) -> OrderState | None:
+    def find_order(self, name: str, loaded_at: float) -> OrderState | None:
         """Return the state of a domain's order, or None if it has a certificate."""
         if any(map(self._load, self._list_stored(name))):
             return None
-        return OrderState(loaded, self._failed.get(name, 0), _REFUSED in self._errors.get(name, ""))
+        return OrderState(
+            loaded_at,
+            self._failed_at.get(name, 0),
+            _ACME_ERROR_PREFIX in self._errors.get(name, ""),
+        )
 
     def describe(self, name: str, site: DomainSite) -> CertificateState:
         """Return the issuer, expiry and any error of the site's longest-valid certificate."""
-        own = site.files.certificate if site.files else ""
+        custom_path = site.files.certificate if site.files else ""
         certificates = [
             certificate
-            for certificate in map(self._load, [own] if own else self._list_stored(name))
+            for certificate in map(
+                self._load, [custom_path] if custom_path else self._list_stored(name)
+            )
             if certificate
         ]
-        error = "" if own else explain_failure(self._errors.get(name, ""))
+        error = "" if custom_path else explain_failure(self._errors.get(name, ""))
         if not certificates and name.endswith(".ts.net"):
             return CertificateState(
                 error="Caddy leaves this domain's certificate to Tailscale: supply the certificate "
@@ -106,25 +112,29 @@ class CertificateReader:
             return CertificateState(error=error)
         leaf = max(certificates, key=lambda certificate: certificate.not_valid_after_utc)
         expires = leaf.not_valid_after_utc
-        left = expires - datetime.now(UTC)
-        life = expires - leaf.not_valid_before_utc
-        if left > life / 2:  # so the failure is older than this certificate
+        remaining = expires - datetime.now(UTC)
+        lifetime = expires - leaf.not_valid_before_utc
+        if remaining > lifetime / 2:  # so the failure is older than this certificate
             error = ""
-        elif own and left < min(_OWN_WARNING, life / _OVERDUE_SHARE):
+        elif custom_path and remaining < min(_CUSTOM_EXPIRY_WARNING, lifetime / _OVERDUE_DIVISOR):
             error = f"your certificate file is valid only until {expires:%Y-%m-%d}"
-        elif left < life / _OVERDUE_SHARE and not (error or self._settings.is_internal(name)):
+        elif remaining < lifetime / _OVERDUE_DIVISOR and not (
+            error or self._settings.is_internal(name)
+        ):
             error = f"its renewal is overdue: it is valid only until {expires:%Y-%m-%d}"
-        return CertificateState(_name_issuer(leaf), expires, error)
+        return CertificateState(_get_issuer_name(leaf), expires, error)
 
     def _list_stored(self, name: str) -> list[str]:
         """Return the paths at which the current CA may have stored a certificate."""
         is_internal = self._settings.is_internal(name)
-        wanted = _INTERNAL_ISSUER if is_internal else self._settings.acme.removeprefix("https://")
+        issuer_name = (
+            _INTERNAL_ISSUER if is_internal else self._settings.acme.removeprefix("https://")
+        )
         with suppress(OSError):
             return [
                 f"{STORAGE}/certificates/{issuer.name}/{name}/{name}.crt"
-                for issuer in (self._folder / STORAGE / "certificates").iterdir()
-                if _squeeze(issuer.name) == _squeeze(wanted)
+                for issuer in (self._directory / STORAGE / "certificates").iterdir()
+                if _strip_to_alnum(issuer.name) == _strip_to_alnum(issuer_name)
             ]
         return []
 
@@ -135,25 +145,28 @@ class CertificateReader:
 
     def _read(self, path: str) -> bytes:
         """Return the last MiB of one of Caddy's files, or empty bytes if it can't be read."""
-        with suppress(OSError), os.fdopen(open_regular_beneath(self._folder, path), "rb") as file:
-            file.seek(max(os.fstat(file.fileno()).st_size - _MOST_BYTES, 0))
-            return file.read(_MOST_BYTES)
+        with (
+            suppress(OSError),
+            os.fdopen(open_regular_beneath(self._directory, path), "rb") as file,
+        ):
+            file.seek(max(os.fstat(file.fileno()).st_size - _MAX_READ_BYTES, 0))
+            return file.read(_MAX_READ_BYTES)
         return b""
 
 
-def _squeeze(text: str) -> str:
+def _strip_to_alnum(text: str) -> str:
     """Return only letters and digits: Caddy names a directory after the CA's address."""
     return "".join(filter(str.isalnum, text.lower()))
 
 
 def explain_failure(error: str) -> str:
     """Return the cause of an ACME failure in plain words, followed by the CA's message."""
-    cause = next((words for mark, words in _CAUSES.items() if mark in error), "")
+    cause = next((text for marker, text in _CAUSES.items() if marker in error), "")
     detail = " ".join(error.partition(" - ")[2].split() or error.split())[:300]
     return f"{cause} ({detail})" if cause else detail
 
 
-def _name_issuer(leaf: x509.Certificate) -> str:
+def _get_issuer_name(leaf: x509.Certificate) -> str:
     kinds = (x509.NameOID.ORGANIZATION_NAME, x509.NameOID.COMMON_NAME)
     names = (
         str(attribute.value)

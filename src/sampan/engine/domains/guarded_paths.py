@@ -28,31 +28,31 @@ class GuardedPath(Struct, frozen=True, order=True):
     login: str
 
 
-def plan_guarded(
-    known: Sequence[GuardedPath], containers: Sequence[Container]
+def plan_protected_paths(
+    stored: Sequence[GuardedPath], containers: Sequence[Container]
 ) -> list[GuardedPath]:
     """Return the protected paths of all containers, plus the stored paths of absent services.
 
     Pure.
     """
-    present = {container.service for container in containers}
-    guarded = {
-        (guard.project, guard.name, guard.path): guard
-        for guard in known
-        if guard.service not in present
+    services = {container.service for container in containers}
+    protected = {
+        (entry.project, entry.name, entry.path): entry
+        for entry in stored
+        if entry.service not in services
     }
     for container in containers:
         for route in list_routes(container):
             if route.path and route.login is not None:
                 path = route.path.lower()
-                guard = GuardedPath(
+                entry = GuardedPath(
                     route.name, path, container.project, container.service, route.login
                 )
-                guarded[guard.project, guard.name, guard.path] = guard
-    return sorted(guarded.values())
+                protected[entry.project, entry.name, entry.path] = entry
+    return sorted(protected.values())
 
 
-def read_guarded(file: Path) -> list[GuardedPath]:
+def read_protected_paths(file: Path) -> list[GuardedPath]:
     """Return the stored paths. Raises DataLoss for a damaged file, and OSError. Blocks."""
     try:
         return msgspec.json.decode(file.read_bytes(), type=list[GuardedPath])
@@ -63,10 +63,10 @@ def read_guarded(file: Path) -> list[GuardedPath]:
         raise DataLoss(f"{file} is damaged", hint=hint) from error
 
 
-def write_guarded(file: Path, guarded: Sequence[GuardedPath]) -> None:
+def write_protected_paths(file: Path, protected: Sequence[GuardedPath]) -> None:
     """Store the protected paths, or delete the file if there are none. Blocks."""
-    if not guarded:
+    if not protected:
         file.unlink(missing_ok=True)
         return
     file.parent.mkdir(mode=0o700, exist_ok=True)
-    write_atomic(file, msgspec.json.encode(guarded))
+    write_atomic(file, msgspec.json.encode(protected))

@@ -12,8 +12,8 @@ from msgspec import Struct
 
 from sampan.engine.domains.sites import Sites
 
-REST_S = 1800.0
-ORDER_S = 30.0  # an order that takes longer delays no other domain
+BACKOFF_S = 1800.0
+MAX_ORDER_WAIT_S = 30.0  # an order that takes longer delays no other domain
 
 
 class OrderState(Struct, frozen=True):
@@ -23,21 +23,25 @@ class OrderState(Struct, frozen=True):
     failed: float = 0.0
     is_counted: bool = False  # the CA rejected it, which counts against the rate limits
 
-    def is_under_way(self, now: float) -> bool:
-        return self.failed < self.loaded and 0 <= now - self.loaded < ORDER_S
+    def is_pending(self, now: float) -> bool:
+        return self.failed < self.loaded and 0 <= now - self.loaded < MAX_ORDER_WAIT_S
 
-    def needs_rest(self, now: float) -> bool:
-        return self.is_counted and self.failed >= self.loaded and 0 <= now - self.loaded < REST_S
+    def needs_backoff(self, now: float) -> bool:
+        return self.is_counted and self.failed >= self.loaded and 0 <= now - self.loaded < BACKOFF_S
 
 
-def list_resting(orders: Mapping[str, OrderState], names: Collection[str], now: float) -> set[str]:
+def list_backing_off(
+    orders: Mapping[str, OrderState], names: Collection[str], now: float
+) -> set[str]:
     """Return the given domains that are backing off, which the next reload omits."""
-    return {name for name in names if name in orders and orders[name].needs_rest(now)}
+    return {name for name in names if name in orders and orders[name].needs_backoff(now)}
 
 
-def can_wait(served: Sites, wanted: Sites, orders: Mapping[str, OrderState], now: float) -> bool:
+def should_defer_reload(
+    served: Sites, desired: Sites, orders: Mapping[str, OrderState], now: float
+) -> bool:
     """Return whether a change only adds or removes domains and would cancel a pending order."""
-    common = served.keys() & wanted.keys()
-    if served.keys() == wanted.keys() or any(served[name] != wanted[name] for name in common):
+    common = served.keys() & desired.keys()
+    if served.keys() == desired.keys() or any(served[name] != desired[name] for name in common):
         return False
-    return any(orders[name].is_under_way(now) for name in common if name in orders)
+    return any(orders[name].is_pending(now) for name in common if name in orders)

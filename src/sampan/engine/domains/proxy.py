@@ -23,33 +23,35 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.domains.caddy import CANDIDATE, Caddy, CaddyRefused
+from sampan.engine.domains.caddy import CANDIDATE_FILE, Caddy, CaddyRefused
 from sampan.engine.domains.caddyfile import HOME, CaddyProgram, find_snippet_line, render_caddyfile
 from sampan.engine.domains.certificates import CertificateReader
 from sampan.engine.domains.guarded_paths import (
     GuardedPath,
-    plan_guarded,
-    read_guarded,
-    write_guarded,
+    plan_protected_paths,
+    read_protected_paths,
+    write_protected_paths,
 )
-from sampan.engine.domains.orders import OrderState, can_wait, list_resting
-from sampan.engine.domains.own_files import OwnFiles, UnusableSnippet
-from sampan.engine.domains.routes import group_by_name, list_routes
+from sampan.engine.domains.orders import OrderState, list_backing_off, should_defer_reload
+from sampan.engine.domains.own_files import CustomDomainFiles, UnusableSnippet
+from sampan.engine.domains.routes import group_by_domain, list_routes
 from sampan.engine.domains.settings import DomainSettings
-from sampan.engine.domains.sites import DomainSite, Holders, SiteFiles, Sites, plan_sites
-from sampan.engine.domains.snippet_checks import explain_defeated_guard
-from sampan.engine.domains.tracking import BriefTracking
+from sampan.engine.domains.sites import ContainersByDomain, DomainSite, SiteFiles, Sites, plan_sites
+from sampan.engine.domains.snippet_checks import explain_bypassed_restriction
+from sampan.engine.domains.tracking import ConntrackTimeoutRule
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.domain_names import is_decodable
 
-_PLACE = re.compile(rf"(?:,? at )?{HOME}/{CANDIDATE}:(\d+)(?: - Error during parsing)?(?::? )?")
-_UNSERVED = "can't be served"
-_DEFEATED = "has an access restriction that doesn't work"
-_PREAMBLE = "adapting config using caddyfile: "
+_ERROR_LOCATION = re.compile(
+    rf"(?:,? at )?{HOME}/{CANDIDATE_FILE}:(\d+)(?: - Error during parsing)?(?::? )?"
+)
+_UNSERVED_SUMMARY = "can't be served"
+_BYPASSED_SUMMARY = "has an access restriction that doesn't work"
+_ERROR_PREFIX = "adapting config using caddyfile: "
 
 
-class _Served(Struct, frozen=True):
+class _ServedConfig(Struct, frozen=True):
     """The configuration that Caddy last accepted, which omits the `resting` domains.
 
     `loaded` is the Unix time at which Caddy last loaded each domain.
@@ -62,20 +64,20 @@ class _Served(Struct, frozen=True):
     resting: frozenset[str] = frozenset()
 
 
-class SiteFault(Struct, frozen=True):
+class DomainSiteProblem(Struct, frozen=True):
     """Why a site isn't served as configured. `what` is the problem's summary in `status`."""
 
     detail: str
     what: str = "has an invalid file"
 
 
-class _Round(Struct, frozen=True):
+class _ReconcileInputs(Struct, frozen=True):
     """The inputs of one reconciliation. With `is_thorough`, unchanged sites are validated too."""
 
-    holders: Holders
+    holders: ContainersByDomain
     settings: DomainSettings
     program: CaddyProgram
-    own: OwnFiles
+    own: CustomDomainFiles
     is_thorough: bool = False
 
 
@@ -86,22 +88,22 @@ class DomainProxy:
     and `pid` is Caddy's PID, or 0.
     """
 
-    def __init__(self, folder: Path, tracking: BriefTracking) -> None:
+    def __init__(self, directory: Path, tracking: ConntrackTimeoutRule) -> None:
         self._tracking = tracking
-        self.caddy = Caddy(folder / "caddy")
-        self._file = folder / "served.json"
-        self._served = _Served()
+        self.caddy = Caddy(directory / "caddy")
+        self._file = directory / "served.json"
+        self._served = _ServedConfig()
         with suppress(FileNotFoundError, msgspec.DecodeError):  # losing it costs one reload
-            self._served = msgspec.json.decode(self._file.read_bytes(), type=_Served)
+            self._served = msgspec.json.decode(self._file.read_bytes(), type=_ServedConfig)
         self.sites = self._served.sites
-        self.faults: dict[str, SiteFault] = {}
-        self.strays: list[str] = []
-        self._guarded_file = folder / "guarded.json"
-        self.guarded: list[GuardedPath] = []
+        self.problems: dict[str, DomainSiteProblem] = {}
+        self.unused_files: list[str] = []
+        self._protected_file = directory / "guarded.json"
+        self.protected_paths: list[GuardedPath] = []
         self.program: CaddyProgram | None = None
         self.is_waiting = False  # a change is waiting for ACME orders
         self.pid = 0
-        self._refusals: dict[tuple[str, str], str] = {}  # by program and a site's configuration
+        self._rejections: dict[tuple[str, str], str] = {}  # by program and a site's configuration
 
     def apply(
         self, containers: Sequence[Container], settings: DomainSettings, *, force: bool
@@ -112,41 +114,43 @@ class DomainProxy:
         certificate copies. Updates `sites`, `problems` and `unused_files`. Raises SampanError and
         OSError.
         """
-        known = read_guarded(self._guarded_file)
-        self.guarded = plan_guarded(known, containers)
-        if self.guarded != known:
-            write_guarded(self._guarded_file, self.guarded)
-        holders = group_by_name(containers)
-        self.sites = plan_sites(self.sites, holders, self.guarded)
+        stored = read_protected_paths(self._protected_file)
+        self.protected_paths = plan_protected_paths(stored, containers)
+        if self.protected_paths != stored:
+            write_protected_paths(self._protected_file, self.protected_paths)
+        by_domain = group_by_domain(containers)
+        self.sites = plan_sites(self.sites, by_domain, self.protected_paths)
         self.is_waiting = False
-        self.faults = {}
+        self.problems = {}
         if not self.sites:
             self.stop()
             self._file.unlink(missing_ok=True)
-            self._served = _Served()
-            self.strays = []
+            self._served = _ServedConfig()
+            self.unused_files = []
             return
         self.pid = self.caddy.find_pid()
         if not self.pid:
             self.caddy.prepare()
-        own = OwnFiles(Path(settings.folder), self.caddy.folder)
-        root = settings.acme_root and own.copy(Path(settings.acme_root))
+        custom_files = CustomDomainFiles(Path(settings.folder), self.caddy.directory)
+        root = settings.acme_root and custom_files.copy_pem(Path(settings.acme_root))
         self.program = self.caddy.inspect_program()
-        this = _Round(holders, replace(settings, acme_root=root), self.program, own)
+        inputs = _ReconcileInputs(
+            by_domain, replace(settings, acme_root=root), self.program, custom_files
+        )
         if force:
-            self._refusals.clear()
+            self._rejections.clear()
         try:
-            self._serve(this, force=force)
+            self._load_sites(inputs, force=force)
         except CaddyRefused as error:
-            self._find_culprits(replace(this, is_thorough=True), error)
-            self._serve(this, force=force)
-        self._tracking.switch(is_on=True)
+            self._record_rejected_sites(replace(inputs, is_thorough=True), error)
+            self._load_sites(inputs, force=force)
+        self._tracking.set_enabled(is_on=True)
         in_use = [site.files for site in self.sites.values() if site.files]
-        own.drop_copies({root, *(files.certificate for files in in_use)})
+        custom_files.prune_copies({root, *(files.certificate for files in in_use)})
         mentions = [settings.acme_root, *(files.snippet for files in in_use)]
-        self.strays = own.list_strays(holders, "\n".join(mentions))
+        self.unused_files = custom_files.list_unused(by_domain, "\n".join(mentions))
 
-    def release(self, place: str, containers: Sequence[Container]) -> None:
+    def release(self, location: str, containers: Sequence[Container]) -> None:
         """Remove the stored login of a domain path, without reloading Caddy.
 
         Raises Conflict if a container still has the login, and NotFound if the path isn't
@@ -154,45 +158,47 @@ class DomainProxy:
         """
         for container in containers:
             for route in list_routes(container):
-                if route.place == place and route.login is not None:
-                    raise Conflict(f"container {container.name} still has the login of {place}")
-        known = read_guarded(self._guarded_file)
-        left = [guard for guard in known if guard.name + guard.path != place]
-        if left == known:
-            raise NotFound(f"no such protected path: {place}")
-        write_guarded(self._guarded_file, left)
+                if route.location == location and route.login is not None:
+                    raise Conflict(f"container {container.name} still has the login of {location}")
+        stored = read_protected_paths(self._protected_file)
+        remaining = [entry for entry in stored if entry.name + entry.path != location]
+        if remaining == stored:
+            raise NotFound(f"no such protected path: {location}")
+        write_protected_paths(self._protected_file, remaining)
 
     def stop(self) -> None:
         """Stop Caddy and remove the conntrack rule."""
         self.caddy.stop()
-        self._tracking.switch(is_on=False)
+        self._tracking.set_enabled(is_on=False)
         self.pid = 0
 
-    def _serve(self, this: _Round, *, force: bool) -> None:
+    def _load_sites(self, inputs: _ReconcileInputs, *, force: bool) -> None:
         """Load the valid sites into Caddy if they changed, and update served.json.
 
         Restarts an upgraded Caddy. Sets `is_waiting` instead if the change waits for ACME orders.
         """
         accepted = {}
         for name in self.sites:
-            if site := self._settle(name, this):
+            if site := self._choose_valid_site(name, inputs):
                 accepted[name] = site
         self.sites = {**self.sites, **accepted}
-        if self.pid and self._served.program not in {"", this.program.key}:  # it was upgraded
+        if self.pid and self._served.program not in {"", inputs.program.key}:  # it was upgraded
             self.stop()
         now = time.time()
-        orders = {} if force else self._list_orders(accepted, this.settings)
-        resting = list_resting(orders, self._served.resting, now)
-        served = replace(self._served, sites=accepted, program=this.program.key)
-        if force or not self.pid or _render(accepted, resting, this) != served.caddyfile:
-            if self.pid and can_wait(self._served.sites, accepted, orders, now):
+        orders = {} if force else self._list_orders(accepted, inputs.settings)
+        backing_off = list_backing_off(orders, self._served.resting, now)
+        served = replace(self._served, sites=accepted, program=inputs.program.key)
+        if force or not self.pid or _render(accepted, backing_off, inputs) != served.caddyfile:
+            if self.pid and should_defer_reload(self._served.sites, accepted, orders, now):
                 self.is_waiting = True
                 return
-            resting = list_resting(orders, accepted, now)
-            text = _render(accepted, resting, this)
+            backing_off = list_backing_off(orders, accepted, now)
+            text = _render(accepted, backing_off, inputs)
             self._load(text)
-            loaded = {name: served.loaded[name] if name in resting else now for name in accepted}
-            served = replace(served, caddyfile=text, loaded=loaded, resting=frozenset(resting))
+            loaded = {
+                name: served.loaded[name] if name in backing_off else now for name in accepted
+            }
+            served = replace(served, caddyfile=text, loaded=loaded, resting=frozenset(backing_off))
         if served != self._served:
             write_atomic(self._file, msgspec.json.encode(served))
             self._served = served
@@ -207,7 +213,7 @@ class DomainProxy:
 
     def _list_orders(self, sites: Sites, settings: DomainSettings) -> dict[str, OrderState]:
         """Return the ACME order state of each loaded domain that has no certificate yet."""
-        reader = CertificateReader(self.caddy.folder, settings)
+        reader = CertificateReader(self.caddy.directory, settings)
         orders = {}
         for name, loaded in self._served.loaded.items():
             files = sites[name].files if name in sites else None
@@ -215,83 +221,93 @@ class DomainProxy:
                 orders[name] = order
         return orders
 
-    def _find_culprits(self, this: _Round, refusal: CaddyRefused) -> None:
+    def _record_rejected_sites(self, inputs: _ReconcileInputs, rejection: CaddyRefused) -> None:
         """Record the sites that made Caddy reject a change; this may stop Caddy.
 
         Raises CaddyRefused if no site is responsible.
         """
-        self.caddy.validate(render_caddyfile({}, this.settings, this.program))
-        known = len(self._refusals)
+        self.caddy.validate(render_caddyfile({}, inputs.settings, inputs.program))
+        previous_count = len(self._rejections)
         for name in self.sites:
-            self._settle(name, this)
-        if len(self._refusals) > known:
+            self._choose_valid_site(name, inputs)
+        if len(self._rejections) > previous_count:
             return
         for name, site in self.sites.items():  # valid, but may fail at run time, like `bind`
             served = self._served.sites.get(name)
             if site.files and site.files.snippet and (not served or served.files != site.files):
-                text = render_caddyfile({name: site}, this.settings, this.program)
-                self._refusals[this.program.key, text] = refusal.message
-        if len(self._refusals) == known:
-            raise refusal
+                text = render_caddyfile({name: site}, inputs.settings, inputs.program)
+                self._rejections[inputs.program.key, text] = rejection.message
+        if len(self._rejections) == previous_count:
+            raise rejection
         self.stop()  # Caddy may be running a part of the rejected change
 
-    def _settle(self, name: str, this: _Round) -> DomainSite | None:
+    def _choose_valid_site(self, name: str, inputs: _ReconcileInputs) -> DomainSite | None:
         """Return the first form of the site that Caddy accepts, or None if it accepts none.
 
         Records a fallback or a bypassed access control in `problems`.
         """
         if not is_decodable(name):  # Caddy 2.6 would notice that only in the middle of a reload
-            self.faults[name] = SiteFault("its xn-- part is truncated or mistyped", _UNSERVED)
+            self.problems[name] = DomainSiteProblem(
+                "its xn-- part is truncated or mistyped", _UNSERVED_SUMMARY
+            )
             return None
         served = self._served.sites.get(name)
-        last = served.files if served else None
-        names = _list_container_names(this.holders[name])
-        containers = {container for container in names if container not in this.holders}
+        last_files = served.files if served else None
+        names = _list_container_names(inputs.holders[name])
+        containers = {container for container in names if container not in inputs.holders}
         try:
-            files = this.own.read(name, containers, last)
+            files = inputs.own.read(name, containers, last_files)
         except InvalidArgument as error:
-            fault = error.message
+            reason = error.message
             wants_snippet = isinstance(error, UnusableSnippet)
         else:
             site = replace(self.sites[name], files=files)
-            fault = self._judge(name, site, this, is_new=files not in {last, SiteFiles()})
+            reason = self._validate_site(
+                name, site, inputs, is_new=files not in {last_files, SiteFiles()}
+            )
             wants_snippet = bool(files.snippet)
-            if not fault:
+            if not reason:
                 has_login = any(route.login is not None for route in site.routes)
-                if defeat := explain_defeated_guard(files.snippet, has_login=has_login):
-                    self.faults[name] = SiteFault(f"{files.snippet_path}, {defeat}", _DEFEATED)
+                if bypass := explain_bypassed_restriction(files.snippet, has_login=has_login):
+                    self.problems[name] = DomainSiteProblem(
+                        f"{files.snippet_path}, {bypass}", _BYPASSED_SUMMARY
+                    )
                 return site
-        if last and (last.snippet or not wants_snippet):
-            site = replace(self.sites[name], files=last)
-            if not self._judge(name, site, this):
-                self.faults[name] = SiteFault(f"{fault}; the last valid files remain in use")
+        if last_files and (last_files.snippet or not wants_snippet):
+            site = replace(self.sites[name], files=last_files)
+            if not self._validate_site(name, site, inputs):
+                self.problems[name] = DomainSiteProblem(
+                    f"{reason}; the last valid files remain in use"
+                )
                 return site
         site = replace(self.sites[name], files=None)
-        if refusal := self._judge(name, site, this):
-            self.faults[name] = SiteFault(refusal, _UNSERVED)
+        if rejection := self._validate_site(name, site, inputs):
+            self.problems[name] = DomainSiteProblem(rejection, _UNSERVED_SUMMARY)
             return None
-        self.faults[name] = SiteFault(f"{fault}; the site answers 503")
+        self.problems[name] = DomainSiteProblem(f"{reason}; the site answers 503")
         return site
 
-    def _judge(self, name: str, site: DomainSite, this: _Round, *, is_new: bool = False) -> str:
+    def _validate_site(
+        self, name: str, site: DomainSite, inputs: _ReconcileInputs, *, is_new: bool = False
+    ) -> str:
         """Return why Caddy rejects a site, or "". Rejections are cached.
 
         Runs `caddy validate` only for new files or with `is_thorough`.
         """
-        text = render_caddyfile({name: site}, this.settings, this.program)
-        key = (this.program.key, text)
-        if key not in self._refusals and (is_new or this.is_thorough):
+        text = render_caddyfile({name: site}, inputs.settings, inputs.program)
+        key = (inputs.program.key, text)
+        if key not in self._rejections and (is_new or inputs.is_thorough):
             try:
                 self.caddy.validate(text)
             except CaddyRefused as error:
-                self._refusals[key] = error.message
-        refusal = self._refusals.get(key, "")
-        return refusal and _explain_refusal(refusal, text, name, site.files or SiteFiles())
+                self._rejections[key] = error.message
+        rejection = self._rejections.get(key, "")
+        return rejection and _explain_rejection(rejection, text, name, site.files or SiteFiles())
 
 
-def _render(sites: Sites, resting: set[str], this: _Round) -> str:
-    awake = {name: site for name, site in sites.items() if name not in resting}
-    return render_caddyfile(awake, this.settings, this.program)
+def _render(sites: Sites, backing_off: set[str], inputs: _ReconcileInputs) -> str:
+    active = {name: site for name, site in sites.items() if name not in backing_off}
+    return render_caddyfile(active, inputs.settings, inputs.program)
 
 
 def _list_container_names(containers: Sequence[Container]) -> set[str]:
@@ -301,12 +317,12 @@ def _list_container_names(containers: Sequence[Container]) -> set[str]:
     return set(map(str.lower, names))
 
 
-def _explain_refusal(refusal: str, text: str, name: str, files: SiteFiles) -> str:
+def _explain_rejection(rejection: str, text: str, name: str, files: SiteFiles) -> str:
     """Return Caddy's error with the administrator's file and line instead of the Caddyfile's."""
-    place = _PLACE.search(refusal)
-    reason = _PLACE.sub("", refusal).removeprefix(_PREAMBLE)
-    if place and files.snippet:
-        line = find_snippet_line(text, name, files.snippet, int(place[1]))
+    location = _ERROR_LOCATION.search(rejection)
+    reason = _ERROR_LOCATION.sub("", rejection).removeprefix(_ERROR_PREFIX)
+    if location and files.snippet:
+        line = find_snippet_line(text, name, files.snippet, int(location[1]))
         return f"Caddy refuses {files.snippet_path}, line {line}: {reason}"
     paths = " or ".join(filter(None, (files.snippet_path, files.certificate_path)))
     return f"Caddy refuses {paths or 'this domain'}: {reason}"

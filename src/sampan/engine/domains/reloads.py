@@ -20,62 +20,69 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from sampan.engine.domains.targets import WEB_PORTS
-from sampan.engine.domains.upstreams import RELOADING, link_to_life
+from sampan.engine.domains.upstreams import RELOADING_LINK, link_to_process
 from sampan.lib.log import fields
 from sampan.linux.net.reuseport import ensure_migration, open_holder
 from sampan.linux.net.tcpdiag import TcpListener, list_established, list_listeners
 
 log = logging.getLogger(__name__)
 
-_QUIET_S = 1.0  # longer than the gap between two steps of a client's handshake
-_SETTLE_S = 2.0  # downloads, WebSockets and HTTP/2 outlast this without loss
-_CLOSE_S = 1.0  # for the old server's listeners, which close just after the reload
-_LONGEST_HOLD_S = 10.0  # so that a hung reload doesn't block clients
-_LOOK_S = 0.02
+_IDLE_THRESHOLD_S = 1.0  # longer than the gap between two steps of a client's handshake
+_DRAIN_TIMEOUT_S = 2.0  # downloads, WebSockets and HTTP/2 outlast this without loss
+_CLOSE_TIMEOUT_S = 1.0  # for the old server's listeners, which close just after the reload
+_MAX_HOLD_S = 10.0  # so that a hung reload doesn't block clients
+_POLL_INTERVAL_S = 0.02
 
 _Peer = tuple[int, str, int]  # the local port, and the client's address and port
 
 
 @contextmanager
-def holding_visitors(folder: Path, uid: int) -> Iterator[None]:
+def holding_connections(directory: Path, uid: int) -> Iterator[None]:
     """Hold new connections during a Caddy reload, after draining the existing ones.
 
     If the kernel doesn't support this, the reload proceeds anyway.
     """
     with ExitStack() as holders:
-        old: set[TcpListener] = set()
+        old_listeners: set[TcpListener] = set()
         try:
             if ensure_migration():
-                old = _list_listeners(uid)
-            for listener in old:
+                old_listeners = _list_listeners(uid)
+            for listener in old_listeners:
                 holders.enter_context(open_holder(listener))
-            if old:
-                _end_connections(folder)
+            if old_listeners:
+                _drain_connections(directory)
         except OSError as error:
             log.warning(fields("caddy.visitors_not_held", why=error))
-        limit = threading.Timer(_LONGEST_HOLD_S, holders.close)
-        limit.start()
+        timer = threading.Timer(_MAX_HOLD_S, holders.close)
+        timer.start()
         try:
             yield
-            _wait_until(lambda: not old or old.isdisjoint(_list_listeners(uid)), _CLOSE_S)
+            _wait_until(
+                lambda: not old_listeners or old_listeners.isdisjoint(_list_listeners(uid)),
+                _CLOSE_TIMEOUT_S,
+            )
         finally:
-            limit.cancel()
-            limit.join()
-            (folder / RELOADING).unlink(missing_ok=True)
+            timer.cancel()
+            timer.join()
+            (directory / RELOADING_LINK).unlink(missing_ok=True)
 
 
-def _end_connections(folder: Path) -> None:
+def _drain_connections(directory: Path) -> None:
     """Make Caddy close keep-alive connections; wait until the current ones close or go idle."""
-    known = _read_quiet_s()
-    link_to_life(folder, RELOADING, os.getpid())
+    existing = _read_idle_times_s()
+    link_to_process(directory, RELOADING_LINK, os.getpid())
 
-    def is_settled() -> bool:
-        return all(quiet_s > _QUIET_S for peer, quiet_s in _read_quiet_s().items() if peer in known)
+    def is_drained() -> bool:
+        return all(
+            idle_s > _IDLE_THRESHOLD_S
+            for peer, idle_s in _read_idle_times_s().items()
+            if peer in existing
+        )
 
-    _wait_until(is_settled, _SETTLE_S)
+    _wait_until(is_drained, _DRAIN_TIMEOUT_S)
 
 
-def _read_quiet_s() -> dict[_Peer, float]:
+def _read_idle_times_s() -> dict[_Peer, float]:
     """Return how long each client connection has been idle."""
     return {
         (port, str(connection.remote), connection.remote_port): connection.quiet_s
@@ -94,4 +101,4 @@ def _list_listeners(uid: int) -> set[TcpListener]:
 def _wait_until(condition: Callable[[], bool], timeout_s: float) -> None:
     deadline = time.monotonic() + timeout_s
     while not condition() and time.monotonic() < deadline:
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_INTERVAL_S)

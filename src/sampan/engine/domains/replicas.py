@@ -8,17 +8,17 @@ from pathlib import Path
 from msgspec import Struct
 
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.record import AFTER, HEALTH_HEALTHY, RETIRED, Container
-from sampan.engine.domains.upstreams import LONGEST_WAIT_S, UpstreamPool
-from sampan.engine.readiness.check import list_listening
+from sampan.engine.containers.record import HEALTH_HEALTHY, ROLE_RETIRED, ROLE_STOP_FIRST, Container
+from sampan.engine.domains.upstreams import MAX_WAIT_S, UpstreamPool
+from sampan.engine.readiness.check import list_listening_ports
 from sampan.engine.updates.policy import read_policy
 from sampan.errors import InvalidArgument
 from sampan.lib.units import NANOS
 from sampan.linux.net.listeners import list_tcp_listeners
 from sampan.network.model import HOST
 
-_BETWEEN_RUNS_S = 2.0  # from the stop of a `restart` to its start
-_BEFORE_START_S = 30.0  # Compose creates a container, stops the old one, and starts the new one
+_RESTART_GAP_S = 2.0  # from the stop of a `restart` to its start
+_START_GAP_S = 30.0  # Compose creates a container, stops the old one, and starts the new one
 
 
 class SiteReplica(Struct, frozen=True):
@@ -36,13 +36,13 @@ class SiteReplica(Struct, frozen=True):
     keepalive: bool = False
 
 
-def choose_way(replicas: Sequence[SiteReplica], now_ns: int) -> UpstreamPool:
+def choose_pool(replicas: Sequence[SiteReplica], now_ns: int) -> UpstreamPool:
     """Return a pool of the healthy replicas, or else of those that can respond at all. Pure."""
-    able = [replica for replica in replicas if _can_answer(replica, now_ns)]
-    well = [replica for replica in able if _is_well(replica)]
-    chosen = {replica.address: replica.container.state.pid for replica in well or able}
+    responsive = [replica for replica in replicas if _can_respond(replica, now_ns)]
+    healthy = [replica for replica in responsive if _is_healthy(replica)]
+    pids = {replica.address: replica.container.state.pid for replica in healthy or responsive}
     waits_s = [_choose_wait_s(replica) for replica in replicas if is_expected(replica, now_ns)]
-    return UpstreamPool(chosen, max(waits_s, default=0.0), _may_reuse_connections(replicas))
+    return UpstreamPool(pids, max(waits_s, default=0.0), _may_reuse_connections(replicas))
 
 
 def _may_reuse_connections(replicas: Sequence[SiteReplica]) -> bool:
@@ -57,23 +57,23 @@ def _may_reuse_connections(replicas: Sequence[SiteReplica]) -> bool:
     return bool(running) and all(replica.keepalive for replica in running)
 
 
-def _can_answer(replica: SiteReplica, now_ns: int) -> bool:
+def _can_respond(replica: SiteReplica, now_ns: int) -> bool:
     container = replica.container
     if not replica.address or replica.is_stopping or container.state.paused:
         return False
     if replica.is_on_trial:  # the update may still be undone, along with its writes
         return False
     # Under gVisor or Kata, listeners are invisible. A host port may belong to another process.
-    is_overdue = not is_young(container, now_ns) and container.host.NetworkMode != HOST
+    is_overdue = not is_recently_started(container, now_ns) and container.host.NetworkMode != HOST
     return replica.is_listening or is_overdue
 
 
-def _is_well(replica: SiteReplica) -> bool:
+def _is_healthy(replica: SiteReplica) -> bool:
     health = replica.container.state.health
     return replica.is_listening and (health is None or health.status == HEALTH_HEALTHY)
 
 
-def list_trial_sharers(
+def list_uncommitted_sharers(
     containers: Sequence[Container], stopping: Collection[int]
 ) -> list[Container]:
     """Return the successors that share a network namespace and whose old containers stopped.
@@ -90,27 +90,27 @@ def list_trial_sharers(
         container
         for container in containers
         if container.succession
-        and container.part.role == AFTER
-        and container.part.other not in serving
+        and container.replacement_state.role == ROLE_STOP_FIRST
+        and container.replacement_state.other not in serving
         and parse_container_mode(container.host.NetworkMode)
     ]
 
 
-def is_on_trial(container: Container, port: int, trial_sharers: Sequence[Container]) -> bool:
+def is_served_by_successor(container: Container, port: int, sharers: Sequence[Container]) -> bool:
     """Return whether a successor serves the port: this one, or one in its network. Blocks."""
     if container.succession:
         return True
     has_sharer = any(
         parse_container_mode(sharer.host.NetworkMode) in {container.id, container.name}
-        and port not in sharer.part.shared_ports
-        for sharer in trial_sharers
+        and port not in sharer.replacement_state.shared_ports
+        for sharer in sharers
     )
     return has_sharer and not has_listener(container, port)
 
 
-def is_young(container: Container, now_ns: int) -> bool:
+def is_recently_started(container: Container, now_ns: int) -> bool:
     """Return whether a running container may still be getting ready."""
-    return abs(now_ns - container.state.started_ns) < LONGEST_WAIT_S * NANOS
+    return abs(now_ns - container.state.started_ns) < MAX_WAIT_S * NANOS
 
 
 def is_expected(replica: SiteReplica, now_ns: int) -> bool:
@@ -118,7 +118,7 @@ def is_expected(replica: SiteReplica, now_ns: int) -> bool:
     container = replica.container
     state = container.state
     if part := container.succession:
-        return part.role != RETIRED and not part.called_off
+        return part.role != ROLE_RETIRED and not part.called_off
     if replica.is_starting:
         return True
     if state.manually_stopped:
@@ -126,22 +126,22 @@ def is_expected(replica: SiteReplica, now_ns: int) -> bool:
     if state.running:
         return True
     if not state.started_ns:
-        return not state.error and abs(now_ns - container.created_ns) < _BEFORE_START_S * NANOS
-    return abs(now_ns - state.finished_ns) < _BETWEEN_RUNS_S * NANOS
+        return not state.error and abs(now_ns - container.created_ns) < _START_GAP_S * NANOS
+    return abs(now_ns - state.finished_ns) < _RESTART_GAP_S * NANOS
 
 
 def _choose_wait_s(replica: SiteReplica) -> float:
     """Return how long requests wait for this replica: its update timeout, up to the maximum."""
     with suppress(InvalidArgument):
-        if timeout_s := read_policy(replica.container.own_labels).timeout_s:
-            return min(timeout_s, LONGEST_WAIT_S)
-    return LONGEST_WAIT_S
+        if timeout_s := read_policy(replica.container.control_labels).timeout_s:
+            return min(timeout_s, MAX_WAIT_S)
+    return MAX_WAIT_S
 
 
 def is_listening(container: Container, port: int) -> bool:
     """Return whether Caddy would reach a running container at this port. Blocks."""
     if container.host.NetworkMode != HOST:
-        return port in list_listening(container.state.pid)
+        return port in list_listening_ports(container.state.pid)
     return has_listener(container, port)
 
 
@@ -152,7 +152,7 @@ def has_listener(container: Container, port: int) -> bool:
         return False
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):  # it has exited
-            if _is_part(process, container) and listeners & _list_open_files(process):
+            if _is_container_process(process, container) and listeners & _list_open_files(process):
                 return True
     return False
 
@@ -166,7 +166,7 @@ def _list_listeners(pid: int, port: int) -> set[str]:
     }
 
 
-def _is_part(process: Path, container: Container) -> bool:
+def _is_container_process(process: Path, container: Container) -> bool:
     """Return whether a process is the container's; a rootless one may have no cgroup."""
     if container.id in (process / "cgroup").read_text():
         return True

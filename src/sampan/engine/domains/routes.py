@@ -34,14 +34,14 @@ class DomainRoute(Struct, frozen=True):
     keepalive: bool = False
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """The domain with the path, in lower case, because routes are case-insensitive."""
         return self.name + self.path.lower()
 
 
 def list_routes(container: Container) -> list[DomainRoute]:
     """Return the container's routes in label order; a copy of a container has no routes."""
-    labels = container.own_labels
+    labels = container.control_labels
     if DOMAIN not in labels or not container.kind.has_domain:
         return []
     return read_routes(labels, list_tcp_ports(container.config, container.host))
@@ -56,7 +56,7 @@ def read_routes(labels: Mapping[str, str], tcp_ports: Sequence[int]) -> list[Dom
     """Return the routes of a container with these labels, and these exposed or published ports."""
     if DOMAIN not in labels:
         return []
-    usual = tcp_ports[0] if len(tcp_ports) == 1 else 80
+    default_port = tcp_ports[0] if len(tcp_ports) == 1 else 80
     protocol = labels.get(DOMAIN_PROTOCOL, "")
     if protocol not in PROTOCOLS:
         protocol = PROTOCOLS[0]
@@ -64,7 +64,7 @@ def read_routes(labels: Mapping[str, str], tcp_ports: Sequence[int]) -> list[Dom
     keepalive = labels.get(DOMAIN_KEEPALIVE) == "true" and protocol != "h2c"
     with suppress(ValueError):  # older versions accepted any text
         return [
-            DomainRoute(name, path, port or usual, protocol, login, keepalive)
+            DomainRoute(name, path, port or default_port, protocol, login, keepalive)
             for (name, path), port in parse_domains(labels[DOMAIN]).items()
         ]
     return []
@@ -79,31 +79,31 @@ def _read_login(text: str) -> str:
 
 def list_redirects(container: Container) -> dict[str, str]:
     """Map each redirecting domain to its target, the container's first domain."""
-    text = container.own_labels.get(DOMAIN_REDIRECT)
+    text = container.control_labels.get(DOMAIN_REDIRECT)
     if text and (routes := list_routes(container)):
         with suppress(ValueError):  # older versions accepted any text
             return dict.fromkeys(filter(None, tidy_names(text).split(",")), routes[0].name)
     return {}
 
 
-def list_names(container: Container) -> set[str]:
+def list_domain_names(container: Container) -> set[str]:
     """Return the domains that the container serves or redirects."""
     return {*(route.name for route in list_routes(container)), *list_redirects(container)}
 
 
-def group_by_name(containers: Sequence[Container]) -> dict[str, list[Container]]:
+def group_by_domain(containers: Sequence[Container]) -> dict[str, list[Container]]:
     """Return the containers of each domain, running or not."""
-    holders: dict[str, list[Container]] = {}
+    by_domain: dict[str, list[Container]] = {}
     for container in containers:
-        for name in list_names(container):
-            holders.setdefault(name, []).append(container)
-    return holders
+        for name in list_domain_names(container):
+            by_domain.setdefault(name, []).append(container)
+    return by_domain
 
 
-def derive_key(project: str, place: str, *, is_guarded: bool) -> str:
+def derive_pool_key(project: str, location: str, *, is_protected: bool) -> str:
     """Return the key of a route's upstream pool (`upstreams.py`).
 
     The key depends on the project and on whether there is a login, so Caddy can't reach a container
     before it has loaded that container's access controls.
     """
-    return hashlib.sha256(f"{project} {place} {is_guarded}".encode()).hexdigest()[:20]
+    return hashlib.sha256(f"{project} {location} {is_protected}".encode()).hexdigest()[:20]

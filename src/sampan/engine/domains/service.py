@@ -14,13 +14,13 @@ from contextlib import contextmanager, suppress
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.domains.certificates import CertificateReader, CertificateState
 from sampan.engine.domains.dispatch import Dispatch
-from sampan.engine.domains.proxy import DomainProxy, SiteFault
-from sampan.engine.domains.routes import group_by_name, list_routes
+from sampan.engine.domains.proxy import DomainProxy, DomainSiteProblem
+from sampan.engine.domains.routes import group_by_domain, list_routes
 from sampan.engine.domains.settings import DomainSettings
-from sampan.engine.domains.sites import Holders, plan_site
+from sampan.engine.domains.sites import ContainersByDomain, plan_site
 from sampan.engine.domains.targets import WEB_PORTS, gains_login
 from sampan.engine.domains.views import DomainView, TlsProbe, describe_site
 from sampan.engine.findings import ProblemFinding
@@ -31,28 +31,28 @@ from sampan.linux import libc
 
 log = logging.getLogger(__name__)
 
-ROUND_S = 30.0
-RETRY_S = 5.0
-_ORDERS_S = 0.5  # poll interval while a change waits for ACME orders
-_PAUSE_S = 0.2  # batches changes, and throttles a Caddy that exits at once
-_PROXY = "proxy Caddy"
+RECONCILE_INTERVAL_S = 30.0
+RETRY_INTERVAL_S = 5.0
+_ORDER_POLL_INTERVAL_S = 0.5  # poll interval while a change waits for ACME orders
+_DEBOUNCE_S = 0.2  # batches changes, and throttles a Caddy that exits at once
+_PROXY_SUBJECT = "proxy Caddy"
 _COMMAND = "sampan domains"
-_OLD_CADDY = (
+_OLD_CADDY_NOTICE = (
     "Caddy {} closes all WebSocket connections, and may send their servers an invalid frame, "
     "whenever a domain, path, login or file changes; it also offers no HTTP/3. Install 2.8 or "
     "later"
 )
-_STRAY = "belongs to no domain"
+_UNUSED_FILE_SUMMARY = "belongs to no domain"
 
 
-class Domains(ContainerVerb, kw_only=True):
+class Domains(ContainerOperation, kw_only=True):
     proxy: DomainProxy
     dispatch: Dispatch
     settings: DomainSettings
     _woken: asyncio.Event = field(default_factory=asyncio.Event)
     _has_applied: asyncio.Event = field(default_factory=asyncio.Event)
     _probe: TlsProbe = field(default_factory=TlsProbe)
-    _round: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _apply_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     _failure: str = ""  # why Caddy doesn't serve the desired sites
     _is_forced: bool = False
     # By subject: whether a problem is open.
@@ -67,18 +67,20 @@ class Domains(ContainerVerb, kw_only=True):
         self._is_forced = any(self._reported.values())
         self.wake()
 
-    async def keep(self) -> None:
+    async def run(self) -> None:
         """Reconcile until cancelled; then stop Caddy unless a container with a domain runs."""
         try:
             while True:
-                async with self._round:
+                async with self._apply_lock:
                     await self._apply()
-                    await self._look()
-                pause_s = RETRY_S if self._failure else ROUND_S
+                    await self._check_sites()
+                interval_s = RETRY_INTERVAL_S if self._failure else RECONCILE_INTERVAL_S
                 with self._watching_caddy(), suppress(TimeoutError):
-                    async with asyncio.timeout(_ORDERS_S if self.proxy.is_waiting else pause_s):
+                    async with asyncio.timeout(
+                        _ORDER_POLL_INTERVAL_S if self.proxy.is_waiting else interval_s
+                    ):
                         await self._woken.wait()
-                await asyncio.sleep(_PAUSE_S)
+                await asyncio.sleep(_DEBOUNCE_S)
         finally:
             running = [container for container in self.registry.list_all() if container.state.pid]
             if not any(map(list_routes, running)):
@@ -86,29 +88,31 @@ class Domains(ContainerVerb, kw_only=True):
 
     async def describe(self) -> list[DomainView]:
         """Reconcile Caddy, then return a row for each route, redirect and unused file."""
-        async with self._round:
+        async with self._apply_lock:
             await self._apply()
-            certificates = await self._look()
-            holders = await self.workers.run(group_by_name, self.registry.list())
-            rows = await self.workers.run(self._list_rows, holders, certificates)
+            certificates = await self._check_sites()
+            by_domain = await self.workers.run(group_by_domain, self.registry.list())
+            rows = await self.workers.run(self._list_rows, by_domain, certificates)
         if self.proxy.is_waiting:
             self.wake()
-        rows = await asyncio.gather(*(self._probe.complete(row, holders[row.Name]) for row in rows))
-        for path in self.proxy.strays:
-            rows.append(DomainView("", Error=f"this file {_STRAY}", Files=[path]))
+        rows = await asyncio.gather(
+            *(self._probe.check_row(row, by_domain[row.Name]) for row in rows)
+        )
+        for path in self.proxy.unused_files:
+            rows.append(DomainView("", Error=f"this file {_UNUSED_FILE_SUMMARY}", Files=[path]))
         program = self.proxy.program
-        if program and not program.keeps_streams:
-            notice = _OLD_CADDY.format(".".join(map(str, program.version)))
+        if program and not program.supports_stream_close_delay:
+            notice = _OLD_CADDY_NOTICE.format(".".join(map(str, program.version)))
             return [replace(row, Notice=notice) for row in rows]
         return rows
 
-    async def release(self, place: str) -> None:
+    async def release(self, location: str) -> None:
         """Make a protected path public after its container is gone, and reconcile Caddy.
 
         Raises NotFound and Conflict.
         """
-        async with self._round:
-            await self.workers.run(self.proxy.release, place, self.registry.list_all())
+        async with self._apply_lock:
+            await self.workers.run(self.proxy.release, location, self.registry.list_all())
             await self._apply()
 
     async def prepare_successor(self, successor: ContainerId) -> None:
@@ -127,28 +131,34 @@ class Domains(ContainerVerb, kw_only=True):
         Raises Unavailable if a running Caddy did not accept the change.
         """
 
-        async def follow_undo() -> None:
-            await self.live.starts.until(
-                lambda: successor not in [half.id for half in self.registry.list_halves()]
+        async def wake_after_update() -> None:
+            await self.live.starts.wait_until(
+                lambda: (
+                    successor not in [counterpart.id for counterpart in self.registry.list_hidden()]
+                )
             )
             self.wake()
 
-        self.background.spawn(follow_undo(), what="the login of a successor")
-        async with self._round:
+        self.background.spawn(wake_after_update(), what="the login of a successor")
+        async with self._apply_lock:
             await self._apply()
             if self._failure and self.proxy.pid:
                 raise Unavailable(f"Caddy hasn't loaded the new login: {self._failure}")
 
-    async def find_strays(self) -> list[ProblemFinding]:
+    async def list_unused_file_problems(self) -> list[ProblemFinding]:
         """Return a problem for each unused file, which may be meant to restrict access."""
         await self._has_applied.wait()
         advice = "name it DOMAIN.caddy, or remove it"
         return [
-            ProblemFinding(f"file {path}", _STRAY, advice, _COMMAND) for path in self.proxy.strays
+            ProblemFinding(f"file {path}", _UNUSED_FILE_SUMMARY, advice, _COMMAND)
+            for path in self.proxy.unused_files
         ]
 
     async def _apply(self) -> None:
-        """Reconcile Caddy once, and report a failure as a problem. The caller holds `_round`."""
+        """Reconcile Caddy once, and report a failure as a problem.
+
+        The caller holds `_apply_lock`.
+        """
         self._woken.clear()
         force = self._is_forced
         self._is_forced = False
@@ -161,18 +171,20 @@ class Domains(ContainerVerb, kw_only=True):
         except OSError as error:
             failure = SystemFailed(error).message
         except SampanError as error:
-            failure = self._name_publisher() or "; ".join(filter(None, (error.message, error.hint)))
+            failure = self._explain_port_conflict() or "; ".join(
+                filter(None, (error.message, error.hint))
+            )
         if failure and failure != self._failure:
             log.warning(fields("caddy.failed", reason=failure))
         self._failure = failure
         self._has_applied.set()
-        what = "refuses a change" if self.proxy.pid else "doesn't run"
-        self._report(_PROXY, failure, what, "works again")
+        summary = "refuses a change" if self.proxy.pid else "doesn't run"
+        self._update_problem(_PROXY_SUBJECT, failure, summary, "works again")
         for name in before - self.proxy.sites.keys():
             for kind in ("certificate", "domain"):
-                self._report(f"{kind} {name}", "", "", "is no longer used")
+                self._update_problem(f"{kind} {name}", "", "", "is no longer used")
 
-    def _name_publisher(self) -> str:
+    def _explain_port_conflict(self) -> str:
         """Return a message if a container publishes one of Caddy's ports, or "".
 
         No host process listens on such a port, so the port check cannot name the owner.
@@ -183,56 +195,58 @@ class Domains(ContainerVerb, kw_only=True):
                     return f"port {port.host_port} is taken by container {container.name}"
         return ""
 
-    async def _look(self) -> dict[str, CertificateState]:
+    async def _check_sites(self) -> dict[str, CertificateState]:
         """Return the sites' certificates, and open or close their certificate and file problems."""
         certificates = await self.workers.run(self._read_certificates)
         for name, state in certificates.items():
-            what = "failed to renew" if state.expires else "can't be obtained"
-            self._report(f"certificate {name}", state.error, what, "is valid")
-            fault = self.proxy.faults.get(name, SiteFault(""))
-            self._report(f"domain {name}", fault.detail, fault.what, "is valid")
+            summary = "failed to renew" if state.expires else "can't be obtained"
+            self._update_problem(f"certificate {name}", state.error, summary, "is valid")
+            problem = self.proxy.problems.get(name, DomainSiteProblem(""))
+            self._update_problem(f"domain {name}", problem.detail, problem.what, "is valid")
         return certificates
 
     def _read_certificates(self) -> dict[str, CertificateState]:
-        reader = CertificateReader(self.proxy.caddy.folder, self.settings)
+        reader = CertificateReader(self.proxy.caddy.directory, self.settings)
         return {name: reader.describe(name, site) for name, site in self.proxy.sites.items()}
 
     def _list_rows(
-        self, holders: Holders, certificates: Mapping[str, CertificateState]
+        self, by_domain: ContainersByDomain, certificates: Mapping[str, CertificateState]
     ) -> list[DomainView]:
         rows = []
-        for name, members in sorted(holders.items()):
-            site = self.proxy.sites.get(name) or plan_site(name, members, None, self.proxy.guarded)
-            error = self._failure or self.proxy.faults.get(name, SiteFault("")).detail
+        for name, members in sorted(by_domain.items()):
+            site = self.proxy.sites.get(name) or plan_site(
+                name, members, None, self.proxy.protected_paths
+            )
+            error = self._failure or self.proxy.problems.get(name, DomainSiteProblem("")).detail
             rows += describe_site(
                 name, site, members, certificates.get(name, CertificateState()), error
             )
         return rows
 
-    def _report(self, subject: str, error: str, what: str, well: str) -> None:
+    def _update_problem(self, subject: str, error: str, summary: str, resolved_text: str) -> None:
         """Open or close the subject's problem if its state has changed."""
         if self._reported.get(subject) == bool(error):
             return
         self._reported[subject] = bool(error)
         if error:
-            self.events.open_problem(subject, what, error, _COMMAND)
+            self.events.open_problem(subject, summary, error, _COMMAND)
         else:
-            self.events.close_problem(subject, well)
+            self.events.close_problem(subject, resolved_text)
 
     @contextmanager
     def _watching_caddy(self) -> Iterator[None]:
         """Wake the task when Caddy exits."""
         try:
-            process = libc.pidfd_open(self.proxy.pid)
+            pidfd = libc.pidfd_open(self.proxy.pid)
         except OSError:  # Caddy isn't running, or has just exited
             if self.proxy.pid:
                 self.wake()
             yield
             return
         loop = asyncio.get_running_loop()
-        loop.add_reader(process, self.wake)
+        loop.add_reader(pidfd, self.wake)
         try:
             yield
         finally:
-            loop.remove_reader(process)
-            os.close(process)
+            loop.remove_reader(pidfd)
+            os.close(pidfd)

@@ -8,17 +8,23 @@ from msgspec import Struct
 
 from sampan.errors import InvalidArgument
 
-INTERNAL = "internal"
+INTERNAL_CA = "internal"
 # Set explicitly, or Caddy would try a second CA, whose error hides that of the first CA.
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
-_PRIVATE = "private_ranges"
+_PRIVATE_RANGES = "private_ranges"
 # Values become tokens of a Caddyfile: no spaces, quotes or braces.
-_FORMS = {
+_FORMATS = {
     "email": (r"[\w.+=-]+@[\w.-]+", "an email address"),
-    "acme": (rf"{INTERNAL}|https://[\w.:/%~@+=\[\]-]+", f"an https:// address, or {INTERNAL}"),
+    "acme": (
+        rf"{INTERNAL_CA}|https://[\w.:/%~@+=\[\]-]+",
+        f"an https:// address, or {INTERNAL_CA}",
+    ),
     "acme-root": (r"/.*", "the absolute path of a certificate"),
     "folder": (r"/.*", "an absolute path"),
-    "trusted-proxies": (r"[\w.:/,\s]+", f"comma-separated addresses and networks, or {_PRIVATE}"),
+    "trusted-proxies": (
+        r"[\w.:/,\s]+",
+        f"comma-separated addresses and networks, or {_PRIVATE_RANGES}",
+    ),
 }
 
 
@@ -34,27 +40,27 @@ class DomainSettings(Struct, frozen=True):
     def is_internal(self, name: str) -> bool:
         """Return whether Caddy's own CA issues the domain's certificate."""
         private = (".localhost", ".internal", ".local", ".home.arpa")
-        return self.acme == INTERNAL or f".{name}".endswith(private)
+        return self.acme == INTERNAL_CA or f".{name}".endswith(private)
 
 
-def parse_settings(setting: Mapping[str, str], folder: str = "") -> DomainSettings:
-    """Parse the setting, with a default for its `folder`. Raises InvalidArgument."""
+def parse_settings(setting: Mapping[str, str], directory: str = "") -> DomainSettings:
+    """Parse the setting, with a default for its `directory`. Raises InvalidArgument."""
     for key, text in setting.items():
-        if key not in _FORMS:
-            raise InvalidArgument(f"domains has no setting {key}: use one of {', '.join(_FORMS)}")
-        if text and not re.fullmatch(_FORMS[key][0], text):
-            raise InvalidArgument(f"invalid domains setting {key}={text}: use {_FORMS[key][1]}")
-    given = {key.replace("-", "_"): text for key, text in setting.items() if text}
-    proxies = given.get("trusted_proxies", "").replace(",", " ").split()
-    given["trusted_proxies"] = " ".join(map(_tidy_network, proxies))
-    return DomainSettings(**{"folder": folder, **given})
+        if key not in _FORMATS:
+            raise InvalidArgument(f"domains has no setting {key}: use one of {', '.join(_FORMATS)}")
+        if text and not re.fullmatch(_FORMATS[key][0], text):
+            raise InvalidArgument(f"invalid domains setting {key}={text}: use {_FORMATS[key][1]}")
+    values = {key.replace("-", "_"): text for key, text in setting.items() if text}
+    proxies = values.get("trusted_proxies", "").replace(",", " ").split()
+    values["trusted_proxies"] = " ".join(map(_normalize_network, proxies))
+    return DomainSettings(**{"folder": directory, **values})
 
 
-def _tidy_network(text: str) -> str:
+def _normalize_network(text: str) -> str:
     try:
-        return text if text == _PRIVATE else str(ip_network(text, strict=False))
+        return text if text == _PRIVATE_RANGES else str(ip_network(text, strict=False))
     except ValueError as error:
-        form = _FORMS["trusted-proxies"][1]
+        expected = _FORMATS["trusted-proxies"][1]
         raise InvalidArgument(
-            f"invalid domains setting trusted-proxies={text}: use {form}"
+            f"invalid domains setting trusted-proxies={text}: use {expected}"
         ) from error

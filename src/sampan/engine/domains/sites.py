@@ -49,11 +49,11 @@ class DomainSite(Struct, frozen=True):
 
 
 Sites = Mapping[str, DomainSite]  # by name
-Holders = Mapping[str, Sequence[Container]]  # oldest first
+ContainersByDomain = Mapping[str, Sequence[Container]]  # oldest first
 
 
 def plan_sites(
-    known: Sites, holders: Holders, guarded: Sequence[GuardedPath]
+    previous: Sites, by_domain: ContainersByDomain, protected: Sequence[GuardedPath]
 ) -> dict[str, DomainSite]:
     """Return the sites to serve, without their files.
 
@@ -62,39 +62,43 @@ def plan_sites(
     reloads.
     """
     starting: set[str] = set()
-    for containers in holders.values():
+    for containers in by_domain.values():
         starting.update(container.project for container in containers if container.state.pid)
     starting.discard("")
     sites = {}
-    for name, containers in sorted(holders.items()):
-        if name in known or any(_is_live(container, starting) for container in containers):
-            sites[name] = plan_site(name, containers, known.get(name), guarded)
+    for name, containers in sorted(by_domain.items()):
+        if name in previous or any(_is_live(container, starting) for container in containers):
+            sites[name] = plan_site(name, containers, previous.get(name), protected)
     return sites
 
 
 def _is_live(container: Container, starting: set[str]) -> bool:
-    is_next = container.project in starting and not container.state.started_ns
-    return bool(container.state.pid) or is_next
+    will_start = container.project in starting and not container.state.started_ns
+    return bool(container.state.pid) or will_start
 
 
 def plan_site(
     name: str,
     containers: Sequence[Container],
-    known: DomainSite | None,
-    guarded: Sequence[GuardedPath],
+    previous: DomainSite | None,
+    protected: Sequence[GuardedPath],
 ) -> DomainSite:
     """Return a domain's routes or redirect, for its running project or else its last project."""
     ranked = sorted(containers, key=_rank)
     project = ranked[-1].project
-    if known and not ranked[-1].state.running and known.project in map(_get_project, containers):
-        project = known.project
+    if (
+        previous
+        and not ranked[-1].state.running
+        and previous.project in map(_get_project, containers)
+    ):
+        project = previous.project
     members = [container for container in ranked if container.project == project]
     if redirect := list_redirects(members[-1]).get(name):
         return DomainSite(project=project, redirect=redirect)
     routes: dict[str, SiteRoute] = {}
-    for guard in guarded:
-        if (guard.name, guard.project) == (name, project):
-            routes[guard.path] = SiteRoute(guard.path, login=guard.login)
+    for entry in protected:
+        if (entry.name, entry.project) == (name, project):
+            routes[entry.path] = SiteRoute(entry.path, login=entry.login)
     for container in members:
         for route in list_routes(container):
             if route.name == name:

@@ -9,12 +9,12 @@ from itertools import takewhile
 
 from msgspec import Struct
 
-_WORD = re.compile(r'"(?:\\.|[^"\\])*"|`[^`]*`|#.*|\n|\S+')
+_TOKEN = re.compile(r'"(?:\\.|[^"\\])*"|`[^`]*`|#.*|\n|\S+')
 _SORTED_FIRST = {"handle", "handle_path", "route"}
-_ANSWERS = {"respond", "file_server", "reverse_proxy", "php_fastcgi"}
-_REFUSALS = {"respond", "abort", "error"}
-_BY_ADDRESS = re.compile(r"\b(?:remote|client)_ip\b")
-_PLAIN_START = re.compile(r"/[\w/.-]*")
+_RESPONDING_DIRECTIVES = {"respond", "file_server", "reverse_proxy", "php_fastcgi"}
+_DENYING_DIRECTIVES = {"respond", "abort", "error"}
+_IP_MATCHER = re.compile(r"\b(?:remote|client)_ip\b")
+_LITERAL_PREFIX = re.compile(r"/[\w/.-]*")
 _NEXT_CONDITION = re.compile(r"\w+|}")
 _STATUS = re.compile(r"[2-5]\d\d")
 
@@ -26,30 +26,32 @@ class _Directive(Struct, frozen=True):
     words: list[str]
 
 
-def explain_defeated_guard(snippet: str, *, has_login: bool) -> str:
+def explain_bypassed_restriction(snippet: str, *, has_login: bool) -> str:
     """Describe a line that defeats an access control, and its fix; return "" if there is none."""
     directives = _parse(snippet)
-    by_address = {
+    ip_matchers = {
         directive.words[0]: _list_path_prefixes(directive)
         for directive in directives
-        if directive.words[0].startswith("@") and _BY_ADDRESS.search(" ".join(directive.words))
+        if directive.words[0].startswith("@") and _IP_MATCHER.search(" ".join(directive.words))
     }
-    guards: list[_Directive] = []
+    restrictions: list[_Directive] = []
     for directive in directives:
-        name, *words = directive.words
-        passed = [
-            guard for guard in guards if _passes(directive, guard, by_address[guard.words[1]])
+        name, *args = directive.words
+        bypassed = [
+            restriction
+            for restriction in restrictions
+            if _bypasses(directive, restriction, ip_matchers[restriction.words[1]])
         ]
-        if name in _REFUSALS and words and words[0] in by_address:
-            guards.append(directive)
-        elif passed:
-            guard = passed[0]
+        if name in _DENYING_DIRECTIVES and args and args[0] in ip_matchers:
+            restrictions.append(directive)
+        elif bypassed:
+            restriction = bypassed[0]
             return (
-                f"line {guard.line} doesn't protect the `{name}` of line {directive.line}, which "
-                f"Caddy runs first: put it into `handle {guard.words[1]} {{ }}`, or below that "
+                f"line {restriction.line} doesn't protect the `{name}` of line {directive.line}, which "
+                f"Caddy runs first: put it into `handle {restriction.words[1]} {{ }}`, or below that "
                 "block if it is meant to be public"
             )
-        elif has_login and _replaces_each_error(directive):
+        elif has_login and _replaces_all_errors(directive):
             return (
                 f"line {directive.line} also replaces the password prompt: limit its response "
                 "with `@down expression {err.status_code} >= 500`"
@@ -59,35 +61,37 @@ def explain_defeated_guard(snippet: str, *, has_login: bool) -> str:
 
 def _list_path_prefixes(matcher: _Directive) -> list[str]:
     """Return the path prefixes that a matcher is limited to; "" stands for any path."""
-    words = matcher.words
-    if words.count("path") != 1 or words.count("{") != 1:
+    tokens = matcher.words
+    if tokens.count("path") != 1 or tokens.count("{") != 1:
         return [""]
-    start = words.index("path")
-    if "not" in (words[1], words[start - 1]):
+    start = tokens.index("path")
+    if "not" in (tokens[1], tokens[start - 1]):
         return [""]
-    patterns = takewhile(lambda word: not _NEXT_CONDITION.fullmatch(word), words[start + 1 :])
+    patterns = takewhile(lambda token: not _NEXT_CONDITION.fullmatch(token), tokens[start + 1 :])
     return [_cut_at_wildcard(pattern) for pattern in patterns]
 
 
 def _cut_at_wildcard(pattern: str) -> str:
-    plain = _PLAIN_START.match(pattern)
+    plain = _LITERAL_PREFIX.match(pattern)
     return plain[0].lower() if plain else ""
 
 
-def _passes(block: _Directive, guard: _Directive, prefixes: list[str]) -> bool:
+def _bypasses(block: _Directive, restriction: _Directive, prefixes: list[str]) -> bool:
     """Return whether a block serves restricted paths first, without repeating the restriction."""
-    answers_first = block.words[0] in _SORTED_FIRST and not _ANSWERS.isdisjoint(block.words)
-    if not answers_first or guard.words[1] in block.words:
+    answers_first = block.words[0] in _SORTED_FIRST and not _RESPONDING_DIRECTIVES.isdisjoint(
+        block.words
+    )
+    if not answers_first or restriction.words[1] in block.words:
         return False
     handled = _cut_at_wildcard(block.words[1])
     return any(handled.startswith(prefix) or prefix.startswith(handled) for prefix in prefixes)
 
 
-def _replaces_each_error(directive: _Directive) -> bool:
-    words = directive.words
-    if words[:2] != ["handle_errors", "{"] or any(word.startswith("@") for word in words):
+def _replaces_all_errors(directive: _Directive) -> bool:
+    tokens = directive.words
+    if tokens[:2] != ["handle_errors", "{"] or any(token.startswith("@") for token in tokens):
         return False
-    return "redir" in words or "reverse_proxy" in words or any(map(_STATUS.fullmatch, words))
+    return "redir" in tokens or "reverse_proxy" in tokens or any(map(_STATUS.fullmatch, tokens))
 
 
 def _parse(snippet: str) -> list[_Directive]:
@@ -95,14 +99,14 @@ def _parse(snippet: str) -> list[_Directive]:
     line = 1
     depth = 0
     is_first = True
-    for word in _WORD.findall(snippet):
-        if word == "\n":
+    for token in _TOKEN.findall(snippet):
+        if token == "\n":
             is_first = depth == 0
-        elif not word.startswith("#"):
+        elif not token.startswith("#"):
             if is_first:
                 directives.append(_Directive(line, []))
-            directives[-1].words.append(word)
-            depth += {"{": 1, "}": -1}.get(word, 0)
+            directives[-1].words.append(token)
+            depth += {"{": 1, "}": -1}.get(token, 0)
             is_first = False
-        line += word.count("\n")
+        line += token.count("\n")
     return directives

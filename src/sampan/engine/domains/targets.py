@@ -18,13 +18,13 @@ from msgspec import field
 
 from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.features import ContainerFeature, RunSetting
+from sampan.engine.containers.features import ContainerFeature, RunEnvironment
 from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.domains.routes import (
     DomainRoute,
-    list_names,
+    list_domain_names,
     list_redirects,
     list_routes,
     list_tcp_ports,
@@ -47,10 +47,10 @@ from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort
 
 WEB_PORTS = (80, 443)
 SLOTS = range(920, 984)  # unassigned, except for a few on 127.0.0.1
-_FILES_LABEL = f"{COMPOSE}project.config_files"
-_FILES_S = 5.0
+_CONFIG_FILES_LABEL = f"{COMPOSE}project.config_files"
+_COMPOSE_READ_TIMEOUT_S = 5.0
 _MAX_LISTED_PORTS = 10
-_FIRST_OPEN_PORT = "net/ipv4/ip_unprivileged_port_start"
+_UNPRIVILEGED_PORT_SYSCTL = "net/ipv4/ip_unprivileged_port_start"
 
 
 def list_domains(container: Container) -> dict[str, int]:
@@ -61,22 +61,22 @@ def list_domains(container: Container) -> dict[str, int]:
     return ports
 
 
-def derive_address(place: str) -> str:
+def derive_address(location: str) -> str:
     """Return the address of a domain with its path, in 127.128.0.0/9."""
-    high, middle, low = zlib.crc32(place.encode()).to_bytes(4)[1:]
+    high, middle, low = zlib.crc32(location.encode()).to_bytes(4)[1:]
     return f"127.{high | 128}.{middle}.{low % 254 + 1}"
 
 
-def derive_first_slot(place: str) -> str:
+def derive_first_slot(location: str) -> str:
     """Return the `HOST:PORT` that the sole replica of a domain with its path usually has."""
-    return f"{derive_address(place)}:{SLOTS[0]}"
+    return f"{derive_address(location)}:{SLOTS[0]}"
 
 
 def list_shown_ports(container: Container) -> tuple[PublishedPort, ...]:
     """Return the published ports without the slots."""
     if not any(port.host_port in SLOTS for port in container.ports):
         return container.ports
-    hidden = {derive_address(route.place) for route in list_routes(container)}
+    hidden = {derive_address(route.location) for route in list_routes(container)}
     return tuple(port for port in container.ports if port.host_ip not in hidden)
 
 
@@ -84,24 +84,24 @@ def find_upstream(container: Container, route: DomainRoute) -> str:
     """Return the `HOST:PORT` at which a running container serves the route, or ""."""
     if container.host.NetworkMode == HOST:
         return f"localhost:{route.port}" if container.state.pid else ""
-    address = derive_address(route.place)
+    address = derive_address(route.location)
     slots = (port.host_port for port in container.ports if port.host_ip == address)
     return next((f"{address}:{slot}" for slot in slots), "")
 
 
 def gains_login(container: Container, registry: ContainerRegistry) -> bool:
     """Return whether a successor has a login, and will take over the slot of a public route."""
-    old = registry.find(container.part.other) if container.succession else None
+    old = registry.find(container.replacement_state.other) if container.succession else None
     if old is None:
         return False
-    open_places = {route.place for route in list_routes(old) if route.login is None}
-    guarded = {route.place for route in list_routes(container) if route.login is not None}
-    return bool(open_places & guarded)
+    public = {route.location for route in list_routes(old) if route.login is None}
+    protected = {route.location for route in list_routes(container) if route.login is not None}
+    return bool(public & protected)
 
 
 def _check_labels(container: Container) -> None:
     """Raise InvalidArgument for labels of domains that can't work together."""
-    labels = container.own_labels
+    labels = container.control_labels
     if not labels.get(DOMAIN):
         for label in (DOMAIN_LOGIN, DOMAIN_REDIRECT):
             if labels.get(label):
@@ -110,32 +110,32 @@ def _check_labels(container: Container) -> None:
         raise InvalidArgument(f"{min(both)} is in both {DOMAIN} and {DOMAIN_REDIRECT}: keep one")
 
 
-def _check_mode(container: Container) -> None:
+def _check_network_mode(container: Container) -> None:
     """Raise InvalidArgument if Caddy can't run, or can't reach a container in its network mode."""
     mode = container.host.NetworkMode
-    if read_privileges().is_rootless and int(read_sysctl(_FIRST_OPEN_PORT)) > WEB_PORTS[0]:
-        why = "is rootless: as root, run sysctl net.ipv4.ip_unprivileged_port_start=80"
-        raise DomainUnreachable(container, why)
+    if read_privileges().is_rootless and int(read_sysctl(_UNPRIVILEGED_PORT_SYSCTL)) > WEB_PORTS[0]:
+        reason = "is rootless: as root, run sysctl net.ipv4.ip_unprivileged_port_start=80"
+        raise DomainUnreachable(container, reason)
     if parse_container_mode(mode) is not None:
         raise DomainUnreachable(
             container, "uses another container's network: set the label on that container"
         )
     if mode == HOST and any(route.port in WEB_PORTS for route in list_routes(container)):
-        why = "uses the host's network, where Caddy needs ports 80 and 443: use another port"
-        raise DomainUnreachable(container, why)
+        reason = "uses the host's network, where Caddy needs ports 80 and 443: use another port"
+        raise DomainUnreachable(container, reason)
 
 
 def _list_warnings(container: Container) -> list[str]:
     warnings = []
     if not CADDY.find():
         warnings.append(f"label {DOMAIN} needs Caddy; {CADDY.hint()}")
-    wants_keepalive = container.own_labels.get(DOMAIN_KEEPALIVE) == "true"
+    wants_keepalive = container.control_labels.get(DOMAIN_KEEPALIVE) == "true"
     if wants_keepalive and not any(route.keepalive for route in list_routes(container)):
         warnings.append(f"label {DOMAIN_KEEPALIVE} has no effect with the protocol h2c")
     policy = container.host.RestartPolicy
     if container.kind.is_saved and (not policy or policy.Name in {"", "no"}):
         # Compose temporarily prefixes a replacement's name with the old container's ID.
-        name = re.sub(r"^[0-9a-f]{12}_", "", container.known_name) or "the container"
+        name = re.sub(r"^[0-9a-f]{12}_", "", container.display_name) or "the container"
         warnings.append(
             f"{name} has no restart policy, so its site stays down after a reboot:"
             " add `restart: unless-stopped`"
@@ -154,14 +154,14 @@ def _list_port_warnings(container: Container) -> list[str]:
     return [
         f"domain {name}{path} has no port, so requests go to port 80, but the container exposes "
         f"ports {exposed}: specify one, as in {DOMAIN}={name}:PORT{path}"
-        for (name, path), port in parse_domains(container.own_labels[DOMAIN]).items()
+        for (name, path), port in parse_domains(container.control_labels[DOMAIN]).items()
         if not port
     ]
 
 
 class DomainUnreachable(InvalidArgument):
-    def __init__(self, container: Container, why: str) -> None:
-        super().__init__(f"label {DOMAIN} can't work: container {container.name} {why}")
+    def __init__(self, container: Container, reason: str) -> None:
+        super().__init__(f"label {DOMAIN} can't work: container {container.name} {reason}")
 
 
 class DomainTargets(ContainerFeature, kw_only=True):
@@ -186,55 +186,55 @@ class DomainTargets(ContainerFeature, kw_only=True):
         """Add the domain warnings. Raises InvalidArgument for invalid labels, unless restored."""
         if not is_restored:
             _check_labels(container)
-            await self._check_login_is_passed(container)
+            await self._check_login_not_misplaced(container)
         if list_routes(container):
             return container, [*warnings, *_list_warnings(container)]
         return container, warnings
 
-    async def _check_login_is_passed(self, container: Container) -> None:
+    async def _check_login_not_misplaced(self, container: Container) -> None:
         """Raise InvalidArgument for a login setting in a location where it has no effect."""
-        labels = container.own_labels
+        labels = container.control_labels
         if DOMAIN_LOGIN in labels or not list_routes(container):
             return
-        place = "the image" if DOMAIN_LOGIN in read_labels(container.labels) else ""
+        source = "the image" if DOMAIN_LOGIN in read_labels(container.labels) else ""
         environment = (container.own_config or container.config).Env
-        place = place or find_stray_guard(
-            DOMAIN_LOGIN, container.given_labels, environment, container.host.Annotations
+        source = source or find_stray_guard(
+            DOMAIN_LOGIN, container.explicit_labels, environment, container.host.Annotations
         )
-        if not place and self.read_misplaced and (files := labels.get(_FILES_LABEL)):
+        if not source and self.read_misplaced and (files := labels.get(_CONFIG_FILES_LABEL)):
             arguments = (files.split(","), labels.get(SERVICE_LABEL, ""))
             with suppress(TimeoutError):  # Docker Compose has just read these files
-                place = await self.workers.run_within(
-                    _FILES_S, self.read_misplaced, *arguments, key=files
+                source = await self.workers.run_within(
+                    _COMPOSE_READ_TIMEOUT_S, self.read_misplaced, *arguments, key=files
                 )
-        if place:
+        if source:
             hint = "set it on the container, next to the domain label"
-            raise InvalidArgument(f"label {DOMAIN_LOGIN} protects nothing in {place}", hint=hint)
+            raise InvalidArgument(f"label {DOMAIN_LOGIN} protects nothing in {source}", hint=hint)
 
     def list_port_requests(self, container: Container) -> list[PortRequest]:
         return [
             PortRequest(
-                "tcp", route.port, derive_address(route.place), SLOTS[0], SLOTS[-1], is_slot=True
+                "tcp", route.port, derive_address(route.location), SLOTS[0], SLOTS[-1], is_slot=True
             )
             for route in list_routes(container)
         ]
 
-    def list_shown_ports(self, container: Container) -> tuple[PublishedPort, ...]:
+    def list_visible_ports(self, container: Container) -> tuple[PublishedPort, ...]:
         return list_shown_ports(container)
 
-    async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
+    async def acquire(self, container: Container, run: RunEnvironment) -> RunEnvironment:
         """Check that Caddy can reach the container, and load a successor's access controls.
 
         Raises DomainUnreachable and Unavailable.
         """
         outward = run.outward
-        leads_outside = outward and (outward.host_interface or outward.driver == OVERLAY)
-        if not leads_outside and container.host.NetworkMode != HOST and list_routes(container):
+        has_egress = outward and (outward.host_interface or outward.driver == OVERLAY)
+        if not has_egress and container.host.NetworkMode != HOST and list_routes(container):
             raise DomainUnreachable(container, "is not on a bridge network with external access")
         if container.succession and list_routes(container):
-            if gains_login(container, self.registry) and not self.live.guard_loaders:
+            if gains_login(container, self.registry) and not self.live.auth_loaders:
                 raise Unavailable("the engine is still starting, and can't protect the site yet")
-            for load in self.live.guard_loaders:
+            for load in self.live.auth_loaders:
                 await load(container.id)
         return run
 
@@ -243,18 +243,20 @@ class DomainTargets(ContainerFeature, kw_only=True):
 
         Raises Conflict if they clash with another container's, and DomainUnreachable.
         """
-        if not (names := list_names(container)):
+        if not (names := list_domain_names(container)):
             return
-        _check_mode(container)
-        places = {derive_address(route.place): route.place for route in list_routes(container)}
+        _check_network_mode(container)
+        locations = {
+            derive_address(route.location): route.location for route in list_routes(container)
+        }
         for other in [*self._claimed.values(), *self.registry.list_all()]:
             for route in list_routes(other):
-                twin = places.get(derive_address(route.place), route.place)
-                if twin != route.place:  # hash collision: one in 8 million
-                    raise Conflict(f"one engine can't serve both {twin} and {route.place}")
+                colliding = locations.get(derive_address(route.location), route.location)
+                if colliding != route.location:  # hash collision: one in 8 million
+                    raise Conflict(f"one engine can't serve both {colliding} and {route.location}")
             if other.state.running or other.id in self._claimed:
-                for name in sorted(names & list_names(other)):
-                    _check_shared(name, container, other)
+                for name in sorted(names & list_domain_names(other)):
+                    _check_can_share_domain(name, container, other)
         self._claimed[container.id] = container
 
     def release(self, container: Container) -> None:
@@ -267,12 +269,12 @@ class DomainTaken(Conflict):
         super().__init__(f"domain {name} belongs to {owner}", hint="stop it, or use another domain")
 
 
-def _check_shared(name: str, container: Container, other: Container) -> None:
+def _check_can_share_domain(name: str, container: Container, other: Container) -> None:
     """Raise Conflict if two running containers can't both have this domain."""
     if other.project != container.project:
         raise DomainTaken(name, other)
-    is_alike = list_redirects(other).get(name) == list_redirects(container).get(name)
-    if not is_alike and other.service != container.service:
+    has_same_redirect = list_redirects(other).get(name) == list_redirects(container).get(name)
+    if not has_same_redirect and other.service != container.service:
         raise Conflict(
             f"domain {name} can't both redirect and have another target: see {other.name}"
         )

@@ -16,7 +16,7 @@ from sampan.network.ports.ruleset import IPV4, render_removal
 log = logging.getLogger(__name__)
 
 # The chain runs after connection tracking and before NAT.
-_TABLE = """table ip {table} {{
+_TABLE_TEMPLATE = """table ip {table} {{
   ct timeout brief {{ protocol tcp; l3proto ip; policy = {{ time_wait: 1, close: 1 }}; }}
   chain output {{
     type filter hook output priority -150; policy accept;
@@ -26,21 +26,21 @@ _TABLE = """table ip {table} {{
 """
 
 
-class BriefTracking:
+class ConntrackTimeoutRule:
     """`table` is the name of the nftables table; "" for an engine that writes no rules."""
 
     def __init__(self, table: str) -> None:
         self._table = table
         self._is_on: bool | None = None  # None: an earlier daemon may have left the table
 
-    def switch(self, *, is_on: bool) -> None:
+    def set_enabled(self, *, is_on: bool) -> None:
         """Add or remove the table, unless it is already in that state. A failure is only logged."""
         if not self._table or is_on == self._is_on:
             return
         self._is_on = is_on
         commands = render_removal(IPV4, self._table)
         if is_on:
-            commands += _TABLE.format(table=self._table, first=SLOTS[0], last=SLOTS[-1])
+            commands += _TABLE_TEMPLATE.format(table=self._table, first=SLOTS[0], last=SLOTS[-1])
         try:
             with NftTwin() as nft:
                 nft.run(commands)

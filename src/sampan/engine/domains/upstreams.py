@@ -20,17 +20,17 @@ from pathlib import Path
 
 from msgspec import Struct
 
-WAYS = "ways"
-ALL = "all"
-ONLY = "only"
-POOLED = "pooled"
-CLOSED = "closed"
-RELOADING = "reloading"
+POOLS_DIR = "ways"
+ALL_DIR = "all"
+ONLY_DIR = "only"
+POOLED_LINK = "pooled"
+CLOSED_FILE = "closed"
+RELOADING_LINK = "reloading"
 WAITING_SOCKET = "waiting.sock"
-LONGEST_WAIT_S = 60.0
+MAX_WAIT_S = 60.0
 
-_EACH = "each"
-_TURNS = tuple(map("".join, product("0123456789abcdef", "89ab")))  # possible UUID digits
+_EACH_DIR = "each"
+_BUCKETS = tuple(map("".join, product("0123456789abcdef", "89ab")))  # possible UUID digits
 
 
 class UpstreamPool(Struct, frozen=True):
@@ -44,75 +44,77 @@ class UpstreamPool(Struct, frozen=True):
     keepalive: bool = False
 
 
-def write_ways(
-    folder: Path, ways: Mapping[str, UpstreamPool], written: Mapping[str, UpstreamPool]
+def write_pools(
+    directory: Path, pools: Mapping[str, UpstreamPool], written: Mapping[str, UpstreamPool]
 ) -> None:
-    """Write the upstream pools that differ from `written`, and remove those not in `ways`."""
-    make_open_folder(folder / WAYS)
-    for key, way in ways.items():
-        if way != written.get(key):
-            _write_way(folder / WAYS / key, way)
-    for path in (folder / WAYS).iterdir():
-        if path.name not in ways:
+    """Write the upstream pools that differ from `written`, and remove those not in `pools`."""
+    make_readable_directory(directory / POOLS_DIR)
+    for key, pool in pools.items():
+        if pool != written.get(key):
+            _write_pool(directory / POOLS_DIR / key, pool)
+    for path in (directory / POOLS_DIR).iterdir():
+        if path.name not in pools:
             shutil.rmtree(path)
 
 
-def make_open_folder(path: Path) -> None:
+def make_readable_directory(path: Path) -> None:
     """Make a directory that Caddy's user can read."""
     path.mkdir(exist_ok=True)
     path.chmod(0o755)
 
 
-def _write_way(folder: Path, way: UpstreamPool) -> None:
+def _write_pool(directory: Path, pool: UpstreamPool) -> None:
     """Update one pool's symlinks, adding the new replicas before removing the old ones."""
-    if not way.keepalive:
-        (folder / POOLED).unlink(missing_ok=True)
-    for path in (folder, folder / ALL, folder / ONLY, folder / _EACH):
-        make_open_folder(path)
-    is_expected = bool(way.replicas or way.wait_s)
+    if not pool.keepalive:
+        (directory / POOLED_LINK).unlink(missing_ok=True)
+    for path in (directory, directory / ALL_DIR, directory / ONLY_DIR, directory / _EACH_DIR):
+        make_readable_directory(path)
+    is_expected = bool(pool.replicas or pool.wait_s)
     if is_expected:
-        (folder / CLOSED).unlink(missing_ok=True)
-    for address, pid in way.replicas.items():
-        link_to_life(folder, f"{ALL}/{address}", pid)
-        make_open_folder(folder / _EACH / address)
-        _link(folder, f"{_EACH}/{address}/{address}", f"../../{ALL}/{address}")
-    if len(way.replicas) > 1:
-        for turn, address in zip(_TURNS, cycle(way.replicas), strict=False):
-            _link(folder, turn, f"{_EACH}/{address}")
-    sole = list(way.replicas) if len(way.replicas) == 1 else []
+        (directory / CLOSED_FILE).unlink(missing_ok=True)
+    for address, pid in pool.replicas.items():
+        link_to_process(directory, f"{ALL_DIR}/{address}", pid)
+        make_readable_directory(directory / _EACH_DIR / address)
+        _replace_symlink(
+            directory, f"{_EACH_DIR}/{address}/{address}", f"../../{ALL_DIR}/{address}"
+        )
+    if len(pool.replicas) > 1:
+        for bucket, address in zip(_BUCKETS, cycle(pool.replicas), strict=False):
+            _replace_symlink(directory, bucket, f"{_EACH_DIR}/{address}")
+    sole = list(pool.replicas) if len(pool.replicas) == 1 else []
     for address in sole:
-        _link(folder, f"{ONLY}/{address}", f"../{ALL}/{address}")
-    _remove_others(folder / ONLY, sole)
-    _remove_others(folder / ALL, way.replicas)
-    if way.keepalive:
-        _link(folder, POOLED, ".")
+        _replace_symlink(directory, f"{ONLY_DIR}/{address}", f"../{ALL_DIR}/{address}")
+    _remove_others(directory / ONLY_DIR, sole)
+    _remove_others(directory / ALL_DIR, pool.replicas)
+    if pool.keepalive:
+        _replace_symlink(directory, POOLED_LINK, ".")
     if not is_expected:
-        (folder / CLOSED).touch()
+        (directory / CLOSED_FILE).touch()
 
 
-def _remove_others(folder: Path, kept: Collection[str]) -> None:
-    for path in folder.iterdir():
-        if path.name not in kept:
+def _remove_others(directory: Path, keep_names: Collection[str]) -> None:
+    for path in directory.iterdir():
+        if path.name not in keep_names:
             path.unlink()
 
 
-def link_to_life(folder: Path, name: str, pid: int) -> None:
+def link_to_process(directory: Path, name: str, pid: int) -> None:
     """Create a symlink that resolves to a file only while the process is alive."""
-    _link(folder, name, _choose_sign_of_life(pid))
+    _replace_symlink(directory, name, _choose_liveness_path(pid))
 
 
-def _link(folder: Path, name: str, target: str) -> None:
+def _replace_symlink(directory: Path, name: str, target: str) -> None:
     """Create or replace a symlink atomically."""
-    fresh = folder / "fresh"
-    fresh.unlink(missing_ok=True)
-    fresh.symlink_to(target)
-    fresh.replace(folder / name)
+    temporary = directory / "fresh"
+    temporary.unlink(missing_ok=True)
+    temporary.symlink_to(target)
+    temporary.replace(directory / name)
 
 
-def _choose_sign_of_life(pid: int) -> str:
+def _choose_liveness_path(pid: int) -> str:
     """Return a file that Caddy sees while the process is alive; with `hidepid`, always."""
     for mount in Path("/proc/self/mounts").read_text().splitlines():
-        _, point, _, options, _ = mount.split(maxsplit=4)
-        if point == "/proc" and "hidepid=" in options:
+        _, mount_point, _, options, _ = mount.split(maxsplit=4)
+        if mount_point == "/proc" and "hidepid=" in options:
             return "/proc/self/stat"
     return f"/proc/{pid}/stat"

@@ -18,10 +18,10 @@ from sampan.engine.domains.targets import find_upstream
 from sampan.lib.domain_names import PROTOCOLS
 from sampan.lib.labels import DOMAIN_PROTOCOL
 
-_HANDSHAKE_S = 1.0
-_SILENT_S = 60.0  # between probes of an unresponsive container
+_HANDSHAKE_TIMEOUT_S = 1.0
+_RETRY_INTERVAL_S = 60.0  # between probes of an unresponsive container
 
-_Run = tuple[str, int, int]  # a container's ID and start time, and the port
+_ProbeKey = tuple[str, int, int]  # a container's ID and start time, and the port
 _Member = tuple[Container, DomainRoute]
 
 
@@ -67,41 +67,49 @@ def describe_site(
         Files=list(filter(None, (files.snippet_path, files.certificate_path))),
         Redirect=site.redirect,
     )
-    own = [container for container in containers if container.project == site.project]
-    rows = [_describe_route(row, route, own) for route in site.routes]
+    members = [container for container in containers if container.project == site.project]
+    rows = [_describe_route(row, route, members) for route in site.routes]
     return rows or [row]
 
 
 def _describe_route(
     row: DomainView, route: SiteRoute, containers: Sequence[Container]
 ) -> DomainView:
-    place = row.Name + route.path
-    members = _list_members(place, containers)
+    location = row.Name + route.path
+    members = _list_members(location, containers)
     running = [member for member in members if member[0].state.pid]
-    if route.path and route.login is not None and all(own.login is None for _, own in members):
+    if (
+        route.path
+        and route.login is not None
+        and all(member_route.login is None for _, member_route in members)
+    ):
         error = (
             "the container that set its login was removed; to serve it without a login: "
-            f"sampan domains release {place}"
+            f"sampan domains release {location}"
         )
     else:
-        error = _explain_silence(running)
+        error = _explain_not_serving(running)
     return replace(
         row,
         Path=route.path,
         Login=route.login is not None,
-        Targets=[DomainTarget(container.name, own.port) for container, own in running],
+        Targets=[
+            DomainTarget(container.name, member_route.port) for container, member_route in running
+        ],
         Error=row.Error or error,
     )
 
 
-def _list_members(place: str, containers: Sequence[Container]) -> list[_Member]:
+def _list_members(location: str, containers: Sequence[Container]) -> list[_Member]:
     members: list[_Member] = []
     for container in sorted(containers, key=attrgetter("name")):
-        members += [(container, route) for route in list_routes(container) if route.place == place]
+        members += [
+            (container, route) for route in list_routes(container) if route.location == location
+        ]
     return members
 
 
-def _explain_silence(running: Sequence[_Member]) -> str:
+def _explain_not_serving(running: Sequence[_Member]) -> str:
     for container, route in running:
         if not is_listening(container, route.port):
             return (
@@ -114,13 +122,13 @@ class TlsProbe:
     """Detects containers that serve HTTPS without the label. Results are cached per run."""
 
     def __init__(self) -> None:
-        self._answers: dict[_Run, bool] = {}
-        self._silent_until: dict[_Run, float] = {}
+        self._results: dict[_ProbeKey, bool] = {}
+        self._retry_at: dict[_ProbeKey, float] = {}
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._context.check_hostname = False
         self._context.verify_mode = ssl.CERT_NONE
 
-    async def complete(self, row: DomainView, containers: Sequence[Container]) -> DomainView:
+    async def check_row(self, row: DomainView, containers: Sequence[Container]) -> DomainView:
         """Return the row, with an error if its first target serves HTTPS but gets plain HTTP."""
         if row.Error or not row.Targets:
             return row
@@ -140,18 +148,18 @@ class TlsProbe:
         """
         key = (container.id, container.state.started_ns, route.port)
         host, _, port = find_upstream(container, route).rpartition(":")
-        if not host or key in self._answers or time.monotonic() < self._silent_until.get(key, 0):
-            return self._answers.get(key, False)
+        if not host or key in self._results or time.monotonic() < self._retry_at.get(key, 0):
+            return self._results.get(key, False)
         try:
-            async with asyncio.timeout(_HANDSHAKE_S):
+            async with asyncio.timeout(_HANDSHAKE_TIMEOUT_S):
                 _, writer = await asyncio.open_connection(
                     host, port, ssl=self._context, server_hostname=route.name
                 )
         except ssl.SSLError:
-            self._answers[key] = False
+            self._results[key] = False
         except OSError:  # it is starting or paused, or waits for the end of a line
-            self._silent_until[key] = time.monotonic() + _SILENT_S
+            self._retry_at[key] = time.monotonic() + _RETRY_INTERVAL_S
         else:
             writer.transport.abort()
-            self._answers[key] = True
-        return self._answers.get(key, False)
+            self._results[key] = True
+        return self._results.get(key, False)

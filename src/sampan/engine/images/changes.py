@@ -19,23 +19,23 @@ from sampan.runtime.signals import parse_signal
 _ESCAPE = "\\"
 
 
-class BadChange(InvalidArgument):
+class InvalidImageChange(InvalidArgument):
     """An invalid instruction; the message has no line number, as there is no Dockerfile."""
 
 
 def apply_changes(config: ImageRunConfig, changes: Sequence[str]) -> ImageRunConfig:
     """Apply Dockerfile instructions to a config, in order. Raises InvalidArgument."""
-    change = _Changing(config)
+    editor = _ConfigEditor(config)
     try:
         instructions = parse_changes(list(changes))
     except BadInstruction as error:
-        raise BadChange(error.reason) from error
+        raise InvalidImageChange(error.reason) from error
     for instruction in instructions:
-        change.apply(instruction)
-    return change.config
+        editor.apply(instruction)
+    return editor.config
 
 
-class _Changing:
+class _ConfigEditor:
     def __init__(self, config: ImageRunConfig) -> None:
         self.config = config
         self._cmd_set = False

@@ -5,7 +5,7 @@ Only the image records the lower layers, so a commit fails after a forced remova
 
 from typing import Any
 
-from sampan.engine.containers.create.resolve import merge_argv, merge_env, unite
+from sampan.engine.containers.create.resolve import merge_argv, merge_env, merge_mappings
 from sampan.engine.containers.io.changes import CommitRequest
 from sampan.engine.containers.record import Container
 from sampan.engine.images.changes import apply_changes
@@ -38,16 +38,16 @@ class ContainerCommit(StoreUser, kw_only=True):
         removed, and StorageFailed on an I/O error.
         """
         reference = parse_new_name(request.repo, request.tag) if request.repo else None
-        own = _to_image_config(container.config)
-        asked = _to_image_config(request.config) if request.config else own
-        config = merge(apply_changes(asked, request.changes), own)
+        current = _to_image_config(container.config)
+        requested = _to_image_config(request.config) if request.config else current
+        config = merge_configs(apply_changes(requested, request.changes), current)
         try:
             image = await self.workers.run(self._commit, container, request, config)
         except OSError as error:
             raise StorageFailed(what="failed to commit container", error=error) from error
-        self.events.named("create", image, image.id)
+        self.events.publish_named("create", image, image.id)
         if reference is not None:
-            await self.tagger.give_name(image, reference)
+            await self.tagger.apply_tag(image, reference)
         return image.id
 
     def _commit(
@@ -55,7 +55,7 @@ class ContainerCommit(StoreUser, kw_only=True):
     ) -> Image:
         """Store the writable layer, without mount placeholders, as a new image. Blocks."""
         upper = self.snapshots.upper(container.id)
-        hidden = find_placeholders(upper, self.snapshots.lowers(container.id))
+        placeholders = find_placeholders(upper, self.snapshots.lowers(container.id))
         parent = self.images.get(container.image_id)
         created = gotime.format_ns(gotime.now_ns())
         platform = parent.spec.platform
@@ -78,43 +78,43 @@ class ContainerCommit(StoreUser, kw_only=True):
         )
 
         def write(out: Writable) -> None:
-            write_layer(upper, out, keep=lambda path: path not in hidden)
+            write_layer(upper, out, keep=lambda path: path not in placeholders)
             # Verify that the snapshot still exists, so that no file was deleted while it was read.
             self.snapshots.upper(container.id)
 
-        return LayerAdder(**self.stores).from_writer(parent, write, spec, entry)
+        return LayerAdder(**self.stores).create_from_writer(parent, write, spec, entry)
 
 
-def merge(asked: ImageRunConfig, container: ImageRunConfig) -> ImageRunConfig:
+def merge_configs(requested: ImageRunConfig, container: ImageRunConfig) -> ImageRunConfig:
     """Merge a requested config with the container's config; requested values take precedence."""
 
     def pick(name: str) -> Any:  # a field of either config
-        return getattr(asked, name) or getattr(container, name)
+        return getattr(requested, name) or getattr(container, name)
 
-    entrypoint, command = merge_argv(asked, container)
+    entrypoint, command = merge_argv(requested, container)
     return ImageRunConfig(
         User=pick("User"),
-        ExposedPorts=unite(container.ExposedPorts, asked.ExposedPorts),
-        Env=merge_env(asked.Env, container.Env),
+        ExposedPorts=merge_mappings(container.ExposedPorts, requested.ExposedPorts),
+        Env=merge_env(requested.Env, container.Env),
         Entrypoint=entrypoint,
         Cmd=command,
-        Volumes=unite(container.Volumes, asked.Volumes),
+        Volumes=merge_mappings(container.Volumes, requested.Volumes),
         WorkingDir=pick("WorkingDir"),
-        Labels=unite(container.Labels, asked.Labels),
+        Labels=merge_mappings(container.Labels, requested.Labels),
         StopSignal=pick("StopSignal"),
-        Healthcheck=_merge_health(asked.Healthcheck, container.Healthcheck),
+        Healthcheck=_merge_health(requested.Healthcheck, container.Healthcheck),
         OnBuild=pick("OnBuild"),
         Shell=pick("Shell"),
         ArgsEscaped=pick("ArgsEscaped"),
     )
 
 
-def _merge_health(asked: HealthSpec | None, base: HealthSpec | None) -> HealthSpec | None:
+def _merge_health(requested: HealthSpec | None, base: HealthSpec | None) -> HealthSpec | None:
     """Fill the requested health check's unset fields from the base's."""
-    if asked is None or base is None:
-        return asked or base
+    if requested is None or base is None:
+        return requested or base
     names = HealthSpec.__struct_fields__
-    return HealthSpec(**{name: getattr(asked, name) or getattr(base, name) for name in names})
+    return HealthSpec(**{name: getattr(requested, name) or getattr(base, name) for name in names})
 
 
 def _to_image_config(config: ContainerConfig) -> ImageRunConfig:

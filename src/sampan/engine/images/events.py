@@ -12,21 +12,21 @@ class ImageEvents:
     def __init__(self, log: EventLog) -> None:
         self._log = log
 
-    def named(self, action: str, image: Image, name: str) -> None:
+    def publish_named(self, action: str, image: Image, name: str) -> None:
         """Publish create, tag, untag, import, load or save for an image."""
         labels = image.spec.config.Labels or {}
         self._log.publish("image", action, image.id, {**labels, "name": name})
 
-    def transferred(self, action: str, reference: Reference, image: Image | None) -> None:
+    def publish_transfer(self, action: str, reference: Reference, image: Image | None) -> None:
         """Publish pull or push for a name."""
         labels = (image.spec.config.Labels or {}) if image is not None else {}
         attributes = {**labels, "name": reference.familiar_name}
         self._log.publish("image", action, reference.familiar, attributes)
 
-    def deleted(self, image: Digest) -> None:
+    def publish_delete(self, image: Digest) -> None:
         """Publish an image's "delete" event."""
         self._log.publish("image", "delete", image, {"name": image})
 
-    def pruned(self, reclaimed_bytes: int) -> None:
+    def publish_prune(self, reclaimed_bytes: int) -> None:
         """Publish the "prune" event with the number of bytes reclaimed."""
         self._log.publish("image", "prune", "", {"reclaimed": str(reclaimed_bytes)})

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import msgspec
 
 from sampan.engine.images.layers import list_chain_ids, measure_layer
-from sampan.engine.images.platforms import PlatformViews, describe
+from sampan.engine.images.platforms import PlatformViews, to_api_descriptor
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.oci.descriptor import Platform
@@ -25,7 +25,7 @@ from sampan.wire.images import (
 )
 
 DRIVER = "overlay2"  # clients test for Docker's driver name
-MISSING = "<missing>"
+MISSING_ID = "<missing>"
 
 
 class ImageInspector(StoreUser, kw_only=True):
@@ -37,7 +37,7 @@ class ImageInspector(StoreUser, kw_only=True):
         """Describe an image; with `manifests` all its platforms. Raises NoSuchImage."""
         return await self.workers.run(self._inspect, name, platform, manifests)
 
-    async def attestations(
+    async def list_attestations(
         self,
         name: str,
         *,
@@ -58,15 +58,17 @@ class ImageInspector(StoreUser, kw_only=True):
         named_image = self.images.resolve_named(name, platform)
         return [
             AttestationStatement(
-                Descriptor=describe(statement.blob),
+                Descriptor=to_api_descriptor(statement.blob),
                 PredicateType=statement.predicate_type,
-                Statement=self.platforms.statement(statement) if statements else None,
+                Statement=self.platforms.read_statement(statement) if statements else None,
             )
             for statement in find_statements(self.images.tops, named_image)
             if not types or statement.predicate_type in types
         ]
 
-    async def history(self, name: str, *, platform: Platform | None = None) -> list[HistoryItem]:
+    async def list_history(
+        self, name: str, *, platform: Platform | None = None
+    ) -> list[HistoryItem]:
         """Return an image's steps, newest first. Raises NoSuchImage, PlatformMismatch."""
         return await self.workers.run(self._list_history, name, platform)
 
@@ -85,7 +87,7 @@ class ImageInspector(StoreUser, kw_only=True):
             ContainerConfig=spec.container_config,
             DockerVersion=spec.docker_version,
             Author=spec.author,
-            Config=container_config(spec.config),
+            Config=to_container_config(spec.config),
             Architecture=spec.architecture,
             Variant=spec.variant,
             Os=spec.os or "linux",
@@ -94,16 +96,16 @@ class ImageInspector(StoreUser, kw_only=True):
             GraphDriver=DriverData(Data=self._describe_layers(image.chain_id), Name=DRIVER),
             RootFS=LayersView(Layers=[str(diff_id) for diff_id in spec.rootfs.diff_ids]),
             Metadata=ImageMetadata(LastTagTime=gotime.format_ns(max(image.tagged_ns, 0))),
-            Descriptor=self.platforms.top(named_image),
-            Manifests=self.platforms.manifests(named_image) if manifests else None,
-            Identity=self.platforms.identity(named_image),
+            Descriptor=self.platforms.describe_root(named_image),
+            Manifests=self.platforms.list_manifests(named_image) if manifests else None,
+            Identity=self.platforms.describe_identity(named_image),
         )
 
     def _list_index_digests(self, named_image: NamedImage) -> list[str]:
         """Return the repository digests of the index that the image is one platform of."""
-        top = named_image.top
-        known = [] if top is None else self.images.tops.repositories(top)
-        return sorted(reference.familiar for reference in known)
+        root = named_image.top
+        references = [] if root is None else self.images.tops.repositories(root)
+        return sorted(reference.familiar for reference in references)
 
     def _describe_layers(self, chain_id: ChainId | None) -> dict[str, str]:
         """Return the overlay directories of an image's layers; empty if not unpacked."""
@@ -130,7 +132,7 @@ class ImageInspector(StoreUser, kw_only=True):
                     Comment=entry.comment,
                     Created=_parse_seconds(entry.created),
                     CreatedBy=entry.created_by,
-                    Id=MISSING,
+                    Id=MISSING_ID,
                     Size=measure_layer(self.snapshots, chain) if chain else 0,
                 )
             )
@@ -150,7 +152,7 @@ class ImageInspector(StoreUser, kw_only=True):
         return history
 
 
-def container_config(config: ImageRunConfig) -> ContainerConfig:
+def to_container_config(config: ImageRunConfig) -> ContainerConfig:
     """Return an image's config as the API shows it, with all fields of a container config."""
     values = msgspec.structs.asdict(config)
     if config.Healthcheck is not None:

@@ -23,7 +23,7 @@ def measure_layer(snapshots: Snapshotter, chain: ChainId) -> int:
         return 0
 
 
-class LayersHere(StoreUser, kw_only=True):
+class LocalLayerFinder(StoreUser, kw_only=True):
     """Finds the layers of an image that are already stored locally. Blocking and thread-safe.
 
     A layer can have several interchangeable blobs that differ in compression.
@@ -41,9 +41,9 @@ class LayersHere(StoreUser, kw_only=True):
         for chain, layer in zip(list_chain_ids(spec), layers, strict=True):
             lease.add_snapshot(chain)
             lease.add_content(layer.digest)
-            is_here = all(descriptors) and self.snapshots.exists(chain)
+            is_unpacked = all(descriptors) and self.snapshots.exists(chain)
             descriptors.append(
-                self._find_blob(chain, layer, len(descriptors), lease) if is_here else None
+                self._find_blob(chain, layer, len(descriptors), lease) if is_unpacked else None
             )
         return descriptors
 

@@ -29,8 +29,8 @@ from sampan.wire.filters import Filters
 from sampan.wire.images import ImageSummary, ManifestSummary, OciDescriptor
 
 Summaries = list[ImageSummary]  # the facade has a method named list
-Shown = list["ListedImage"]
-Names = Mapping[Digest, Sequence[Reference]]
+ListedImages = list["ListedImage"]
+NamesByImage = Mapping[Digest, Sequence[Reference]]
 
 FILTERS = ("before", "dangling", "label", "label!", "reference", "since", "until")
 
@@ -61,40 +61,44 @@ class ImageListing(StoreUser, kw_only=True):
         """Return the matching images, newest first. Raises InvalidFilter, NoSuchImage."""
         filters = filters or Filters()
         filters.check_keys(FILTERS)
-        summaries, named = await self.workers.run(self._list, all_, filters)
+        summaries, listed = await self.workers.run(self._list, all_, filters)
         if shared_size:
-            shared = await self.workers.run(self._measure_shared, [item.image for item in named])
+            shared = await self.workers.run(self._measure_shared, [item.image for item in listed])
             summaries = [
                 msgspec.structs.replace(summary, SharedSize=shared[item.image.id])
-                for summary, item in zip(summaries, named, strict=True)
+                for summary, item in zip(summaries, listed, strict=True)
             ]
         if containers:
             summaries = [
                 msgspec.structs.replace(summary, Containers=self._count_users(item))
-                for summary, item in zip(summaries, named, strict=True)
+                for summary, item in zip(summaries, listed, strict=True)
             ]
         if manifests:
-            summaries = await self.workers.run(self._add_manifests, summaries, named, identity)
+            summaries = await self.workers.run(self._add_manifests, summaries, listed, identity)
         return summaries
 
     def _count_users(self, item: ListedImage) -> int:
         """Count the containers that use any platform of an image."""
         return sum(len(self.users.list_users(image.id)) for image in (item.image, *item.others))
 
-    def _add_manifests(self, summaries: Summaries, named: Shown, identity: bool) -> Summaries:
+    def _add_manifests(
+        self, summaries: Summaries, listed: ListedImages, identity: bool
+    ) -> Summaries:
         views = self.platforms
-        tops = self.images.tops
-        named_images = [NamedImage(item.image, tops.of_image(item.image.id)) for item in named]
+        roots = self.images.tops
+        named_images = [NamedImage(item.image, roots.of_image(item.image.id)) for item in listed]
         return [
-            _show_manifests(
-                summary, views.top(named_image), views.manifests(named_image, identity=identity)
+            _with_manifests(
+                summary,
+                views.describe_root(named_image),
+                views.list_manifests(named_image, identity=identity),
             )
             for summary, named_image in zip(summaries, named_images, strict=True)
         ]
 
-    def _list(self, all_: bool, filters: Filters) -> tuple[Summaries, Shown]:
+    def _list(self, all_: bool, filters: Filters) -> tuple[Summaries, ListedImages]:
         """Return the matching images' summaries and records; `all_` adds intermediate ones."""
-        keep = compile_filters(self.images, filters)
+        matches = compile_filters(self.images, filters)
         names = self.images.all_references(), self.images.all_digests()
         if filters.get("reference") or not filters.boolean("dangling", default=True):
             images_by_id = self.images.get_many({*names[0], *names[1]})
@@ -104,25 +108,33 @@ class ImageListing(StoreUser, kw_only=True):
             images_by_id = self.images.get_many(self.images.uses.list_listed())
         companions = self.images.tops.companions()
         others = self.images.tops.others()
-        named = [
-            replace(shown, others=self.images.get_many(others[image.id]))
+        listed = [
+            replace(selected, others=self.images.get_many(others[image.id]))
             if image.id in others
-            else shown
+            else selected
             for image in images_by_id
             if image.id not in companions
-            and keep(image)
-            and (shown := _select_names(image, *names, filters)) is not None
-            and (all_ or shown.tags or shown.digests or not self.images.has_children(image.id))
+            and matches(image)
+            and (selected := _select_names(image, *names, filters)) is not None
+            and (
+                all_ or selected.tags or selected.digests or not self.images.has_children(image.id)
+            )
         ]
-        return [summarise(item) for item in named], named
+        return [summarize(item) for item in listed], listed
 
     def _measure_shared(self, images: Iterable[Image]) -> dict[Digest, int]:
         """Return for each image the bytes of its layers that other images share."""
         chains = {image.id: list_chain_ids(image.spec) for image in images}
-        users = self.images.uses.count(LAYER + layer for own in chains.values() for layer in own)
+        ref_counts = self.images.uses.count(
+            LAYER + layer for layers in chains.values() for layer in layers
+        )
         return {
-            key: sum(measure_layer(self.snapshots, c) for c in own if users.get(LAYER + c, 0) > 1)
-            for key, own in chains.items()
+            key: sum(
+                measure_layer(self.snapshots, chain)
+                for chain in layers
+                if ref_counts.get(LAYER + chain, 0) > 1
+            )
+            for key, layers in chains.items()
         }
 
 
@@ -143,25 +155,29 @@ def compile_filters(images: ImageStore, filters: Filters) -> Callable[[Image], b
 
 
 def _select_names(
-    image: Image, tagged: Names, known: Names, filters: Filters
+    image: Image, tags_by_image: NamesByImage, digests_by_image: NamesByImage, filters: Filters
 ) -> ListedImage | None:
     """Return the image with the names to show; None if the name filters exclude it."""
     patterns = filters.get("reference")
-    references = tagged.get(image.id, [])
-    digests = known.get(image.id, [])
+    references = tags_by_image.get(image.id, [])
+    digests = digests_by_image.get(image.id, [])
     if patterns:
-        references = [r for r in references if any(matches_pattern(p, r) for p in patterns)]
-        digests = [r for r in digests if any(matches_pattern(p, r) for p in patterns)]
+        references = [
+            ref for ref in references if any(matches_pattern(glob, ref) for glob in patterns)
+        ]
+        digests = [ref for ref in digests if any(matches_pattern(glob, ref) for glob in patterns)]
         if not references and not digests:
             return None
     if "dangling" in filters:
         dangling = filters.boolean("dangling")
         if (dangling and references) or not (dangling or references or digests):
             return None
-    return ListedImage(image, [r.familiar for r in references], [r.familiar for r in digests])
+    return ListedImage(
+        image, [ref.familiar for ref in references], [ref.familiar for ref in digests]
+    )
 
 
-def summarise(item: ListedImage) -> ImageSummary:
+def summarize(item: ListedImage) -> ImageSummary:
     image = item.image
     return ImageSummary(
         Created=image.created_ns // NANOS,
@@ -182,15 +198,15 @@ def parse_until(text: str) -> int:
         raise InvalidArgument(f'failed to parse value as time or duration: "{text}"') from error
 
 
-def _show_manifests(
-    summary: ImageSummary, top: OciDescriptor | None, manifests: list[ManifestSummary]
+def _with_manifests(
+    summary: ImageSummary, root: OciDescriptor | None, manifests: list[ManifestSummary]
 ) -> ImageSummary:
     """Return the summary with its manifests.
 
     `Size` then includes the manifests' content, because clients show both side by side.
     """
     size_bytes = sum(manifest.Size["Total"] for manifest in manifests)
-    return msgspec.structs.replace(summary, Descriptor=top, Manifests=manifests, Size=size_bytes)
+    return msgspec.structs.replace(summary, Descriptor=root, Manifests=manifests, Size=size_bytes)
 
 
 class BadReferencePattern(InvalidArgument):
@@ -207,11 +223,11 @@ def matches_pattern(pattern: str, reference: Reference) -> bool:
     names = [reference.familiar, reference.familiar_name]
     if pattern.startswith(f"{DEFAULT_DOMAIN}/"):
         names = [str(reference), reference.name]
-    return any(map(_compile(pattern), names))
+    return any(map(_compile_glob(pattern), names))
 
 
 @lru_cache(maxsize=64)
-def _compile(pattern: str) -> Matcher:
+def _compile_glob(pattern: str) -> Matcher:
     """Compile a `reference` filter's glob pattern to a matcher."""
     parts: list[str] = []
     position = 0

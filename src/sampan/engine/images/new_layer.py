@@ -20,33 +20,33 @@ from sampan.store.trees.compress import describe_layer
 
 
 @asynccontextmanager
-async def layer_ingest(
-    user: StoreUser, lease: Lease, resume: tuple[Digest, int] | None = None
+async def open_layer_ingest(
+    stores: StoreUser, lease: Lease, resume: tuple[Digest, int] | None = None
 ) -> AsyncIterator[LayerIngest]:
     """Yield a LayerIngest to async code; discard it, stage included, if the block fails.
 
     After a cancellation or a broken connection the bytes of a `resume` blob are kept.
     """
-    begun: list[LayerIngest] = []
-    workers = user.workers
+    ingests: list[LayerIngest] = []
+    workers = stores.workers
 
     def begin() -> None:
-        begun.append(LayerIngest(user.content, user.snapshots, lease, resume))
+        ingests.append(LayerIngest(stores.content, stores.snapshots, lease, resume))
 
     try:
         await workers.run(begin)
-        yield begun[0]
+        yield ingests[0]
     except (asyncio.CancelledError, ErrorAnswer, Unreachable):
-        for ingest in begun:
+        for ingest in ingests:
             await workers.run(ingest.suspend)
         raise
     except BaseException:
-        for ingest in begun:
+        for ingest in ingests:
             await workers.run(ingest.discard)
         raise
 
 
-class _Out:
+class _IngestWriter:
     """A file-like adapter for an ingest. Copies memory views, whose buffer may be reused."""
 
     def __init__(self, ingest: LayerIngest) -> None:
@@ -64,20 +64,20 @@ def _copy(ingest: LayerIngest, source: BlockingSource) -> None:
 class LayerAdder(StoreUser, kw_only=True):
     """Creates images with one new layer; nothing is visible before the image's row is committed."""
 
-    async def from_stream(
+    async def create_from_stream(
         self, chunks: AsyncIterator[bytes], spec: ImageSpec, entry: History
     ) -> Image:
         """Make an image of one layer from a tar, compressed or not; `entry` is its history."""
         with self.leases.hold() as lease:
-            async with layer_ingest(self, lease) as ingest:
+            async with open_layer_ingest(self, lease) as ingest:
                 await stream_to_thread(chunks, partial(_copy, ingest))
                 layer = await self.workers.run(ingest.finish)
-            return await self.workers.run(self._add, None, layer, spec, entry, lease)
+            return await self.workers.run(self._commit_image, None, layer, spec, entry, lease)
 
-    def from_writer(
+    def create_from_writer(
         self,
         parent: Image,
-        write: Callable[[_Out], object],
+        write: Callable[[_IngestWriter], object],
         spec: ImageSpec,
         entry: History,
     ) -> Image:
@@ -88,11 +88,11 @@ class LayerAdder(StoreUser, kw_only=True):
             for blob in parent.layers:
                 lease.add_content(blob.digest)
             with LayerIngest(self.content, self.snapshots, lease) as ingest:
-                write(_Out(ingest))
+                write(_IngestWriter(ingest))
                 layer = ingest.finish()
-            return self._add(parent, layer, spec, entry, lease)
+            return self._commit_image(parent, layer, spec, entry, lease)
 
-    def _add(
+    def _commit_image(
         self,
         parent: Image | None,
         layer: IngestedLayer,
@@ -101,20 +101,20 @@ class LayerAdder(StoreUser, kw_only=True):
         lease: Lease,
     ) -> Image:
         """Commit the ingested layer on top of `parent`, and store the resulting image."""
-        below = parent.spec.rootfs.diff_ids if parent is not None else ()
-        diff_ids = (*below, layer.diff_id)
+        parent_diff_ids = parent.spec.rootfs.diff_ids if parent is not None else ()
+        diff_ids = (*parent_diff_ids, layer.diff_id)
         chains = chain_ids(diff_ids)
         try:
             lease.add_snapshot(chains[-1])
-            under: ChainId | None = chains[-2] if below else None
-            self.snapshots.commit_stage(layer.stage, chains[-1], under, layer.usage)
+            parent_chain: ChainId | None = chains[-2] if parent_diff_ids else None
+            self.snapshots.commit_stage(layer.stage, chains[-1], parent_chain, layer.usage)
         finally:
             self.snapshots.drop_stage(layer.stage)
         blob = describe_layer(layer.digest, layer.size_bytes, layer.compression)
         history = (*(parent.spec.history if parent is not None else ()), entry)
-        complete = msgspec.structs.replace(spec, rootfs=RootFS(diff_ids=diff_ids), history=history)
+        full_spec = msgspec.structs.replace(spec, rootfs=RootFS(diff_ids=diff_ids), history=history)
         return self.images.add(
-            encode(complete),
+            encode(full_spec),
             (*(parent.layers if parent is not None else ()), blob),
             size_bytes=(parent.size_bytes if parent is not None else 0) + layer.usage.size_bytes,
             parent=parent.id if parent is not None else None,

@@ -37,88 +37,92 @@ class PlatformViews(StoreUser, kw_only=True):
 
     users: ImageUsers
 
-    def manifests(
+    def list_manifests(
         self, named_image: NamedImage, *, identity: bool = False
     ) -> list[ManifestSummary]:
         """Describe each manifest of an image; with `identity` also the image's origin."""
         summaries = self._list_manifests(named_image)
         if not identity:
             return summaries
-        known = self.identity(named_image)
+        origin = self.describe_identity(named_image)
         replace = msgspec.structs.replace
         return [
-            replace(summary, ImageData=replace(summary.ImageData, Identity=known))
+            replace(summary, ImageData=replace(summary.ImageData, Identity=origin))
             if summary.ImageData is not None
             else summary
             for summary in summaries
         ]
 
     def _list_manifests(self, named_image: NamedImage) -> list[ManifestSummary]:
-        tops = self.images.tops
-        document = None if named_image.top is None else tops.document(named_image.top)
+        roots = self.images.tops
+        document = None if named_image.top is None else roots.document(named_image.top)
         if not isinstance(document, Index):
             manifest = (
-                tops.descriptor(named_image.top) if named_image.top else None
+                roots.descriptor(named_image.top) if named_image.top else None
             ) or named_image.image.manifest
             return [self._describe_image(manifest, named_image.image)]
         assert named_image.top is not None
-        members = {member.manifest: member.image for member in tops.members(named_image.top)}
+        members = {member.manifest: member.image for member in roots.members(named_image.top)}
         return [
             self._describe_entry(entry, members.get(entry.digest)) for entry in document.manifests
         ]
 
-    def top(self, named_image: NamedImage) -> OciDescriptor | None:
+    def describe_root(self, named_image: NamedImage) -> OciDescriptor | None:
         """Describe the manifest or index that the image was published as, if stored locally."""
         descriptor = (
             None if named_image.top is None else self.images.tops.descriptor(named_image.top)
         )
-        return None if descriptor is None else describe(descriptor)
+        return None if descriptor is None else to_api_descriptor(descriptor)
 
-    def identity(self, named_image: NamedImage) -> ImageIdentity | None:
+    def describe_identity(self, named_image: NamedImage) -> ImageIdentity | None:
         """Return where the image was pulled from and whether it was built locally, if known."""
-        known = [] if named_image.top is None else self.images.tops.repositories(named_image.top)
+        repositories = (
+            [] if named_image.top is None else self.images.tops.repositories(named_image.top)
+        )
         created = gotime.format_ns(named_image.image.created_ns)
-        if not known and not named_image.image.built_here:
+        if not repositories and not named_image.image.built_here:
             return None
         return ImageIdentity(
-            Pull=[PullIdentity(Repository=origin.name) for origin in known],
+            Pull=[PullIdentity(Repository=origin.name) for origin in repositories],
             Build=[BuildIdentity(CreatedAt=created)] if named_image.image.built_here else [],
         )
 
-    def statement(self, stated: Stated) -> dict[str, Any]:
+    def read_statement(self, statement: Stated) -> dict[str, Any]:
         """Read an attestation's statement. Raises DataLoss if it isn't JSON."""
         try:
-            return msgspec.json.decode(self.content.read(stated.blob.digest), type=dict[str, Any])
+            return msgspec.json.decode(
+                self.content.read(statement.blob.digest), type=dict[str, Any]
+            )
         except msgspec.MsgspecError as error:
-            raise DataLoss(f"statement {stated.blob.digest}: {error}") from error
+            raise DataLoss(f"statement {statement.blob.digest}: {error}") from error
 
     def _describe_entry(self, entry: Descriptor, member: Digest | None) -> ManifestSummary:
         """Summarize an index entry; `member` is the id of its image, if stored locally."""
         if member is not None:
             return self._describe_image(entry, self.images.get(member))
-        about = find_subject(entry)
-        here = list(self.images.tops.walk([entry.digest]))
-        sizes = [self.content.size(digest) for digest in here if self.content.has(digest)]
+        subject = find_subject(entry)
+        digests = list(self.images.tops.walk([entry.digest]))
+        sizes = [self.content.size(digest) for digest in digests if self.content.has(digest)]
         size_bytes = sum(sizes)
         return ManifestSummary(
             ID=entry.digest,
-            Descriptor=describe(entry),
-            Available=bool(sizes) and len(sizes) == len(here),
-            Kind="attestation" if about else "image",
+            Descriptor=to_api_descriptor(entry),
+            Available=bool(sizes) and len(sizes) == len(digests),
+            Kind="attestation" if subject else "image",
             Size={"Content": size_bytes, "Total": size_bytes},
-            ImageData=None if about else _make_image_data(entry.platform or ImagePlatform()),
-            AttestationData=AttestationOf(For=about) if about else None,
+            ImageData=None if subject else _make_image_data(entry.platform or ImagePlatform()),
+            AttestationData=AttestationOf(For=subject) if subject else None,
         )
 
     def _describe_image(self, manifest: Descriptor | None, image: Image) -> ManifestSummary:
-        shown = manifest or _describe_config(image)
-        content_bytes = shown.size + sum(layer.size for layer in image.layers)
+        descriptor = manifest or _describe_config(image)
+        content_bytes = descriptor.size + sum(layer.size for layer in image.layers)
         return ManifestSummary(
-            ID=shown.digest,
-            Descriptor=describe(shown),
+            ID=descriptor.digest,
+            Descriptor=to_api_descriptor(descriptor),
             Size={"Content": content_bytes, "Total": content_bytes + image.size_bytes},
             ImageData=_make_image_data(
-                shown.platform or image.spec.platform,
+                descriptor.platform or image.spec.platform,
                 [user.container_id for user in self.users.list_users(image.id)],
                 image.size_bytes,
             ),
@@ -133,7 +137,7 @@ def find_manifest(images: ImageStore, identifier: Digest) -> OciDescriptor | Non
         return None
     digest = images.tops.manifest_of(NamedImage(image, images.tops.of_image(identifier)))
     manifest = (images.tops.descriptor(digest) if digest else None) or image.manifest
-    return describe(
+    return to_api_descriptor(
         msgspec.structs.replace(manifest or _describe_config(image), platform=image.spec.platform)
     )
 
@@ -143,7 +147,7 @@ def _describe_config(image: Image) -> Descriptor:
     return Descriptor(mediaType=DOCKER_CONFIG, digest=image.id, size=0)
 
 
-def describe(descriptor: Descriptor) -> OciDescriptor:
+def to_api_descriptor(descriptor: Descriptor) -> OciDescriptor:
     """Convert a descriptor to its form in the engine's API."""
     platform = descriptor.platform
     return OciDescriptor(

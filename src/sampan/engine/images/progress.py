@@ -1,9 +1,9 @@
 """Progress messages in Docker's format, and the queue that streams them to a client.
 
-Each message is a dict. `status` may have an `id`, the row of the client's display. A bar has
-`progressDetail` and its rendered form in `progress`. `stream` holds plain text, and `aux` holds
-machine-readable data. To limit memory use with a slow reader, only the newest bar of each row is
-queued.
+Each message is a dict. `make_status` may have an `id`, the row of the client's display. A bar has
+`progressDetail` and its rendered form in `progress`. `make_stream` holds plain text, and `make_aux`
+holds machine-readable data. To limit memory use with a slow reader, only the newest bar of each row
+is queued.
 """
 
 import asyncio
@@ -21,51 +21,51 @@ from sampan.lib.units import human_size
 from sampan.store.trees.members import MAKE_ROOM
 from sampan.wire.progress import Progress
 
-Report = Callable[[Progress], None]
+ProgressReporter = Callable[[Progress], None]
 
 BAR_INTERVAL_S = 0.1  # between two bars of one row; dockerd's rate
-_WIDTH = 50
+_BAR_WIDTH = 50
 
 
-def status(text: str, row: str | None = None) -> Progress:
+def make_status(text: str, row: str | None = None) -> Progress:
     """Return a line of text, or with `row` the new state of that row."""
     if row is None:
         return {"status": text}
     return {"status": text, "progressDetail": {}, "id": row}
 
 
-def heading(text: str, row: str) -> Progress:
+def make_heading(text: str, row: str) -> Progress:
     """Return a row that never changes, such as `v1: Pulling from ns/app`."""
     return {"status": text, "id": row}
 
 
-def bar(text: str, row: str, current: int, total: int) -> Progress:
+def make_bar(text: str, row: str, current: int, total: int) -> Progress:
     """Build the message that draws a progress bar in the row with the id `row`."""
     detail = {"current": current, "total": total} if total > 0 else {"current": current}
     return {
         "status": text,
         "progressDetail": detail,
-        "progress": render(current, total),
+        "progress": render_bar(current, total),
         "id": row,
     }
 
 
-def stream(text: str) -> Progress:
+def make_stream(text: str) -> Progress:
     """Build a progress message that the client prints as plain text."""
     return {"stream": text}
 
 
-def aux(value: Any) -> Progress:
+def make_aux(value: Any) -> Progress:
     """Build a progress message that carries a machine-readable value."""
     return {"progressDetail": {}, "aux": value}
 
 
-def render(current: int, total: int) -> str:
+def render_bar(current: int, total: int) -> str:
     """Draw a bar such as `[=====>     ]  36.35kB/1.982MB`."""
     if total <= 0:
         return f"{human_size(current):>8}"
-    filled = min(current * 100 // total // 2, _WIDTH)
-    box = f"[{'=' * filled}>{' ' * (_WIDTH - filled)}]"
+    filled = min(current * 100 // total // 2, _BAR_WIDTH)
+    box = f"[{'=' * filled}>{' ' * (_BAR_WIDTH - filled)}]"
     numbers = f"{human_size(current):>8}"
     return f"{box} {numbers}" if current > total else f"{box} {numbers}/{human_size(total)}"
 
@@ -77,8 +77,8 @@ class StorageFailed(Internal):
         reason = str(error)
         hint = ""
         if isinstance(error, OSError) and error.errno:
-            where = f" {error.filename}" if error.filename else ""
-            reason = f"write{where}: {os.strerror(error.errno).lower()}"
+            path_text = f" {error.filename}" if error.filename else ""
+            reason = f"write{path_text}: {os.strerror(error.errno).lower()}"
             hint = MAKE_ROOM if error.errno == errno.ENOSPC else ""
         super().__init__(f"{what}: {reason}", hint=hint)
 
@@ -89,7 +89,7 @@ class ProgressQueue:
     def __init__(self) -> None:
         self._items: dict[object, Progress] = {}
         self._changed = asyncio.Event()
-        self._ended = False
+        self._is_closed = False
         self._count = 0
 
     def put(self, item: Progress) -> None:
@@ -101,8 +101,8 @@ class ProgressQueue:
         self._items[key] = item
         self._changed.set()
 
-    def end(self) -> None:
-        self._ended = True
+    def close(self) -> None:
+        self._is_closed = True
         self._changed.set()
 
     async def items(self) -> AsyncIterator[Progress]:
@@ -110,7 +110,7 @@ class ProgressQueue:
         while True:
             while self._items:
                 yield self._items.pop(next(iter(self._items)))
-            if self._ended:
+            if self._is_closed:
                 return
             self._changed.clear()
             await self._changed.wait()
@@ -119,26 +119,28 @@ class ProgressQueue:
 class ProgressThrottle:
     """Rate-limits the progress bars of each row."""
 
-    def __init__(self, report: Report, *, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, report: ProgressReporter, *, clock: Callable[[], float] = time.monotonic
+    ) -> None:
         self._report = report
         self._clock = clock
-        self._sent: dict[tuple[str, str], float] = {}
+        self._last_sent: dict[tuple[str, str], float] = {}
 
     def show(self, text: str, row: str, current: int, total: int) -> None:
         """Report a row's progress bar, unless one was sent just now and it isn't full."""
         now = self._clock()
-        last = self._sent.get((text, row))
+        last = self._last_sent.get((text, row))
         if last is None or now - last >= BAR_INTERVAL_S or current == total:
-            self._sent[text, row] = now
-            self._report(bar(text, row, current, total))
+            self._last_sent[text, row] = now
+            self._report(make_bar(text, row, current, total))
 
 
 def read_progress(
-    work: Callable[[Report], Awaitable[None]],
+    work: Callable[[ProgressReporter], Awaitable[None]],
 ) -> AsyncGenerator[Progress, None]:
     """Run `work` and yield its progress; raise its error after the last message.
 
     Closing the generator cancels the work and waits for it to finish.
     """
     queue = ProgressQueue()
-    return read_while(partial(work, queue.put), queue.items(), queue.end)
+    return read_while(partial(work, queue.put), queue.items(), queue.close)

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.listing import compile_filters
-from sampan.engine.images.prune_exclusions import SparedImages
+from sampan.engine.images.prune_exclusions import PruneExclusions
 from sampan.engine.images.remove import ImageRemover, RemovalReport
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import Conflict, NotFound
@@ -19,12 +19,12 @@ from sampan.wire.filters import Filters
 from sampan.wire.images import ImagesPruned
 
 FILTERS = ("dangling", "label", "label!", "until")
-AT_ONCE = 32  # images in one commit: it must fit into the log's reserve, as in store/gc.py
+BATCH_SIZE = 32  # images in one commit: it must fit into the log's reserve, as in store/gc.py
 
 
 class ImagePruner(StoreUser, kw_only=True):
     remover: ImageRemover
-    spared: SparedImages
+    exclusions: PruneExclusions
     users: ImageUsers
     events: ImageEvents
 
@@ -36,59 +36,61 @@ class ImagePruner(StoreUser, kw_only=True):
         filters = filters or Filters()
         filters.check_keys(FILTERS)
         dangling = filters.boolean("dangling", default=True)
-        keep = compile_filters(self.images, filters)
+        matches = compile_filters(self.images, filters)
         total = RemovalReport()
-        spared = await self.spared.list_all()
-        before = -1
-        while before < len(total.records):  # removing a child can make its parent prunable
-            before = len(total.records)
+        retained = await self.exclusions.list_all()
+        previous_count = -1
+        while previous_count < len(total.records):  # removing a child can make its parent prunable
+            previous_count = len(total.records)
             # The other platforms of an image are removed together with that image.
             companions = await self.workers.run(self.images.tops.companions)
-            passed_over = spared | companions
+            excluded = retained | companions
             images = await self.workers.run(self.images.list)
-            chosen = [image for image in images if image.id not in passed_over and keep(image)]
-            for first in range(0, len(chosen), AT_ONCE):
-                await self._clear(chosen[first : first + AT_ONCE], total, dangling=dangling)
+            candidates = [image for image in images if image.id not in excluded and matches(image)]
+            for start in range(0, len(candidates), BATCH_SIZE):
+                await self._remove_batch(
+                    candidates[start : start + BATCH_SIZE], total, dangling=dangling
+                )
         await self.workers.run(self.remover.garbage.collect, None)
-        self.events.pruned(total.freed_bytes)
+        self.events.publish_prune(total.freed_bytes)
         return ImagesPruned(ImagesDeleted=total.records or None, SpaceReclaimed=total.freed_bytes)
 
-    async def list_prunable(self, filters: Filters, leaving: set[str]) -> list[str]:
+    async def list_prunable(self, filters: Filters, removed_ids: set[str]) -> list[str]:
         """Return the tags, or else ids, that a prune would remove.
 
-        The containers in `leaving` count as already removed.
+        The containers in `removed_ids` count as already removed.
         """
         filters.check_keys(FILTERS)
-        keep = compile_filters(self.images, filters)
+        matches = compile_filters(self.images, filters)
         images = await self.workers.run(self.images.list)
-        passed_over = await self.spared.list_all()
-        passed_over |= await self.workers.run(self.images.tops.companions)
+        excluded = await self.exclusions.list_all()
+        excluded |= await self.workers.run(self.images.tops.companions)
         unused = [
             image
             for image in images
-            if image.id not in passed_over and keep(image)
-            if all(user.container_id in leaving for user in self.users.list_users(image.id))
+            if image.id not in excluded and matches(image)
+            if all(user.container_id in removed_ids for user in self.users.list_users(image.id))
         ]
         dangling = filters.boolean("dangling", default=True)
-        return await self.workers.run(self._name_prunable, unused, dangling)
+        return await self.workers.run(self._list_prunable_names, unused, dangling)
 
-    def _name_prunable(self, unused: Sequence[Image], dangling: bool) -> list[str]:
+    def _list_prunable_names(self, unused: Sequence[Image], dangling: bool) -> list[str]:
         tags = {
             image.id: [name.familiar for name in self.images.list_names(image.id) if name.tag]
             for image in unused
         }
-        going = {key for key in tags if not (dangling and tags[key])}
-        names = [name for key in going for name in tags[key]]
-        children = {key: {child.id for child in self.images.children(key)} for key in going}
-        while parents := {key for key in going if not children[key] <= going}:
-            going -= parents
-        return sorted(names) + sorted(short(key) for key in going if not tags[key])
+        prunable = {key for key in tags if not (dangling and tags[key])}
+        names = [name for key in prunable for name in tags[key]]
+        children = {key: {child.id for child in self.images.children(key)} for key in prunable}
+        while parents := {key for key in prunable if not children[key] <= prunable}:
+            prunable -= parents
+        return sorted(names) + sorted(short(key) for key in prunable if not tags[key])
 
-    async def _clear(
+    async def _remove_batch(
         self, images: Sequence[Image], total: RemovalReport, *, dangling: bool
     ) -> None:
         """Remove the images in bulk where possible, else name by name, adding to `total`."""
-        while images := await self.remover.clear(images, total, untagged=dangling):
+        while images := await self.remover.remove_batch(images, total, untagged=dangling):
             for name in await self.workers.run(self._list_names_to_remove, images[0], dangling):
                 await self._remove(name, total)
             images = images[1:]
@@ -105,7 +107,7 @@ class ImagePruner(StoreUser, kw_only=True):
     async def _remove(self, name: str, total: RemovalReport) -> None:
         """Remove an image name and add the outcome to `total`; skip it if in use or gone."""
         try:
-            removal = await self.remover.remove_quietly(name, force=False, no_prune=True)
+            removal = await self.remover.remove_without_gc(name, force=False, no_prune=True)
         except (Conflict, NotFound):  # now in use, or removed with an earlier image
             return
         total.records += removal.records

@@ -36,7 +36,7 @@ from sampan.store.storage import StoreUser
 from sampan.wire.images import DeleteItem
 
 
-class Garbage(Protocol):
+class ImageGarbageHooks(Protocol):
     """Blocking garbage collection hooks, called before and after removals."""
 
     def keep_needed(self, images: Sequence[Digest]) -> None:
@@ -60,8 +60,8 @@ class ImageInUse(Conflict):
     """The image cannot be deleted; if `hard`, not even with `force`."""
 
     def __init__(self, *, image: Digest, hard: bool, reason: str) -> None:
-        how = "cannot be forced" if hard else "must be forced"
-        super().__init__(f"conflict: unable to delete {short(image)} ({how}) - {reason}")
+        forcibility = "cannot be forced" if hard else "must be forced"
+        super().__init__(f"conflict: unable to delete {short(image)} ({forcibility}) - {reason}")
 
 
 class RemovalReport(Struct):
@@ -81,7 +81,7 @@ class ReleasedLayers(Struct, frozen=True):
 class ImageRemover(StoreUser, kw_only=True):
     users: ImageUsers
     events: ImageEvents
-    garbage: Garbage
+    garbage: ImageGarbageHooks
 
     async def remove(
         self,
@@ -97,10 +97,10 @@ class ImageRemover(StoreUser, kw_only=True):
         ImageInUse.
         """
         if not platforms:
-            removal = await self.remove_quietly(name, force=force, no_prune=no_prune)
+            removal = await self.remove_without_gc(name, force=force, no_prune=no_prune)
         else:
             removal = RemovalReport()
-            async with self._removing():
+            async with self._removal_lock():
                 for platform in platforms:  # resolve every platform before removing any
                     await self.workers.run(self.images.resolve, name, platform)
                 for platform in platforms:
@@ -110,7 +110,7 @@ class ImageRemover(StoreUser, kw_only=True):
         return removal.records
 
     @asynccontextmanager
-    async def _removing(self) -> AsyncIterator[None]:
+    async def _removal_lock(self) -> AsyncIterator[None]:
         """Hold the removal lock, after updating the reference counts for the newest images."""
         async with self.users.removing:
             await self.workers.run(self.images.uses.release)
@@ -123,21 +123,21 @@ class ImageRemover(StoreUser, kw_only=True):
         named_image = await self.workers.run(self.images.resolve_named, name, platform)
         others = await self.workers.run(self.images.companions, named_image)
         if named_image.top is None or not others:
-            more = await self._remove(name, force=force, no_prune=False)
-            removal.records += more.records
+            report = await self._remove(name, force=force, no_prune=False)
+            removal.records += report.records
             return
         self._check_containers(named_image.image.id, hard_only=force)
         await self.workers.run(self.images.withdraw, named_image.top, named_image.image.id)
-        await self._delete_nameless([named_image.image], removal, force=force)
+        await self._delete_unnamed([named_image.image], removal, force=force)
 
-    async def remove_quietly(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
+    async def remove_without_gc(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
         """Remove a name or image, leaving the freeing of space to a later `collect`."""
         if not name:
             raise InvalidArgument("image name cannot be blank")
-        async with self._removing():
+        async with self._removal_lock():
             return await self._remove(name, force=force, no_prune=no_prune)
 
-    async def clear(
+    async def remove_batch(
         self, images: Sequence[Image], removal: RemovalReport, *, untagged: bool
     ) -> Sequence[Image]:
         """Remove the unused images with one commit; with `untagged`, only those without a tag.
@@ -146,35 +146,35 @@ class ImageRemover(StoreUser, kw_only=True):
         and returns that image and the remaining unused images.
         """
         async with self.users.removing:
-            free = [image for image in images if not self.users.list_users(image.id)]
-            done = await self.workers.run(self._clear, free, untagged=untagged)
-            for image, (cleared, layers) in zip(free, done, strict=False):
-                for reference in cleared.names:
+            unused = [image for image in images if not self.users.list_users(image.id)]
+            results = await self.workers.run(self._delete_batch, unused, untagged=untagged)
+            for image, (outcome, layers) in zip(unused, results, strict=False):
+                for reference in outcome.names:
                     self._report_untagged(image, reference, removal)
-                if cleared.is_removed:
+                if outcome.is_removed:
                     self._report_deleted(image, layers, removal)
-        return free[len(done) :]
+        return unused[len(results) :]
 
-    def _clear(
+    def _delete_batch(
         self, images: Sequence[Image], *, untagged: bool
     ) -> list[tuple[Cleared, ReleasedLayers]]:
         """Remove images in bulk; return each one's outcome and the layers that it freed."""
-        going = [
+        removed_ids = [
             image.id for image in images if not (untagged and self.images.references(image.id))
         ]
-        self.garbage.keep_needed(going)
-        done = list(zip(images, self.images.clear(images, untagged=untagged), strict=False))
-        layers = self._measure_released([image for image, outcome in done if outcome.is_removed])
-        return [(outcome, layers.get(image.id, ReleasedLayers())) for image, outcome in done]
+        self.garbage.keep_needed(removed_ids)
+        results = list(zip(images, self.images.clear(images, untagged=untagged), strict=False))
+        layers = self._measure_released([image for image, outcome in results if outcome.is_removed])
+        return [(outcome, layers.get(image.id, ReleasedLayers())) for image, outcome in results]
 
     async def _remove(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
         named_image = await self.workers.run(self.images.resolve_named, name)
         others = await self.workers.run(self.images.companions, named_image)
-        removal = await self._remove_found(name, named_image.image, others, force, no_prune)
-        await self._delete_nameless(others, removal, force=force)
+        removal = await self._untag_and_delete(name, named_image.image, others, force, no_prune)
+        await self._delete_unnamed(others, removal, force=force)
         return removal
 
-    async def _delete_nameless(
+    async def _delete_unnamed(
         self, images: Sequence[Image], removal: RemovalReport, *, force: bool
     ) -> None:
         """Delete the other platforms of a removed image, unless they still have a name."""
@@ -182,7 +182,7 @@ class ImageRemover(StoreUser, kw_only=True):
             if not await self.workers.run(self.images.tops.names, image.id):
                 await self._delete(image, removal, force=force, no_prune=True, quiet=True)
 
-    async def _remove_found(
+    async def _untag_and_delete(
         self, name: str, image: Image, others: Sequence[Image], force: bool, no_prune: bool
     ) -> RemovalReport:
         """Untag the image as `name` specifies, and delete it if it has no other name."""
@@ -213,7 +213,7 @@ class ImageRemover(StoreUser, kw_only=True):
         """
         names = await self._list_names(image)
         try:
-            await self._check(image, names, force=force)
+            await self._check_deletable(image, names, force=force)
         except ImageInUse:
             if not quiet:
                 raise
@@ -221,12 +221,14 @@ class ImageRemover(StoreUser, kw_only=True):
             return
         for reference in names:
             await self._untag(image, reference, removal)
-        await self._forget(image, removal)
+        await self._delete_and_report(image, removal)
         parent = await self.workers.run(self.images.find_parent, image)
         if parent is not None and not no_prune and not await self._list_names(parent):
             await self._delete(parent, removal, force=False, no_prune=False, quiet=True)
 
-    async def _check(self, image: Image, names: Sequence[Reference], *, force: bool) -> None:
+    async def _check_deletable(
+        self, image: Image, names: Sequence[Reference], *, force: bool
+    ) -> None:
         """Raise ImageInUse if children, containers or names forbid deleting the image."""
         await self._check_children(image)
         self._check_containers(image.id, hard_only=True)
@@ -236,17 +238,17 @@ class ImageRemover(StoreUser, kw_only=True):
             )
         self._check_containers(image.id, hard_only=force)
 
-    async def _forget(self, image: Image, removal: RemovalReport) -> None:
+    async def _delete_and_report(self, image: Image, removal: RemovalReport) -> None:
         """Delete the image's row and report it: the commit point."""
-        self._report_deleted(image, await self.workers.run(self._forget_image, image), removal)
+        self._report_deleted(image, await self.workers.run(self._delete_record, image), removal)
 
     def _report_deleted(self, image: Image, layers: ReleasedLayers, removal: RemovalReport) -> None:
-        self.events.deleted(image.id)
+        self.events.publish_delete(image.id)
         removal.records.append(DeleteItem(Deleted=image.id))
         removal.records += [DeleteItem(Deleted=chain) for chain in layers.chains]
         removal.freed_bytes += layers.size_bytes
 
-    def _forget_image(self, image: Image) -> ReleasedLayers:
+    def _delete_record(self, image: Image) -> ReleasedLayers:
         """Delete the image's record, and return the layers that only it used."""
         self.images.remove(image.id)
         return self._measure_released([image])[image.id]
@@ -256,16 +258,16 @@ class ImageRemover(StoreUser, kw_only=True):
         released = {}
         seen = set[ChainId]()
         for image in reversed(removed):
-            own = [
+            candidates = [
                 chain_id
                 for chain_id in reversed(list_chain_ids(image.spec))
                 if chain_id not in seen
             ]
-            used = self.images.uses.count(LAYER + layer for layer in own)
-            chains = [layer for layer in own if LAYER + layer not in used]
+            used = self.images.uses.count(LAYER + layer for layer in candidates)
+            chains = [layer for layer in candidates if LAYER + layer not in used]
             size_bytes = sum(measure_layer(self.snapshots, chain) for chain in chains)
             released[image.id] = ReleasedLayers(chains, size_bytes)
-            seen.update(own)
+            seen.update(candidates)
         return released
 
     def _is_name(self, text: str) -> bool:
@@ -280,9 +282,11 @@ class ImageRemover(StoreUser, kw_only=True):
     ) -> None:
         """Remove a name; removing a repository's last tag also removes its digest references."""
         await self._untag(image, reference, removal)
-        left = [other for other in await self._list_names(image) if other.name == reference.name]
-        if reference.digest is None and not any(other.tag is not None for other in left):
-            for other in left:
+        remaining = [
+            other for other in await self._list_names(image) if other.name == reference.name
+        ]
+        if reference.digest is None and not any(other.tag is not None for other in remaining):
+            for other in remaining:
                 await self._untag(image, other, removal)
 
     async def _untag(self, image: Image, reference: Reference, removal: RemovalReport) -> None:
@@ -290,7 +294,7 @@ class ImageRemover(StoreUser, kw_only=True):
         self._report_untagged(image, reference, removal)
 
     def _report_untagged(self, image: Image, reference: Reference, removal: RemovalReport) -> None:
-        self.events.named("untag", image, image.id)
+        self.events.publish_named("untag", image, image.id)
         removal.records.append(DeleteItem(Untagged=reference.familiar))
 
     async def _list_names(self, image: Image) -> Sequence[Reference]:

@@ -19,9 +19,9 @@ class Tagger:
     async def tag(self, source: str, repo: str, tag: str = "") -> None:
         """Tag an image, moving the tag if it exists. Raises NoSuchImage, InvalidArgument."""
         named_image = await self._workers.run(self._images.resolve_named, source)
-        await self.give_name(named_image.image, parse_new_name(repo, tag), top=named_image.top)
+        await self.apply_tag(named_image.image, parse_new_name(repo, tag), top=named_image.top)
 
-    async def give_name(
+    async def apply_tag(
         self, image: Image, reference: Reference, *, top: Digest | None = None
     ) -> Image | None:
         """Point `reference` at an image and its `top`, and publish the "tag" event.
@@ -30,7 +30,7 @@ class Tagger:
         """
         tag = partial(self._images.tag, top=top)
         previous = await self._workers.run(tag, reference, image.id)
-        self._events.named("tag", image, reference.familiar)
+        self._events.publish_named("tag", image, reference.familiar)
         return None if previous is None else await self._workers.run(self._images.get, previous)
 
 

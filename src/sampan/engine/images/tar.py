@@ -10,17 +10,17 @@ from sampan.engine.images.changes import apply_changes
 from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.new_layer import LayerAdder
 from sampan.engine.images.progress import (
+    ProgressReporter,
     ProgressThrottle,
-    Report,
     StorageFailed,
+    make_status,
+    make_stream,
     read_progress,
-    status,
-    stream,
 )
 from sampan.engine.images.remote.url_archive import (
     RemoteArchive,
     RemoteArchives,
-    complete_url,
+    normalize_url,
 )
 from sampan.engine.images.tag import Tagger, parse_new_name
 from sampan.errors import InvalidArgument, SampanError
@@ -41,7 +41,7 @@ from sampan.store.storage import StoreUser
 from sampan.wire.progress import Progress, failure
 
 
-class _Wanted(Struct, frozen=True):
+class _ImportPlan(Struct, frozen=True):
     """The config, history and name of an image that is being imported."""
 
     spec: ImageSpec
@@ -65,11 +65,11 @@ class Importer(StoreUser, kw_only=True):
         platform: Platform | None = None,
     ) -> AsyncIterator[Progress]:
         """Create a one-layer image from a file system archive; yield only its ID as progress."""
-        wanted = _plan_import(
+        plan = _plan_import(
             "-", repo=repo, tag=tag, changes=changes, message=message, platform=platform
         )
-        image = await self._store(chunks, wanted)
-        yield status(image.id)
+        image = await self._store(chunks, plan)
+        yield make_status(image.id)
 
     async def import_url(
         self,
@@ -82,30 +82,32 @@ class Importer(StoreUser, kw_only=True):
         platform: Platform | None = None,
     ) -> AsyncIterator[Progress]:
         """Create a one-layer image from the file system archive at a URL, yielding progress."""
-        wanted = _plan_import(
+        plan = _plan_import(
             source, repo=repo, tag=tag, changes=changes, message=message, platform=platform
         )
-        url = complete_url(source)
+        url = normalize_url(source)
 
-        async def work(report: Report) -> None:
+        async def work(report: ProgressReporter) -> None:
             async with self.archives.open(url) as archive:
-                report(status(f"Downloading from {hide_in_address(url)}"))
-                image = await self._store(_count_progress(archive, report), wanted)
-            report(status(image.id))
+                report(make_status(f"Downloading from {hide_in_address(url)}"))
+                image = await self._store(_count_progress(archive, report), plan)
+            report(make_status(image.id))
 
         async with aclosing(read_progress(work)) as items:
             async for item in items:
                 yield {key: value for key, value in item.items() if value != "" or key != "id"}
 
-    async def _store(self, chunks: AsyncIterator[bytes], wanted: _Wanted) -> Image:
+    async def _store(self, chunks: AsyncIterator[bytes], plan: _ImportPlan) -> Image:
         """Store a tar stream as an image of one layer, name it, and publish "import"."""
         try:
-            image = await LayerAdder(**self.stores).from_stream(chunks, wanted.spec, wanted.entry)
+            image = await LayerAdder(**self.stores).create_from_stream(
+                chunks, plan.spec, plan.entry
+            )
         except OSError as error:
             raise StorageFailed(what="failed to store image", error=error) from error
-        if wanted.reference is not None:
-            await self.tagger.give_name(image, wanted.reference)
-        self.events.named("import", image, image.id)
+        if plan.reference is not None:
+            await self.tagger.apply_tag(image, plan.reference)
+        self.events.publish_named("import", image, image.id)
         return image
 
 
@@ -125,15 +127,15 @@ class Loader(StoreUser, kw_only=True):
         message, where clients look for it.
         """
 
-        async def work(report: Report) -> None:
-            on_layer = None if quiet else layer_bars(report)
+        async def work(report: ProgressReporter) -> None:
+            on_layer = None if quiet else make_layer_progress_callback(report)
             loaded = await stream_to_thread(
                 chunks, lambda source: ImageLoader(**self.stores).load(source, on_layer, platforms)
             )
             for loaded_image in loaded:
-                self.events.named("load", loaded_image.image, loaded_image.image.id)
+                self.events.publish_named("load", loaded_image.image, loaded_image.image.id)
                 for line in _describe_loaded(loaded_image):
-                    report(stream(line))
+                    report(make_stream(line))
 
         async with aclosing(read_progress(work)) as items:
             try:
@@ -159,24 +161,24 @@ class Saver(StoreUser, kw_only=True):
         Raises NoSuchImage, PlatformMismatch before the first byte. Publishes a "save" event for
         each image after the last byte.
         """
-        wanted = await self.workers.run(self._resolve, names, platforms)
-        plain, published = await self.workers.run(self._sort, wanted)
+        requested = await self.workers.run(self._resolve, names, platforms)
+        plain, published = await self.workers.run(self._split_by_format, requested)
         saver = ImageSaver(self.content)
         async with aclosing(
             stream_from_thread(lambda out: saver.save(plain, out, published), outlet)
         ) as chunks:
             async for chunk in chunks:
                 yield chunk
-        for named_image, _ in wanted:
-            self.events.named("save", named_image.image, named_image.image.id)
+        for named_image, _ in requested:
+            self.events.publish_named("save", named_image.image, named_image.image.id)
 
-    def _sort(
-        self, wanted: Sequence[tuple[NamedImage, list[Reference]]]
+    def _split_by_format(
+        self, requested: Sequence[tuple[NamedImage, list[Reference]]]
     ) -> tuple[list[tuple[Image, list[Reference]]], list[PublishedCopy]]:
         """Split images into those written with plain layers and those copied as published."""
         plain = []
         published = []
-        for named_image, references in wanted:
+        for named_image, references in requested:
             copy = find_copy(self.images, self.content, named_image, references)
             if copy is None:
                 plain.append((named_image.image, references))
@@ -191,9 +193,9 @@ class Saver(StoreUser, kw_only=True):
         by_image: dict[tuple[Digest, Digest | None], tuple[NamedImage, list[Reference]]] = {}
         for name in names:
             for named_image, reference in self._resolve_one(name):
-                for chosen in self._select_platforms(name, named_image, platforms):
-                    key = chosen.image.id, chosen.top
-                    _, references = by_image.setdefault(key, (chosen, []))
+                for variant in self._select_platforms(name, named_image, platforms):
+                    key = variant.image.id, variant.top
+                    _, references = by_image.setdefault(key, (variant, []))
                     if reference is not None and reference not in references:
                         references.append(reference)
         return list(by_image.values())
@@ -202,9 +204,9 @@ class Saver(StoreUser, kw_only=True):
         self, name: str, named_image: NamedImage, platforms: Sequence[Platform]
     ) -> list[NamedImage]:
         """Return the image's variant for each platform, or the image if none is given."""
-        chosen = [self.images.for_platform(name, named_image, platform) for platform in platforms]
+        variants = [self.images.for_platform(name, named_image, platform) for platform in platforms]
         return [
-            NamedImage(variant.image, self.images.tops.manifest_of(variant)) for variant in chosen
+            NamedImage(variant.image, self.images.tops.manifest_of(variant)) for variant in variants
         ] or [named_image]
 
     def _resolve_one(self, name: str) -> list[tuple[NamedImage, Reference | None]]:
@@ -215,10 +217,10 @@ class Saver(StoreUser, kw_only=True):
             return [(self.images.resolve_named(name), None)]
         if reference.tag is None and reference.digest is None:
             tagged = [
-                (named, other)
+                (resolved, other)
                 for others in self.images.all_references().values()
                 for other in others
-                if other.name == reference.name and (named := self.images.find_named(other))
+                if other.name == reference.name and (resolved := self.images.find_named(other))
             ]
             if tagged:
                 return sorted(tagged, key=lambda pair: str(pair[1]))
@@ -230,7 +232,7 @@ class Saver(StoreUser, kw_only=True):
             raise NoSuchImage(name) from None
 
 
-def layer_bars(report: Report) -> Callable[[str, int, int], None]:
+def make_layer_progress_callback(report: ProgressReporter) -> Callable[[str, int, int], None]:
     """Return a callback that reports rate-limited `Loading layer` bars from a thread."""
     loop = asyncio.get_running_loop()
 
@@ -239,21 +241,21 @@ def layer_bars(report: Report) -> Callable[[str, int, int], None]:
 
     bars = ProgressThrottle(report_from_thread)
 
-    def show(name: str, done: int, total: int) -> None:
+    def show(name: str, done_bytes: int, total: int) -> None:
         parts = name.split("/")
         row = short(parts[-2] if parts[-1] == "layer.tar" and len(parts) > 1 else parts[-1])
-        bars.show("Loading layer", row, done, total)
+        bars.show("Loading layer", row, done_bytes, total)
 
     return show
 
 
-async def _count_progress(archive: RemoteArchive, report: Report) -> AsyncIterator[bytes]:
+async def _count_progress(archive: RemoteArchive, report: ProgressReporter) -> AsyncIterator[bytes]:
     """Yield an archive's chunks, and report their progress."""
     bars = ProgressThrottle(report)
-    done = 0
+    done_bytes = 0
     async for chunk in archive.chunks:
-        done += len(chunk)
-        bars.show("Importing", "", done, archive.size_bytes)
+        done_bytes += len(chunk)
+        bars.show("Importing", "", done_bytes, archive.size_bytes)
         yield chunk
 
 
@@ -265,7 +267,7 @@ def _plan_import(
     changes: Sequence[str],
     message: str,
     platform: Platform | None,
-) -> _Wanted:
+) -> _ImportPlan:
     """Build the config, history entry and name of the image that an import creates."""
     reference = _parse_import_name(repo, tag) if repo else None
     target = platform or host_platform()
@@ -281,7 +283,7 @@ def _plan_import(
         comment=comment,
         config=apply_changes(ImageRunConfig(), changes),
     )
-    return _Wanted(spec, History(created=created, comment=comment), reference)
+    return _ImportPlan(spec, History(created=created, comment=comment), reference)
 
 
 def _parse_import_name(repo: str, tag: str) -> Reference:
@@ -295,9 +297,9 @@ def _parse_import_name(repo: str, tag: str) -> Reference:
 def _describe_loaded(loaded: LoadedImage) -> list[str]:
     """Return the lines that `load` prints for an image, with the names it took over."""
     lines = [
-        f"The image {reference.familiar} already exists, renaming the old one with ID {before} "
+        f"The image {reference.familiar} already exists, renaming the old one with ID {old_id} "
         "to empty string\n"
-        for reference, before in loaded.replaced
+        for reference, old_id in loaded.replaced
     ]
     lines += [f"Loaded image: {reference.familiar}\n" for reference in loaded.references]
     return lines if loaded.references else [f"Loaded image ID: {loaded.image.id}\n"]

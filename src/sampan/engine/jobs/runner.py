@@ -22,8 +22,8 @@ from sampan.engine.containers.kinds import PROJECT_LABEL
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.jobs.spec import LABELS, RUNS_KEPT
+from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.jobs.spec import DEFAULT_RUN_HISTORY_LIMIT, JOB_LABEL_PREFIX
 from sampan.engine.jobs.store import JobRecord, JobStore
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.clock import LOOK_NS, Clock, correct_due
@@ -39,11 +39,11 @@ from sampan.wire.recorder.wording import format_span
 
 log = logging.getLogger(__name__)
 
-RETRY_NS = 5 * NANOS  # after a disk error
-OVERRUN_NS = 120 * NANOS  # how long a run may delay the next before it is reported
+RETRY_DELAY_NS = 5 * NANOS  # after a disk error
+OVERRUN_GRACE_NS = 120 * NANOS  # how long a run may delay the next before it is reported
 
 
-class JobDependencies(ContainerVerb, kw_only=True):
+class JobDependencies(ContainerOperation, kw_only=True):
     """The components that all jobs use.
 
     `find_next` takes a cron expression, a time zone and a time.
@@ -72,17 +72,17 @@ class JobDependencies(ContainerVerb, kw_only=True):
 
 
 class JobRunner:
-    def __init__(self, means: JobDependencies, record: JobRecord) -> None:
+    def __init__(self, deps: JobDependencies, record: JobRecord) -> None:
         self.record = record
         self.spec = record.job.spec or JobSpec()
         self.schedule = self.spec.trigger.schedule if self.spec.trigger else None
-        self.is_gone = False
-        self._means = means
+        self.is_removed = False
+        self._deps = deps
         self._lock = asyncio.Lock()  # held from reading the record to its commit
         self._changed = asyncio.Event()  # replaced each time that it is set
-        self._is_left_over = self.is_running  # an earlier daemon may have launched it
-        self._began_ns: int | None = None  # when the current run started
-        self._overrun = ""  # the id of the last run that was reported for lasting too long
+        self._was_launch_attempted = self.is_running  # an earlier daemon may have launched it
+        self._started_monotonic_ns: int | None = None  # when the current run started
+        self._overrun_run_id = ""  # the id of the last run that was reported for lasting too long
 
     @property
     def job(self) -> JobInfo:
@@ -100,7 +100,7 @@ class JobRunner:
     def find_due(self, after_ns: int) -> int:
         """Return the schedule's first time after `after_ns`; 0 for a manual job."""
         schedule = self.schedule
-        return self._means.find_next(schedule.cron, schedule.timezone, after_ns) if schedule else 0
+        return self._deps.find_next(schedule.cron, schedule.timezone, after_ns) if schedule else 0
 
     async def wait_until(self, is_met: Callable[[], object]) -> None:
         while not is_met():
@@ -115,25 +115,25 @@ class JobRunner:
         """
         async with self._lock:
             if self.is_running or self.record.removal:
-                why = "being removed" if self.record.removal else "already running"
-                raise Conflict(f"job {self.job.name} is {why}")
-            now_ns = self._means.clock.now_ns()
+                state = "being removed" if self.record.removal else "already running"
+                raise Conflict(f"job {self.job.name} is {state}")
+            now_ns = self._deps.clock.now_ns()
             due_ns = self.job.next_fire_at_nano
             if reschedule and due_ns:
                 due_ns = self.find_due(self.find_due(now_ns))
-            await self._begin(RunCause(jobs.MANUAL, 0, now_ns), due_ns)
+            await self._commit_new_run(RunCause(jobs.MANUAL, 0, now_ns), due_ns)
             return self.run
 
     async def set_paused(self, *, paused: bool) -> None:
         """Pause or resume the schedule. Does nothing for a manual job or one being removed."""
         async with self._lock:
             if self.schedule and paused != self.job.paused and not self.record.removal:
-                due_ns = 0 if paused else self.find_due(self._means.clock.now_ns())
+                due_ns = 0 if paused else self.find_due(self._deps.clock.now_ns())
                 await self._commit(self.record, paused=paused, next_fire_at_nano=due_ns)
 
     async def cancel(self) -> str:
         """Stop the run in flight and wait until it finishes; return its ID, or "" if idle."""
-        identifier = await self._decide_end(jobs.CANCELLED)
+        identifier = await self._commit_ending(jobs.CANCELLED)
         await self.wait_until(lambda: self.run.id != identifier or not self.is_running)
         return identifier
 
@@ -151,17 +151,17 @@ class JobRunner:
                     removal = "remove"
                 ending = self.record.ending or jobs.CANCELLED
                 await self._commit(replace(self.record, ending=ending, removal=removal))
-        await self.wait_until(lambda: self.is_gone)
+        await self.wait_until(lambda: self.is_removed)
         return True
 
-    async def _decide_end(self, ending: str) -> str:
+    async def _commit_ending(self, ending: str) -> str:
         """Commit how the current run ends, unless already decided; return its ID, or "" if idle."""
         async with self._lock:
             if self.is_running and not self.record.ending:
                 await self._commit(replace(self.record, ending=ending))
             return self.run.id if self.is_running else ""
 
-    async def _begin(self, cause: RunCause, due_ns: int) -> None:
+    async def _commit_new_run(self, cause: RunCause, due_ns: int) -> None:
         run = JobRun(
             id=random_id(),
             job_id=self.job.id,
@@ -170,15 +170,15 @@ class JobRunner:
             created_at_nano=cause.fired_at_nano,
             trigger=cause,
         )
-        self._is_left_over = False
-        self._began_ns = None
+        self._was_launch_attempted = False
+        self._started_monotonic_ns = None
         await self._commit(JobRecord(self.job), latest_run=run, next_fire_at_nano=due_ns)
 
     async def _commit(self, record: JobRecord, **changes: Any) -> None:
         """Save the record with these job changes, and wake waiters. The caller holds the lock."""
-        job = replace(record.job, updated_at_nano=self._means.clock.now_ns(), **changes)
+        job = replace(record.job, updated_at_nano=self._deps.clock.now_ns(), **changes)
         record = replace(record, job=job)
-        await self._means.workers.run(self._means.store.save, record)
+        await self._deps.workers.run(self._deps.store.save, record)
         self.record = record
         self._wake()
 
@@ -188,34 +188,36 @@ class JobRunner:
 
     # --- carrying them out ------------------------------------------------------------------------
 
-    async def attend(self) -> None:
+    async def supervise(self) -> None:
         """Carry out the record's decisions until the job is removed or the engine stops.
 
         Logs errors and retries after a delay.
         """
-        while not self.is_gone:
+        while not self.is_removed:
             try:
                 if self.is_running:
                     with caused_by(JOB):
                         await self._advance_run()
                 elif self.record.removal:
-                    await self._erase()
+                    await self._delete_job()
                 else:
                     await self._fire_when_due()
             except Exception:  # for example, a full disk: the step is retried
                 log.exception(fields("job.delayed", name=self.job.name))
-                await self._means.clock.sleep(RETRY_NS)
+                await self._deps.clock.sleep(RETRY_DELAY_NS)
 
     async def _fire_when_due(self) -> None:
         """Begin a scheduled run if one is due; otherwise sleep until the next check."""
         async with self._lock:
-            now_ns = self._means.clock.now_ns()
+            now_ns = self._deps.clock.now_ns()
             if self.is_running or self.record.removal:
                 return
             if (due_ns := self._correct_due(now_ns)) != self.job.next_fire_at_nano:
                 await self._commit(self.record, next_fire_at_nano=due_ns)
-            if 0 < due_ns <= now_ns and not self._means.events.is_closed:
-                await self._begin(RunCause(jobs.SCHEDULE, due_ns, now_ns), self.find_due(now_ns))
+            if 0 < due_ns <= now_ns and not self._deps.events.is_closed:
+                await self._commit_new_run(
+                    RunCause(jobs.SCHEDULE, due_ns, now_ns), self.find_due(now_ns)
+                )
                 return
         await self._sleep(due_ns - now_ns if due_ns > now_ns else LOOK_NS)
 
@@ -233,7 +235,7 @@ class JobRunner:
 
         Sleeps no longer than `duration_ns` or the poll interval.
         """
-        sleep = self._means.clock.sleep(min(duration_ns, LOOK_NS))
+        sleep = self._deps.clock.sleep(min(duration_ns, LOOK_NS))
         waits = [*others, asyncio.ensure_future(sleep), asyncio.ensure_future(self._changed.wait())]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
@@ -243,7 +245,7 @@ class JobRunner:
 
     async def _advance_run(self) -> None:
         if self.run.finished_at_nano:
-            await self._conclude()
+            await self._finalize_run()
         elif self.run.state == jobs.PENDING:
             await self._launch()
         else:
@@ -254,27 +256,31 @@ class JobRunner:
 
         No run is launched twice. A failure is committed as the run's outcome.
         """
-        means = self._means
+        deps = self._deps
         run = self.run
         name = f"job-{self.job.name}-{run.iteration}-{short(run.id)}"
-        error = "the engine stopped or failed while starting the run" if self._is_left_over else ""
+        error = (
+            "the engine stopped or failed while starting the run"
+            if self._was_launch_attempted
+            else ""
+        )
         if not error and not self.record.ending:
-            self._is_left_over = True  # also if the outcome can't be saved
+            self._was_launch_attempted = True  # also if the outcome can't be saved
             request = codec.decode(self.spec.container_spec, CreateRequest)
             labels = {
                 **(request.Labels or {}),
-                f"{LABELS}id": run.job_id,
-                f"{LABELS}run-id": run.id,
+                f"{JOB_LABEL_PREFIX}id": run.job_id,
+                f"{JOB_LABEL_PREFIX}run-id": run.id,
             }
             try:
-                made = await means.creator.create(replace(request, Labels=labels), name=name)
-                await means.starter.start(made.id)
+                created = await deps.creator.create(replace(request, Labels=labels), name=name)
+                await deps.starter.start(created.id)
             except SampanError as failure:
                 error = failure.message
-        container = means.registry.find(name)
+        container = deps.registry.find(name)
         identifier = container.id if container else ""
         if container is None or not container.state.started_ns:
-            await self._end(jobs.FAILED, container_id=identifier, error=error)
+            await self._commit_outcome(jobs.FAILED, container_id=identifier, error=error)
             return
         async with self._lock:
             run = replace(run, container_id=identifier, started_at_nano=container.state.started_ns)
@@ -282,46 +288,52 @@ class JobRunner:
 
     async def _watch(self) -> None:
         """Act on the state of the run's container: record its exit, stop it, or wait."""
-        means = self._means
+        deps = self._deps
         identifier = ContainerId(self.run.container_id)
-        container = means.registry.find(identifier)
-        limit_ns = self.spec.timeout_seconds * NANOS
-        now_ns = means.clock.monotonic_ns()
-        if self._began_ns is None:
-            self._began_ns = now_ns - max(0, means.clock.now_ns() - self.run.started_at_nano)
-        left_ns = self._began_ns + limit_ns - now_ns if limit_ns else LOOK_NS
+        container = deps.registry.find(identifier)
+        timeout_ns = self.spec.timeout_seconds * NANOS
+        now_ns = deps.clock.monotonic_ns()
+        if self._started_monotonic_ns is None:
+            self._started_monotonic_ns = now_ns - max(
+                0, deps.clock.now_ns() - self.run.started_at_nano
+            )
+        remaining_ns = self._started_monotonic_ns + timeout_ns - now_ns if timeout_ns else LOOK_NS
         if container is None:
-            await self._end(jobs.FAILED, error="the run's container was removed")
+            await self._commit_outcome(jobs.FAILED, error="the run's container was removed")
         elif not (state := container.state).running:
             ending = jobs.FAILED if state.exit_code else jobs.SUCCEEDED
-            await self._end(ending, state.finished_ns, exit_code=RunExitCode(state.exit_code))
+            await self._commit_outcome(
+                ending, state.finished_ns, exit_code=RunExitCode(state.exit_code)
+            )
         elif self.record.ending:
             with suppress(NotModified, NotFound):
-                await means.stopper.stop(identifier)
-        elif left_ns <= 0:
-            await self._decide_end(jobs.TIMED_OUT)
+                await deps.stopper.stop(identifier)
+        elif remaining_ns <= 0:
+            await self._commit_ending(jobs.TIMED_OUT)
         else:  # poll while restarting: a cancelled restart sends no wakeup
-            self._note_overrun()
-            pause_ns = min(left_ns, NANOS) if state.restarting else left_ns
-            await self._sleep(pause_ns, means.live.wait_for_exit(identifier))
+            self._report_overrun()
+            sleep_ns = min(remaining_ns, NANOS) if state.restarting else remaining_ns
+            await self._sleep(sleep_ns, deps.live.wait_for_exit(identifier))
 
-    async def _end(self, ending: str, finished_ns: int = 0, **outcome: Any) -> None:
+    async def _commit_outcome(self, ending: str, finished_ns: int = 0, **outcome: Any) -> None:
         """Commit the run's outcome, so that its container is no longer needed."""
         async with self._lock:
-            finished_ns = finished_ns or self._means.clock.now_ns()
+            finished_ns = finished_ns or self._deps.clock.now_ns()
             run = replace(self.run, finished_at_nano=finished_ns, **outcome)
             record = replace(self.record, ending=self.record.ending or ending)
             await self._commit(record, latest_run=run)
 
-    async def _conclude(self) -> None:
+    async def _finalize_run(self) -> None:
         """Report the outcome, prune containers and runs by the spec, and commit the final state."""
         spec = self.spec
         ending = self.record.ending
-        self._note_outcome(ending)
-        removes = {jobs.SUCCEEDED: spec.remove_on_success, jobs.FAILED: spec.remove_on_failure}
-        if removes.get(ending):
-            await self._means.remove_container(self.run.container_id)
-        await self._means.delete_runs(self.job.id, keep=spec.run_history_limit or RUNS_KEPT)
+        self._report_outcome(ending)
+        auto_remove = {jobs.SUCCEEDED: spec.remove_on_success, jobs.FAILED: spec.remove_on_failure}
+        if auto_remove.get(ending):
+            await self._deps.remove_container(self.run.container_id)
+        await self._deps.delete_runs(
+            self.job.id, keep=spec.run_history_limit or DEFAULT_RUN_HISTORY_LIMIT
+        )
         async with self._lock:
             run = replace(self.run, state=ending)
             due_ns = self.job.next_fire_at_nano
@@ -331,44 +343,47 @@ class JobRunner:
             await self._commit(self.record, latest_run=run, next_fire_at_nano=due_ns)
         log.info(fields("job.ended", name=self.job.name, run=run.iteration, state=ending))
 
-    def _note_overrun(self) -> None:
+    def _report_overrun(self) -> None:
         """Report to the recorder, once, that the run in flight keeps the next one from starting."""
-        now_ns = self._means.clock.now_ns()
-        if 0 < self.job.next_fire_at_nano < now_ns - OVERRUN_NS and self._overrun != self.run.id:
-            self._overrun = self.run.id
+        now_ns = self._deps.clock.now_ns()
+        if (
+            0 < self.job.next_fire_at_nano < now_ns - OVERRUN_GRACE_NS
+            and self._overrun_run_id != self.run.id
+        ):
+            self._overrun_run_id = self.run.id
             age = format_span((now_ns - self.run.started_at_nano) / NANOS)
             detail = f"the previous run has been running for {age}; `sampan job cancel` stops it"
-            self._note("open", what="was skipped", detail=detail)
+            self._report("open", what="was skipped", detail=detail)
 
-    def _note(self, action: str, **facts: str) -> None:
+    def _report(self, action: str, **attributes: str) -> None:
         labels = codec.decode(self.spec.container_spec, CreateRequest).Labels
-        facts["alerts"] = read_labels({**self.spec.labels, **(labels or {})}).get(ALERTS, "")
-        facts["container"] = self.run.container_id
-        self._means.events.note("job", action, self.job.name, None, **facts)
+        attributes["alerts"] = read_labels({**self.spec.labels, **(labels or {})}).get(ALERTS, "")
+        attributes["container"] = self.run.container_id
+        self._deps.events.record_note("job", action, self.job.name, None, **attributes)
 
-    def _note_outcome(self, ending: str) -> None:
+    def _report_outcome(self, ending: str) -> None:
         """Report success or failure to the recorder; a cancelled run is not reported."""
         run = self.run
-        facts = {"error": run.error}
+        attributes = {"error": run.error}
         if ending == jobs.TIMED_OUT:
-            facts["error"] = f"it ran longer than its limit of {self.spec.timeout_seconds} s"
+            attributes["error"] = f"it ran longer than its limit of {self.spec.timeout_seconds} s"
         elif run.exit_code and run.exit_code.value:
-            facts["status"] = str(run.exit_code.value)
+            attributes["status"] = str(run.exit_code.value)
         if ending != jobs.CANCELLED:
-            self._note("close" if ending == jobs.SUCCEEDED else "open", **facts)
+            self._report("close" if ending == jobs.SUCCEEDED else "open", **attributes)
 
-    async def _erase(self) -> None:
+    async def _delete_job(self) -> None:
         """Delete the job, its runs as requested, and the oldest histories of removed jobs."""
-        means = self._means
-        store = self._means.store
-        means.events.note("job", "close", self.job.name, what="was removed")
+        deps = self._deps
+        store = self._deps.store
+        deps.events.record_note("job", "close", self.job.name, what="was removed")
         if self.record.removal != "keep":
-            await means.delete_runs(self.job.id, keep=int(self.record.removal != "remove"))
-        for key in await means.workers.run(store.list_forgotten):
-            await means.delete_runs(key.rpartition("/")[2])
-            await means.workers.run(store.documents.remove, key)
+            await deps.delete_runs(self.job.id, keep=int(self.record.removal != "remove"))
+        for key in await deps.workers.run(store.list_expired_histories):
+            await deps.delete_runs(key.rpartition("/")[2])
+            await deps.workers.run(store.documents.remove, key)
         if self.schedule and (project := self.spec.labels.get(PROJECT_LABEL)):
-            await means.workers.run(store.note_unscheduled, project)  # `undo` mentions such jobs
-        await means.workers.run(store.remove, self.job.id, means.clock.now_ns())
-        self.is_gone = True
+            await deps.workers.run(store.record_unscheduled, project)  # `undo` mentions such jobs
+        await deps.workers.run(store.remove, self.job.id, deps.clock.now_ns())
+        self.is_removed = True
         self._wake()

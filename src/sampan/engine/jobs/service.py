@@ -7,9 +7,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.create.names import check_name, random_name
+from sampan.engine.containers.create.names import check_name, generate_name
 from sampan.engine.jobs.runner import JobDependencies, JobRunner
-from sampan.engine.jobs.spec import choose, hash_spec
+from sampan.engine.jobs.spec import hash_spec, parse_choice
 from sampan.engine.jobs.store import JobRecord
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
 from sampan.lib.concurrency.workers import shield
@@ -25,20 +25,20 @@ from sampan.wire.buildkit.protobuf import Message, encode
 from sampan.wire.containers import CreateRequest
 from sampan.wire.filters import Filters
 
-PAGE = 20
+DEFAULT_PAGE_SIZE = 20
 _LATEST = ("", "latest")
 
 
 class NoSuchJob(NotFound):
-    def __init__(self, text: str) -> None:
-        super().__init__(f"no such job: {text}")
+    def __init__(self, reference: str) -> None:
+        super().__init__(f"no such job: {reference}")
 
 
 class JobService:
-    def __init__(self, means: JobDependencies) -> None:
-        self._means = means
+    def __init__(self, deps: JobDependencies) -> None:
+        self._deps = deps
         self._runners: dict[str, JobRunner] = {}  # by id
-        self._creating = asyncio.Lock()
+        self._create_lock = asyncio.Lock()
         self._methods: dict[str, tuple[type[Message], Callable[[Any], Awaitable[Message]]]] = {
             "Create": (jobs.NewJob, self.create),
             "Run": (jobs.JobStart, self.run),
@@ -57,21 +57,21 @@ class JobService:
 
     async def start(self) -> None:
         """Start a runner for each stored job; skip missed runs where the schedule says so."""
-        now_ns = self._means.clock.now_ns()
-        for record in await self._means.workers.run(self._means.store.load):
-            runner = JobRunner(self._means, record)
+        now_ns = self._deps.clock.now_ns()
+        for record in await self._deps.workers.run(self._deps.store.load):
+            runner = JobRunner(self._deps, record)
             is_missed = 0 < record.job.next_fire_at_nano <= now_ns
             if is_missed and runner.schedule and runner.schedule.missed_fires == "skip":
                 record.job.next_fire_at_nano = runner.find_due(now_ns)
-            self._adopt(runner)
+            self._start_runner(runner)
 
     async def serve(self, stream: GrpcStream) -> None:
         """Handle one gRPC call. Only `Wait` is cancelled when its client disconnects."""
         name = stream.headers[":path"].removeprefix(jobs.SERVICE)
         if name not in self._methods:
             raise failure(Code.UNIMPLEMENTED, f"unknown method {name} for jobs")
-        kind, method = self._methods[name]
-        work = method(await read(stream, kind))
+        request_type, method = self._methods[name]
+        work = method(await read(stream, request_type))
         try:
             reply = await (work if name == "Wait" else self._detach(work))
         except Conflict as error:
@@ -82,10 +82,10 @@ class JobService:
         """Await work that continues if the caller is cancelled, until the engine stops."""
         task = asyncio.ensure_future(work)
 
-        async def own() -> None:
+        async def join() -> None:
             await asyncio.gather(task, return_exceptions=True)
 
-        self._means.background.spawn(own(), what="a call about jobs")
+        self._deps.background.spawn(join(), what="a call about jobs")
         return await shield(task)
 
     async def create(self, request: jobs.NewJob) -> jobs.JobCreated:
@@ -105,7 +105,7 @@ class JobService:
         spec = request.spec or self._get(request.name).spec
         if spec.trigger and spec.trigger.schedule:
             raise InvalidArgument("only manual jobs can be created and run at once")
-        name = request.name or random_name(lambda name: self._find(name) is not None)
+        name = request.name or generate_name(lambda name: self._find(name) is not None)
         runner, is_new = (
             await self._ensure(name, spec) if request.spec else (self._get(name), False)
         )
@@ -115,11 +115,11 @@ class JobService:
     async def inspect(self, request: jobs.JobChoice) -> jobs.JobCreated:
         return jobs.JobCreated(self._describe(self._get(request.job_ref)))
 
-    async def list_jobs(self, wanted: jobs.JobFilter) -> jobs.JobList:
-        choose("filter paused", wanted.paused, "true", "false")
+    async def list_jobs(self, query: jobs.JobFilter) -> jobs.JobList:
+        parse_choice("filter paused", query.paused, "true", "false")
         descriptions = [self._describe(runner) for runner in self._runners.values()]
         descriptions.sort(key=lambda job: job.name)
-        return jobs.JobList([job for job in descriptions if _is_match(job, wanted)])
+        return jobs.JobList([job for job in descriptions if _matches_filter(job, query)])
 
     async def pause(self, request: jobs.JobChoice) -> Empty:
         await self._get(request.job_ref).set_paused(paused=True)
@@ -134,10 +134,10 @@ class JobService:
 
     async def remove(self, request: jobs.JobRemoval) -> Empty:
         """Remove a job and cancel its run, or delete the retained runs of a removed job."""
-        removal = choose("removal", request.runs_removal, "keep", "remove", "remove-finished")
+        removal = parse_choice("removal", request.runs_removal, "keep", "remove", "remove-finished")
         if removal == "remove" and self._find(request.job_ref) is None:
-            await self._list_keys(request.job_ref)  # raises NoSuchJob unless runs were retained
-            await self._means.delete_runs(request.job_ref)
+            await self._list_run_keys(request.job_ref)  # raises NoSuchJob unless runs were retained
+            await self._deps.delete_runs(request.job_ref)
         else:
             await self._get(request.job_ref).remove(removal)
         return Empty()
@@ -146,8 +146,8 @@ class JobService:
         """Remove the idle manual jobs that match the labels, and keep their runs."""
         removed = []
         for runner in list(self._runners.values()):
-            is_wanted = not runner.schedule and _has_labels(runner.spec, *request.labels)
-            if is_wanted and await runner.remove("keep", if_idle=True):
+            is_prunable = not runner.schedule and _has_labels(runner.spec, *request.labels)
+            if is_prunable and await runner.remove("keep", if_idle=True):
                 removed.append(runner.job.id)
         return jobs.JobsPruned(removed)
 
@@ -155,17 +155,17 @@ class JobService:
         """Return a page of runs, newest first. An unknown cursor restarts at the first page."""
         if request.limit < 0:
             raise InvalidArgument("the limit can't be negative")
-        keys = await self._list_keys(request.job_ref)
+        keys = await self._list_run_keys(request.job_ref)
         ids = [key.rpartition("/")[2] for key in keys]
-        first = ids.index(request.before) + 1 if request.before in ids else 0
-        end = first + (request.limit or PAGE)
+        start = ids.index(request.before) + 1 if request.before in ids else 0
+        end = start + (request.limit or DEFAULT_PAGE_SIZE)
         cursor = ids[end - 1] if end < len(ids) else ""
-        is_stale = bool(request.before) and not first
-        return jobs.RunPage(await self._read_runs(keys[first:end]), cursor, is_stale)
+        is_stale = bool(request.before) and not start
+        return jobs.RunPage(await self._read_runs(keys[start:end]), cursor, is_stale)
 
     async def inspect_run(self, request: jobs.RunChoice) -> RunReply:
         """Return a run by its id, by its iteration, or the latest."""
-        keys = await self._list_keys(request.job_ref)
+        keys = await self._list_run_keys(request.job_ref)
         if request.run_ref not in _LATEST:
             keys = [key for key in keys if request.run_ref.zfill(12) in key.split("/")[2:]]
         for run in await self._read_runs(keys[:1]):
@@ -174,15 +174,19 @@ class JobService:
 
     async def wait(self, request: jobs.RunChoice) -> RunReply:
         """Wait until a run has started or finished, as requested, and return the run."""
-        condition = choose("condition", request.condition, "terminal", jobs.RUNNING)
-        early = {jobs.PENDING} if condition == jobs.RUNNING else {jobs.PENDING, jobs.RUNNING}
+        condition = parse_choice("condition", request.condition, "terminal", jobs.RUNNING)
+        waiting_states = (
+            {jobs.PENDING} if condition == jobs.RUNNING else {jobs.PENDING, jobs.RUNNING}
+        )
         runner = self._get(request.job_ref)
         if request.run_ref in _LATEST and runner.schedule:
-            await runner.wait_until(lambda: runner.run.id or runner.is_gone)
+            await runner.wait_until(lambda: runner.run.id or runner.is_removed)
         run = runner.run
         if not run.id or request.run_ref not in {*_LATEST, run.id, str(run.iteration)}:
             return await self.inspect_run(request)
-        await runner.wait_until(lambda: runner.run.id != run.id or runner.run.state not in early)
+        await runner.wait_until(
+            lambda: runner.run.id != run.id or runner.run.state not in waiting_states
+        )
         if runner.run.id != run.id:
             return await self.inspect_run(jobs.RunChoice(run.job_id, run.id))
         return RunReply(self._describe_run(runner.run))
@@ -216,68 +220,68 @@ class JobService:
 
         Raises AlreadyExists if the spec differs, Conflict during a removal, and InvalidArgument.
         """
-        means = self._means
+        deps = self._deps
         name = check_name(name)
         digest = hash_spec(spec)
-        async with self._creating:
-            if other := self._find(name):
-                if other.record.removal:
+        async with self._create_lock:
+            if existing := self._find(name):
+                if existing.record.removal:
                     raise Conflict(f"job {name} is being removed")
-                if hash_spec(other.spec) == digest:  # rehash: versions differ in the fields
-                    return other, False
+                if hash_spec(existing.spec) == digest:  # rehash: versions differ in the fields
+                    return existing, False
             if not is_restored:
                 request = codec.decode(spec.container_spec, CreateRequest)
-                for feature in means.creator.features:
+                for feature in deps.creator.features:
                     await feature.check_template(request)
-            now_ns = means.clock.now_ns()
+            now_ns = deps.clock.now_ns()
             job = JobInfo(
                 random_id(), name, spec, digest, created_at_nano=now_ns, updated_at_nano=now_ns
             )
-            runner = JobRunner(means, JobRecord(job))
+            runner = JobRunner(deps, JobRecord(job))
             job.paused, job.next_fire_at_nano = paused, 0 if paused else runner.find_due(now_ns)
-            if other:  # only after validation: Compose reacts by removing the working job
+            if existing:  # only after validation: Compose reacts by removing the working job
                 raise AlreadyExists(f"job {name} already exists with a different spec")
-            await means.workers.run(means.store.save, runner.record)
-            self._adopt(runner)
+            await deps.workers.run(deps.store.save, runner.record)
+            self._start_runner(runner)
             return runner, True
 
-    def _adopt(self, runner: JobRunner) -> None:
+    def _start_runner(self, runner: JobRunner) -> None:
         """Register a runner, and run it in the background until its job is removed."""
 
-        async def attend() -> None:
-            await runner.attend()
+        async def supervise() -> None:
+            await runner.supervise()
             del self._runners[runner.job.id]
 
         self._runners[runner.job.id] = runner
-        self._means.background.spawn(attend(), what=f"job {runner.job.name}")
+        self._deps.background.spawn(supervise(), what=f"job {runner.job.name}")
 
-    def _find(self, text: str) -> JobRunner | None:
-        named = (runner for runner in self._runners.values() if runner.job.name == text)
-        return self._runners.get(text) or next(named, None)
+    def _find(self, reference: str) -> JobRunner | None:
+        by_name = (runner for runner in self._runners.values() if runner.job.name == reference)
+        return self._runners.get(reference) or next(by_name, None)
 
-    def _get(self, text: str) -> JobRunner:
+    def _get(self, reference: str) -> JobRunner:
         """Return a runner by job ID or name. Raises NoSuchJob, or InvalidArgument for ""."""
-        if not text:
+        if not reference:
             raise InvalidArgument("name a job")
-        if (runner := self._find(text)) is None:
-            raise NoSuchJob(text)
+        if (runner := self._find(reference)) is None:
+            raise NoSuchJob(reference)
         return runner
 
-    async def _list_keys(self, text: str) -> list[str]:
+    async def _list_run_keys(self, reference: str) -> list[str]:
         """Return the keys of a job's runs; a removed job's ID works too. Raises NoSuchJob."""
-        means = self._means
-        runner = self._find(text)
-        keys = await means.workers.run(means.store.list_runs, runner.job.id if runner else text)
+        deps = self._deps
+        runner = self._find(reference)
+        keys = await deps.workers.run(deps.store.list_runs, runner.job.id if runner else reference)
         if not keys and runner is None:
-            raise NoSuchJob(text)
+            raise NoSuchJob(reference)
         return keys
 
     async def _read_runs(self, keys: list[str]) -> list[JobRun]:
-        runs = await self._means.workers.run(self._means.store.read_runs, keys)
+        runs = await self._deps.workers.run(self._deps.store.read_runs, keys)
         return [self._describe_run(run) for run in runs]
 
     def _describe_run(self, run: JobRun) -> JobRun:
-        is_gone = bool(run.container_id) and run.container_id not in self._means.registry
+        is_gone = bool(run.container_id) and run.container_id not in self._deps.registry
         return replace(run, container_gone=is_gone)
 
     def _describe(self, runner: JobRunner) -> JobInfo:
@@ -294,17 +298,17 @@ def _has_labels(spec: JobSpec, *labels: str) -> bool:
     return Filters({"label": labels}).match_labels(spec.labels)
 
 
-def _is_match(job: JobInfo, wanted: jobs.JobFilter) -> bool:
+def _matches_filter(job: JobInfo, query: jobs.JobFilter) -> bool:
     spec = job.spec or JobSpec()
     checks = (
-        (wanted.names, job.name),
-        (wanted.states, job.state),
+        (query.names, job.name),
+        (query.states, job.state),
         (
-            wanted.trigger_kinds,
+            query.trigger_kinds,
             jobs.SCHEDULE if spec.trigger and spec.trigger.schedule else "manual",
         ),
-        (wanted.paused.split(), str(job.paused).lower()),
-        (wanted.latest_run_states, job.latest_run.state if job.latest_run else None),
+        (query.paused.split(), str(job.paused).lower()),
+        (query.latest_run_states, job.latest_run.state if job.latest_run else None),
     )
-    is_labelled = not wanted.labels or any(_has_labels(spec, label) for label in wanted.labels)
+    is_labelled = not query.labels or any(_has_labels(spec, label) for label in query.labels)
     return is_labelled and all(not values or value in values for values, value in checks)

@@ -13,17 +13,17 @@ from sampan.wire import codec
 from sampan.wire.buildkit.protobuf import encode
 from sampan.wire.containers import CreateRequest, HostSettings
 
-LABELS = "com.docker.job."
-RUNS_KEPT = 10_000
+JOB_LABEL_PREFIX = "com.docker.job."
+DEFAULT_RUN_HISTORY_LIMIT = 10_000
 
 
-def complete_spec(spec: JobSpec) -> JobSpec:
+def normalize_spec(spec: JobSpec) -> JobSpec:
     """Return the spec with defaults and canonical JSON. Raises InvalidArgument."""
     request = codec.decode(spec.container_spec or b"{}", CreateRequest)
     _check_container(request)
-    _check_known(msgspec.json.decode(spec.container_spec), CreateRequest)
-    if any(name.startswith(LABELS) for name in (*spec.labels, *(request.Labels or ()))):
-        raise InvalidArgument(f"labels that begin with {LABELS} are reserved")
+    _check_known_fields(msgspec.json.decode(spec.container_spec), CreateRequest)
+    if any(name.startswith(JOB_LABEL_PREFIX) for name in (*spec.labels, *(request.Labels or ()))):
+        raise InvalidArgument(f"labels that begin with {JOB_LABEL_PREFIX} are reserved")
     if spec.timeout_seconds < 0 or spec.run_history_limit < 0:
         raise InvalidArgument("a job's timeout and history limit can't be negative")
     trigger = spec.trigger or JobTrigger(manual=True)
@@ -32,30 +32,32 @@ def complete_spec(spec: JobSpec) -> JobSpec:
     return replace(
         spec,
         container_spec=codec.encode(request),
-        trigger=replace(trigger, schedule=trigger.schedule and _complete(trigger.schedule)),
+        trigger=replace(
+            trigger, schedule=trigger.schedule and _normalize_schedule(trigger.schedule)
+        ),
         labels=dict(sorted(spec.labels.items())),
-        run_history_limit=spec.run_history_limit or RUNS_KEPT,
+        run_history_limit=spec.run_history_limit or DEFAULT_RUN_HISTORY_LIMIT,
     )
 
 
 def hash_spec(spec: JobSpec) -> str:
     """Return a hash that is equal for specs that mean the same. Raises InvalidArgument."""
-    return "sha256:" + hashlib.sha256(encode(complete_spec(spec))).hexdigest()
+    return "sha256:" + hashlib.sha256(encode(normalize_spec(spec))).hexdigest()
 
 
-def choose(what: str, value: str, *allowed: str) -> str:
+def parse_choice(setting: str, value: str, *allowed: str) -> str:
     """Return the value, or the first allowed one for "". Raises InvalidArgument."""
     if value and value not in allowed:
-        raise InvalidArgument(f'invalid {what} "{value}": use {" or ".join(allowed)}')
+        raise InvalidArgument(f'invalid {setting} "{value}": use {" or ".join(allowed)}')
     return value or allowed[0]
 
 
-def _complete(schedule: JobSchedule) -> JobSchedule:
+def _normalize_schedule(schedule: JobSchedule) -> JobSchedule:
     return JobSchedule(
         cron=" ".join(schedule.cron.split()),
         timezone=schedule.timezone or "UTC",
-        concurrency=choose("concurrency", schedule.concurrency, "forbid", "queue"),
-        missed_fires=choose("missed fires", schedule.missed_fires, "one", "skip"),
+        concurrency=parse_choice("concurrency", schedule.concurrency, "forbid", "queue"),
+        missed_fires=parse_choice("missed fires", schedule.missed_fires, "one", "skip"),
     )
 
 
@@ -71,11 +73,11 @@ def _check_container(request: CreateRequest) -> None:
         raise InvalidArgument("a job must terminate: its restart policy must be no or on-failure:N")
 
 
-def _check_known(body: dict[str, Any], kind: type[msgspec.Struct]) -> None:
+def _check_known_fields(body: dict[str, Any], struct_type: type[msgspec.Struct]) -> None:
     """Raise InvalidArgument for unknown fields, unless empty: Go clients send all their fields."""
-    known = {name.lower() for name in kind.__struct_fields__}
+    field_names = {name.lower() for name in struct_type.__struct_fields__}
     for name, value in body.items():
-        if value and name.lower() not in known:
+        if value and name.lower() not in field_names:
             raise InvalidArgument(f'unknown field "{name}" in the job\'s container')
         if name.lower() == "hostconfig" and isinstance(value, dict):
-            _check_known(value, HostSettings)
+            _check_known_fields(value, HostSettings)

@@ -17,7 +17,7 @@ from sampan.wire import codec
 from sampan.wire.buildkit.protobuf import Message, decode, encode, message, text
 from sampan.wire.containers import CreateRequest
 
-HISTORIES_KEPT = 1000  # of removed jobs: each `compose run` of a job leaves one
+MAX_RETAINED_HISTORIES = 1000  # of removed jobs: each `compose run` of a job leaves one
 
 
 class JobRecord(Message):
@@ -78,12 +78,12 @@ class JobStore(Struct, frozen=True):
         return runs
 
     def remove(self, job_id: str, now_ns: int) -> None:
-        """Delete a job. Its runs are retained until `list_forgotten` returns the job."""
+        """Delete a job. Its runs are retained until `list_expired_histories` returns the job."""
         if self.list_runs(job_id):
             self.documents.put(f"kept/{now_ns:020}/{job_id}", b"")
         self.documents.remove(f"job/{job_id}")
 
-    def note_unscheduled(self, project: str) -> None:
+    def record_unscheduled(self, project: str) -> None:
         """Record that a scheduled job of this Compose project was removed."""
         self.documents.put(f"removed/{project}", b"")
 
@@ -91,6 +91,6 @@ class JobStore(Struct, frozen=True):
         """Return the Compose projects from which a scheduled job was ever removed."""
         return [key.removeprefix("removed/") for key in self.documents.identifiers("removed/")]
 
-    def list_forgotten(self) -> list[str]:
+    def list_expired_histories(self) -> list[str]:
         """Return the keys of the oldest removed jobs, beyond the limit. Each ends with the id."""
-        return sorted(self.documents.identifiers("kept/"))[:-HISTORIES_KEPT]
+        return sorted(self.documents.identifiers("kept/"))[:-MAX_RETAINED_HISTORIES]

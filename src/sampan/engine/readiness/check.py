@@ -1,6 +1,6 @@
 """Decide whether a container is ready, compared with the container that it replaces or copies.
 
-    old container -> `list_listening`, `probe_baseline` -> ReadinessRequirements
+    old container -> `list_listening_ports`, `probe_baseline` -> ReadinessRequirements
     new container -> `check_readiness(target, requirements)` -> Readiness
 
 One call inspects the container once. The caller decides how often to repeat it, for how long, and
@@ -18,17 +18,17 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import HEALTH_HEALTHY
 from sampan.engine.sites.checks import (
-    ANSWER_S,
+    RESPONSE_TIMEOUT_S,
     CheckedRoute,
     ProbeAddress,
-    SiteAnswer,
+    SiteProbeResult,
     probe_address,
 )
 from sampan.lib.concurrency.workers import Workers
 from sampan.linux.net.listeners import ListeningSocket, list_tcp_listeners
 
 _BASELINE_ATTEMPTS = 3  # one failed request must not disable the comparison
-_BASELINE_RETRY_S = 0.5
+_BASELINE_RETRY_DELAY_S = 0.5
 _MAX_REDIRECTS = 3
 _STARTING_STATUSES = frozenset({0, 502, 503, 504})  # 0: no response
 
@@ -79,7 +79,7 @@ class ReadinessRequirements(Struct, frozen=True, kw_only=True):
     probes: Sequence[CheckedRoute] = ()  # see `select_probes`
 
 
-def list_listening(pid: int) -> frozenset[int]:
+def list_listening_ports(pid: int) -> frozenset[int]:
     """Return the TCP ports on which others can reach a process's network namespace. Blocks."""
     listeners = list_tcp_listeners(pid)
     return frozenset(listener.port for listener in listeners if not listener.is_loopback)
@@ -92,11 +92,11 @@ async def probe_baseline(
 
     async def passes(route: CheckedRoute) -> bool:
         for _ in range(_BASELINE_ATTEMPTS):
-            answer = await _probe(address, route, workers)
-            if _is_accepted(route, answer) or not answer.status:
+            response = await _probe(address, route, workers)
+            if _is_accepted(route, response) or not response.status:
                 break
-            await asyncio.sleep(_BASELINE_RETRY_S)
-        return _is_accepted(route, answer)
+            await asyncio.sleep(_BASELINE_RETRY_DELAY_S)
+        return _is_accepted(route, response)
 
     probes = select_probes(routes, baseline=[route.site for route in routes])
     results = await asyncio.gather(*map(passes, probes))
@@ -123,56 +123,56 @@ async def check_readiness(
 ) -> Readiness:
     """Check a running container's ports, health status and HTTP responses, in this order."""
     listeners = await workers.run(list_tcp_listeners, target.pid)
-    result = judge_listeners(target, requirements, listeners)
+    result = evaluate_listeners(target, requirements, listeners)
     for route in requirements.probes:
         if not result.is_ready:
             break
-        result = judge_answer(route, await _probe(target.address, route, workers))
+        result = evaluate_response(route, await _probe(target.address, route, workers))
     return result
 
 
-def judge_listeners(
+def evaluate_listeners(
     target: ProbeTarget, requirements: ReadinessRequirements, listeners: Sequence[ListeningSocket]
 ) -> Readiness:
     """Evaluate a container's listening sockets and its health status. Pure."""
     reachable = {listener.port for listener in listeners if not listener.is_loopback}
     loopback_only = {listener.port for listener in listeners} - reachable
     # A health check reaches loopback and would pass. On the host's network, clients reach it too.
-    if target.address.netns and (hidden := requirements.ports & loopback_only):
-        return _report_port(f"listens on port {min(hidden)} only on loopback")
+    if target.address.netns and (unreachable := requirements.ports & loopback_only):
+        return _make_port_not_ready(f"listens on port {min(unreachable)} only on loopback")
     if target.health and target.health != HEALTH_HEALTHY:
         output = f" ({target.health_output})" if target.health_output else ""
         detail = f"isn't healthy{output}"
         return Readiness(ReadinessState.STARTING, ReadinessEvidence.HEALTH_CHECK, detail)
-    if not target.health and (missing := _name_missing_port(requirements, reachable)):
-        return _report_port(f"doesn't listen on {missing}")
+    if not target.health and (missing := _describe_missing_port(requirements, reachable)):
+        return _make_port_not_ready(f"doesn't listen on {missing}")
     for port, domain in requirements.domain_ports.items():
         if port not in reachable:
-            return _report_port(f"doesn't listen on port {port}, where {domain} leads,")
+            return _make_port_not_ready(f"doesn't listen on port {port}, where {domain} leads,")
     if target.health:
         return Readiness(ReadinessState.READY, ReadinessEvidence.HEALTH_CHECK, "is healthy")
     required = {*requirements.ports, *requirements.one_of_ports, *requirements.domain_ports}
-    proven = required & reachable or (reachable if requirements.needs_listener else set())
-    if proven:
-        detail = f"listens on port {min(proven)}"
+    confirmed = required & reachable or (reachable if requirements.needs_listener else set())
+    if confirmed:
+        detail = f"listens on port {min(confirmed)}"
         return Readiness(ReadinessState.READY, ReadinessEvidence.PORT, detail)
     return Readiness(ReadinessState.READY, ReadinessEvidence.NONE, "is running")
 
 
-def judge_answer(route: CheckedRoute, answer: SiteAnswer) -> Readiness:
+def evaluate_response(route: CheckedRoute, response: SiteProbeResult) -> Readiness:
     """Evaluate a container's response to the probe of a route. Pure."""
     path = route.check or route.front_page
-    if _is_accepted(route, answer):
-        redirects = " after redirects" if answer.final_path else ""
-        detail = f"answers GET {path} with status {answer.status}{redirects}"
+    if _is_accepted(route, response):
+        redirects = " after redirects" if response.final_path else ""
+        detail = f"answers GET {path} with status {response.status}{redirects}"
         return Readiness(ReadinessState.READY, ReadinessEvidence.HTTP, detail)
-    is_starting = answer.status in _STARTING_STATUSES
+    is_starting = response.status in _STARTING_STATUSES
     state = ReadinessState.STARTING if is_starting else ReadinessState.FAILING
     check = "its check" if route.check else f"the probe of {route.name}"
-    return Readiness(state, ReadinessEvidence.HTTP, f"fails {check} ({answer.describe(path)})")
+    return Readiness(state, ReadinessEvidence.HTTP, f"fails {check} ({response.describe(path)})")
 
 
-def _name_missing_port(requirements: ReadinessRequirements, reachable: set[int]) -> str:
+def _describe_missing_port(requirements: ReadinessRequirements, reachable: set[int]) -> str:
     if missing := requirements.ports - reachable:
         return f"port {min(missing)}"
     if requirements.one_of_ports and requirements.one_of_ports.isdisjoint(reachable):
@@ -180,28 +180,28 @@ def _name_missing_port(requirements: ReadinessRequirements, reachable: set[int])
     return "any port" if requirements.needs_listener and not reachable else ""
 
 
-def _report_port(detail: str) -> Readiness:
+def _make_port_not_ready(detail: str) -> Readiness:
     return Readiness(ReadinessState.STARTING, ReadinessEvidence.PORT, detail)
 
 
-def _is_accepted(route: CheckedRoute, answer: SiteAnswer) -> bool:
-    return answer.passes_check if route.check else answer.is_well
+def _is_accepted(route: CheckedRoute, response: SiteProbeResult) -> bool:
+    return response.passes_check if route.check else response.is_healthy
 
 
-async def _probe(address: ProbeAddress, route: CheckedRoute, workers: Workers) -> SiteAnswer:
+async def _probe(address: ProbeAddress, route: CheckedRoute, workers: Workers) -> SiteProbeResult:
     """Probe the route's configured path, or its front page with the redirects within the site.
 
     Many front pages only redirect to a login page, which says little about the application.
     """
     path = route.check or route.front_page
-    answer = await probe_address(address, route, path, ANSWER_S, workers)
+    response = await probe_address(address, route, path, RESPONSE_TIMEOUT_S, workers)
     for _ in range(0 if route.check else _MAX_REDIRECTS):
-        path = resolve_redirect(route, path, answer.location)
+        path = resolve_redirect(route, path, response.location)
         if not path:
             break
-        answer = await probe_address(address, route, path, ANSWER_S, workers)
-        answer = replace(answer, final_path=path)
-    return answer
+        response = await probe_address(address, route, path, RESPONSE_TIMEOUT_S, workers)
+        response = replace(response, final_path=path)
+    return response
 
 
 def resolve_redirect(route: CheckedRoute, path: str, location: str) -> str:

@@ -22,8 +22,8 @@ from sampan.lib.labels import DOMAIN_CHECK
 from sampan.linux.namespaces import enter_netns_at
 from sampan.network.model import HOST
 
-ANSWER_S = 10.0
-_BODY_S = 1.0  # read the rest, so that the server sees no broken pipe
+RESPONSE_TIMEOUT_S = 10.0
+_BODY_DRAIN_TIMEOUT_S = 1.0  # read the rest, so that the server sees no broken pipe
 _LOOPBACK = "127.0.0.1"
 _REQUEST = (
     "GET {path} HTTP/1.1\r\nHost: {name}\r\nUser-Agent: sampan-check\r\nAccept: */*\r\n"
@@ -59,7 +59,7 @@ class ProbeAddress(Struct, frozen=True):
     ip: str = _LOOPBACK
 
 
-class SiteAnswer(Struct, frozen=True):
+class SiteProbeResult(Struct, frozen=True):
     """A probe result. Without a response, `status` is 0 and `failure` says why."""
 
     status: int = 0
@@ -79,7 +79,7 @@ class SiteAnswer(Struct, frozen=True):
         return f"GET {path} {self.failure}"
 
     @property
-    def is_well(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether the response is acceptable for a front page: any status below 500."""
         return 0 < self.status < 500
 
@@ -90,7 +90,7 @@ class SiteAnswer(Struct, frozen=True):
 
 
 def list_checked_routes(container: Container) -> list[CheckedRoute]:
-    return add_checks(list_routes(container), container.own_labels)
+    return add_checks(list_routes(container), container.control_labels)
 
 
 def add_checks(routes: Sequence[DomainRoute], labels: Mapping[str, str]) -> list[CheckedRoute]:
@@ -110,15 +110,17 @@ def add_checks(routes: Sequence[DomainRoute], labels: Mapping[str, str]) -> list
     ]
 
 
-async def ask_proxy(name: str, path: str | None, limit_s: float) -> SiteAnswer:
+async def probe_proxy(name: str, path: str | None, timeout_s: float) -> SiteProbeResult:
     """Probe a domain through Caddy; without a path, only fetch its certificate."""
     connection = socket.socket()
-    return await _ask(connection, (_LOOPBACK, WEB_PORTS[1]), name, path, limit_s, is_https=True)
+    return await _send_probe(
+        connection, (_LOOPBACK, WEB_PORTS[1]), name, path, timeout_s, is_https=True
+    )
 
 
-async def ask_upstream(
-    container: Container, route: CheckedRoute, path: str, limit_s: float
-) -> SiteAnswer:
+async def probe_upstream(
+    container: Container, route: CheckedRoute, path: str, timeout_s: float
+) -> SiteProbeResult:
     """Probe a container at Caddy's upstream address. Only plain HTTP routes are reachable."""
     for served in list_routes(container):
         if (served.name, served.path, served.protocol) == (route.name, route.path, "http"):
@@ -126,8 +128,10 @@ async def ask_upstream(
             if port:
                 target = _LOOPBACK if host == "localhost" else host, int(port)
                 connection = socket.socket()
-                return await _ask(connection, target, route.name, path, limit_s, is_https=False)
-    return SiteAnswer(failure="can't be reached", is_connected=False)
+                return await _send_probe(
+                    connection, target, route.name, path, timeout_s, is_https=False
+                )
+    return SiteProbeResult(failure="can't be reached", is_connected=False)
 
 
 def find_probe_address(container: Container) -> ProbeAddress:
@@ -139,16 +143,16 @@ def find_probe_address(container: Container) -> ProbeAddress:
     return ProbeAddress(container.sandbox or f"/proc/{container.state.pid}/ns/net", ip)
 
 
-async def ask_container(
-    container: Container, route: CheckedRoute, path: str | None, limit_s: float, workers: Workers
-) -> SiteAnswer:
+async def probe_container(
+    container: Container, route: CheckedRoute, path: str | None, timeout_s: float, workers: Workers
+) -> SiteProbeResult:
     """Probe a running container at its own address; without a path, only connect."""
-    return await probe_address(find_probe_address(container), route, path, limit_s, workers)
+    return await probe_address(find_probe_address(container), route, path, timeout_s, workers)
 
 
 async def probe_address(
-    address: ProbeAddress, route: CheckedRoute, path: str | None, limit_s: float, workers: Workers
-) -> SiteAnswer:
+    address: ProbeAddress, route: CheckedRoute, path: str | None, timeout_s: float, workers: Workers
+) -> SiteProbeResult:
     """Send a GET with the proxy's headers to a route's port; without a path, only connect."""
     try:
         if address.netns:  # from inside, since the host can't reach every kind of network
@@ -156,13 +160,19 @@ async def probe_address(
         else:
             connection = socket.socket()
     except OSError:
-        return SiteAnswer(failure="can't be reached", is_connected=False)
+        return SiteProbeResult(failure="can't be reached", is_connected=False)
     # Home Assistant answers 400 to an X-Forwarded-For that doesn't come from its trusted proxy.
     # That is good enough for a front page, but would fail the path that the label names.
-    client = "" if route.check else _CLIENT_HEADER
+    client_header = "" if route.check else _CLIENT_HEADER
     target = address.ip, route.port
-    return await _ask(
-        connection, target, route.name, path, limit_s, is_https=route.is_https, client=client
+    return await _send_probe(
+        connection,
+        target,
+        route.name,
+        path,
+        timeout_s,
+        is_https=route.is_https,
+        client_header=client_header,
     )
 
 
@@ -178,16 +188,16 @@ def _make_context() -> ssl.SSLContext:
     return context
 
 
-async def _ask(
+async def _send_probe(
     connection: socket.socket,
     target: tuple[str, int],
     name: str,
     path: str | None,
-    limit_s: float,
+    timeout_s: float,
     *,
     is_https: bool,
-    client: str = "",
-) -> SiteAnswer:
+    client_header: str = "",
+) -> SiteProbeResult:
     """Connect the socket, send the GET, and close the socket. Failures are in the result.
 
     `client_header` is a header line that identifies the client.
@@ -197,10 +207,10 @@ async def _ask(
     status = 0
     location = ""
     failure = ""
-    is_late = False
+    is_timed_out = False
     try:
         connection.setblocking(False)
-        async with asyncio.timeout(limit_s):
+        async with asyncio.timeout(timeout_s):
             await asyncio.get_running_loop().sock_connect(connection, target)
             reader, writer = await asyncio.open_connection(
                 sock=connection,
@@ -211,18 +221,18 @@ async def _ask(
                 certificate = session.getpeercert(binary_form=True)
             if path is not None:
                 quoted = _quote_path(path)
-                writer.write(_REQUEST.format(path=quoted, name=name, client=client).encode())
+                writer.write(_REQUEST.format(path=quoted, name=name, client=client_header).encode())
                 status = await _read_status(reader)
                 if 300 <= status < 400:
                     location = await _read_location(reader)
         if status:
-            await _read_rest(reader)
+            await _drain_body(reader)
     except TimeoutError:
-        failure = f"doesn't answer within {limit_s:g} s"
-        is_late = True
+        failure = f"doesn't answer within {timeout_s:g} s"
+        is_timed_out = True
     except ssl.SSLError:
         failure = "has no working TLS"
-        return SiteAnswer(failure=failure, is_connected=False, is_tls_refused=True)
+        return SiteProbeResult(failure=failure, is_connected=False, is_tls_refused=True)
     except (OSError, ValueError):
         failure = "sends no HTTP response" if writer else "refuses the connection"
     finally:
@@ -230,11 +240,11 @@ async def _ask(
             writer.transport.abort()
         else:
             connection.close()
-    return SiteAnswer(
+    return SiteProbeResult(
         status,
         failure,
         is_connected=writer is not None,
-        is_late=is_late,
+        is_late=is_timed_out,
         certificate=certificate,
         location=location,
     )
@@ -265,10 +275,10 @@ async def _read_location(reader: asyncio.StreamReader) -> str:
     return ""
 
 
-async def _read_rest(reader: asyncio.StreamReader) -> None:
+async def _drain_body(reader: asyncio.StreamReader) -> None:
     """Discard the rest of the response, within a size and a time limit."""
     with suppress(OSError):  # TimeoutError too
-        async with asyncio.timeout(_BODY_S):
+        async with asyncio.timeout(_BODY_DRAIN_TIMEOUT_S):
             for _ in range(64):
                 if not await reader.read(1 << 16):
                     return

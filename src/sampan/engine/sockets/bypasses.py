@@ -12,23 +12,23 @@ from msgspec import Struct
 
 from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.record import Container
-from sampan.engine.sockets.reach import find_open_mount, select_sockets
+from sampan.engine.sockets.reach import find_exposing_mount, select_sockets
 from sampan.errors import InvalidArgument
 from sampan.lib.labels import MISPLACED, SOCKET, list_near_guards, read_labels
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
 from sampan.wire.containers import HostSettings
 
-SPELLING = "spelling"
-PLACE = "place"
-STRAY = "stray"
-PROC = "proc"
-KERNEL = "kernel"
-VOLUMES_FROM = "volumes-from"
-PID = "pid"
+KIND_SPELLING = "spelling"
+KIND_MISPLACED = "place"
+KIND_STRAY = "stray"
+KIND_PROC = "proc"
+KIND_KERNEL = "kernel"
+KIND_VOLUMES_FROM = "volumes-from"
+KIND_PID = "pid"
 
 
-class SocketGap(Struct, frozen=True):
+class SocketBypass(Struct, frozen=True):
     """One bypass of the label. `kind` is stable when the container is recreated."""
 
     kind: str
@@ -36,12 +36,12 @@ class SocketGap(Struct, frozen=True):
     remedy: str
 
 
-class GapRefused(InvalidArgument):
-    def __init__(self, gap: SocketGap) -> None:
-        super().__init__(gap.text, hint=gap.remedy)
+class SocketBypassRejected(InvalidArgument):
+    def __init__(self, bypass: SocketBypass) -> None:
+        super().__init__(bypass.text, hint=bypass.remedy)
 
 
-class GapQuestion(Struct, frozen=True, kw_only=True):
+class BypassCheckInput(Struct, frozen=True, kw_only=True):
     """A container's own labels and mounts, and the containers with which it shares something."""
 
     labels: Mapping[str, str]
@@ -53,46 +53,48 @@ class GapQuestion(Struct, frozen=True, kw_only=True):
     pid_owner: Container | None = None
 
 
-def make_place_gap(place: str) -> SocketGap:
-    return SocketGap(
-        PLACE,
-        f"label {SOCKET} restricts nothing under {place}",
+def make_misplaced_bypass(location: str) -> SocketBypass:
+    return SocketBypass(
+        KIND_MISPLACED,
+        f"label {SOCKET} restricts nothing under {location}",
         "move it to the service's own labels",
     )
 
 
-def make_proc_gap(source: str) -> SocketGap:
-    return SocketGap(
-        PROC,
+def make_proc_bypass(source: str) -> SocketBypass:
+    return SocketBypass(
+        KIND_PROC,
         f"label {SOCKET} can't restrict a container that could reach the full socket through its "
         f"mount of {source}, which shows the host's processes",
         "mount single files such as /proc/meminfo, or remove the label",
     )
 
 
-def find_gaps(question: GapQuestion, sockets: Sequence[Path], exec_root: Path) -> list[SocketGap]:
+def list_bypasses(
+    inputs: BypassCheckInput, sockets: Sequence[Path], exec_root: Path
+) -> list[SocketBypass]:
     """Return a container's bypasses; `sockets` are the unrestricted sockets. Blocks."""
-    gaps = [
-        SocketGap(SPELLING, f'label "{key}" restricts nothing', f"write {SOCKET}=LEVEL")
-        for key in list_near_guards(question.labels)
+    bypasses = [
+        SocketBypass(KIND_SPELLING, f'label "{key}" restricts nothing', f"write {SOCKET}=LEVEL")
+        for key in list_near_guards(inputs.labels)
     ]
-    labels = read_labels(question.labels)
+    labels = read_labels(inputs.labels)
     if SOCKET in labels:
-        if source := find_proc_mount(question.plans):
-            gaps.append(make_proc_gap(source))
-        if way := _find_kernel_way(question.host):
-            text = f"label {SOCKET} can't restrict a container that could become root through {way}"
-            gaps.append(SocketGap(KERNEL, text, "remove that option or the label"))
-        return gaps
+        if source := find_proc_mount(inputs.plans):
+            bypasses.append(make_proc_bypass(source))
+        if setting := _find_kernel_access(inputs.host):
+            text = f"label {SOCKET} can't restrict a container that could become root through {setting}"
+            bypasses.append(SocketBypass(KIND_KERNEL, text, "remove that option or the label"))
+        return bypasses
     if MISPLACED in labels:
-        gaps.append(make_place_gap(labels[MISPLACED]))
-    if question.stray and select_sockets([plan.point for plan in question.plans], sockets):
-        text = f"label {SOCKET} restricts nothing inside {question.stray}"
-        gaps.append(SocketGap(STRAY, text, "make it a label of its own"))
+        bypasses.append(make_misplaced_bypass(labels[MISPLACED]))
+    if inputs.stray and select_sockets([plan.point for plan in inputs.plans], sockets):
+        text = f"label {SOCKET} restricts nothing inside {inputs.stray}"
+        bypasses.append(SocketBypass(KIND_STRAY, text, "make it a label of its own"))
     return [
-        *gaps,
-        *_find_inherited_socket(question, sockets),
-        *_find_shared_processes(question, sockets, exec_root),
+        *bypasses,
+        *_find_inherited_socket(inputs, sockets),
+        *_find_shared_processes(inputs, sockets, exec_root),
     ]
 
 
@@ -111,7 +113,7 @@ def find_proc_mount(plans: Sequence[MountPlan]) -> str:
     return ""
 
 
-def _find_kernel_way(host: HostSettings) -> str:
+def _find_kernel_access(host: HostSettings) -> str:
     """Return the option that exposes kernel parameters or a host disk, or "". Blocks."""
     if host.ReadonlyPaths is not None and "/proc/sys" not in host.ReadonlyPaths:
         return "systempaths=unconfined"  # core_pattern names a program that runs on the host
@@ -135,39 +137,39 @@ def _list_sources(plans: Sequence[MountPlan]) -> list[str]:
     return [source for source in sources if source.startswith("/")]
 
 
-def _find_inherited_socket(question: GapQuestion, sockets: Sequence[Path]) -> list[SocketGap]:
+def _find_inherited_socket(inputs: BypassCheckInput, sockets: Sequence[Path]) -> list[SocketBypass]:
     """Return a bypass if the only socket of the container is the mount of a restricted one."""
-    restricted = [other for other in question.volumes_from if SOCKET in other.own_labels]
+    restricted = [other for other in inputs.volumes_from if SOCKET in other.control_labels]
     if not restricted:
         return []
-    mounted = select_sockets([plan.point for plan in question.plans], sockets)
+    mounted = select_sockets([plan.point for plan in inputs.plans], sockets)
     destinations = {point.destination for point in mounted}
-    if destinations & question.own_destinations:  # the full socket was requested explicitly
+    if destinations & inputs.own_destinations:  # the full socket was requested explicitly
         return []
     for other in restricted:
         if destinations & {point.destination for point in other.mounts}:
-            level = other.own_labels[SOCKET]
+            level = other.control_labels[SOCKET]
             text = (
-                f"the volumes of {other.known_name} include the full socket, not one "
+                f"the volumes of {other.display_name} include the full socket, not one "
                 f"restricted to its level {level}"
             )
-            return [SocketGap(VOLUMES_FROM, text, f"add the label {SOCKET}={level}")]
+            return [SocketBypass(KIND_VOLUMES_FROM, text, f"add the label {SOCKET}={level}")]
     return []
 
 
 def _find_shared_processes(
-    question: GapQuestion, sockets: Sequence[Path], exec_root: Path
-) -> list[SocketGap]:
+    inputs: BypassCheckInput, sockets: Sequence[Path], exec_root: Path
+) -> list[SocketBypass]:
     """Return a bypass if a restricted container could reach the full socket through this one."""
-    owner = question.pid_owner
-    if owner is None or SOCKET not in owner.own_labels:
+    owner = inputs.pid_owner
+    if owner is None or SOCKET not in owner.control_labels:
         return []
-    sources = _list_sources(question.plans)
-    source = find_open_mount(sources, sockets, exec_root) or find_proc_mount(question.plans)
+    sources = _list_sources(inputs.plans)
+    source = find_exposing_mount(sources, sockets, exec_root) or find_proc_mount(inputs.plans)
     if not source:
         return []
     text = (
-        f"through --pid, the restricted container {owner.known_name} can reach the mount of "
+        f"through --pid, the restricted container {owner.display_name} can reach the mount of "
         f"{source}"
     )
-    return [SocketGap(PID, text, "remove that mount, or --pid")]
+    return [SocketBypass(KIND_PID, text, "remove that mount, or --pid")]

@@ -11,14 +11,14 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.create.host_binds import DOCKER_SOCKETS, PRIVATE
+from sampan.engine.containers.create.host_binds import DEFAULT_PROPAGATION, DOCKER_SOCKETS
 from sampan.engine.containers.create.mounts import MountPlan
-from sampan.engine.containers.features import ContainerFeature, RunSetting
+from sampan.engine.containers.features import ContainerFeature, RunEnvironment
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.spec.user_namespace import Remapping
-from sampan.engine.sockets.exemptions import SocketExcuses
+from sampan.engine.sockets.exemptions import SocketExemptions
 from sampan.engine.sockets.listening import SocketAccess, SocketListeners
-from sampan.engine.sockets.reach import check_reach, select_sockets
+from sampan.engine.sockets.reach import check_unreachable, select_sockets
 from sampan.errors import SystemFailed
 from sampan.lib.labels import CONTAINER, SOCKET, check_labels
 from sampan.lib.log import fields
@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 class ContainerSockets(ContainerFeature, kw_only=True):
     listeners: SocketListeners
     remapping: Remapping
-    excuses: SocketExcuses
+    exemptions: SocketExemptions
 
     async def admit(
         self,
@@ -45,38 +45,40 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         With the label, the bind mount `warnings` are replaced. Raises InvalidArgument if the
         restriction could be bypassed.
         """
-        if SOCKET in container.own_labels:  # drop the warning about a substituted socket
+        if SOCKET in container.control_labels:  # drop the warning about a substituted socket
             warnings = await self._check_new(container, plans)
-        container, excused = await self.excuses.admit(container, plans, is_restored=is_restored)
-        return container, [*warnings, *excused]
+        container, bypass_warnings = await self.exemptions.admit(
+            container, plans, is_restored=is_restored
+        )
+        return container, [*warnings, *bypass_warnings]
 
     async def check_template(self, request: CreateRequest) -> None:
-        await self.excuses.check_template(request)
+        await self.exemptions.check_template(request)
 
     async def _check_new(self, container: Container, plans: Sequence[MountPlan]) -> list[str]:
         """Check a new container that has the label, and return warnings. Raises InvalidArgument."""
         devices = [(plan.options or {}).get("device", "") for plan in plans]
         points = [plan.point for plan in plans]
-        if await self.workers.run(self._check, container, points, devices):
+        if await self.workers.run(self._check_mounts, container, points, devices):
             return []
         return [f"label {SOCKET} has no effect: the container doesn't mount /var/run/docker.sock"]
 
-    async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
+    async def acquire(self, container: Container, run: RunEnvironment) -> RunEnvironment:
         """Open a restricted socket, and return `run` with it mounted instead of the full socket.
 
         Does nothing without the label. Raises InvalidArgument and SystemFailed.
         """
-        if SOCKET not in container.own_labels:
+        if SOCKET not in container.control_labels:
             return run
-        check_labels(container.given_labels, CONTAINER)  # older versions accepted any level
-        mounted_sockets = await self.workers.run(self._check, container, run.mounts, ())
-        await self.excuses.check_start(container, run.mounts)
+        check_labels(container.explicit_labels, CONTAINER)  # older versions accepted any level
+        mounted_sockets = await self.workers.run(self._check_mounts, container, run.mounts, ())
+        await self.exemptions.check_start(container, run.mounts)
         try:
-            source = str(self._open(container)) if mounted_sockets else ""
+            source = str(self._open_listener(container)) if mounted_sockets else ""
         except OSError as error:
             raise SystemFailed(error) from error
         mounts = tuple(
-            replace(point, source=source, propagation=PRIVATE)
+            replace(point, source=source, propagation=DEFAULT_PROPAGATION)
             if point in mounted_sockets
             else point
             for point in run.mounts
@@ -85,15 +87,15 @@ class ContainerSockets(ContainerFeature, kw_only=True):
 
     def release(self, container: Container) -> None:
         """Close the container's restricted socket, if it has one."""
-        if container.mounts and SOCKET in container.own_labels:
+        if container.mounts and SOCKET in container.control_labels:
             self.listeners.close(container.id)
 
-    def _check(
+    def _check_mounts(
         self, container: Container, points: Sequence[MountPoint], devices: Sequence[str]
     ) -> list[MountPoint]:
         """Return the mounts of the API socket. Blocks.
 
-        Raises FullSocketInReach if another mount or setting leads to a full socket.
+        Raises FullSocketReachable if another mount or setting leads to a full socket.
         """
         full = [*self.listeners.full, *map(Path, DOCKER_SOCKETS)]
         sockets = select_sockets(points, full)
@@ -101,12 +103,12 @@ class ContainerSockets(ContainerFeature, kw_only=True):
             point.source for point in points if point.type != "image" and point not in sockets
         ]
         sources = [source for source in (*others, *devices) if source.startswith("/")]
-        check_reach(container.host, sources, full, self.paths.exec_root)
+        check_unreachable(container.host, sources, full, self.paths.exec_root)
         return sockets
 
-    def _open(self, container: Container) -> Path:
-        ids = self.remapping.ids(container)
-        access = SocketAccess(container.known_name, container.own_labels[SOCKET])
+    def _open_listener(self, container: Container) -> Path:
+        ids = self.remapping.get_id_map(container)
+        access = SocketAccess(container.display_name, container.control_labels[SOCKET])
         return self.listeners.open(container.id, access, uid=ids.root[0] if ids else 0)
 
     def reopen(self) -> None:
@@ -115,28 +117,28 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         Logs errors. Call before those containers are restored.
         """
         for container in self.registry.list_all():
-            if container.state.pid and container.mounts and SOCKET in container.own_labels:
+            if container.state.pid and container.mounts and SOCKET in container.control_labels:
                 try:
-                    self._open(container)
+                    self._open_listener(container)
                 except OSError as error:
                     log.warning(fields("socket.not_opened", id=container.id, reason=error))
 
     async def remount_all(self) -> None:
         """Replace the dead sockets in the containers that an earlier daemon has started."""
-        for known in self.registry.list_all():
-            for point in known.mounts:
-                if self._may_be_socket(known, point):
-                    container = self.registry.find(known.id)
+        for listed in self.registry.list_all():
+            for point in listed.mounts:
+                if self._may_be_socket(listed, point):
+                    container = self.registry.find(listed.id)
                     if container and container.state.pid:
                         await self.workers.run(self._remount, container, point)
 
     def _may_be_socket(self, container: Container, point: MountPoint) -> bool:
         """Guess from the path alone, because other mounts may be on an unresponsive disk."""
-        folder, _, name = point.source.rpartition("/")
+        directory, _, name = point.source.rpartition("/")
         return point.type == "bind" and (
             name in {"docker.sock", *(path.name for path in self.listeners.full)}
-            or folder == str(self.listeners.folder)
-            or SOCKET in container.own_labels
+            or directory == str(self.listeners.directory)
+            or SOCKET in container.control_labels
         )
 
     def _remount(self, container: Container, point: MountPoint) -> None:
@@ -146,11 +148,11 @@ class ContainerSockets(ContainerFeature, kw_only=True):
         """
         source = Path(point.source)
         full = self.listeners.full
-        if SOCKET in container.own_labels:
+        if SOCKET in container.control_labels:
             if not select_sockets([point], [*full, *map(Path, DOCKER_SOCKETS)]):
                 return
-            source = self.listeners.folder / container.id
-        elif source.parent != self.listeners.folder and not select_sockets([point], full):
+            source = self.listeners.directory / container.id
+        elif source.parent != self.listeners.directory and not select_sockets([point], full):
             return
         from sampan.engine.sockets.remount import remount_socket
 

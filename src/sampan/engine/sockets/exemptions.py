@@ -21,12 +21,12 @@ from sampan.engine.containers.create.host_binds import DOCKER_SOCKETS
 from sampan.engine.containers.create.mounts import MountPlan, plan_mounts
 from sampan.engine.containers.create.own_settings import SHORT_ID
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.kinds import JOB_RUN, PROJECT_LABEL, SERVICE_LABEL, TASK, TRIAL
+from sampan.engine.containers.kinds import JOB_RUN, PROJECT_LABEL, RESTORE_TEST, SERVICE_LABEL, TASK
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.sockets import bypasses
-from sampan.engine.sockets.bypasses import GapQuestion, GapRefused, SocketGap
+from sampan.engine.sockets.bypasses import BypassCheckInput, SocketBypass, SocketBypassRejected
 from sampan.engine.sockets.reach import select_sockets
 from sampan.lib.ids import short
 from sampan.lib.labels import (
@@ -40,77 +40,79 @@ from sampan.lib.labels import (
 from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings
 from sampan.wire.recorder.commands import join_command
 
-_FILES_LABEL = f"{COMPOSE}project.config_files"
-_FILES_S = 3.0  # the files may be on an unresponsive disk
+_CONFIG_FILES_LABEL = f"{COMPOSE}project.config_files"
+_COMPOSE_READ_TIMEOUT_S = 3.0  # the files may be on an unresponsive disk
 
 # Given Compose files and a service, returns the key under which the label is misplaced, or "".
 ReadMisplaced = Callable[[Sequence[str], str], str]
 
 
-class SocketExcuses(ContainerVerb, kw_only=True):
+class SocketExemptions(ContainerOperation, kw_only=True):
     full: tuple[Path, ...]
     read_misplaced: ReadMisplaced
     # The bypasses of unchecked containers, by short id. They are retained after a removal, since an
     # updater removes a container before it creates the copy.
-    _known: dict[str, list[SocketGap]] = field(default_factory=dict)
-    _hostnames: dict[str, list[SocketGap]] = field(default_factory=dict)
+    _bypasses: dict[str, list[SocketBypass]] = field(default_factory=dict)
+    _hostnames: dict[str, list[SocketBypass]] = field(default_factory=dict)
 
     async def admit(
         self, container: Container, plans: Sequence[MountPlan], *, is_restored: bool
     ) -> tuple[Container, list[str]]:
         """Return a new container's record, and a warning for each exempt bypass.
 
-        Marks a container without bypasses as checked. Raises GapRefused for a bypass that is not
-        exempt.
+        Marks a container without bypasses as checked. Raises SocketBypassRejected for a bypass that
+        is not exempt.
         """
-        bypasses = await self._find_own(container, plans)
+        bypasses = await self._find_container_bypasses(container, plans)
         try:
-            bypasses += await self._find_in_files(container, plans)
+            bypasses += await self._find_compose_bypasses(container, plans)
         except TimeoutError:
             if not bypasses:
                 return container, []  # it remains unchecked, so `scan_unchecked` retries
         if not bypasses:
             return replace(container, is_socket_checked=True), []
         if not (is_restored or container.kind in {TASK, JOB_RUN}):
-            await self.survey()
-            excused = {gap.kind for gap in self._list_former_gaps(container)}
-            for gap in bypasses:
-                if gap.kind not in excused:
-                    raise GapRefused(gap)
-        self._remember(container, bypasses)
-        return container, [f"{gap.text}: {gap.remedy}" for gap in bypasses]
+            await self.scan_unchecked()
+            exempt_kinds = {bypass.kind for bypass in self._list_inherited_bypasses(container)}
+            for bypass in bypasses:
+                if bypass.kind not in exempt_kinds:
+                    raise SocketBypassRejected(bypass)
+        self._record_bypasses(container, bypasses)
+        return container, [f"{bypass.text}: {bypass.remedy}" for bypass in bypasses]
 
     async def check_template(self, request: CreateRequest) -> None:
-        """Raise GapRefused if the containers of this request would have a bypass."""
+        """Raise SocketBypassRejected if the containers of this request would have a bypass."""
         host = request.HostConfig
         plans = plan_mounts(request, host, self._list_mounts)
-        if bypasses := await self._find(request.Labels or {}, request.Env, host, plans):
-            raise GapRefused(bypasses[0])
+        if bypasses := await self._find_bypasses(request.Labels or {}, request.Env, host, plans):
+            raise SocketBypassRejected(bypasses[0])
 
     async def check_start(self, container: Container, points: Sequence[MountPoint]) -> None:
-        """Raise GapRefused if a mount of a checked container now leads to /proc.
+        """Raise SocketBypassRejected if a mount of a checked container now leads to /proc.
 
         For an unchecked container, only records the bypass.
         """
         source = await self.workers.run(bypasses.find_proc_mount, list(map(MountPlan, points)))
         if not source:
             return
-        gap = bypasses.make_proc_gap(source)
+        bypass = bypasses.make_proc_bypass(source)
         if container.is_socket_checked:
-            raise GapRefused(gap)
-        await self.survey()
-        others = [old for old in self._known.get(short(container.id), []) if old.kind != gap.kind]
-        self._remember(container, [*others, gap])
+            raise SocketBypassRejected(bypass)
+        await self.scan_unchecked()
+        others = [
+            old for old in self._bypasses.get(short(container.id), []) if old.kind != bypass.kind
+        ]
+        self._record_bypasses(container, [*others, bypass])
 
-    async def survey(self) -> None:
+    async def scan_unchecked(self) -> None:
         """Record the bypasses of each unchecked container. Call at startup, before files change."""
         for container in self.registry.list():
-            if not container.is_socket_checked and short(container.id) not in self._known:
+            if not container.is_socket_checked and short(container.id) not in self._bypasses:
                 plans = list(map(MountPlan, container.mounts))
                 with suppress(TimeoutError):  # the next scan tries again
-                    bypasses = await self._find_own(container, plans)
-                    self._remember(
-                        container, bypasses + await self._find_in_files(container, plans)
+                    bypasses = await self._find_container_bypasses(container, plans)
+                    self._record_bypasses(
+                        container, bypasses + await self._find_compose_bypasses(container, plans)
                     )
 
     async def list_findings(self) -> list[ProblemFinding]:
@@ -118,27 +120,27 @@ class SocketExcuses(ContainerVerb, kw_only=True):
 
         For tasks and job runs, only the newest container counts.
         """
-        await self.survey()
+        await self.scan_unchecked()
         by_service: dict[str, ProblemFinding] = {}
-        for container in sorted(self.registry.list(), key=lambda known: known.created_ns):
+        for container in sorted(self.registry.list(), key=lambda candidate: candidate.created_ns):
             if container.kind in {TASK, JOB_RUN}:
                 by_service.pop(container.service, None)
-            bypasses = self._known.get(short(container.id))
-            if bypasses and container.kind is not TRIAL:
+            bypasses = self._bypasses.get(short(container.id))
+            if bypasses and container.kind is not RESTORE_TEST:
                 by_service[container.service] = ProblemFinding(
                     f"socket of {container.service}",
                     "was found unrestricted",
-                    "; ".join(f"{gap.text} ({gap.remedy})" for gap in bypasses),
+                    "; ".join(f"{bypass.text} ({bypass.remedy})" for bypass in bypasses),
                     join_command(["sampan", "inspect", container.name]),
                 )
         return list(by_service.values())
 
-    def _remember(self, container: Container, bypasses: list[SocketGap]) -> None:
-        self._known[short(container.id)] = bypasses
+    def _record_bypasses(self, container: Container, bypasses: list[SocketBypass]) -> None:
+        self._bypasses[short(container.id)] = bypasses
         if bypasses and SHORT_ID.fullmatch(container.config.Hostname):
             self._hostnames[container.config.Hostname] = bypasses
 
-    def _list_former_gaps(self, new: Container) -> list[SocketGap]:
+    def _list_inherited_bypasses(self, new: Container) -> list[SocketBypass]:
         """Return the bypasses of the containers that the new one replaces, or is a replica of.
 
         Updates and Compose name a successor ID_NAME. A copy from `inspect` has the old host name.
@@ -148,51 +150,57 @@ class SocketExcuses(ContainerVerb, kw_only=True):
             is_sibling = other.labels.get(SERVICE_LABEL) == new.labels.get(SERVICE_LABEL)
             if other.project == new.project and is_sibling:
                 identifiers.append(short(other.id))
-        former = list(self._hostnames.get(new.config.Hostname, ()))
+        inherited = list(self._hostnames.get(new.config.Hostname, ()))
         for identifier in identifiers:
-            former += self._known.get(identifier, ())
-        return former
+            inherited += self._bypasses.get(identifier, ())
+        return inherited
 
-    async def _find_own(self, container: Container, plans: Sequence[MountPlan]) -> list[SocketGap]:
-        env = (container.own_config or container.config).Env
-        return await self._find(container.given_labels, env, container.host, plans)
-
-    async def _find_in_files(
+    async def _find_container_bypasses(
         self, container: Container, plans: Sequence[MountPlan]
-    ) -> list[SocketGap]:
-        """Return a bypass for a label that only the Compose files have. Raises TimeoutError."""
-        labels = container.own_labels
-        binds = [plan.point for plan in plans if plan.point.type == "bind"]
-        if SOCKET in labels or MISPLACED in labels or not (binds and _FILES_LABEL in labels):
-            return []
-        files = labels[_FILES_LABEL]
-        arguments = (binds, files.split(","), labels.get(SERVICE_LABEL, ""))
-        place = await self.workers.run_within(_FILES_S, self._read, *arguments, key=files)
-        return [bypasses.make_place_gap(place)] if place else []
+    ) -> list[SocketBypass]:
+        env = (container.own_config or container.config).Env
+        return await self._find_bypasses(container.explicit_labels, env, container.host, plans)
 
-    def _read(self, binds: Sequence[MountPoint], files: Sequence[str], service: str) -> str:
+    async def _find_compose_bypasses(
+        self, container: Container, plans: Sequence[MountPlan]
+    ) -> list[SocketBypass]:
+        """Return a bypass for a label that only the Compose files have. Raises TimeoutError."""
+        labels = container.control_labels
+        binds = [plan.point for plan in plans if plan.point.type == "bind"]
+        if SOCKET in labels or MISPLACED in labels or not (binds and _CONFIG_FILES_LABEL in labels):
+            return []
+        files = labels[_CONFIG_FILES_LABEL]
+        arguments = (binds, files.split(","), labels.get(SERVICE_LABEL, ""))
+        location = await self.workers.run_within(
+            _COMPOSE_READ_TIMEOUT_S, self._find_misplaced_label, *arguments, key=files
+        )
+        return [bypasses.make_misplaced_bypass(location)] if location else []
+
+    def _find_misplaced_label(
+        self, binds: Sequence[MountPoint], files: Sequence[str], service: str
+    ) -> str:
         """Return where the Compose files misplace the label, which Compose doesn't send. Blocks."""
         return self.read_misplaced(files, service) if select_sockets(binds, self._sockets) else ""
 
-    async def _find(
+    async def _find_bypasses(
         self,
         labels: Mapping[str, str],
         env: Sequence[str] | None,
         host: HostSettings,
         plans: Sequence[MountPlan],
-    ) -> list[SocketGap]:
+    ) -> list[SocketBypass]:
         names = [text.partition(":")[0] for text in host.VolumesFrom or ()]
         volumes_from = [other for other in map(self.registry.find, names) if other]
         if len(volumes_from) < len(names) and (project := labels.get(PROJECT_LABEL)):
             # Compose names the source by its id, which an update of the source has changed.
             volumes_from = [other for other in self.registry.list() if other.project == project]
         pid_owner = self.registry.find(parse_container_mode(host.PidMode) or "")
-        is_meant = list_near_guards(labels) or read_labels(labels).keys() & {SOCKET, MISPLACED}
+        has_label = list_near_guards(labels) or read_labels(labels).keys() & {SOCKET, MISPLACED}
         stray = find_stray_guard(SOCKET, labels, env, host.Annotations)
-        if not (is_meant or stray or volumes_from or pid_owner):
+        if not (has_label or stray or volumes_from or pid_owner):
             return []
         own_plans = plan_mounts(ContainerConfig(), replace(host, VolumesFrom=None), lambda _: ())
-        question = GapQuestion(
+        inputs = BypassCheckInput(
             labels=labels,
             stray=stray,
             host=host,
@@ -201,7 +209,7 @@ class SocketExcuses(ContainerVerb, kw_only=True):
             volumes_from=volumes_from,
             pid_owner=pid_owner,
         )
-        find = partial(bypasses.find_gaps, question, self._sockets, self.paths.exec_root)
+        find = partial(bypasses.list_bypasses, inputs, self._sockets, self.paths.exec_root)
         sources = " ".join(plan.point.source for plan in plans)
         return await self.workers.run_within(None, find, key=f"a mount of {sources}")
 

@@ -26,8 +26,8 @@ from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-FILE = "sockets.json"
-_NAME = r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,39}"
+SOCKETS_FILE = "sockets.json"
+_NAME_PATTERN = r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,39}"
 
 
 class HostSocket(Struct, frozen=True, omit_defaults=True):
@@ -41,25 +41,25 @@ class HostSocket(Struct, frozen=True, omit_defaults=True):
 
 class HostSockets:
     def __init__(self, *, data_root: Path, listeners: SocketListeners, workers: Workers) -> None:
-        self._file = data_root / FILE
+        self._file = data_root / SOCKETS_FILE
         self._listeners = listeners
         self._workers = workers
-        self._known: dict[str, HostSocket] = {}
-        self._changing = asyncio.Lock()
+        self._sockets: dict[str, HostSocket] = {}
+        self._lock = asyncio.Lock()
 
     async def load(self) -> None:
         """Open the stored sockets that aren't open yet: at startup, and after a restore.
 
         Logs and skips a socket that can't be opened.
         """
-        async with self._changing:
-            for wanted in await self._workers.run(self._read):
-                if wanted.Name not in self._known:
-                    self._known[wanted.Name] = wanted
+        async with self._lock:
+            for spec in await self._workers.run(self._read):
+                if spec.Name not in self._sockets:
+                    self._sockets[spec.Name] = spec
                     try:
-                        await self._open(wanted)
+                        await self._open(spec)
                     except SampanError as error:
-                        log.warning(fields("socket.not_opened", name=wanted.Name, reason=error))
+                        log.warning(fields("socket.not_opened", name=spec.Name, reason=error))
 
     def _read(self) -> list[HostSocket]:
         """Return the stored sockets. A corrupt file is logged and treated as empty."""
@@ -71,71 +71,73 @@ class HostSockets:
             log.warning(fields("socket.file_damaged", file=self._file, reason=error))
             return []
 
-    async def create(self, asked: HostSocket) -> HostSocket:
+    async def create(self, request: HostSocket) -> HostSocket:
         """Open and store a restricted socket. Raises InvalidArgument and AlreadyExists."""
-        wanted = HostSocket(asked.Name, fold(asked.Level), asked.Group)
-        async with self._changing:
-            if wanted.Name in self._known:
-                raise AlreadyExists(f"socket {wanted.Name} already exists")
-            await self._workers.run(_check_passage, self._listeners.folder.parent, wanted.Group)
-            await self._open(wanted)
+        spec = HostSocket(request.Name, fold(request.Level), request.Group)
+        async with self._lock:
+            if spec.Name in self._sockets:
+                raise AlreadyExists(f"socket {spec.Name} already exists")
+            await self._workers.run(
+                _check_traversable, self._listeners.directory.parent, spec.Group
+            )
+            await self._open(spec)
             try:
-                await self._store({**self._known, wanted.Name: wanted})
+                await self._store({**self._sockets, spec.Name: spec})
             except BaseException:
-                self._listeners.close(f"{wanted.Name}.sock")
+                self._listeners.close(f"{spec.Name}.sock")
                 raise
-        return self._describe(wanted)
+        return self._describe(spec)
 
     async def remove(self, name: str) -> None:
         """Remove a socket, and disconnect its clients. Raises NotFound."""
-        async with self._changing:
-            if name not in self._known:
+        async with self._lock:
+            if name not in self._sockets:
                 raise NotFound(f"no such socket: {name}")
             await self._store(
-                {key: host_socket for key, host_socket in self._known.items() if key != name}
+                {key: host_socket for key, host_socket in self._sockets.items() if key != name}
             )
             self._listeners.close(f"{name}.sock")
 
     def describe_all(self) -> list[HostSocket]:
-        return [self._describe(self._known[name]) for name in sorted(self._known)]
+        return [self._describe(self._sockets[name]) for name in sorted(self._sockets)]
 
-    def _describe(self, known: HostSocket) -> HostSocket:
-        return replace(known, Path=str(self._listeners.folder / f"{known.Name}.sock"))
+    def _describe(self, spec: HostSocket) -> HostSocket:
+        return replace(spec, Path=str(self._listeners.directory / f"{spec.Name}.sock"))
 
-    async def _open(self, wanted: HostSocket) -> None:
+    async def _open(self, spec: HostSocket) -> None:
         """Validate the socket and listen on it. Raises InvalidArgument and SystemFailed."""
-        if not re.fullmatch(_NAME, wanted.Name):
-            raise InvalidArgument(f"invalid socket name {wanted.Name!r}: use {_NAME}")
-        if wanted.Level not in SOCKET_LEVELS:
-            raise InvalidArgument(f"invalid level {wanted.Level!r}: use {', '.join(SOCKET_LEVELS)}")
-        gid = await self._workers.run(_find_gid, wanted.Group)
-        access = SocketAccess(wanted.Name, wanted.Level)
+        if not re.fullmatch(_NAME_PATTERN, spec.Name):
+            raise InvalidArgument(f"invalid socket name {spec.Name!r}: use {_NAME_PATTERN}")
+        if spec.Level not in SOCKET_LEVELS:
+            raise InvalidArgument(f"invalid level {spec.Level!r}: use {', '.join(SOCKET_LEVELS)}")
+        gid = await self._workers.run(_find_gid, spec.Group)
+        access = SocketAccess(spec.Name, spec.Level)
         try:
-            self._listeners.open(f"{wanted.Name}.sock", access, gid=gid)
+            self._listeners.open(f"{spec.Name}.sock", access, gid=gid)
         except OSError as error:
             raise SystemFailed(error) from error
 
-    async def _store(self, known: dict[str, HostSocket]) -> None:
-        await self._workers.run(write_atomic, self._file, msgspec.json.encode([*known.values()]))
-        self._known = known
+    async def _store(self, sockets: dict[str, HostSocket]) -> None:
+        await self._workers.run(write_atomic, self._file, msgspec.json.encode([*sockets.values()]))
+        self._sockets = sockets
 
 
-def _check_passage(exec_root: Path, group: str) -> None:
+def _check_traversable(exec_root: Path, group: str) -> None:
     """Raise InvalidArgument if the group certainly can't traverse the path to the sockets."""
     gid = _find_gid(group)
     if gid <= 0:
         return
     exec_root = exec_root.resolve()
-    for folder in (exec_root, *exec_root.parents):
-        facts = folder.stat()
-        needed = stat.S_IXGRP if facts.st_gid == gid else stat.S_IXOTH
-        if facts.st_mode & needed or facts.st_uid != 0:  # its owner may be in the group
+    for directory in (exec_root, *exec_root.parents):
+        status = directory.stat()
+        search_bit = stat.S_IXGRP if status.st_gid == gid else stat.S_IXOTH
+        if status.st_mode & search_bit or status.st_uid != 0:  # its owner may be in the group
             continue
-        if "system.posix_acl_access" not in os.listxattr(folder):
+        if "system.posix_acl_access" not in os.listxattr(directory):
             raise InvalidArgument(
                 f"the group {group} couldn't access its socket: it has no search permission on "
-                f"{folder}",
-                hint=f"chmod go+x {folder}",
+                f"{directory}",
+                hint=f"chmod go+x {directory}",
             )
 
 

@@ -16,10 +16,10 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from sampan.engine.containers.live import Background
+from sampan.engine.containers.live import BackgroundTasks
 
 _BACKLOG = 128
-_FOR_GROUP = 0o660
+_GROUP_MODE = 0o660
 
 
 class SocketAccess(Struct, frozen=True):
@@ -30,20 +30,22 @@ class SocketAccess(Struct, frozen=True):
 
 
 # Serves the socket's clients until it is cancelled, and then disconnects them.
-Serve = Callable[[socket.socket, SocketAccess], Awaitable[None]]
+SocketHandler = Callable[[socket.socket, SocketAccess], Awaitable[None]]
 
 
 class SocketListeners:
     """The open restricted sockets, by file name. `full` has the unrestricted sockets."""
 
-    def __init__(self, *, exec_root: Path, full: tuple[Path, ...], background: Background) -> None:
-        self.folder = exec_root / "sockets"
+    def __init__(
+        self, *, exec_root: Path, full: tuple[Path, ...], background: BackgroundTasks
+    ) -> None:
+        self.directory = exec_root / "sockets"
         self.full = full
         self._background = background
-        self._serving: dict[str, asyncio.Task[None]] = {}
-        self._serve: asyncio.Future[Serve] = asyncio.get_running_loop().create_future()
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._serve: asyncio.Future[SocketHandler] = asyncio.get_running_loop().create_future()
 
-    def begin(self, serve: Serve) -> None:
+    def start_serving(self, serve: SocketHandler) -> None:
         """Start serving all sockets, including those opened later."""
         self._serve.set_result(serve)
 
@@ -52,15 +54,15 @@ class SocketListeners:
 
         Without a `gid` it gets the group and mode of the engine's main socket.
         """
-        mode = _FOR_GROUP
+        mode = _GROUP_MODE
         if gid < 0 and self.full:
             with suppress(FileNotFoundError):
-                ordinary = self.full[0].stat()
-                gid, mode = ordinary.st_gid, stat.S_IMODE(ordinary.st_mode)
+                main_stat = self.full[0].stat()
+                gid, mode = main_stat.st_gid, stat.S_IMODE(main_stat.st_mode)
         self.close(name)
-        self.folder.mkdir(exist_ok=True)
-        self.folder.chmod(0o711)
-        path = self.folder / name
+        self.directory.mkdir(exist_ok=True)
+        self.directory.chmod(0o711)
+        path = self.directory / name
         with ExitStack() as undo:
             listener = undo.enter_context(socket.socket(socket.AF_UNIX))
             _bind_privately(listener, path)
@@ -69,30 +71,32 @@ class SocketListeners:
             path.chmod(mode)
             listener.listen(_BACKLOG)
             undo.pop_all()
-        task = self._background.spawn(self._answer(listener, access), what=f"socket {access.name}")
+        task = self._background.spawn(
+            self._serve_when_ready(listener, access), what=f"socket {access.name}"
+        )
         task.add_done_callback(lambda _: listener.close())
-        self._serving[name] = task
+        self._tasks[name] = task
         return path
 
-    async def _answer(self, listener: socket.socket, access: SocketAccess) -> None:
+    async def _serve_when_ready(self, listener: socket.socket, access: SocketAccess) -> None:
         serve = await asyncio.shield(self._serve)
         await serve(listener, access)
 
     def close(self, name: str) -> None:
         """Remove the socket and disconnect its clients. Idempotent."""
-        if task := self._serving.pop(name, None):
+        if task := self._tasks.pop(name, None):
             task.cancel()
         try:
-            (self.folder / name).unlink(missing_ok=True)
+            (self.directory / name).unlink(missing_ok=True)
         except IsADirectoryError:  # created by `-v` while the socket was missing
-            (self.folder / name).rmdir()
+            (self.directory / name).rmdir()
 
 
 def _bind_privately(listener: socket.socket, path: Path) -> None:
     """Bind so that only root can connect. The path may be longer than a socket's address."""
     os.fchmod(listener.fileno(), 0o600)
-    folder = os.open(path.parent, os.O_PATH | os.O_CLOEXEC)
+    dir_fd = os.open(path.parent, os.O_PATH | os.O_CLOEXEC)
     try:
-        listener.bind(f"/proc/self/fd/{folder}/{path.name}")
+        listener.bind(f"/proc/self/fd/{dir_fd}/{path.name}")
     finally:
-        os.close(folder)
+        os.close(dir_fd)

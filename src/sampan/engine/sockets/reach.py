@@ -17,44 +17,48 @@ from sampan.linux.mounts import list_mounts_below
 from sampan.wire.containers import HostSettings
 
 # Each gives access to host files without a mount: through the kernel, a disk or a file handle.
-_CAPABILITIES = ("ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH")
+_DANGEROUS_CAPABILITIES = ("ALL", "SYS_ADMIN", "SYS_MODULE", "SYS_RAWIO", "DAC_READ_SEARCH")
 
 
-class FullSocketInReach(InvalidArgument):
-    def __init__(self, way: str) -> None:
+class FullSocketReachable(InvalidArgument):
+    def __init__(self, route: str) -> None:
         super().__init__(
             f"label {SOCKET} can't restrict a container that could reach the full socket through "
-            f"{way}",
+            f"{route}",
             hint="remove that option or the label",
         )
 
 
-def check_reach(
+def check_unreachable(
     host: HostSettings, sources: Iterable[str], sockets: Sequence[Path], exec_root: Path
 ) -> None:
-    """Raise FullSocketInReach if the settings or the mounts' `sources` lead to a socket. Blocks.
+    """Raise FullSocketReachable if the settings or the mounts' `sources` lead to a socket. Blocks.
 
     The whole exec root is protected: it has the sockets of backups, monitors and other containers.
     """
     added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}
     if host.Privileged:
-        raise FullSocketInReach("--privileged")
+        raise FullSocketReachable("--privileged")
     if host.PidMode:
-        raise FullSocketInReach("the processes that --pid shares")
-    if wide := [name for name in _CAPABILITIES if name in added]:
-        raise FullSocketInReach(f"--cap-add {wide[0]}")
-    guarded = [*sockets, Path("/proc")] if "SYS_PTRACE" in added else sockets
-    if source := find_open_mount(sources, guarded, exec_root):
-        raise FullSocketInReach(f"its mount of {source}")
+        raise FullSocketReachable("the processes that --pid shares")
+    if dangerous := [name for name in _DANGEROUS_CAPABILITIES if name in added]:
+        raise FullSocketReachable(f"--cap-add {dangerous[0]}")
+    protected = [*sockets, Path("/proc")] if "SYS_PTRACE" in added else sockets
+    if source := find_exposing_mount(sources, protected, exec_root):
+        raise FullSocketReachable(f"its mount of {source}")
 
 
-def find_open_mount(sources: Iterable[str], sockets: Sequence[Path], exec_root: Path) -> str:
+def find_exposing_mount(sources: Iterable[str], sockets: Sequence[Path], exec_root: Path) -> str:
     """Return the first source that leads to a socket or into the exec root, or "". Blocks."""
-    guarded = [*sockets, exec_root]
-    ways = _identify(way for path in map(Path.resolve, guarded) for way in (path, *path.parents))
+    protected = [*sockets, exec_root]
+    ancestor_ids = _read_inode_ids(
+        ancestor for path in map(Path.resolve, protected) for ancestor in (path, *path.parents)
+    )
     for source in sources:
         is_inside = Path(os.path.realpath(source)).is_relative_to(exec_root.resolve())
-        if is_inside or ways & _identify(map(Path, (source, *list_mounts_below(Path(source))))):
+        if is_inside or ancestor_ids & _read_inode_ids(
+            map(Path, (source, *list_mounts_below(Path(source))))
+        ):
             return source
     return ""
 
@@ -69,11 +73,11 @@ def select_sockets(points: Sequence[MountPoint], sockets: Sequence[Path]) -> lis
     ]
 
 
-def _identify(paths: Iterable[Path]) -> set[tuple[int, int]]:
+def _read_inode_ids(paths: Iterable[Path]) -> set[tuple[int, int]]:
     """Return device and inode of the paths that exist."""
     identities = set()
     for path in paths:
         with suppress(OSError):  # no container can access what root can't
-            facts = path.stat()
-            identities.add((facts.st_dev, facts.st_ino))
+            status = path.stat()
+            identities.add((status.st_dev, status.st_ino))
     return identities

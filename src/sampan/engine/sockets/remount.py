@@ -22,24 +22,24 @@ def remount_socket(pid: int, source: Path, destination: str, *, rw: bool) -> Non
     with libc.clone_tree(source) as tree:
         flags = 0 if rw else libc.MOUNT_ATTR_RDONLY
         libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH, set_=flags, propagation=libc.MS_PRIVATE)
-        act_in_mounts_of(pid, lambda: _replace(tree, destination))
+        act_in_mounts_of(pid, lambda: _replace_mount(tree, destination))
 
 
-def _replace(tree: int, destination: str) -> None:
+def _replace_mount(tree: int, destination: str) -> None:
     """Replace a dead socket's mount.
 
     The container may change its symlinks meanwhile, so the directory is opened first, and no
     symlink is followed from there.
     """
     target = PurePosixPath(resolve_beneath(Path("/"), destination))
-    folder = open_beneath(Path("/"), str(target.parent), os.O_PATH | os.O_DIRECTORY)
+    dir_fd = open_beneath(Path("/"), str(target.parent), os.O_PATH | os.O_DIRECTORY)
     try:
-        os.fchdir(folder)  # affects only this thread
+        os.fchdir(dir_fd)  # affects only this thread
         target_stat = os.lstat(target.name)
         if stat.S_ISSOCK(target_stat.st_mode) and not target_stat.st_nlink:
             libc.umount2(target.name, libc.MNT_DETACH | libc.UMOUNT_NOFOLLOW)
         elif not stat.S_ISREG(target_stat.st_mode):  # a regular file is the runtime's mount point
             return
-        libc.move_mount(tree, "", folder, target.name, libc.MOVE_MOUNT_F_EMPTY_PATH)
+        libc.move_mount(tree, "", dir_fd, target.name, libc.MOVE_MOUNT_F_EMPTY_PATH)
     finally:
-        os.close(folder)
+        os.close(dir_fd)

@@ -11,26 +11,33 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from itertools import count
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.registry import PATIENCE_S
-from sampan.engine.containers.run.dependencies import group_to_stop
+from sampan.engine.containers.registry import LOCK_TIMEOUT_S
+from sampan.engine.containers.run.dependencies import group_in_stop_order
 from sampan.engine.containers.run.remove import Remover
-from sampan.engine.containers.run.run_resources import together
-from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.trash.rules import CONTAINER, NETWORK, REPLACED, VOLUME, TrashEntry, removing_for
+from sampan.engine.containers.run.run_resources import gather_all
+from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.trash.rules import (
+    CONTAINER,
+    NETWORK,
+    REPLACED_CLIENT,
+    VOLUME,
+    TrashEntry,
+    removing_for,
+)
 from sampan.engine.trash.store import Trash
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.ids import ContainerId, short
 
 
-class Namesakes(ContainerVerb, kw_only=True):
+class NameConflictResolver(ContainerOperation, kw_only=True):
     trash: Trash
     volumes: Volumes
     remover: Remover
 
     @asynccontextmanager
     async def moving_aside(
-        self, entries: Sequence[TrashEntry], notes: list[str]
+        self, entries: Sequence[TrashEntry], warnings: list[str]
     ) -> AsyncIterator[None]:
         """Free the entries' names for the block; afterwards restart the stopped containers.
 
@@ -39,52 +46,56 @@ class Namesakes(ContainerVerb, kw_only=True):
         container can't be stopped or restarted.
         """
         volumes = [entry.name for entry in entries if entry.kind == VOLUME]
-        leaving = [
+        conflicting = [
             self.registry.get(f"/{entry.name}") for entry in entries if entry.kind == CONTAINER
         ]
-        places = [await self.claims.users.locate(volume=name) for name in volumes]
-        swapped = [place for place in places if place and place.is_volume]
-        running = self._list_running(volumes, leaving)
-        own = [container.id for container in (*running, *leaving)]
+        locations = [await self.claims.users.resolve_source(volume=name) for name in volumes]
+        swapped = [location for location in locations if location and location.is_volume]
+        running = self._list_running(volumes, conflicting)
+        own_ids = [container.id for container in (*running, *conflicting)]
         networks = [entry.name for entry in entries if entry.kind == NETWORK]
-        notes += [f"the newer network {name} is used as it is" for name in networks]
+        warnings += [f"the newer network {name} is used as it is" for name in networks]
         failures: list[str] = []
         async with (
-            AsyncExitStack() as after,
-            self.claims.be_alone(swapped, "restored", own=own, patience_s=PATIENCE_S),
+            AsyncExitStack() as restarts,
+            self.claims.claim_exclusive(
+                swapped, "restored", excluded_ids=own_ids, timeout_s=LOCK_TIMEOUT_S
+            ),
         ):
-            for group in group_to_stop(running, self.registry.find):
+            for group in group_in_stop_order(running, self.registry.find):
                 for container in group:
-                    after.push_async_callback(self._start, container.name, failures)
+                    restarts.push_async_callback(self._start, container.name, failures)
                 with suppress(NotModified):
-                    await together(*(self.remover.stopper.stop(member.id) for member in group))
-            for container in leaving:
-                with removing_for(REPLACED):
+                    await gather_all(*(self.remover.stopper.stop(member.id) for member in group))
+            for container in conflicting:
+                with removing_for(REPLACED_CLIENT):
                     await self.remover.remove(container.id)
                 if self.trash.find(container.id):
-                    where = f"in the trash: {short(container.id)}"
-                    notes.append(f"the newer container {container.name} is {where}")
+                    destination = f"in the trash: {short(container.id)}"
+                    warnings.append(f"the newer container {container.name} is {destination}")
             for name in volumes:
-                new = await self._rename(name)
-                notes.append(f"the newer data of {name} is in the volume {new}")
+                new_name = await self._rename(name)
+                warnings.append(f"the newer data of {name} is in the volume {new_name}")
             yield
         if failures:
-            raise Conflict("\n".join(["everything was restored, but:", *failures, *notes]))
+            raise Conflict("\n".join(["everything was restored, but:", *failures, *warnings]))
 
-    def _list_running(self, volumes: list[str], leaving: list[Container]) -> list[Container]:
+    def _list_running(self, volumes: list[str], conflicting: list[Container]) -> list[Container]:
         """Return the running containers that conflict by name or use one of the volumes.
 
         Raises Conflict if one of them can't be stopped and started again.
         """
-        named = {container.id for container in leaving}
+        affected_ids = {container.id for container in conflicting}
         for name in volumes:
-            named.update(map(ContainerId, self.registry.volumes_in_use().get(name, ())))
-        updated = self.claims.users.list_updated()
+            affected_ids.update(map(ContainerId, self.registry.map_volume_users().get(name, ())))
+        updating_ids = self.claims.users.list_updating()
         running = []
         for container in self.registry.list_all():
-            if container.id in named and (container.state.running or container.id in updated):
-                if container.id in updated or not container.kind.is_saved:
-                    message = f"nothing was restored: {container.known_name} is in the way"
+            if container.id in affected_ids and (
+                container.state.running or container.id in updating_ids
+            ):
+                if container.id in updating_ids or not container.kind.is_saved:
+                    message = f"nothing was restored: {container.display_name} is in the way"
                     raise Conflict(message, hint="stop it")
                 running.append(container)
         return running
@@ -92,10 +103,12 @@ class Namesakes(ContainerVerb, kw_only=True):
     async def _rename(self, name: str) -> str:
         """Rename a volume to a free `NAME-before-undo[-N]`, and return the new name."""
         taken = {volume.name for volume in await self.workers.run(self.volumes.store.list)}
-        names = (f"{name}-before-undo" + (f"-{at}" if at > 1 else "") for at in count(1))
-        new = next(candidate for candidate in names if candidate not in taken)
-        await self.volumes.rename(name, new, is_replaced=True)
-        return new
+        names = (
+            f"{name}-before-undo" + (f"-{number}" if number > 1 else "") for number in count(1)
+        )
+        new_name = next(candidate for candidate in names if candidate not in taken)
+        await self.volumes.rename(name, new_name, is_replaced=True)
+        return new_name
 
     async def _start(self, name: str, failures: list[str]) -> None:
         """Start a container by name; append an error to `failures` instead of raising it."""

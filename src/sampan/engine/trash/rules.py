@@ -16,14 +16,14 @@ from sampan.lib.units import NANOS, parse_size_bytes
 CONTAINER = "container"
 VOLUME = "volume"
 NETWORK = "network"
-MOST_OF_A_KIND = 1000  # each entry slows the daemon's startup slightly
-REPLACED = "replaced"  # the client of objects displaced by a restore; `undo` skips them
+MAX_ENTRIES_PER_KIND = 1000  # each entry slows the daemon's startup slightly
+REPLACED_CLIENT = "replaced"  # the client of objects displaced by a restore; `undo` skips them
 
 _LOCAL_GAP_NS = 120 * NANOS  # `compose down` waits for containers between its removals
 _REMOTE_GAP_NS = 15 * NANOS
 _BURST_GAP_NS = 2 * NANOS
-_LEAST_RESERVE_BYTES = 256 << 20
-_MOST_RESERVE_BYTES = 5 << 30
+_MIN_RESERVE_BYTES = 256 << 20
+_MAX_RESERVE_BYTES = 5 << 30
 
 _client: ContextVar[str] = ContextVar("client", default="")
 
@@ -55,18 +55,18 @@ def parse_limits(setting: Mapping[str, str]) -> TrashLimits:
     for key in setting.keys() - {"keep", "max"}:
         raise InvalidArgument(f"trash has no setting {key}: use keep or max")
     keep = setting.get("keep", "72h")
-    most = setting.get("max", "10%")
+    maximum = setting.get("max", "10%")
     try:
         keep_ns = parse_duration_ns(tidy_span(keep))
-        if most.endswith("%"):
-            limits = TrashLimits(keep_ns, max_share=float(most[:-1]) / 100)
+        if maximum.endswith("%"):
+            limits = TrashLimits(keep_ns, max_share=float(maximum[:-1]) / 100)
         else:
-            limits = TrashLimits(keep_ns, max_bytes=parse_size_bytes(most))
+            limits = TrashLimits(keep_ns, max_bytes=parse_size_bytes(maximum))
     except ValueError:
         limits = None
     if limits is None or limits.keep_ns < 0 or not (0 < limits.max_share <= 1 or limits.max_bytes):
         raise InvalidArgument(
-            f"invalid trash setting keep={keep}, max={most}",
+            f"invalid trash setting keep={keep}, max={maximum}",
             hint="keep is a duration such as 72h, or 0 to disable the trash; max is a size "
             "such as 10% or 20g",
         )
@@ -85,8 +85,8 @@ def removing_for(client: str) -> Iterator[None]:
 
 def find_client(labels: Mapping[str, str]) -> str:
     """Return the client that removes an object with these labels; "" if the removal is final."""
-    is_passing = read_labels(labels).get(TRASH) == "false" or not choose_kind(labels).is_trashed
-    return "" if is_passing else _client.get()
+    is_final = read_labels(labels).get(TRASH) == "false" or not choose_kind(labels).is_trashed
+    return "" if is_final else _client.get()
 
 
 def list_last_command(entries: Sequence[TrashEntry]) -> list[TrashEntry]:
@@ -94,7 +94,7 @@ def list_last_command(entries: Sequence[TrashEntry]) -> list[TrashEntry]:
 
     `entries` are sorted, oldest first; so is the result.
     """
-    entries = [entry for entry in entries if entry.client != REPLACED]
+    entries = [entry for entry in entries if entry.client != REPLACED_CLIENT]
     last_entries = list(entries[-1:])
     for entry in reversed(entries[:-1]):
         gap_ns = _LOCAL_GAP_NS if last_entries[0].client.startswith("pid:") else _REMOTE_GAP_NS
@@ -120,7 +120,7 @@ def list_last_burst(entries: Sequence[TrashEntry]) -> list[TrashEntry]:
     return burst
 
 
-def list_surplus(
+def list_evictable(
     entries: Sequence[TrashEntry],
     sizes: Mapping[str, int],
     images: Mapping[str, Mapping[str, int]],
@@ -133,27 +133,27 @@ def list_surplus(
     `sizes` are the entries' own sizes, and `images` the sizes of their pruned images' parts. An
     entry isn't evicted for its own size if it is in the last burst or alone exceeds `max_bytes`.
     """
-    spared = {entry.id for entry in list_last_burst(entries)}
+    protected = {entry.id for entry in list_last_burst(entries)}
     counts: Counter[tuple[str, bool]] = Counter()
-    surplus = []
+    evictable = []
     counted = set[str]()
     total_bytes = 0
     for entry in reversed(entries):
         size_bytes = sizes.get(entry.id, 0)
         parts = images.get(entry.id, {})
-        if size_bytes > max_bytes - (total_bytes if entry.id in spared else 0):
+        if size_bytes > max_bytes - (total_bytes if entry.id in protected else 0):
             size_bytes = 0
         size_bytes += sum(parts[part] for part in parts.keys() - counted)
         counts[entry.kind, entry.anonymous] += 1
-        is_over = counts[entry.kind, entry.anonymous] > MOST_OF_A_KIND
+        is_over = counts[entry.kind, entry.anonymous] > MAX_ENTRIES_PER_KIND
         if is_over or entry.removed_ns < since_ns or 0 < size_bytes > max_bytes - total_bytes:
-            surplus.append(entry)
+            evictable.append(entry)
         else:
             total_bytes += size_bytes
             counted.update(parts)
-    return surplus
+    return evictable
 
 
 def compute_reserve_bytes(disk_bytes: int) -> int:
     """Return the free space below which the trash keeps nothing."""
-    return min(max(disk_bytes // 20, _LEAST_RESERVE_BYTES), _MOST_RESERVE_BYTES)
+    return min(max(disk_bytes // 20, _MIN_RESERVE_BYTES), _MAX_RESERVE_BYTES)

@@ -45,9 +45,10 @@ from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
 
-_AT_ONCE = 16  # entries in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
-_LEAST_STEP_NS = 10 * NANOS
-_SPARE_INODES = 50  # 1/50 of the inodes must remain free
+# Entries in one commit: it must fit into the log's reserve (lib/sqlitespare.py).
+_DELETE_BATCH_SIZE = 16
+_MIN_CLOCK_STEP_NS = 10 * NANOS
+_FREE_INODE_DIVISOR = 50  # 1/50 of the inodes must remain free
 
 
 class _Document(msgspec.Struct, frozen=True):
@@ -66,21 +67,21 @@ class Trash(Collaborator, kw_only=True):
     documents: Documents
     snapshots: Snapshotter
     homes: Path
-    folder: Path  # holds the removed volumes
+    directory: Path  # holds the removed volumes
     limits: TrashLimits
     workers: Workers
     grown: asyncio.Event = field(default_factory=asyncio.Event)  # cleared by the sweeper
     # by entry, the sizes of the parts that only its pruned images use; the sweeper replaces it
     image_parts: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     _booted_ns: int = 0  # boot time, on the wall clock that the entries use
-    _following: threading.Lock = field(default_factory=threading.Lock)
+    _clock_lock: threading.Lock = field(default_factory=threading.Lock)
     _lock: threading.Lock = field(default_factory=threading.Lock)  # never held over I/O
     _entries: dict[str, TrashEntry] = field(default_factory=dict)
     _sizes: dict[str, int] = field(default_factory=dict)
-    _taken: set[str] = field(default_factory=set)
-    _arriving: dict[str, TrashEntry] = field(default_factory=dict)
+    _reserved: set[str] = field(default_factory=set)
+    _incoming: dict[str, TrashEntry] = field(default_factory=dict)
 
-    def settle(self, containers: Container[str], volumes: VolumeStore) -> None:
+    def recover(self, containers: Container[str], volumes: VolumeStore) -> None:
         """Load the entries, and finish or undo what a crash interrupted. Call at startup.
 
         Moves back the directory of a volume whose removal was not committed. Drops the entries of
@@ -90,42 +91,42 @@ class Trash(Collaborator, kw_only=True):
             msgspec.json.decode(document, type=_Document).entry
             for _, document in self.documents.all()
         ]
-        folders = {
+        directories = {
             entry.created_ns: self.locate(entry) for entry in entries if entry.kind == VOLUME
         }
-        for volume in volumes.list() if folders else ():
-            folder = folders.get(volume.created_ns)
+        for volume in volumes.list() if directories else ():
+            directory = directories.get(volume.created_ns)
             home = volume.mountpoint.parent
-            if folder and os.path.lexists(folder) and not os.path.lexists(home):
-                folder.rename(home)
+            if directory and os.path.lexists(directory) and not os.path.lexists(home):
+                directory.rename(home)
         self._entries = {entry.id: entry for entry in entries}
-        self.forget(
+        self.drop_entries(
             [entry for entry in entries if entry.id in containers or not self._has_files(entry)]
         )
-        for folder in list(self.folder.iterdir()) if self.folder.exists() else ():
-            if folder.name not in self._entries:
-                attempt(remove_folder, folder, what="delete a volume of the trash")
-        self.follow_clock()
+        for directory in list(self.directory.iterdir()) if self.directory.exists() else ():
+            if directory.name not in self._entries:
+                attempt(remove_folder, directory, what="delete a volume of the trash")
+        self.adjust_for_clock_step()
 
-    def follow_clock(self) -> None:
+    def adjust_for_clock_step(self) -> None:
         """Shift the removal times after a wall-clock step, preserving ages; clamp future times."""
-        with self._following:
+        with self._clock_lock:
             now_ns = gotime.now_ns()
             booted_ns = now_ns - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
-            if abs(booted_ns - self._booted_ns) < _LEAST_STEP_NS:
+            if abs(booted_ns - self._booted_ns) < _MIN_CLOCK_STEP_NS:
                 return
             step_ns = self._booted_ns and booted_ns - self._booted_ns
             self._booted_ns = booted_ns
             stale = [entry for entry in self.list_entries() if step_ns or entry.removed_ns > now_ns]
-            with self.taking(stale) as mine, suppress(SampanError):  # a full disk
-                moved = [
-                    replace(entry, removed_ns=min(entry.removed_ns + step_ns, now_ns + at))
-                    for at, entry in enumerate(mine, -len(mine))
+            with self.reserving(stale) as reserved, suppress(SampanError):  # a full disk
+                shifted = [
+                    replace(entry, removed_ns=min(entry.removed_ns + step_ns, now_ns + offset))
+                    for offset, entry in enumerate(reserved, -len(reserved))
                 ]
-                self._entries.update({entry.id: entry for entry in moved})
-                if moved:
+                self._entries.update({entry.id: entry for entry in shifted})
+                if shifted:
                     self.documents.put_many(
-                        _encode({entry: self.read_record(entry) for entry in moved})
+                        _encode({entry: self.read_record(entry) for entry in shifted})
                     )
 
     def _has_files(self, entry: TrashEntry) -> bool:
@@ -138,26 +139,26 @@ class Trash(Collaborator, kw_only=True):
     def list_entries(self) -> list[TrashEntry]:
         """Return the entries that aren't reserved, oldest first."""
         with self._lock:
-            entries = [entry for key, entry in self._entries.items() if key not in self._taken]
+            entries = [entry for key, entry in self._entries.items() if key not in self._reserved]
         return sorted(entries, key=attrgetter("removed_ns"))
 
     def find(self, identifier: str) -> TrashEntry | None:
         return self._entries.get(identifier)
 
-    def claimed(self) -> set[str]:
+    def list_ids(self) -> set[str]:
         """Return the IDs of all entries, including incoming ones, whose snapshots must remain."""
         with self._lock:
-            return {*self._arriving, *self._entries}
+            return {*self._incoming, *self._entries}
 
     def list_images(self) -> set[str]:
         """Return the images of all entries, including incoming and reserved ones."""
         with self._lock:
-            entries = [*self._arriving.values(), *self._entries.values()]
+            entries = [*self._incoming.values(), *self._entries.values()]
         return {image for entry in entries for image in entry.images}
 
     def locate(self, entry: TrashEntry) -> Path:
         """Return the path of a removed volume's directory."""
-        return self.folder / entry.id
+        return self.directory / entry.id
 
     # --- adding: on the event loop ----------------------------------------------------------------
 
@@ -168,37 +169,37 @@ class Trash(Collaborator, kw_only=True):
         The set is empty if the trash is disabled or the disk is full. The block must discard the
         IDs of objects that it didn't remove. If the block raises, the entries are withdrawn.
         """
-        kept: set[str] = set()
+        retained: set[str] = set()
         if not (records and self.limits.keep_ns and await self.workers.run(self._put, records)):
-            yield kept
+            yield retained
             return
-        kept.update(entry.id for entry in records)
+        retained.update(entry.id for entry in records)
         with self._lock:
-            self._arriving.update((entry.id, entry) for entry in records)
+            self._incoming.update((entry.id, entry) for entry in records)
         try:
-            yield kept
+            yield retained
         except Exception:  # a cancellation leaves the outcome to `recover`
-            await self._conclude(list(records), set())
+            await self._finish_receiving(list(records), set())
             raise
-        await self._conclude(list(records), kept)
+        await self._finish_receiving(list(records), retained)
 
-    async def _conclude(self, entries: Sequence[TrashEntry], kept: set[str]) -> None:
+    async def _finish_receiving(self, entries: Sequence[TrashEntry], retained: set[str]) -> None:
         """Publish the `retained` entries, withdraw the others, and wake the sweeper."""
         with self._lock:
-            self._entries.update((entry.id, entry) for entry in entries if entry.id in kept)
+            self._entries.update((entry.id, entry) for entry in entries if entry.id in retained)
             for entry in entries:
-                self._arriving.pop(entry.id, None)
+                self._incoming.pop(entry.id, None)
         self.grown.set()
-        if unused := [entry for entry in entries if entry.id not in kept]:
+        if unused := [entry for entry in entries if entry.id not in retained]:
             await self.workers.run(attempt, self._withdraw, unused, what="withdraw entries")
 
     def _put(self, records: Mapping[TrashEntry, bytes]) -> bool:
         """Write entries; return False if the disk has no space for a trash."""
-        self.follow_clock()
+        self.adjust_for_clock_step()
         bodies = _encode(records)
         first = next(iter(records))
         with suppress(SampanError):  # a full disk mustn't keep anybody from removing things
-            if self.measure_room_bytes() > 0:
+            if self.measure_spare_bytes() > 0:
                 if first.kind == CONTAINER and len(bodies) == 1:  # synced with its removal
                     self.documents.put_unsynced(first.id, bodies[first.id])
                 else:
@@ -215,25 +216,25 @@ class Trash(Collaborator, kw_only=True):
     # --- taking out -------------------------------------------------------------------------------
 
     @contextmanager
-    def taking(self, entries: Iterable[TrashEntry]) -> Iterator[list[TrashEntry]]:
+    def reserving(self, entries: Iterable[TrashEntry]) -> Iterator[list[TrashEntry]]:
         """Reserve entries for the block; yield those that still exist and weren't reserved."""
         with self._lock:
-            mine = [
+            reserved = [
                 entry
                 for entry in entries
-                if self._entries.get(entry.id) is entry and entry.id not in self._taken
+                if self._entries.get(entry.id) is entry and entry.id not in self._reserved
             ]
-            self._taken.update(entry.id for entry in mine)
+            self._reserved.update(entry.id for entry in reserved)
         try:
-            yield mine
+            yield reserved
         finally:
             with self._lock:
-                self._taken.difference_update(entry.id for entry in mine)
+                self._reserved.difference_update(entry.id for entry in reserved)
 
     def read_record(self, entry: TrashEntry) -> bytes:
         return bytes(msgspec.json.decode(self.documents.get(entry.id), type=_Document).record)
 
-    def forget(self, entries: Sequence[TrashEntry]) -> None:
+    def drop_entries(self, entries: Sequence[TrashEntry]) -> None:
         """Delete entries, but not their files."""
         with self._lock:  # first, so that no failure lets a restored object's files be deleted
             for entry in entries:
@@ -242,17 +243,17 @@ class Trash(Collaborator, kw_only=True):
         if entries:
             self.documents.remove_many(entry.id for entry in entries)
 
-    def delete(self, entries: Sequence[TrashEntry], why: str) -> None:
+    def delete(self, entries: Sequence[TrashEntry], reason: str) -> None:
         """Permanently delete entries and their files; skip reserved entries.
 
         An error in deleting files is only logged.
         """
-        for first in range(0, len(entries), _AT_ONCE):
-            with self.taking(entries[first : first + _AT_ONCE]) as mine:
-                self.forget(mine)
-            for entry in mine:
+        for start in range(0, len(entries), _DELETE_BATCH_SIZE):
+            with self.reserving(entries[start : start + _DELETE_BATCH_SIZE]) as reserved:
+                self.drop_entries(reserved)
+            for entry in reserved:
                 attempt(self._delete_files, entry, what=f"delete {entry.name} from the trash")
-                log.info(fields("trash.deleted", kind=entry.kind, name=entry.name, why=why))
+                log.info(fields("trash.deleted", kind=entry.kind, name=entry.name, why=reason))
 
     def _delete_files(self, entry: TrashEntry) -> None:
         if entry.kind == CONTAINER:
@@ -302,9 +303,13 @@ class Trash(Collaborator, kw_only=True):
 
     def count_image_bytes(self) -> int:
         """Return the space of the pruned images, as last measured. Doesn't block."""
-        return sum({p: n for parts in self.image_parts.values() for p, n in parts.items()}.values())
+        return sum(
+            {
+                part: size for parts in self.image_parts.values() for part, size in parts.items()
+            }.values()
+        )
 
-    def summarise(self) -> str:
+    def summarize(self) -> str:
         """Describe the trash in one line, from the sizes measured so far, for `info`."""
         sizes = self.list_measured()
         count = len(self._entries)
@@ -314,20 +319,20 @@ class Trash(Collaborator, kw_only=True):
         return f"{used} (entries: {count}, max: {limit})" if self.limits.keep_ns else "off"
 
     def measure_max_bytes(self) -> int:
-        disk = os.statvfs(self.folder.parent)
+        disk = os.statvfs(self.directory.parent)
         return self.limits.compute_max_bytes(disk.f_blocks * disk.f_frsize)
 
-    def measure_room_bytes(self) -> int:
+    def measure_spare_bytes(self) -> int:
         """Return the free space beyond the reserve, on the fuller disk of layers and volumes.
 
         The result may be negative. A disk that is short of inodes counts as 0.
         """
-        rooms = []
-        for disk in map(os.statvfs, (self.snapshots.root, self.folder.parent)):
+        spare_bytes = []
+        for disk in map(os.statvfs, (self.snapshots.root, self.directory.parent)):
             reserve_bytes = rules.compute_reserve_bytes(disk.f_blocks * disk.f_frsize)
-            has_inodes = disk.f_favail >= disk.f_files // _SPARE_INODES
-            rooms.append(disk.f_bavail * disk.f_frsize - reserve_bytes if has_inodes else 0)
-        return min(rooms)
+            has_inodes = disk.f_favail >= disk.f_files // _FREE_INODE_DIVISOR
+            spare_bytes.append(disk.f_bavail * disk.f_frsize - reserve_bytes if has_inodes else 0)
+        return min(spare_bytes)
 
 
 class Removable(Protocol):
@@ -340,7 +345,7 @@ class Removable(Protocol):
 
 
 def plan_entry(
-    kind: str, identifier: str, removed: Removable, labels: Mapping[str, str], **more: Any
+    kind: str, identifier: str, removed: Removable, labels: Mapping[str, str], **extra: Any
 ) -> TrashEntry | None:
     """Return the entry for an object that is being removed; None if the removal is final."""
     if not (client := rules.find_client(labels)):
@@ -352,5 +357,5 @@ def plan_entry(
         created_ns=removed.created_ns,
         removed_ns=gotime.now_ns(),
         client=client,
-        **more,
+        **extra,
     )

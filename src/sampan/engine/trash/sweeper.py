@@ -33,10 +33,10 @@ from sampan.store.trees.members import NoSpace, is_full
 
 log = logging.getLogger(__name__)
 
-_FASTEST_BYTES_PER_S = 2 << 30  # the fastest rate at which a disk is expected to fill
-_SHORTEST_PAUSE_S = 0.1
-_LONGEST_PAUSE_S = 30.0
-_CALM_S = 2.0  # between a removal and measuring it
+_MAX_FILL_BYTES_PER_S = 2 << 30  # the fastest rate at which a disk is expected to fill
+_MIN_POLL_INTERVAL_S = 0.1
+_MAX_POLL_INTERVAL_S = 30.0
+_MEASURE_DELAY_S = 2.0  # between a removal and measuring it
 
 
 class TrashSweeper(StoreUser, kw_only=True):
@@ -44,17 +44,17 @@ class TrashSweeper(StoreUser, kw_only=True):
     garbage: GarbageCollector
     _images_lock: threading.Lock = field(default_factory=threading.Lock)  # guards the pruned images
     _changed: asyncio.Event = field(default_factory=asyncio.Event)
-    _looking: asyncio.Lock = field(default_factory=asyncio.Lock)
-    _looked_s: float = 0.0
+    _sweep_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _last_sweep_s: float = 0.0
 
-    async def keep_limits(self) -> None:
+    async def enforce_limits(self) -> None:
         """Delete entries as they get too old or too many, until cancelled."""
         while True:
             self.trash.grown.clear()
             self._changed.set()
-            await asyncio.sleep(_CALM_S)
+            await asyncio.sleep(_MEASURE_DELAY_S)
             try:
-                await self.workers.run(self.delete_surplus)
+                await self.workers.run(self.evict_over_limits)
             except (SampanError, OSError) as error:
                 log.warning(fields("trash.not_swept", why=error))
             with suppress(TimeoutError):
@@ -66,83 +66,87 @@ class TrashSweeper(StoreUser, kw_only=True):
             return (oldest.removed_ns + self.trash.limits.keep_ns - gotime.now_ns()) / NANOS
         return None
 
-    def delete_surplus(self) -> None:
+    def evict_over_limits(self) -> None:
         """Delete the entries that exceed the age, count or size limits. Blocks."""
-        self.trash.follow_clock()
-        self.review_images()
+        self.trash.adjust_for_clock_step()
+        self.sweep_images()
         entries = self.trash.list_entries()
-        surplus = rules.list_surplus(
+        evictable = rules.list_evictable(
             entries,
             self.trash.measure_own(entries),
             self.trash.image_parts,
             since_ns=gotime.now_ns() - self.trash.limits.keep_ns,
             max_bytes=self.trash.measure_max_bytes(),
         )
-        self.delete(surplus, "limits")
+        self.delete(evictable, "limits")
 
-    def delete(self, entries: Sequence[TrashEntry], why: str) -> None:
+    def delete(self, entries: Sequence[TrashEntry], reason: str) -> None:
         """Delete entries, and the pruned images that only they needed. Blocks."""
-        self.trash.delete(entries, why)
+        self.trash.delete(entries, reason)
         if any(entry.images for entry in entries):
-            self.review_images()
+            self.sweep_images()
 
-    async def keep_room(self) -> None:
+    async def watch_free_space(self) -> None:
         """Delete entries whenever the disk gets full, until cancelled."""
         while True:
             self._changed.clear()
-            pause_s = min(await self._look() / _FASTEST_BYTES_PER_S, _LONGEST_PAUSE_S)
-            await asyncio.sleep(_SHORTEST_PAUSE_S)
+            interval_s = min(
+                await self._check_free_space() / _MAX_FILL_BYTES_PER_S, _MAX_POLL_INTERVAL_S
+            )
+            await asyncio.sleep(_MIN_POLL_INTERVAL_S)
             with suppress(TimeoutError):
-                async with asyncio.timeout(pause_s - _SHORTEST_PAUSE_S):
+                async with asyncio.timeout(interval_s - _MIN_POLL_INTERVAL_S):
                     await self._changed.wait()
 
-    async def ensure_room(self) -> None:
+    async def ensure_free_space(self) -> None:
         """Delete entries if the disk is full, unless a very recent check found space."""
-        is_known = time.monotonic() - self._looked_s < _SHORTEST_PAUSE_S
-        if not is_known and (self.trash.claimed() or self._looking.locked()):
-            await self._look()
+        is_fresh = time.monotonic() - self._last_sweep_s < _MIN_POLL_INTERVAL_S
+        if not is_fresh and (self.trash.list_ids() or self._sweep_lock.locked()):
+            await self._check_free_space()
             self._changed.set()  # the polling interval may be too long now
 
-    async def run_with_room(self, work: Callable[..., None], *arguments: object) -> None:
+    async def run_with_eviction(self, work: Callable[..., None], *arguments: object) -> None:
         """Run blocking work; while it finds the disk full, delete entries and run it again."""
         while True:
-            entries = self.trash.claimed()
+            entries = self.trash.list_ids()
             try:
                 return await self.workers.run(work, *arguments)
             except OSError as error:
                 if is_full(error):
-                    await self._look()
-                if not is_full(error) or entries <= self.trash.claimed():
+                    await self._check_free_space()
+                if not is_full(error) or entries <= self.trash.list_ids():
                     raise
 
-    async def _look(self) -> float:
+    async def _check_free_space(self) -> float:
         """Free disk space under the lock; return the spare bytes, or `inf` if empty or on error."""
-        async with self._looking:
+        async with self._sweep_lock:
             try:
-                room_bytes = await self.workers.run(self.make_room) if self.trash.claimed() else inf
+                spare_bytes = (
+                    await self.workers.run(self.evict_for_space) if self.trash.list_ids() else inf
+                )
             except (SampanError, OSError) as error:
                 log.warning(fields("trash.not_swept", why=error))
                 return inf
-            self._looked_s = time.monotonic() if 0 < room_bytes < inf else 0.0
-            return room_bytes
+            self._last_sweep_s = time.monotonic() if 0 < spare_bytes < inf else 0.0
+            return spare_bytes
 
-    def make_room(self) -> int:
+    def evict_for_space(self) -> int:
         """Delete entries until the disk has free space beyond the reserve; return those bytes.
 
         Oversized entries and those with a pruned image go first, then the others; oldest first.
         Blocks.
         """
-        self.trash.follow_clock()
-        if (room_bytes := self.trash.measure_room_bytes()) > 0:
-            return room_bytes
+        self.trash.adjust_for_clock_step()
+        if (spare_bytes := self.trash.measure_spare_bytes()) > 0:
+            return spare_bytes
         sizes = self.trash.list_measured()
         max_bytes = self.trash.measure_max_bytes()
-        first = {key for key in sizes if sizes[key] > max_bytes}.union(self.trash.image_parts)
-        for entry in sorted(self.trash.list_entries(), key=lambda entry: entry.id not in first):
+        preferred = {key for key in sizes if sizes[key] > max_bytes}.union(self.trash.image_parts)
+        for entry in sorted(self.trash.list_entries(), key=lambda entry: entry.id not in preferred):
             self.delete([entry], "disk full")
-            if (room_bytes := self.trash.measure_room_bytes()) > 0:
+            if (spare_bytes := self.trash.measure_spare_bytes()) > 0:
                 break
-        return room_bytes
+        return spare_bytes
 
     # --- images: all of this blocks ---------------------------------------------------------------
 
@@ -169,26 +173,30 @@ class TrashSweeper(StoreUser, kw_only=True):
                     self.images.pruned.restore(pruned)
                     self.images.pruned.forget([key])
 
-    def review_images(self) -> None:
+    def sweep_images(self) -> None:
         """Delete the pruned images that no entry needs, and update `trash.image_parts`."""
         with self._images_lock:
             pruned = self.images.pruned.read_all()
             needed = self.trash.list_images()
-            spare = [
+            unneeded = [
                 key
                 for key, pruned_image in pruned.items()
                 if needed.isdisjoint(pruned_image.identifiers)
             ]
-            self.images.pruned.forget(spare)
-        if spare:
+            self.images.pruned.forget(unneeded)
+        if unneeded:
             self.garbage.collect(only_released=True)
         sizes: dict[str, dict[str, int]] = {}
         for pruned_image in pruned.values():
-            own = pruned_image.parts.difference(self.images.uses.count(pruned_image.parts))
-            measured = {part: self.measure_part(part) for part in own}
+            exclusive = pruned_image.parts.difference(self.images.uses.count(pruned_image.parts))
+            measured = {part: self.measure_part(part) for part in exclusive}
             sizes |= dict.fromkeys(pruned_image.identifiers, measured)
         self.trash.image_parts = {
-            entry.id: {p: n for image in entry.images for p, n in sizes.get(image, {}).items()}
+            entry.id: {
+                part_id: size
+                for image in entry.images
+                for part_id, size in sizes.get(image, {}).items()
+            }
             for entry in self.trash.list_entries()
             if not sizes.keys().isdisjoint(entry.images)
         }
@@ -205,11 +213,13 @@ class TrashSweeper(StoreUser, kw_only=True):
                     for pruned_image in self.images.pruned.read_all().values()
                 )
             )
-        lost = [entry for entry in self.trash.list_entries() if not gone.isdisjoint(entry.images)]
-        self.delete(lost, "image removed")
+        orphaned = [
+            entry for entry in self.trash.list_entries() if not gone.isdisjoint(entry.images)
+        ]
+        self.delete(orphaned, "image removed")
         self.garbage.collect(only_released=deleted is not None)
         if deleted is None:  # after a prune, a script may check the disk at once
-            self.delete_surplus()
-            self.make_room()
+            self.evict_over_limits()
+            self.evict_for_space()
         elif self.trash.image_parts:  # they may have shared layers with the deleted images
-            self.delete_surplus()
+            self.evict_over_limits()

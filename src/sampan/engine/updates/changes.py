@@ -24,8 +24,8 @@ from sampan.wire.projects.replacement import (
     ReplacedContainer,
 )
 
-KEPT = 10
-RETRY_S = 3600
+HISTORY_LIMIT = 10
+RETRY_WINDOW_S = 3600
 
 
 def begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChange:
@@ -41,10 +41,12 @@ def begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChang
     )
 
 
-def find_noted(changes: Sequence[ProjectChange], identifier: str) -> ProjectChange | None:
+def find_replacing_change(
+    changes: Sequence[ProjectChange], identifier: str
+) -> ProjectChange | None:
     """Return the newest change that lists the container ID as replaced."""
     for change in reversed(changes):
-        if any(former.Id == identifier for former in change.Replaced):
+        if any(replaced.Id == identifier for replaced in change.Replaced):
             return change
     return None
 
@@ -53,11 +55,11 @@ def is_deploy(command: str) -> bool:
     return command not in {"", ROLLBACK, AUTO_UPDATE}
 
 
-def get_service(former: ReplacedContainer) -> str:
-    return (former.Config.Labels or {}).get(SERVICE_LABEL, "")
+def get_service(replaced: ReplacedContainer) -> str:
+    return (replaced.Config.Labels or {}).get(SERVICE_LABEL, "")
 
 
-def name_job(name: str) -> str:
+def format_job_name(name: str) -> str:
     """Return the name under which a job appears among the services of a change."""
     return f"job {name}"
 
@@ -66,7 +68,9 @@ def list_touched(change: ProjectChange) -> set[str]:
     """Return the services and jobs that a change has replaced, added, removed or left stopped."""
     services = set(map(get_service, [*change.Replaced, *change.Removed]))
     return (
-        services | {*change.Added, *change.Suspended} | {name_job(job.Name) for job in change.Jobs}
+        services
+        | {*change.Added, *change.Suspended}
+        | {format_job_name(job.Name) for job in change.Jobs}
     )
 
 
@@ -102,35 +106,37 @@ def close_problems(change: ProjectChange, containers: Sequence[Container]) -> Pr
     """Return a change in which the failures of these containers' services are resolved."""
     failed = []
     for failure in change.Failed:
-        is_ended = any(is_failure_of(failure, container) for container in containers)
-        failed.append(replace(failure, IsProblem=False) if is_ended else failure)
+        is_resolved = any(is_failure_of(failure, container) for container in containers)
+        failed.append(replace(failure, IsProblem=False) if is_resolved else failure)
     return replace(change, Failed=failed)
 
 
 def list_images(change: ProjectChange) -> list[str]:
     """Return the IDs of the images that a rollback of the change needs."""
-    images = [image for former in [*change.Replaced, *change.Removed] for image in former.Images]
+    images = [
+        image for replaced in [*change.Replaced, *change.Removed] for image in replaced.Images
+    ]
     return images + [job.ImageId for job in change.Jobs if job.ImageId]
 
 
-def keep_last(changes: Sequence[ProjectChange]) -> list[ProjectChange]:
+def trim_history(changes: Sequence[ProjectChange]) -> list[ProjectChange]:
     """Return the last ten releases that a rollback can undo, and the last ten other changes.
 
     An older failure remains if it has the only record of a service as it was in the last release.
     """
     releases = [change.Number for change in changes if is_release(change) and has_effect(change)]
-    if len(releases) > KEPT:
-        changes = [change for change in changes if change.Number > releases[-KEPT - 1]]
-    recent = [change.Number for change in changes if change.Number not in releases][-KEPT:]
-    kept: list[ProjectChange] = []
+    if len(releases) > HISTORY_LIMIT:
+        changes = [change for change in changes if change.Number > releases[-HISTORY_LIMIT - 1]]
+    recent = [change.Number for change in changes if change.Number not in releases][-HISTORY_LIMIT:]
+    retained: list[ProjectChange] = []
     recorded: set[str] = set()  # the services that failures have touched since the last release
     for change in changes:
         touched = list_touched(change)
         is_needed = bool(recorded or touched) if is_release(change) else bool(touched - recorded)
-        if is_needed or not kept or change.Number in [*releases, *recent]:
-            kept.append(change)
+        if is_needed or not retained or change.Number in [*releases, *recent]:
+            retained.append(change)
             recorded = set() if is_release(change) else recorded | touched
-    return kept
+    return retained
 
 
 def is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
@@ -143,23 +149,25 @@ def is_retried(failed: ProjectChange, later: ProjectChange) -> bool:
         return False
     if failed.HasMigrated and failed.State is ChangeState.CANCELLED:
         return True
-    if later.Time - failed.Time >= RETRY_S:
+    if later.Time - failed.Time >= RETRY_WINDOW_S:
         return False
     if not (failed.Id and later.Id):
-        return _seems_retried(failed, later)
+        return _is_likely_retry(failed, later)
     services = {failure.Service for failure in failed.Failed if failure.LeftTraces}
     repeated = {service for service, _ in failed.Versions.items() & later.Versions.items()}
     has_failed_after_migration = failed.HasMigrated and failed.State is ChangeState.FAILED
     return has_failed_after_migration or bool(services & repeated)
 
 
-def _seems_retried(failed: ProjectChange, later: ProjectChange) -> bool:
+def _is_likely_retry(failed: ProjectChange, later: ProjectChange) -> bool:
     """Infer a retry for Docker Compose and older clients, which never send a target."""
-    tried = [former.Differences for former in later.Replaced]
-    tried += [failure.Differences for failure in later.Failed]
-    is_same = any(failure.LeftTraces and failure.Differences in tried for failure in failed.Failed)
+    attempted = [replaced.Differences for replaced in later.Replaced]
+    attempted += [failure.Differences for failure in later.Failed]
+    is_same = any(
+        failure.LeftTraces and failure.Differences in attempted for failure in failed.Failed
+    )
     awaited = set()
-    for former in later.Replaced:
-        awaited |= list_awaited(former.Config.Labels or {})
+    for replaced in later.Replaced:
+        awaited |= list_awaited(replaced.Config.Labels or {})
     has_migrated = bool(failed.Failed) and not awaited.isdisjoint(map(get_service, failed.Replaced))
     return is_same or has_migrated

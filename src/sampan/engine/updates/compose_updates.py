@@ -35,11 +35,11 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.create import CreatedContainer
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.io import injected
-from sampan.engine.containers.record import RETIRED, UNDONE, Container
+from sampan.engine.containers.record import ROLE_RETIRED, ROLE_REVERTED, Container
 from sampan.engine.containers.run.rename import Renamer
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.updates.policy import ReplacePolicy, read_policy
-from sampan.engine.updates.readiness import UpdateCalledOff, check_wanted
+from sampan.engine.updates.readiness import UpdateCancelled, check_not_cancelled
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, NotModified, SampanError
 from sampan.lib.ids import ContainerId, short
@@ -47,10 +47,10 @@ from sampan.lib.labels import COMPOSE, UPDATE_SETTING, read_labels
 from sampan.wire.containers import CreateRequest, HostSettings
 from sampan.wire.projects.replacement import AUTO_UPDATE
 
-SILENCE_S = 30.0  # without a Compose call about the project
-LONGEST_WAIT_S = 1800.0  # limited, because backups wait for an update
-COMMAND = "docker compose up"  # the command that the history shows
-_LOOK_S = 0.2
+IDLE_TIMEOUT_S = 30.0  # without a Compose call about the project
+MAX_WAIT_S = 1800.0  # limited, because backups wait for an update
+HISTORY_COMMAND = "docker compose up"  # the command that the history shows
+_POLL_INTERVAL_S = 0.2
 _REPLICA_LABELS = tuple(COMPOSE + key for key in ("project", "service", "container-number"))
 
 
@@ -87,7 +87,7 @@ class WaitingUpdate(Struct, kw_only=True):
     settled: asyncio.Event = field(default_factory=asyncio.Event)  # switched, or undone
 
 
-class ComposeUpdates(ContainerVerb, kw_only=True):
+class ComposeUpdates(ContainerOperation, kw_only=True):
     replacer: Replacer
     renamer: Renamer
     waiting: dict[ContainerId, WaitingUpdate] = field(default_factory=dict)  # by the old one's id
@@ -100,25 +100,25 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         holder = self._find_container(name)
         if holder is None or holder.name != name or holder.succession is None:
             return
-        update = self.waiting.get(holder.part.other)
+        update = self.waiting.get(holder.replacement_state.other)
         if update is None or update.step is ComposeStep.STARTED:
-            raise _refuse_second(holder.known_name)
+            raise _make_in_progress_error(holder.display_name)
 
     def find_replaced(self, name: str, request: CreateRequest) -> Container | None:
         """Return the container that this Compose create call replaces, if it can be updated."""
         labels = read_labels(request.Labels)
-        if f"{COMPOSE}replace" not in labels or not asks_for_rolling(labels):
+        if f"{COMPOSE}replace" not in labels or not is_rolling_requested(labels):
             return None
         old = self.registry.find(name.partition("_")[2])
         if old is None or name != f"{short(old.id)}_{old.name}" or old.succession:
             return None
         if old.state.status != "running" or not old.kind.is_updated:
             return None
-        if any(old.given_labels.get(key) != labels.get(key) for key in _REPLICA_LABELS):
+        if any(old.explicit_labels.get(key) != labels.get(key) for key in _REPLICA_LABELS):
             return None
         return old
 
-    def explain_obstacle(self, old: Container, request: CreateRequest) -> str:
+    def explain_ineligibility(self, old: Container, request: CreateRequest) -> str:
         """Return why the container must be recreated as Docker would; "" if it can be updated."""
         others = [other for other in self.registry.list() if other.id != old.id]
         if any(_list_shared(other.host) & {old.id, old.name} for other in others):
@@ -151,11 +151,11 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         async with self._creating.setdefault(old.project, asyncio.Lock()):
             if earlier := self.waiting.get(old.id):
                 if earlier.step is ComposeStep.STARTED:
-                    raise _refuse_second(old.name)
+                    raise _make_in_progress_error(old.name)
                 earlier.call_off = "Docker Compose created another container in its place"
                 await earlier.settled.wait()
             self.dropped.pop(old.id, None)
-            await self._note_change(old, request, agent)
+            await self._record_change(old, request, agent)
             update = WaitingUpdate(old=old, agent=agent, request=request, options=options)
             self.waiting[old.id] = update
             self.background.spawn(self._run(update), what=f"update {old.name}")
@@ -170,44 +170,44 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         if update := self._find_update(new_id, is_new=True):
             update.call_off = "Docker Compose was interrupted"
 
-    async def _note_change(self, old: Container, request: CreateRequest, agent: str) -> None:
+    async def _record_change(self, old: Container, request: CreateRequest, agent: str) -> None:
         """Record the container in the history, in one change with the others of this `up`.
 
         With `snapshot: true`, also snapshots its data.
         """
         siblings = [
             update.old.id
-            for update in self._list_of(old.project, agent)
+            for update in self._list_waiting(old.project, agent)
             if update.step <= ComposeStep.RENAMED
         ]
-        saved = [old.id] if _read_policy(request).snapshot == "true" else []
-        await self.replacer.histories.note_change(
+        snapshot_ids = [old.id] if _read_policy(request).snapshot == "true" else []
+        await self.replacer.histories.record_change(
             old.project,
-            COMMAND,
+            HISTORY_COMMAND,
             [old.id],
-            saved,
+            snapshot_ids,
             joining=siblings[-1] if siblings else "",
         )
 
     async def _run(self, update: WaitingUpdate) -> None:
         """Run the replacement; store a failure before the switch in `update.failure`."""
-        options = replace(update.options, listener=partial(self._hear_stage, update))
+        options = replace(update.options, listener=partial(self._handle_stage, update))
         try:
             await self.replacer.replace(update.old.id, update.request, options)
         except Exception as error:  # noqa: BLE001 - `create` or `start` raises it
             if not update.settled.is_set():
                 update.failure = error
         finally:
-            self._settle(update)
+            self._finish(update)
 
-    def _settle(self, update: WaitingUpdate) -> None:
+    def _finish(self, update: WaitingUpdate) -> None:
         """Remove the update from `waiting`, and wake its waiters."""
         if self.waiting.get(update.old.id) is update:
             del self.waiting[update.old.id]
         update.created.set()
         update.settled.set()
 
-    async def _hear_stage(
+    async def _handle_stage(
         self, update: WaitingUpdate, stage: str, container: Container, _detail: str
     ) -> None:
         """Hold the update at "created" until Compose's start; settle it at "switched"."""
@@ -219,15 +219,15 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
                 await self._await_start(update, container)
             except Conflict:
                 if update.step in _PENDING and not update.call_off:
-                    await self._keep_dropped(update, container)
+                    await self._record_dropped(update, container)
                 raise
             if update.is_attached:
                 await self._recreate(update.old, container, update.request, update.options.platform)
                 raise Conflict("Docker Compose runs in the foreground")  # aborts the update
         elif stage == "switched":
-            self._settle(update)
+            self._finish(update)
 
-    async def _keep_dropped(self, update: WaitingUpdate, new: Container) -> None:
+    async def _record_dropped(self, update: WaitingUpdate, new: Container) -> None:
         """Keep what is needed to create the successor again, before the undo removes it."""
         # Some Compose versions copy secrets into a container when they create it.
         files = await self.workers.run(injected.read_files, self.paths.home(new.id))
@@ -235,21 +235,23 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
         if not update.call_off:
             self.dropped[update.old.id] = update
 
-    async def renew_if_dropped(self, text: str) -> str:
+    async def renew_if_dropped(self, reference: str) -> str:
         """Create a successor again if it was dropped before its start, and return its current id.
 
         Any other id or name is returned unchanged. Raises the errors of a creation.
         """
         # An update still waits for a moment after its successor was removed.
         by_successor = {update.new.id: update for update in self.waiting.values() if update.new}
-        waiting = by_successor.get(ContainerId(text)) or self._find_update(text, is_new=True)
+        waiting = by_successor.get(ContainerId(reference)) or self._find_update(
+            reference, is_new=True
+        )
         if waiting and waiting.new and waiting.step in _PENDING:
             try:
-                check_wanted(waiting.new.id, self.registry)
-            except UpdateCalledOff:  # the old container was just stopped, or the successor removed
+                check_not_cancelled(waiting.new.id, self.registry)
+            except UpdateCancelled:  # the old container was just stopped, or the successor removed
                 await waiting.settled.wait()
         for update in self.dropped.values():
-            if update.new and update.new.id == text:
+            if update.new and update.new.id == reference:
                 old = self.registry.get(update.old.id)
                 created = await self._create(old, update.request, update.options, update.agent)
                 if renewed := self.waiting.get(old.id):
@@ -259,13 +261,13 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
                     for alias, target in self.aliases.items()
                     if target in self.registry
                 }
-                self.aliases[text] = created.id
+                self.aliases[reference] = created.id
                 return created.id
-        return text
+        return reference
 
-    def note_attach(self, text: str, agent: str) -> None:
+    def record_attach(self, reference: str, agent: str) -> None:
         """Record that Compose attaches to a container which it believes to have removed."""
-        update = self._find_update(text, is_new=False)
+        update = self._find_update(reference, is_new=False)
         if update and update.agent == agent and update.step is ComposeStep.RENAMED:
             update.is_attached = True
 
@@ -274,7 +276,7 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
 
         Raises an update's failure if its old container still exists.
         """
-        attached = [update for update in self._list_of(project, agent) if update.is_attached]
+        attached = [update for update in self._list_waiting(project, agent) if update.is_attached]
         for update in attached:
             update.step = ComposeStep.STARTED
             update.started.set()
@@ -288,33 +290,33 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
     ) -> None:
         """Replace a container by an unstarted one, as Docker would have done."""
         interim = f"{short(hidden.id)}_{old.name}"
-        made = await self.replacer.creator.create(request, name=interim, platform=platform)
+        created = await self.replacer.creator.create(request, name=interim, platform=platform)
         with suppress(NotModified):
             await self.replacer.stopper.stop(old.id)
         await self.replacer.remover.remove(old.id, force=True)  # with the hidden one
-        await self.renamer.rename(made.id, old.name)
+        await self.renamer.rename(created.id, old.name)
 
     async def _await_start(self, update: WaitingUpdate, new: Container) -> None:
         """Hold the update until Compose's start. Raises Conflict if that will not come."""
-        deadline_s = time.monotonic() + LONGEST_WAIT_S
+        deadline_s = time.monotonic() + MAX_WAIT_S
         while not update.started.is_set():
-            check_wanted(new.id, self.registry)
+            check_not_cancelled(new.id, self.registry)
             now_s = time.monotonic()
             if update.call_off:
-                raise UpdateCalledOff(update.call_off)
-            is_silent = not update.open_calls and now_s > update.heard_s + SILENCE_S
-            if is_silent or now_s > deadline_s:
+                raise UpdateCancelled(update.call_off)
+            is_idle = not update.open_calls and now_s > update.heard_s + IDLE_TIMEOUT_S
+            if is_idle or now_s > deadline_s:
                 raise Conflict("Docker Compose didn't start the new container")
             with suppress(TimeoutError):
-                async with asyncio.timeout(_LOOK_S):
+                async with asyncio.timeout(_POLL_INTERVAL_S):
                     await update.started.wait()
 
-    def skip_call(self, step: ComposeStep, text: str, agent: str, new_name: str = "") -> bool:
+    def skip_call(self, step: ComposeStep, reference: str, agent: str, new_name: str = "") -> bool:
         """Return whether to skip this stop, removal or rename as Compose's expected next call.
 
         If so, advances the update's step.
         """
-        update = self._find_update(text, is_new=step is ComposeStep.RENAMED)
+        update = self._find_update(reference, is_new=step is ComposeStep.RENAMED)
         if update is None or update.agent != agent or update.step != step - 1:
             return False
         if update.new is None or update.call_off:
@@ -330,42 +332,46 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
             del self.dropped[old_id]
         successors = {}
         for update in (*self.dropped.values(), *self.waiting.values()):
-            is_own = update.agent == agent and update.old.project == project
-            if is_own and update.new and update.step in _PENDING and not update.call_off:
+            is_match = update.agent == agent and update.old.project == project
+            if is_match and update.new and update.step in _PENDING and not update.call_off:
                 successors[update.old.id] = update.new
         return successors
 
-    def list_underway(self, project: str) -> list[Container]:
+    def list_in_progress(self, project: str) -> list[Container]:
         """Return the containers that a command's update is about to replace, whoever waits for it.
 
         An `up` whose file matches such a container must not treat it as up to date.
         """
-        underway = []
-        for half in self.registry.list_halves():
-            old = self.registry.find(half.part.other)
-            if old is None or old.project != project or half.part.role in {RETIRED, UNDONE}:
+        in_progress = []
+        for counterpart in self.registry.list_hidden():
+            old = self.registry.find(counterpart.replacement_state.other)
+            if (
+                old is None
+                or old.project != project
+                or counterpart.replacement_state.role in {ROLE_RETIRED, ROLE_REVERTED}
+            ):
                 continue
             update = self.waiting.get(old.id)
             change = self.replacer.histories.find_change(old)
             is_automatic = change is not None and change.Command == AUTO_UPDATE
             if not is_automatic and (update is None or update.step is ComposeStep.STARTED):
-                underway.append(old)
-        return underway
+                in_progress.append(old)
+        return in_progress
 
-    def note_listed(self, project: str, agent: str) -> None:
+    def record_listed(self, project: str, agent: str) -> None:
         """Record that Compose has listed the containers to start."""
-        for update in self._list_of(project, agent):
+        for update in self._list_waiting(project, agent):
             if update.step is ComposeStep.RENAMED:
                 update.step = ComposeStep.LISTED
 
-    async def start(self, text: str, agent: str) -> bool:
+    async def start(self, reference: str, agent: str) -> bool:
         """Run a successor's update, and return whether the update started the successor.
 
         Returns False for other containers, and for the successor of a stopped container, which
-        only takes over its name. Raises ReplaceFailed or UpdateCalledOff after an undo, and then
+        only takes over its name. Raises ReplaceFailed or UpdateCancelled after an undo, and then
         also cancels the other updates of the same `up`.
         """
-        update = self._find_update(text, is_new=True)
+        update = self._find_update(reference, is_new=True)
         if update is None or update.agent != agent or update.step < ComposeStep.RENAMED:
             return False
         if not update.call_off:
@@ -373,13 +379,13 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
             update.started.set()
         await update.settled.wait()
         if update.failure is not None:
-            await self._call_off_siblings(update)
+            await self._cancel_siblings(update)
             raise update.failure
         return update.old.state.running
 
-    async def _call_off_siblings(self, failed: WaitingUpdate) -> None:
+    async def _cancel_siblings(self, failed: WaitingUpdate) -> None:
         """Undo the updates that wait for the same `up`, which exits at its first failure."""
-        updates = self._list_of(failed.old.project, failed.agent)
+        updates = self._list_waiting(failed.old.project, failed.agent)
         siblings = [update for update in updates if update.step is ComposeStep.LISTED]
         for sibling in siblings:
             sibling.call_off = sibling.call_off or f"the update of {failed.old.name} failed"
@@ -387,9 +393,9 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
             await sibling.settled.wait()
 
     @contextmanager
-    def hearing(self, project: str | None, agent: str) -> Iterator[None]:
+    def tracking_call(self, project: str | None, agent: str) -> Iterator[None]:
         """Suspend the idle timeout of a project's updates (None: all) during a Compose call."""
-        updates = self._list_of(project, agent)
+        updates = self._list_waiting(project, agent)
         for update in updates:
             update.open_calls += 1
         try:
@@ -399,37 +405,37 @@ class ComposeUpdates(ContainerVerb, kw_only=True):
                 update.open_calls -= 1
                 update.heard_s = time.monotonic()
 
-    def find_project(self, text: str) -> str:
-        container = self._find_container(text)
+    def find_project(self, reference: str) -> str:
+        container = self._find_container(reference)
         return container.project if container else ""
 
-    def _list_of(self, project: str | None, agent: str) -> list[WaitingUpdate]:
+    def _list_waiting(self, project: str | None, agent: str) -> list[WaitingUpdate]:
         return [
             update
             for update in self.waiting.values()
             if update.agent == agent and project in {None, update.old.project}
         ]
 
-    def _find_update(self, text: str, *, is_new: bool) -> WaitingUpdate | None:
-        container = self._find_container(text)
+    def _find_update(self, reference: str, *, is_new: bool) -> WaitingUpdate | None:
+        container = self._find_container(reference)
         for update in self.waiting.values():
-            half = update.new if is_new else update.old
-            if container and half and container.id == half.id:
+            candidate = update.new if is_new else update.old
+            if container and candidate and container.id == candidate.id:
                 return update
         return None
 
-    def _find_container(self, text: str) -> Container | None:
+    def _find_container(self, reference: str) -> Container | None:
         try:
-            return self.registry.find(text)
+            return self.registry.find(reference)
         except SampanError:  # the real handler reports the invalid name
             return None
 
 
-def asks_for_rolling(labels: Mapping[str, str]) -> bool:
+def is_rolling_requested(labels: Mapping[str, str]) -> bool:
     return labels.get(f"{UPDATE_SETTING}order") == "rolling"
 
 
-def _refuse_second(name: str) -> Conflict:
+def _make_in_progress_error(name: str) -> Conflict:
     return Conflict(
         f"an update of {name} is still running, and continues in the background: try again when "
         "it has finished"
@@ -449,5 +455,5 @@ def _list_shared(host: HostSettings) -> set[str]:
 
 def _list_written(container: Container) -> set[str]:
     """Return the volume names and bind sources that the container can write, except sockets."""
-    places = {point.name or point.source for point in container.mounts if point.rw}
-    return {place for place in places if place and not place.endswith(".sock")}
+    sources = {point.name or point.source for point in container.mounts if point.rw}
+    return {source for source in sources if source and not source.endswith(".sock")}

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import map_dependencies
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.updates.policy import read_policy
 from sampan.errors import Conflict, NotFound, SystemFailed
 from sampan.lib.go import gotime
@@ -28,169 +28,183 @@ from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
 
-Stillness = AbstractAsyncContextManager[object]  # no container writes inside this context
+QuiesceContext = AbstractAsyncContextManager[object]  # no container writes inside this context
 CopyStep = Callable[[PlaceSnapshots, Path, Progress], None]
 
 
-class UpdateData(ContainerVerb, kw_only=True):
+class UpdateData(ContainerOperation, kw_only=True):
     store: VolumeStore
 
-    def get_snapshots(self, place: DataPlace) -> PlaceSnapshots:
-        return PlaceSnapshots(self.store, place)
+    def get_snapshots(self, source: DataPlace) -> PlaceSnapshots:
+        return PlaceSnapshots(self.store, source)
 
-    def list_needed(self, containers: Sequence[Container]) -> list[Container]:
+    def list_dependencies(self, containers: Sequence[Container]) -> list[Container]:
         """Return the containers that these depend on, directly or not."""
-        needs = map_dependencies(self.registry.list_all(), self.registry.find)
+        dependencies = map_dependencies(self.registry.list_all(), self.registry.find)
         reached = [container.id for container in containers]
         for identifier in reached:
-            reached += needs.get(identifier, set()).difference(reached)
+            reached += dependencies.get(identifier, set()).difference(reached)
         return list(map(self.registry.get, reached[len(containers) :]))
 
     async def has_changed(self, container: Container, span_s: float) -> bool:
         """Return whether a container's or its dependencies' data changed within this time."""
         since_ns = gotime.now_ns() - int(span_s * NANOS)
-        members = [container, *self.list_needed([container])]
-        for place in await self.claims.users.list_written(members):
-            if await self.is_written_since(place, since_ns, limit_s=span_s):
+        members = [container, *self.list_dependencies([container])]
+        for source in await self.claims.users.list_writable_sources(members):
+            if await self.is_written_since(source, since_ns, timeout_s=span_s):
                 return True
         return False
 
     async def is_written_since(
-        self, place: DataPlace, moment_ns: int, *, limit_s: float
+        self, source: DataPlace, since_ns: int, *, timeout_s: float
     ) -> bool | None:
-        """Return whether a file has changed since `moment_ns`; None on a timeout or an error."""
-        look = self.get_snapshots(place).is_written_since
+        """Return whether a file has changed since `since_ns`; None on a timeout or an error."""
+        check = self.get_snapshots(source).is_written_since
         try:
-            return await self.workers.run_within(limit_s, look, moment_ns, key=f"age {place.name}")
+            return await self.workers.run_within(
+                timeout_s, check, since_ns, key=f"age {source.name}"
+            )
         except OSError:  # TimeoutError too
             return None
 
     # --- choosing what to snapshot ----------------------------------------------------------------
 
     async def plan(
-        self, container: Container, setting: str, own: Collection[str]
+        self, container: Container, setting: str, own_ids: Collection[str]
     ) -> dict[DataPlace, str]:
         """Map a container's writable data to the reason why it gets no snapshot, or to "".
 
         `own_ids` are the IDs of the update's two containers.
         """
-        places = await self.claims.users.list_written([container])
+        sources = await self.claims.users.list_writable_sources([container])
         if setting == "false":
-            return dict.fromkeys(places, "snapshots are switched off")
+            return dict.fromkeys(sources, "snapshots are switched off")
         reasons = {}
-        for place in places:
-            if writers := await self.claims.users.list_users([place], but=own):
-                reasons[place] = f"{writers[0].known_name} may also write to it"
+        for source in sources:
+            if writers := await self.claims.users.list_users([source], excluded_ids=own_ids):
+                reasons[source] = f"{writers[0].display_name} may also write to it"
             else:
-                obstacle = await self._find_obstacle(place, container, is_limited=setting == "auto")
-                reasons[place] = obstacle.reason if obstacle else ""
+                obstacle = await self._find_obstacle(
+                    source, container, is_limited=setting == "auto"
+                )
+                reasons[source] = obstacle.reason if obstacle else ""
         return reasons
 
-    async def can_save(self, place: DataPlace, container: Container) -> bool:
-        """Return whether `save_all` would snapshot this volume or bind mount."""
-        return await self._find_obstacle(place, container, is_limited=False) is None
+    async def can_snapshot(self, source: DataPlace, container: Container) -> bool:
+        """Return whether `snapshot_all` would snapshot this volume or bind mount."""
+        return await self._find_obstacle(source, container, is_limited=False) is None
 
     async def _find_obstacle(
-        self, place: DataPlace, container: Container, *, is_limited: bool
+        self, source: DataPlace, container: Container, *, is_limited: bool
     ) -> SnapshotObstacle | None:
         """Return why the data can't be snapshotted safely, or None if it can."""
-        if folder := container.own_labels.get(f"{COMPOSE}project.working_dir"):
-            project = await self.claims.users.locate(path=folder)
-            if project and place.holds(project.path):
+        if directory := container.control_labels.get(f"{COMPOSE}project.working_dir"):
+            project = await self.claims.users.resolve_source(path=directory)
+            if project and source.holds(project.path):
                 return SnapshotObstacle("it holds the project's files")
-        for link in place.links:  # replacing a symlink would redirect a revert to any directory
-            way = DataPlace(str(link.parent), link.parent)
-            for writer in await self.claims.users.list_possible_writers([way]):
-                uses = self.claims.users.recall(writer)
+        for link in source.links:  # replacing a symlink would redirect a revert to any directory
+            parent = DataPlace(str(link.parent), link.parent)
+            for writer in await self.claims.users.list_possible_writers([parent]):
+                uses = self.claims.users.get_cached_mounts(writer)
                 if any(use.is_writable and use.place.holds(link) for use in uses):
-                    return SnapshotObstacle(f"{writer.known_name} can change the symlink {link}")
+                    return SnapshotObstacle(f"{writer.display_name} can change the symlink {link}")
         try:
-            find = partial(self.get_snapshots(place).find_obstacle, is_limited=is_limited)
+            find = partial(self.get_snapshots(source).find_obstacle, is_limited=is_limited)
             return await self.workers.run(find)
         except OSError as error:
             return SnapshotObstacle(SystemFailed(error).message)
 
     # --- taking snapshots -------------------------------------------------------------------------
 
-    async def save_own(self, new: Container, stopped: Stillness, progress: Progress) -> None:
+    async def snapshot_stop_first(
+        self, new: Container, stopped: QuiesceContext, progress: Progress
+    ) -> None:
         """Take the snapshots of a stop-first update; entering `stopped` stops the old container.
 
         A failed copy is logged and skipped, but raises Conflict with `snapshot: true`.
         """
-        setting = read_policy(new.own_labels).snapshot
-        reasons = await self.plan(new, setting, own=(new.id, new.part.other))
-        places = [place for place, reason in reasons.items() if not reason]
-        await self._save(places, new.part.snapshot, stopped, progress, is_needed=setting == "true")
+        setting = read_policy(new.control_labels).snapshot
+        reasons = await self.plan(new, setting, own_ids=(new.id, new.replacement_state.other))
+        sources = [source for source, reason in reasons.items() if not reason]
+        await self._take_snapshots(
+            sources,
+            new.replacement_state.snapshot,
+            stopped,
+            progress,
+            is_required=setting == "true",
+        )
 
-    async def save_all(self, containers: Sequence[Container], name: str) -> None:
+    async def snapshot_all(self, containers: Sequence[Container], name: str) -> None:
         """Take consistent snapshots of the containers' and their dependencies' data.
 
         Writers are paused for the final pass. Data that is ineligible for a snapshot is skipped.
         Raises Conflict if disk space is short or a copy fails.
         """
-        members = [*containers, *self.list_needed(containers)]
-        places = []
-        for place in await self.claims.users.list_written(members):
-            if await self.workers.run(self.get_snapshots(place).stored.find, name):
+        members = [*containers, *self.list_dependencies(containers)]
+        sources = []
+        for source in await self.claims.users.list_writable_sources(members):
+            if await self.workers.run(self.get_snapshots(source).stored.find, name):
                 continue  # an earlier container of this change has it too
-            obstacle = await self._find_obstacle(place, containers[0], is_limited=False)
+            obstacle = await self._find_obstacle(source, containers[0], is_limited=False)
             if obstacle is None:
-                places.append(place)
+                sources.append(source)
             elif obstacle.is_lack_of_room:
-                raise Conflict(f"no snapshot of {place.name} can be taken: {obstacle.reason}")
+                raise Conflict(f"no snapshot of {source.name} can be taken: {obstacle.reason}")
         # Under Docker Compose a dependency's successor may exist, and wait for this very call.
-        unbegun = set()
-        for half in self.registry.list_halves():
-            if not half.state.started_ns:
-                unbegun |= {half.id, half.part.other}
-        still = self.claims.hold_intact(places, despite=unbegun)
-        await self._save(places, name, still, _ignore, is_needed=True)
+        unstarted_ids = set()
+        for counterpart in self.registry.list_hidden():
+            if not counterpart.state.started_ns:
+                unstarted_ids |= {counterpart.id, counterpart.replacement_state.other}
+        quiesced = self.claims.freeze_writers_checked(sources, ignored_updates=unstarted_ids)
+        await self._take_snapshots(sources, name, quiesced, _ignore_progress, is_required=True)
 
-    async def _save(
+    async def _take_snapshots(
         self,
-        places: list[DataPlace],
+        sources: list[DataPlace],
         name: str,
-        still: Stillness,
+        quiesced: QuiesceContext,
         progress: Progress,
         *,
-        is_needed: bool,
+        is_required: bool,
     ) -> None:
         """Pre-copy the data, finish the copies inside `quiesced`, and store them as snapshots.
 
-        A failed copy raises Conflict if `is_needed`; otherwise it is logged and skipped.
+        A failed copy raises Conflict if `is_required`; otherwise it is logged and skipped.
         """
         drafts: dict[DataPlace, Path] = {}
 
         async def run(step: CopyStep) -> None:
-            for place, draft in list(drafts.items()):
+            for source, draft in list(drafts.items()):
                 try:
-                    await self.workers.run(step, self.get_snapshots(place), draft, progress)
+                    await self.workers.run(step, self.get_snapshots(source), draft, progress)
                 except OSError as error:
-                    if is_needed:
-                        why = SystemFailed(error).message
-                        raise Conflict(f"no snapshot of {place.name} was taken: {why}") from error
-                    log.warning(fields("update.no_snapshot", of=place.name, why=error))
-                    await self.workers.run(remove_folder, drafts.pop(place))
+                    if is_required:
+                        reason = SystemFailed(error).message
+                        raise Conflict(
+                            f"no snapshot of {source.name} was taken: {reason}"
+                        ) from error
+                    log.warning(fields("update.no_snapshot", of=source.name, why=error))
+                    await self.workers.run(remove_folder, drafts.pop(source))
 
         try:
-            async with self.claims.read(places):
-                for place in places:
-                    drafts[place] = await self.workers.run(self.store.make_draft)
+            async with self.claims.claim_read(sources):
+                for source in sources:
+                    drafts[source] = await self.workers.run(self.store.make_draft)
                 await run(PlaceSnapshots.begin_copy)
-                async with still:
+                async with quiesced:
                     await run(PlaceSnapshots.finish_copy)
                 await run(lambda snapshots, draft, _: snapshots.keep(name, draft))
         finally:
             for draft in drafts.values():
                 await self.workers.run(remove_folder, draft)
 
-    async def expire(self, spared: Collection[str]) -> None:
+    async def expire(self, retained: Collection[str]) -> None:
         """Delete expired snapshots except those named in `retained`. Errors are only logged."""
         try:
-            await self.workers.run(expire_snapshots, self.store, spared)
+            await self.workers.run(expire_snapshots, self.store, retained)
         except (OSError, NotFound) as error:
             log.warning(fields("update.snapshots_not_expired", why=error))
 
 
-def _ignore(_size_bytes: int) -> None:
+def _ignore_progress(_size_bytes: int) -> None:
     return

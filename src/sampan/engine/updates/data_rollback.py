@@ -15,14 +15,14 @@ from math import inf
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.claims.users import is_touched
+from sampan.engine.containers.claims.users import affects_sources
 from sampan.engine.containers.kinds import PROJECT_LABEL
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.dependencies import group_to_stop
+from sampan.engine.containers.run.dependencies import group_in_stop_order
 from sampan.engine.containers.spec.mounts import check_mounted_files
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.outcomes import has_way_back, is_failure_of
+from sampan.engine.updates.outcomes import can_revert, is_failure_of
 from sampan.engine.updates.project import ProjectReplicas
 from sampan.engine.updates.replacer import Replacer
 from sampan.engine.volume_copies import CopyState, VolumeCopier
@@ -40,24 +40,24 @@ from sampan.wire.projects.replacement import (
     ProjectChange,
 )
 
-BACKUP_ENDS_S = 900.0
-REPLACEMENT_BEGINS_S = 30.0  # for the client to replace the stopped containers
-_HINT = "with `x-sampan.update.snapshot: true`, each update takes one"
+BACKUP_WAIT_TIMEOUT_S = 900.0
+REPLACEMENT_START_TIMEOUT_S = 30.0  # for the client to replace the stopped containers
+_SNAPSHOT_HINT = "with `x-sampan.update.snapshot: true`, each update takes one"
 
-Chosen = Mapping[DataPlace, VolumeSnapshot]
+SnapshotSelection = Mapping[DataPlace, VolumeSnapshot]
 
 
 class _AlreadyReverted(Conflict):
     """Restoring the snapshots again would discard later writes."""
 
 
-class DataRollback(ContainerVerb, kw_only=True):
+class DataRollback(ContainerOperation, kw_only=True):
     data: UpdateData
     copier: VolumeCopier
     replacer: Replacer
 
     async def roll_back(
-        self, project: str, asked: DataRollbackRequest, *, is_repeated: bool = False
+        self, project: str, request: DataRollbackRequest, *, is_retry: bool = False
     ) -> DataRollbackResult:
         """Stop the users of the data, restore them, and start those that aren't to be replaced.
 
@@ -65,69 +65,79 @@ class DataRollback(ContainerVerb, kw_only=True):
         With `is_retry` (after a crash), data that is already reverted is not an error. A dry run
         only returns the result.
         """
-        own = list(map(self.registry.get, asked.Changes))
+        targets = list(map(self.registry.get, request.Changes))
         self.check_no_update(project)
-        members = [*own, *self.data.list_needed(own)]
+        members = [*targets, *self.data.list_dependencies(targets)]
         try:
-            chosen = await self._choose_all(project, own, asked)
+            snapshots_by_location = await self._select_snapshots(project, targets, request)
         except _AlreadyReverted:
-            if is_repeated:
+            if is_retry:
                 return DataRollbackResult(Snapshots={})
             raise
         replicas = ProjectReplicas(project, self.registry.list())
         # If no service is replaced, include the data's other users, so that the command printed for
         # a problem works without preparation.
-        if all(replicas.is_awaited(going) for going in own if going.id in asked.Replaced):
-            fellows = await self.claims.users.list_users(chosen, by_readers=True)
+        if all(replicas.is_awaited(target) for target in targets if target.id in request.Replaced):
+            other_users = await self.claims.users.list_users(
+                snapshots_by_location, include_readers=True
+            )
             members += [
-                fellow
-                for fellow in fellows
-                if fellow.history_key == project
-                and fellow.kind.is_updated
-                and fellow not in members
+                other
+                for other in other_users
+                if other.history_key == project and other.kind.is_updated and other not in members
             ]
-        leaving = filter(None, map(self.registry.find, asked.Leaving))
+        leaving = filter(None, map(self.registry.find, request.Leaving))
         members += [container for container in leaving if container not in members]
-        asked = replace(asked, Replaced=asked.Replaced + asked.Leaving)
+        request = replace(request, Replaced=request.Replaced + request.Leaving)
         users = [
             member
             for member in members
-            if member in own
-            or is_touched(chosen, await self.claims.users.list_uses(member), by_readers=True)
+            if member in targets
+            or affects_sources(
+                snapshots_by_location,
+                await self.claims.users.list_mounts(member),
+                include_readers=True,
+            )
         ]
         for member in members:
             if self.registry.list_counterparts(member.id):
                 raise Conflict(f"container {member.name} is being updated: try again afterwards")
         for user in users:
-            if user.state.running and user.id not in asked.Replaced:  # it must start again
+            if user.state.running and user.id not in request.Replaced:  # it must start again
                 await self.workers.run(check_mounted_files, user)
-        stopped = [user.id for user in users]
-        for place in chosen:
-            await self.claims.check_unused([place], own=stopped, swaps=place.is_volume)
+        user_ids = [user.id for user in users]
+        for location in snapshots_by_location:
+            await self.claims.check_unused(
+                [location], excluded_ids=user_ids, swaps_directories=location.is_volume
+            )
             try:  # now, since a restart after a failure would follow such a symlink
-                await self.workers.run(self.data.get_snapshots(place).check_unmoved)
+                await self.workers.run(self.data.get_snapshots(location).check_unmoved)
             except PlaceMoved as error:
                 raise Conflict(
                     f"nothing was reverted: {error}", hint="remove that symlink"
                 ) from error
-        if not asked.DryRun:
-            work = self._restore_holding_requests(chosen, users, project, asked)
-            await self.background.finish(work, what=f"return the data of {project}")
-        return await self._describe(project, members, chosen)
+        if not request.DryRun:
+            restore = self._restore_holding_requests(snapshots_by_location, users, project, request)
+            await self.background.run_to_completion(restore, what=f"return the data of {project}")
+        return await self._make_result(project, members, snapshots_by_location)
 
-    async def _describe(
-        self, project: str, members: Sequence[Container], chosen: Chosen
+    async def _make_result(
+        self, project: str, members: Sequence[Container], snapshots_by_location: SnapshotSelection
     ) -> DataRollbackResult:
         """Return the snapshot name for each of the project's data locations; "" for none."""
-        names = {place.name: "" for place in await self.claims.users.list_written(members)}
-        names |= {place.name: snapshot.name for place, snapshot in chosen.items()}
+        names = {
+            location.name: "" for location in await self.claims.users.list_writable_sources(members)
+        }
+        names |= {
+            location.name: snapshot.name for location, snapshot in snapshots_by_location.items()
+        }
         unrelated = sorted(await self._list_volumes(project) - names.keys())
         return DataRollbackResult(
             Snapshots=names | dict.fromkeys(unrelated, ""),
             Unrelated=unrelated,
             Ages={
-                place.name: (gotime.now_ns() - snapshot.taken_ns) // NANOS
-                for place, snapshot in chosen.items()
+                location.name: (gotime.now_ns() - snapshot.taken_ns) // NANOS
+                for location, snapshot in snapshots_by_location.items()
             },
         )
 
@@ -142,174 +152,200 @@ class DataRollback(ContainerVerb, kw_only=True):
 
     def check_no_update(self, project: str) -> None:
         """Raise Conflict during an update, which would install its own version afterwards."""
-        for identifier in self.claims.users.list_updated():
+        for identifier in self.claims.users.list_updating():
             container = self.registry.find(identifier)
             is_draining = self.replacer.histories.is_replaced(identifier)
             if container and container.history_key == project and not is_draining:
-                name = container.known_name
+                name = container.display_name
                 raise Conflict(f"container {name} is being updated: try again afterwards")
 
     # --- snapshot choice --------------------------------------------------------------------------
 
-    async def _choose_all(
-        self, project: str, own: Sequence[Container], asked: DataRollbackRequest
-    ) -> Chosen:
+    async def _select_snapshots(
+        self, project: str, targets: Sequence[Container], request: DataRollbackRequest
+    ) -> SnapshotSelection:
         """Choose a snapshot for each location that has one, preferring the earliest change.
 
         Raises NotFound if required snapshots are missing, and _AlreadyReverted.
         """
-        if asked.IsExact:
-            return await self._choose_exact(project, own, min(asked.Changes.values()))
+        if request.IsExact:
+            return await self._select_exact_snapshots(
+                project, targets, min(request.Changes.values())
+            )
         attempts = {}
-        named: dict[str, str] = {}
-        for container in own:
-            number = asked.Changes[container.id]
+        named_snapshots: dict[str, str] = {}
+        for container in targets:
+            number = request.Changes[container.id]
             attempts[container.id] = await self.replacer.histories.list_attempts(project, number)
             change = attempts[container.id][-1]
-            if not asked.Replaced and _is_set_back(container, change):  # would lose later writes
+            # Would lose later writes.
+            if not request.Replaced and _is_already_reverted(container, change):
                 raise _AlreadyReverted(f"the data of {container.service} was already reverted")
-            if container.id not in asked.Replaced:
-                named |= _map_named_snapshots(container, change)
+            if container.id not in request.Replaced:
+                named_snapshots |= _map_named_snapshots(container, change)
         candidates: list[tuple[DataPlace, VolumeSnapshot]] = []
-        for container in own:
-            is_replaced = container.id in asked.Replaced
-            chosen = await self._choose(
-                container, attempts[container.id], named, is_replaced=is_replaced
+        for container in targets:
+            is_replaced = container.id in request.Replaced
+            snapshots_by_location = await self._select_for_container(
+                container, attempts[container.id], named_snapshots, is_replaced=is_replaced
             )
-            candidates += chosen.items()
+            candidates += snapshots_by_location.items()
         if not candidates:
-            raise NotFound("found no snapshot from before the change", hint=_HINT)
+            raise NotFound("found no snapshot from before the change", hint=_SNAPSHOT_HINT)
         candidates.sort(key=lambda pair: (pair[1].is_users, pair[1].taken_ns))
-        best = {place.path: (place, snapshot) for place, snapshot in reversed(candidates)}
+        best = {location.path: (location, snapshot) for location, snapshot in reversed(candidates)}
         return dict(sorted(best.values(), key=lambda pair: not pair[0].is_volume))
 
-    async def _choose_exact(self, project: str, own: Sequence[Container], number: int) -> Chosen:
+    async def _select_exact_snapshots(
+        self, project: str, targets: Sequence[Container], number: int
+    ) -> SnapshotSelection:
         """Return one change's snapshots of all the data. Raises NotFound if any is missing."""
         entries = self.replacer.histories.list_entries(project)
         change = next(entry for entry in entries if entry.Number == number)
         # The snapshot of a single container is taken after the migration.
         pattern = re.escape(change.Snapshot) + ("" if change.HasMigrated else "(-.*)?")
-        chosen = {}
-        places = await self.claims.users.list_written([*own, *self.data.list_needed(own)])
-        for place in sorted(places, key=lambda place: not place.is_volume):
-            stored = self.data.get_snapshots(place).stored
+        snapshots_by_location = {}
+        locations = await self.claims.users.list_writable_sources(
+            [*targets, *self.data.list_dependencies(targets)]
+        )
+        for location in sorted(locations, key=lambda location: not location.is_volume):
+            stored = self.data.get_snapshots(location).stored
             snapshot = await self.workers.run(stored.find_first, pattern)
             if snapshot is None:
-                message = f"{place.name} has no snapshot from the end of that release"
+                message = f"{location.name} has no snapshot from the end of that release"
                 raise NotFound(message, hint="roll back without --with-data, or restore a backup")
-            chosen[place] = snapshot
-        return chosen
+            snapshots_by_location[location] = snapshot
+        return snapshots_by_location
 
-    async def _choose(
+    async def _select_for_container(
         self,
         container: Container,
         attempts: Sequence[ProjectChange],
-        named: Mapping[str, str],
+        named_snapshots: Mapping[str, str],
         *,
         is_replaced: bool,
-    ) -> Chosen:
+    ) -> SnapshotSelection:
         """Return the snapshots for a container's and its dependencies' locations. Raises NotFound.
 
         `named_snapshots` maps locations to the snapshots that a failed update has printed.
         """
-        own = await self.claims.users.list_written([container])
-        needed = await self.claims.users.list_written(self.data.list_needed([container]))
-        is_named = bool(named)
+        own_locations = await self.claims.users.list_writable_sources([container])
+        needed_locations = await self.claims.users.list_writable_sources(
+            self.data.list_dependencies([container])
+        )
+        has_named = bool(named_snapshots)
         migrated = await self._list_migrated(container)
-        of_change = "|".join(re.escape(attempt.Snapshot) for attempt in attempts)
-        chosen = {}
-        for place in [*own, *needed]:
-            stored = self.data.get_snapshots(place).stored
+        change_pattern = "|".join(re.escape(attempt.Snapshot) for attempt in attempts)
+        snapshots_by_location = {}
+        for location in [*own_locations, *needed_locations]:
+            stored = self.data.get_snapshots(location).stored
             # A migration service writes before the snapshot that is taken at the container's stop.
             # The snapshot of a dependency's own update has nothing to do with a printed command.
-            is_exact = is_named or place in migrated or (place in own and place in needed)
-            pattern = of_change if is_exact else f"({of_change})(-.*)?"
-            if place.name in named:
-                pattern = re.escape(named[place.name])
+            is_exact = (
+                has_named
+                or location in migrated
+                or (location in own_locations and location in needed_locations)
+            )
+            pattern = change_pattern if is_exact else f"({change_pattern})(-.*)?"
+            if location.name in named_snapshots:
+                pattern = re.escape(named_snapshots[location.name])
             snapshot = await self.workers.run(stored.find_first, pattern)
-            if snapshot is None and not is_named:
+            if snapshot is None and not has_named:
                 snapshot = await self.workers.run(stored.find_users_before, attempts[0].Time)
             if snapshot:
-                chosen[place] = snapshot
-        if is_replaced and not is_named:
-            await self._refuse_named_volumes([place for place in own if place not in chosen])
-        if not is_named and chosen.keys().isdisjoint(needed):
-            await self._refuse_named_volumes(needed)
-        return chosen
+                snapshots_by_location[location] = snapshot
+        if is_replaced and not has_named:
+            await self._reject_named_volumes(
+                [location for location in own_locations if location not in snapshots_by_location]
+            )
+        if not has_named and snapshots_by_location.keys().isdisjoint(needed_locations):
+            await self._reject_named_volumes(needed_locations)
+        return snapshots_by_location
 
     async def _list_migrated(self, container: Container) -> list[DataPlace]:
         """Return the locations that the migrations among a container's dependencies mount."""
         replicas = ProjectReplicas(container.project, self.registry.list())
-        migrations = list(filter(replicas.is_awaited, self.data.list_needed([container])))
-        return await self.claims.users.list_written(migrations)
+        migrations = list(filter(replicas.is_awaited, self.data.list_dependencies([container])))
+        return await self.claims.users.list_writable_sources(migrations)
 
-    async def _refuse_named_volumes(self, unsaved: Sequence[DataPlace]) -> None:
+    async def _reject_named_volumes(self, unsaved: Sequence[DataPlace]) -> None:
         """Raise NotFound if any of the locations without a snapshot is a named volume."""
-        for place in unsaved:
-            if place.is_volume:
-                volume = await self.copier.volumes.get_settled(place.name)
+        for location in unsaved:
+            if location.is_volume:
+                volume = await self.copier.volumes.get_settled(location.name)
                 if not volume.anonymous:
-                    message = f"volume {place.name} has no snapshot from before the change"
-                    raise NotFound(message, hint=_HINT)
+                    message = f"volume {location.name} has no snapshot from before the change"
+                    raise NotFound(message, hint=_SNAPSHOT_HINT)
 
     # --- restoring --------------------------------------------------------------------------------
 
     async def _restore_holding_requests(
-        self, chosen: Chosen, users: list[Container], project: str, asked: DataRollbackRequest
+        self,
+        snapshots_by_location: SnapshotSelection,
+        users: list[Container],
+        project: str,
+        request: DataRollbackRequest,
     ) -> None:
         """Restore the data, while requests to the users' domains wait instead of failing."""
-        returning = self.live.returning
+        returning = self.live.expected_restarts
         returning.update((user.id, inf) for user in users if user.state.running)
         try:
-            await self._restore(chosen, users, project, asked)
+            await self._restore(snapshots_by_location, users, project, request)
         finally:
             for user in users:
                 returning.pop(user.id, None)
-        deadline = time.monotonic() + REPLACEMENT_BEGINS_S
+        deadline = time.monotonic() + REPLACEMENT_START_TIMEOUT_S
         for identifier in [key for key in returning if key not in self.registry]:
             del returning[identifier]
-        returning.update((user.id, deadline) for user in users if user.id in asked.Replaced)
+        returning.update((user.id, deadline) for user in users if user.id in request.Replaced)
 
     async def _restore(
-        self, chosen: Chosen, users: list[Container], project: str, asked: DataRollbackRequest
+        self,
+        snapshots_by_location: SnapshotSelection,
+        users: list[Container],
+        project: str,
+        request: DataRollbackRequest,
     ) -> None:
         """Stop the users, restore all snapshots, and start the users that won't be replaced.
 
         If a restore fails, all data is reverted and the users are restarted. Otherwise the history
         marks the data as restored. Raises Conflict if a user then fails to start.
         """
-        users = [user for group in group_to_stop(users, self.registry.find) for user in group]
-        be_alone = partial(
-            self.claims.be_alone,
+        users = [user for group in group_in_stop_order(users, self.registry.find) for user in group]
+        claim = partial(
+            self.claims.claim_exclusive,
             purpose="rolled back",
-            own=[user.id for user in users],
-            patience_s=BACKUP_ENDS_S,
+            excluded_ids=[user.id for user in users],
+            timeout_s=BACKUP_WAIT_TIMEOUT_S,
         )
-        volumes = [place for place in chosen if place.is_volume]
-        binds = [place for place in chosen if not place.is_volume]
+        volumes = [location for location in snapshots_by_location if location.is_volume]
+        binds = [location for location in snapshots_by_location if not location.is_volume]
         async with AsyncExitStack() as restarts:
-            async with be_alone(volumes), be_alone(binds, swaps=False):
-                await self._note_stopping(project, users, asked)
+            async with claim(volumes), claim(binds, swaps=False):
+                await self._record_stopping(project, users, request)
                 for user in users:
                     with suppress(NotModified):
                         await self.replacer.stopper.stop(user.id)
                         restarts.push_async_callback(self._start, user)
-                await self.claims.check_closed(chosen)
+                await self.claims.check_no_host_writers(snapshots_by_location)
                 await pass_point(StoppingPoint.SETTING_BACK)
-                await self._restore_places(chosen)
+                await self._restore_snapshots(snapshots_by_location)
             # The data is restored: cancel the restarts that were registered for a failure.
             restarts.pop_all()
-        staying = [user for user in reversed(users) if user.id not in asked.Replaced]
+        retained = [user for user in reversed(users) if user.id not in request.Replaced]
         replicas = ProjectReplicas(project, self.registry.list())
-        lasting = [user for user in staying if not replicas.is_awaited(user)]  # not migrations
-        failures = await self._start_all(lasting, own=asked.Changes)
-        own = [user for user in users if user.id in asked.Changes]
-        await self.replacer.histories.note_data_returned(project, asked.Changes.values(), own)
+        # Not migrations.
+        long_running = [user for user in retained if not replicas.is_awaited(user)]
+        failures = await self._start_all(long_running, target_ids=request.Changes)
+        targets = [user for user in users if user.id in request.Changes]
+        await self.replacer.histories.record_data_restored(
+            project, request.Changes.values(), targets
+        )
         if failures:
             raise Conflict(f"the data was restored, but {'; '.join(failures)}")
 
-    async def _note_stopping(
-        self, project: str, users: Sequence[Container], asked: DataRollbackRequest
+    async def _record_stopping(
+        self, project: str, users: Sequence[Container], request: DataRollbackRequest
     ) -> None:
         """Record the containers to restart later, so that a crash is reported as a problem."""
         replicas = ProjectReplicas(project, self.registry.list())
@@ -319,9 +355,13 @@ class DataRollback(ContainerVerb, kw_only=True):
             if self.registry.get(user.id).state.running and not replicas.is_awaited(user)
         ]
         if names:
-            await self.replacer.histories.note_stopped(project, max(asked.Changes.values()), names)
+            await self.replacer.histories.record_stopped(
+                project, max(request.Changes.values()), names
+            )
 
-    async def _start_all(self, users: Sequence[Container], own: Collection[str]) -> list[str]:
+    async def _start_all(
+        self, users: Sequence[Container], target_ids: Collection[str]
+    ) -> list[str]:
         """Start the users that were stopped, also by a killed daemon; return the failures.
 
         The containers in `target_ids` are also started if they have exited on the changed data.
@@ -330,26 +370,26 @@ class DataRollback(ContainerVerb, kw_only=True):
         for user in users:
             try:
                 state = self.registry.get(user.id).state
-                if state.manually_stopped or (user.id in own and not state.running):
+                if state.manually_stopped or (user.id in target_ids and not state.running):
                     await self._start(user)
-                    await self.replacer.check_first(user.id)
+                    await self.replacer.await_first_ready(user.id)
             except SampanError as error:
                 failures.append(error.message)
         return failures
 
-    async def _restore_places(self, chosen: Chosen) -> None:
+    async def _restore_snapshots(self, snapshots_by_location: SnapshotSelection) -> None:
         """Restore each snapshot; if one fails, revert those already restored."""
-        kept_name = name_replaced()
+        undo_name = name_replaced()
         async with AsyncExitStack() as undo:
-            for place, snapshot in chosen.items():
-                snapshots = self.data.get_snapshots(place)
-                if place.is_volume:
-                    await self.copier.swap_in(place.name, snapshot.name, progress=CopyState())
+            for location, snapshot in snapshots_by_location.items():
+                snapshots = self.data.get_snapshots(location)
+                if location.is_volume:
+                    await self.copier.swap_in(location.name, snapshot.name, progress=CopyState())
                     undo.push_async_callback(self.workers.run, snapshots.stored.undo_roll_back)
                 elif not await self.workers.run(snapshots.equals, snapshot):
-                    kept = await self.workers.run(snapshots.set_back, snapshot, kept_name)
-                    return_to_kept = partial(snapshots.set_back, kept, name_replaced())
-                    undo.push_async_callback(self.workers.run, return_to_kept)
+                    undo_snapshot = await self.workers.run(snapshots.set_back, snapshot, undo_name)
+                    revert = partial(snapshots.set_back, undo_snapshot, name_replaced())
+                    undo.push_async_callback(self.workers.run, revert)
             undo.pop_all()
 
     async def _start(self, container: Container) -> None:
@@ -357,19 +397,19 @@ class DataRollback(ContainerVerb, kw_only=True):
             await self.replacer.starter.start(container.id)
 
 
-def _is_set_back(container: Container, change: ProjectChange) -> bool:
+def _is_already_reverted(container: Container, change: ProjectChange) -> bool:
     """Return whether the snapshots that a failed update named have been restored."""
-    own = [failure for failure in change.Failed if is_failure_of(failure, container)]
+    failures = [failure for failure in change.Failed if is_failure_of(failure, container)]
     return change.DataReturned and any(
-        has_way_back(failure.Data) and not failure.IsProblem for failure in own
+        can_revert(failure.Data) and not failure.IsProblem for failure in failures
     )
 
 
 def _map_named_snapshots(container: Container, change: ProjectChange) -> dict[str, str]:
     """Return by location the snapshots that a container's failed update has named."""
-    named: dict[str, str] = {}
+    snapshot_names: dict[str, str] = {}
     for failure in change.Failed:
-        if is_failure_of(failure, container) and has_way_back(failure.Data):
+        if is_failure_of(failure, container) and can_revert(failure.Data):
             changed = [outcome for outcome in failure.Data if outcome.Result is DataResult.CHANGED]
-            named |= {outcome.Place: outcome.Snapshot for outcome in changed}
-    return named
+            snapshot_names |= {outcome.Place: outcome.Snapshot for outcome in changed}
+    return snapshot_names

@@ -10,26 +10,33 @@ from sampan.wire.containers import CreateRequest
 from sampan.wire.projects.replacement import ReplacedContainer
 
 UNCHANGED = "recreated"
-_ANONYMOUS = re.compile(r"([0-9a-f]{64})?")  # gets a name when a successor inherits it
-_WORDS = {"Cmd": "command", "Binds": "mounts", "ExposedPorts": "ports", "PortBindings": "ports"}
-_WORDS |= {"NetworkingConfig": "networks", "Volumes": "mounts"}
-_TOLD_APART = frozenset({"ConsoleSize", "Env", "HostConfig", "Image"})
+_ANONYMOUS_VOLUME_NAME = re.compile(r"([0-9a-f]{64})?")  # gets a name when a successor inherits it
+_DISPLAY_NAMES = {
+    "Cmd": "command",
+    "Binds": "mounts",
+    "ExposedPorts": "ports",
+    "PortBindings": "ports",
+}
+_DISPLAY_NAMES |= {"NetworkingConfig": "networks", "Volumes": "mounts"}
+_EXCLUDED_KEYS = frozenset({"ConsoleSize", "Env", "HostConfig", "Image"})
 
 
 def describe_differences(before: ReplacedContainer, after: ReplacedContainer) -> str:
     """Return a summary such as "image shop:1 -> shop:2, $COLOUR, ports"."""
     old = _read_settings(before.Config)
     new = _read_settings(after.Config)
-    words = _compare_images(before, after)
-    words += [_name(key) for key in sorted({*old, *new}) if old.get(key) != new.get(key)]
+    differences = _compare_images(before, after)
+    differences += [
+        _format_setting_name(key) for key in sorted({*old, *new}) if old.get(key) != new.get(key)
+    ]
     if {*before.Images[1:]} != {*after.Images[1:]}:
-        words.append("mounted files")
+        differences.append("mounted files")
     if {*before.Files} != {*after.Files}:
-        words.append("configs or secrets")
-    return ", ".join(dict.fromkeys(words)) or UNCHANGED
+        differences.append("configs or secrets")
+    return ", ".join(dict.fromkeys(differences)) or UNCHANGED
 
 
-def describe_known_differences(before: ReplacedContainer, after: ReplacedContainer) -> str:
+def describe_legacy_differences(before: ReplacedContainer, after: ReplacedContainer) -> str:
     """Describe only image and environment changes, for a record from Sampan's first release.
 
     Such a record doesn't distinguish the creator's settings from the image's and the engine's
@@ -56,13 +63,13 @@ def _read_settings(request: CreateRequest) -> dict[str, object]:
     settings["Mounts"] = {
         mount.Target: replace(mount, Source="") if mount.Type == "image" else mount
         for mount in request.HostConfig.Mounts or ()
-        if mount.Type == "image" or not _ANONYMOUS.fullmatch(mount.Source)
+        if mount.Type == "image" or not _ANONYMOUS_VOLUME_NAME.fullmatch(mount.Source)
     }
     labels = request.Labels or {}
     settings["Labels"] = {key: labels[key] for key in labels if not key.startswith(COMPOSE)}
-    return {key: value for key, value in settings.items() if value and key not in _TOLD_APART}
+    return {key: value for key, value in settings.items() if value and key not in _EXCLUDED_KEYS}
 
 
-def _name(key: str) -> str:
-    words = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", key).lower()
-    return key if key.startswith("$") else _WORDS.get(key, words)
+def _format_setting_name(key: str) -> str:
+    spaced = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", key).lower()
+    return key if key.startswith("$") else _DISPLAY_NAMES.get(key, spaced)

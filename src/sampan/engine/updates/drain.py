@@ -24,13 +24,13 @@ from sampan.linux.namespaces import enter_netns_at
 from sampan.linux.net.tcpdiag import TcpConnection, list_established
 
 IDLE_S = 3.0  # time without traffic after a response, or without a new connection
-FOLLOW_S = 5.0  # for a proxy that reads labels; Traefik alone delays changes by 2 s
+PROXY_RELOAD_S = 5.0  # for a proxy that reads labels; Traefik alone delays changes by 2 s
 
 _ALL_PACKETS, _SYN = 3, b"\x02"  # ETH_P_ALL; TCP's flags
 _SOL_PACKET = 263
 _IGNORE_OUTGOING = 23
-_PACKETS_A_LOOK = 2000
-_REQUEST = re.compile(rb"(GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) /")
+_MAX_PACKETS_PER_POLL = 2000
+_HTTP_REQUEST_START = re.compile(rb"(GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) /")
 
 
 class TcpSegment(Struct, frozen=True):
@@ -51,7 +51,7 @@ def open_tap(netns: Path) -> socket.socket:
 def read_segments(tap: socket.socket) -> Iterator[TcpSegment]:
     """Yield the TCP segments that a tap has received so far."""
     with suppress(BlockingIOError):
-        for _ in range(_PACKETS_A_LOOK):
+        for _ in range(_MAX_PACKETS_PER_POLL):
             packet, (interface, *_) = tap.recvfrom(128, socket.MSG_DONTWAIT)
             if len(packet) < 40:
                 continue
@@ -89,16 +89,19 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
         ports: frozenset[int],
         domains: DomainConnections,
         *,
-        has_followers: bool,
+        has_event_subscribers: bool,
     ) -> None:
         self._domains = domains
         self._sandbox = sandbox
         self._ports = ports
-        self._expected_until = time.monotonic() + FOLLOW_S * bool(has_followers and ports)
+        self._new_connections_until = time.monotonic() + PROXY_RELOAD_S * bool(
+            has_event_subscribers and ports
+        )
         # How long to wait for a gap between requests.
-        self._calm_until = time.monotonic() + 2 * FOLLOW_S
-        self._asked: dict[int, float] = {}  # when a client's port last sent an HTTP request
-        self._first: dict[bytes, TcpConnection] = {}
+        self._quiet_deadline = time.monotonic() + 2 * PROXY_RELOAD_S
+        # When a client's port last sent an HTTP request.
+        self._last_request_at: dict[int, float] = {}
+        self._first_seen: dict[bytes, TcpConnection] = {}
         self.open: list[TcpConnection] = []
         self._tap = open_tap(sandbox)
         self._tap.setsockopt(_SOL_PACKET, _IGNORE_OUTGOING, 1)
@@ -106,11 +109,11 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
     def __exit__(self, *_: object) -> None:
         self._tap.close()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Process the captured packets, and refresh the list of `open` connections."""
         for segment in read_segments(self._tap):
             if segment.interface != "lo":
-                self._note_segment(segment)
+                self._record_segment(segment)
         with enter_netns_at(self._sandbox):
             connections = list_established(unsettled=True)
         self.open = [
@@ -118,36 +121,42 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
             for connection in connections
             if connection.local_port in self._ports and not connection.remote.is_loopback
         ]
-        self._first = {
-            connection.id: self._first.get(connection.id, connection) for connection in self.open
+        self._first_seen = {
+            connection.id: self._first_seen.get(connection.id, connection)
+            for connection in self.open
         }
 
-    def _note_segment(self, segment: TcpSegment) -> None:
+    def _record_segment(self, segment: TcpSegment) -> None:
         """Record the time of a new connection or HTTP request; store no payload."""
         if segment.is_syn and segment.destination_port in self._ports:
-            self._expected_until = max(self._expected_until, time.monotonic() + IDLE_S)
-        elif _REQUEST.match(segment.payload_start):
-            self._asked[segment.source_port] = time.monotonic()
+            self._new_connections_until = max(
+                self._new_connections_until, time.monotonic() + IDLE_S
+            )
+        elif _HTTP_REQUEST_START.match(segment.payload_start):
+            self._last_request_at[segment.source_port] = time.monotonic()
 
     def list_busy(self) -> list[TcpConnection]:
         """Return the connections that are neither idle nor just used for one more HTTP request."""
-        lately = time.monotonic() - IDLE_S
+        cutoff = time.monotonic() - IDLE_S
         return [
             connection
             for connection in self.open
             if not connection.silent_s > IDLE_S
-            and self._asked.get(connection.remote_port, -inf) < lately
+            and self._last_request_at.get(connection.remote_port, -inf) < cutoff
         ]
 
-    def may_signal(self) -> bool:
+    def can_signal(self) -> bool:
         """Return whether the container can get its stop signal now."""
         now = time.monotonic()
-        is_calm = now > self._calm_until or all(connection.silent_s for connection in self.open)
+        is_quiet = now > self._quiet_deadline or all(
+            connection.silent_s for connection in self.open
+        )
         return (
-            now > self._expected_until
-            and is_calm
+            now > self._new_connections_until
+            and is_quiet
             and all(
-                self._asked and connection.has_talked_since(self._first[connection.id])
+                self._last_request_at
+                and connection.has_talked_since(self._first_seen[connection.id])
                 for connection in self.list_busy()
             )
         )

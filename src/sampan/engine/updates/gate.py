@@ -24,8 +24,8 @@ from msgspec import field
 
 from sampan.engine.containers.create.ports import list_port_requests
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.features import ContainerFeature, RunSetting
-from sampan.engine.containers.record import AFTER, Container
+from sampan.engine.containers.features import ContainerFeature, RunEnvironment
+from sampan.engine.containers.record import ROLE_STOP_FIRST, Container
 from sampan.engine.containers.run.health_rules import make_probe
 from sampan.engine.domains.routes import list_routes
 from sampan.errors import SampanError
@@ -74,7 +74,7 @@ class UpdateGate(ContainerFeature, kw_only=True):
     find_sandbox: Callable[[ContainerId], Path]
     _unvisited: set[ContainerId] = field(default_factory=set)  # the gate admitted nothing
 
-    async def acquire(self, container: Container, run: RunSetting) -> RunSetting:
+    async def acquire(self, container: Container, run: RunEnvironment) -> RunEnvironment:
         """Close the gate if the container is a stop-first successor; return `run` unchanged."""
         if _is_gated(container):
             peers = [other for other in self.registry.list() if _is_peer(other, container)]
@@ -94,7 +94,7 @@ class UpdateGate(ContainerFeature, kw_only=True):
             return
         ruleset = _render_ruleset(container, peers)
         try:
-            await self.workers.run(_install, self.find_sandbox(container.id), ruleset)
+            await self.workers.run(_install_gate, self.find_sandbox(container.id), ruleset)
         except (SampanError, OSError) as error:
             log.warning(fields("update.gate_not_closed", id=container.id, why=error))
 
@@ -102,11 +102,12 @@ class UpdateGate(ContainerFeature, kw_only=True):
         """Admit all connections to a container. Idempotent. Raises OSError."""
         if container.state.pid and has_own_network(container):
             with suppress(FileNotFoundError):  # it has just exited
-                await self.workers.run(_remove, self.find_sandbox(container.id))
+                await self.workers.run(_remove_gate, self.find_sandbox(container.id))
 
     async def may_have_served(self, new: Container) -> bool:
         """Return whether clients could reach a stop-first successor that has exited."""
-        has_visible_listeners = new.part.listened != ()  # not under gVisor, which bypasses the gate
+        # Not under gVisor, which bypasses the gate.
+        has_visible_listeners = new.replacement_state.listened != ()
         if not has_visible_listeners:
             return any(list_port_requests(new.config, new.host))
         async with self.registry.lock(new.id):  # held until its exit has been handled
@@ -122,7 +123,9 @@ def has_own_network(container: Container) -> bool:
 
 
 def _is_gated(container: Container) -> bool:
-    is_successor = container.succession is not None and container.part.role == AFTER
+    is_successor = (
+        container.succession is not None and container.replacement_state.role == ROLE_STOP_FIRST
+    )
     return is_successor and has_own_network(container)
 
 
@@ -176,12 +179,12 @@ def _render_set(ports: Iterable[int]) -> str:
     return f"{{ {', '.join(map(str, sorted(ports)))} }}"
 
 
-def _install(sandbox: Path, ruleset: str) -> None:
+def _install_gate(sandbox: Path, ruleset: str) -> None:
     with NftTwin() as twin, enter_netns_at(sandbox):
         twin.run(ruleset)
 
 
-def _remove(sandbox: Path) -> None:
+def _remove_gate(sandbox: Path) -> None:
     if _count_admitted(sandbox) is not None:
         with enter_netns_at(sandbox):
             nf.commit([nf.NftMessage(nf.DELETE_TABLE, _FAMILY, pack_text(1, _TABLE))])

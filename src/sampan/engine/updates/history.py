@@ -20,22 +20,22 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.kinds import PROJECT_LABEL
-from sampan.engine.containers.record import RETIRED, Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.record import ROLE_RETIRED, Container
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.definitions.containers import ContainerDefinitions
 from sampan.engine.events import EngineEvent
 from sampan.engine.updates.changes import (
     begin_change,
     close_problems,
-    find_noted,
+    find_replacing_change,
     get_service,
     is_deploy,
     is_retried,
-    keep_last,
     list_problems,
+    trim_history,
 )
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.differences import describe_differences, describe_known_differences
+from sampan.engine.updates.differences import describe_differences, describe_legacy_differences
 from sampan.engine.updates.project import ProjectReplicas
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
@@ -50,30 +50,30 @@ from sampan.wire.projects.replacement import (
     ReplacedContainer,
 )
 
-KIND = "project-history"  # in the document store
-UNDERWAY_S = 86400  # how long a change may still replace its recorded containers
+DOCUMENT_KIND = "project-history"  # in the document store
+MAX_CHANGE_DURATION_S = 86400  # how long a change may still replace its recorded containers
 
 
-class ProjectHistories(ContainerVerb, kw_only=True):
+class ProjectHistories(ContainerOperation, kw_only=True):
     """The histories of all projects. Call `load` before anything else."""
 
     documents: Documents
     data: UpdateData
     definitions: ContainerDefinitions
     _changes: dict[str, Sequence[ProjectChange]] = field(default_factory=dict)
-    _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _write_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def load(self) -> None:
         """Load the histories, prune orphaned ones, and subscribe to events. Idempotent."""
-        if self._observe in self.events.observers:
+        if self._handle_event in self.events.observers:
             return
         for key, body in await self.workers.run(self.documents.all):
             self._changes[key] = msgspec.json.decode(body, type=list[ProjectChange])
-            await self._give_lineage(key)
-        self.forget_gone(list(self._changes))
-        self.events.observers.append(self._observe)
+            await self._adopt_legacy_history(key)
+        self.prune_orphaned(list(self._changes))
+        self.events.observers.append(self._handle_event)
 
-    async def _give_lineage(self, key: str) -> None:
+    async def _adopt_legacy_history(self, key: str) -> None:
         """Attach a history that an earlier version stored as `/NAME` to that container.
 
         Only automatic updates created such histories, so a container without that label is
@@ -83,17 +83,19 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         if not key.startswith("/") or any(other.history_key == key for other in containers):
             return
         for container in containers:
-            is_heir = container.request and not (container.project or container.lineage)
-            if is_heir and f"/{container.known_name}" == key:
+            can_adopt = container.request and not (container.project or container.lineage)
+            if can_adopt and f"/{container.display_name}" == key:
                 with suppress(NotFound):
-                    await self.registry.update_anyway(container.id, partial(replace, lineage=key))
+                    await self.registry.update_best_effort(
+                        container.id, partial(replace, lineage=key)
+                    )
 
-    def _observe(self, event: EngineEvent) -> None:
+    def _handle_event(self, event: EngineEvent) -> None:
         if (event.type, event.action) == ("container", "destroy"):
             project = event.attributes.get(PROJECT_LABEL)
-            self.forget_gone([key for key in self._changes if key == project or key[0] == "/"])
+            self.prune_orphaned([key for key in self._changes if key == project or key[0] == "/"])
 
-    def forget_gone(self, keys: Collection[str]) -> None:
+    def prune_orphaned(self, keys: Collection[str]) -> None:
         """Delete the given histories if no container uses them; persist in the background.
 
         Failures that left a project's data changed are retained for a while, since `down` doesn't
@@ -106,18 +108,18 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             # A running change may remove the last container before it creates the next one.
             if key in used or key not in self._changes or ChangeState.RUNNING in states:
                 continue
-            troubled = [
+            unresolved = [
                 _keep_only_failures(change)
                 for change in self._changes.pop(key)
                 if list_problems([change]) and change.Time > since_s and not key.startswith("/")
             ]
-            if troubled:
-                self._changes[key] = troubled
-            self.background.spawn(self._write_out(key), what=f"forget the history of {key}")
+            if unresolved:
+                self._changes[key] = unresolved
+            self.background.spawn(self._flush(key), what=f"forget the history of {key}")
 
-    async def _write_out(self, project: str) -> None:
+    async def _flush(self, project: str) -> None:
         """Write a history to the database, or delete it there if it is empty."""
-        async with self._writing:
+        async with self._write_lock:
             if changes := self._changes.get(project):
                 await self.workers.run(self.documents.put, project, msgspec.json.encode(changes))
             else:
@@ -127,12 +129,12 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
     def list_changes(self, project: str, *, failed: bool = False) -> list[ProjectChange]:
         """Return the changes that replaced a container, oldest first; `failed` adds failed ones."""
-        listed = []
+        changes = []
         for change in self._changes.get(project, ()):
-            replaced = [former for former in change.Replaced if self.is_replaced(former.Id)]
+            replaced = [previous for previous in change.Replaced if self.is_replaced(previous.Id)]
             if replaced or (failed and change.Failed):
-                listed.append(replace(change, Replaced=replaced))
-        return listed
+                changes.append(replace(change, Replaced=replaced))
+        return changes
 
     def list_keys(self) -> list[str]:
         return list(self._changes)
@@ -141,14 +143,14 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         """Return the stored changes, which may include containers that aren't replaced yet."""
         return list(self._changes.get(project, ()))
 
-    def list_troubled(self) -> dict[str, list[FailedUpdate]]:
+    def list_unresolved_failures(self) -> dict[str, list[FailedUpdate]]:
         """Return, by history key, the failures whose data may still need the user's decision."""
-        troubled = {key: list_problems(changes) for key, changes in self._changes.items()}
-        return {key: failures for key, failures in troubled.items() if failures}
+        problems = {key: list_problems(changes) for key, changes in self._changes.items()}
+        return {key: failures for key, failures in problems.items() if failures}
 
     def find_change(self, old: Container) -> ProjectChange | None:
         """Return the change that is replacing a container."""
-        return find_noted(self._changes.get(old.history_key, ()), old.id)
+        return find_replacing_change(self._changes.get(old.history_key, ()), old.id)
 
     def list_updated_by(self, project: str, number: int) -> list[str]:
         """Return the services that a change has replaced, and no later one."""
@@ -157,7 +159,7 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             last |= dict.fromkeys(map(get_service, change.Replaced), change.Number)
         return [service for service in last if last[service] == number]
 
-    def list_told_binds(self, project: str) -> list[str]:
+    def list_reported_binds(self, project: str) -> list[str]:
         """Return the bind mounts that an `up` has already reported as reverted only on request."""
         changes = self._changes.get(project, ())
         return max((change.ToldBinds for change in changes), key=len, default=[])
@@ -165,23 +167,23 @@ class ProjectHistories(ContainerVerb, kw_only=True):
     async def describe_changes(self, project: str, *, failed: bool) -> list[ProjectChange]:
         """List the changes, with each container's differences from the one that replaced it."""
 
-        def name_line(version: ReplacedContainer) -> str:
+        def make_version_key(version: ReplacedContainer) -> str:
             return "" if project.startswith("/") else version.Name  # standalone: may be renamed
 
-        later = {}
+        newer_versions = {}
         for container in self.registry.list():
             if container.history_key == project:
                 version = await self.describe(container)
-                later[name_line(version)] = version
+                newer_versions[make_version_key(version)] = version
         changes: list[ProjectChange] = []
         for change in reversed(self.list_changes(project, failed=failed)):
             described = []
             # Only the first release named no snapshot.
-            describe = describe_differences if change.Snapshot else describe_known_differences
-            for former in change.Replaced:
-                heir = later.get(name_line(former), former)
-                described.append(replace(former, Differences=describe(former, heir)))
-            later |= {name_line(former): former for former in described}
+            describe = describe_differences if change.Snapshot else describe_legacy_differences
+            for previous in change.Replaced:
+                successor = newer_versions.get(make_version_key(previous), previous)
+                described.append(replace(previous, Differences=describe(previous, successor)))
+            newer_versions |= {make_version_key(previous): previous for previous in described}
             changes.insert(0, replace(change, Replaced=described))
         for index, (earlier, change) in enumerate(pairwise(list(changes)), 1):
             changes[index] = replace(change, IsRetry=is_retried(earlier, change))
@@ -217,27 +219,31 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             attempts.insert(0, changes.pop())
         return attempts
 
-    def name_snapshot(self, old: Container) -> str:
+    def make_snapshot_prefix(self, old: Container) -> str:
         """Return the snapshot name prefix of the change that replaces a container."""
         changes = self._changes.get(old.history_key, ())
-        return (find_noted(changes, old.id) or begin_change(changes, "")).Snapshot
+        return (find_replacing_change(changes, old.id) or begin_change(changes, "")).Snapshot
 
-    def _was_spared(self, identifier: str) -> bool:
+    def _is_untouched(self, identifier: str) -> bool:
         """Return whether a recorded container still exists and is not being updated."""
         container = self.registry.find(identifier)
         if container is None or container.succession:
             return False
-        return not (self._is_underway(container) or self.registry.list_counterparts(container.id))
+        return not (
+            self._is_being_replaced(container) or self.registry.list_counterparts(container.id)
+        )
 
-    def _is_underway(self, container: Container) -> bool:
+    def _is_being_replaced(self, container: Container) -> bool:
         """Return whether a recorded change has begun to replace a container."""
-        is_updated = container.id in self.claims.users.list_updated()
+        is_updated = container.id in self.claims.users.list_updating()
         return is_updated and self.find_change(container) is not None
 
     def is_replaced(self, identifier: str) -> bool:
         """Return whether the container is gone or retired."""
         container = self.registry.find(identifier)
-        return container is None or bool(container.succession and container.part.role == RETIRED)
+        return container is None or bool(
+            container.succession and container.replacement_state.role == ROLE_RETIRED
+        )
 
     # --- writing ----------------------------------------------------------------------------------
 
@@ -246,15 +252,15 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         project: str,
         rewrite: Callable[[list[ProjectChange]], list[ProjectChange]],
         *,
-        anyway: bool = False,
+        best_effort: bool = False,
     ) -> None:
         """Store a rewritten history. With `best_effort`, keep it in memory if the write fails."""
-        async with self._writing:
-            changes = keep_last(rewrite(self.list_entries(project)))
+        async with self._write_lock:
+            changes = trim_history(rewrite(self.list_entries(project)))
             try:
                 await self._store(project, changes)
             except (SampanError, OSError):
-                if not anyway:
+                if not best_effort:
                     raise
                 self._changes[project] = changes
 
@@ -265,8 +271,10 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         def close(change: ProjectChange) -> ProjectChange:
             if change.State or not is_deploy(change.Command):
                 return change
-            behind = [former for former in change.Replaced if self._was_spared(former.Id)]
-            has_migrated = behind and any(
+            untouched = [
+                previous for previous in change.Replaced if self._is_untouched(previous.Id)
+            ]
+            has_migrated = untouched and any(
                 replica.state.started_ns and replicas.is_awaited(replica)
                 for service in self.list_updated_by(project, change.Number)
                 for replica in replicas.list_service(service)
@@ -274,20 +282,20 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             if not has_migrated:
                 return change
             reason = "the deploy was interrupted"
-            services = sorted(set(map(get_service, behind)))
+            services = sorted(set(map(get_service, untouched)))
             return replace(
                 change,
                 State=ChangeState.CANCELLED,
                 HasMigrated=True,
-                Behind=[former.Id for former in behind],
-                Replaced=[former for former in change.Replaced if former not in behind],
+                Behind=[previous.Id for previous in untouched],
+                Replaced=[previous for previous in change.Replaced if previous not in untouched],
                 Failed=change.Failed
                 + [FailedUpdate(Service=name, Reason=reason) for name in services],
             )
 
-        await self.edit(project, lambda changes: list(map(close, changes)), anyway=True)
+        await self.edit(project, lambda changes: list(map(close, changes)), best_effort=True)
 
-    async def note_change(
+    async def record_change(
         self,
         project: str,
         command: str,
@@ -303,51 +311,57 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         """
         if is_deploy(command) and not joining:
             await self.close_interrupted(project)
-        async with self._writing:
-            named = list(map(self.registry.get, containers))
-            changes = keep_last(self._drop_spared(project, named, is_last_word=not containers))
+        async with self._write_lock:
+            requested = list(map(self.registry.get, containers))
+            changes = trim_history(
+                self._drop_untouched(project, requested, is_client_done=not containers)
+            )
             # A container that is being updated remains in its change, which names its snapshots.
-            going = [container for container in named if not self._is_underway(container)]
-            change = find_noted(changes, joining)
+            outgoing = [
+                container for container in requested if not self._is_being_replaced(container)
+            ]
+            change = find_replacing_change(changes, joining)
             if change is not None:
-                added = [await self.describe(container) for container in going]
+                added = [await self.describe(container) for container in outgoing]
                 joined = replace(change, Replaced=[*change.Replaced, *added])
                 changes[changes.index(change)] = joined
-            elif going:
-                change = await self.begin_replacing(project, changes, command, going)
+            elif outgoing:
+                change = await self.make_change(project, changes, command, outgoing)
                 changes.append(change)
             await self._store(project, changes)
         if change is not None and snapshot:
-            await self.data.save_all(list(map(self.registry.get, snapshot)), change.Snapshot)
+            await self.data.snapshot_all(list(map(self.registry.get, snapshot)), change.Snapshot)
 
-    def _drop_spared(
-        self, project: str, going: Sequence[Container], *, is_last_word: bool
+    def _drop_untouched(
+        self, project: str, outgoing: Sequence[Container], *, is_client_done: bool
     ) -> list[ProjectChange]:
         """Return the stored changes without the containers that they will never replace."""
-        noted_again = {container.id for container in going}
-        since_s = gotime.now_ns() // NANOS - UNDERWAY_S
+        outgoing_ids = {container.id for container in outgoing}
+        since_s = gotime.now_ns() // NANOS - MAX_CHANGE_DURATION_S
         changes: list[ProjectChange] = []
         for change in self._changes.get(project, ()):
             if change.State:
                 changes.append(change)
                 continue
-            is_old = change.Time < since_s
-            is_over = is_old or (is_last_word and change.Command != AUTO_UPDATE)
+            is_expired = change.Time < since_s
+            is_finished = is_expired or (is_client_done and change.Command != AUTO_UPDATE)
             replaced = [
-                former
-                for former in change.Replaced
-                if not ((is_over or former.Id in noted_again) and self._was_spared(former.Id))
+                previous
+                for previous in change.Replaced
+                if not (
+                    (is_finished or previous.Id in outgoing_ids) and self._is_untouched(previous.Id)
+                )
             ]
             if replaced or change.Failed:
                 changes.append(replace(change, Replaced=replaced))
         return changes
 
-    async def begin_replacing(
+    async def make_change(
         self,
         project: str,
         earlier: Sequence[ProjectChange],
         command: str,
-        going: Sequence[Container],
+        outgoing: Sequence[Container],
     ) -> ProjectChange:
         """Return a new change that replaces `outgoing`, with a unique snapshot name, unsaved."""
         change = begin_change(earlier, command)
@@ -355,28 +369,28 @@ class ProjectHistories(ContainerVerb, kw_only=True):
         for stored in self._changes.get(project, ()):
             if stored.Snapshot.rstrip("x") == change.Snapshot.rstrip("x"):
                 change = replace(change, Snapshot=f"{stored.Snapshot}x")
-        told = set(self.list_told_binds(project))
+        reported_binds = set(self.list_reported_binds(project))
         if command == "up":
-            places = await self.claims.users.list_written(going)
-            told |= {place.name for place in places if not place.is_volume}
-        replaced = [await self.describe(container) for container in going]
-        return replace(change, Replaced=replaced, ToldBinds=sorted(told))
+            locations = await self.claims.users.list_writable_sources(outgoing)
+            reported_binds |= {location.name for location in locations if not location.is_volume}
+        replaced = [await self.describe(container) for container in outgoing]
+        return replace(change, Replaced=replaced, ToldBinds=sorted(reported_binds))
 
-    async def note_failure(self, old: Container, new: Container, failure: FailedUpdate) -> None:
+    async def record_failure(self, old: Container, new: Container, failure: FailedUpdate) -> None:
         """Record an update that was undone; keep it in memory if it can't be stored."""
         differences = describe_differences(await self.describe(old), await self.describe(new))
-        async with self._writing:
+        async with self._write_lock:
             changes = list(self._changes.get(old.history_key, ()))
             if failure.IsProblem:  # it includes the outcomes of earlier failures
                 changes = [close_problems(change, [old]) for change in changes]
-            change = find_noted(changes, old.id)
+            change = find_replacing_change(changes, old.id)
             if change is None:
                 change = begin_change(changes, "update")
-                change = replace(change, Snapshot=new.part.snapshot.rpartition("-")[0])
+                change = replace(change, Snapshot=new.replacement_state.snapshot.rpartition("-")[0])
                 changes.append(change)
             changes[changes.index(change)] = replace(
                 change,
-                Replaced=[former for former in change.Replaced if former.Id != old.id],
+                Replaced=[previous for previous in change.Replaced if previous.Id != old.id],
                 Failed=[*change.Failed, replace(failure, Differences=differences)],
             )
             try:
@@ -384,41 +398,41 @@ class ProjectHistories(ContainerVerb, kw_only=True):
             except (SampanError, OSError):  # a full disk is no reason to stop an undo
                 self._changes[old.history_key] = changes
 
-    async def note_error(self, project: str, error: str) -> None:
+    async def record_error(self, project: str, error: str) -> None:
         """Record why a released client's last change ended before it replaced all containers."""
-        async with self._writing:
+        async with self._write_lock:
             changes = list(self._changes.get(project, ()))
-            meant = [
+            client_changes = [
                 change for change in changes if not change.State and change.Command != AUTO_UPDATE
             ]
-            if not meant or meant[-1].Failed:
+            if not client_changes or client_changes[-1].Failed:
                 return
-            last = meant[-1]
+            last = client_changes[-1]
             failed: dict[str, FailedUpdate] = {}
-            for former in last.Replaced:
-                if self._was_spared(former.Id):
-                    service = get_service(former)
+            for previous in last.Replaced:
+                if self._is_untouched(previous.Id):
+                    service = get_service(previous)
                     failed.setdefault(service, FailedUpdate(Service=service, Reason=error))
             if failed:
                 changes[changes.index(last)] = replace(last, Failed=list(failed.values()))
                 await self._store(project, changes)
 
-    async def note_data_returned(
+    async def record_data_restored(
         self, project: str, numbers: Collection[int], containers: Sequence[Container]
     ) -> None:
         """Mark the changes' data as restored, and close the containers' problems."""
-        async with self._writing:
+        async with self._write_lock:
             changes = []
             for change in self._changes.get(project, ()):
-                is_returned = change.DataReturned or change.Number in numbers
+                is_restored = change.DataReturned or change.Number in numbers
                 changes.append(
-                    replace(close_problems(change, containers), DataReturned=is_returned)
+                    replace(close_problems(change, containers), DataReturned=is_restored)
                 )
             await self._store(project, changes)
 
-    async def note_stopped(self, project: str, number: int, names: Collection[str]) -> None:
+    async def record_stopped(self, project: str, number: int, names: Collection[str]) -> None:
         """Record the containers that are being stopped to restore a change's data."""
-        async with self._writing:
+        async with self._write_lock:
             changes = list(self._changes.get(project, ()))
             for index, change in enumerate(changes):
                 if change.Number == number:
@@ -433,9 +447,9 @@ class ProjectHistories(ContainerVerb, kw_only=True):
 
         Removes from the history the containers that have run since or were never stopped.
         """
-        left = []
+        left_stopped = []
         since_ns = 0
-        async with self._writing:
+        async with self._write_lock:
             changes = list(self._changes.get(project, ()))
             for index, change in enumerate(changes):
                 waiting = [
@@ -443,17 +457,19 @@ class ProjectHistories(ContainerVerb, kw_only=True):
                     for container in containers
                     if container.name in change.Stopped
                     and container.state.started_ns < change.StoppedNs
-                    and (not container.state.running or self.claims.is_barred(container))
+                    and (not container.state.running or self.claims.is_blocked(container))
                 ]
-                changes[index] = replace(change, Stopped=sorted(kept.name for kept in waiting))
-                left += [container for container in waiting if not container.state.running]
+                changes[index] = replace(
+                    change, Stopped=sorted(pending.name for pending in waiting)
+                )
+                left_stopped += [container for container in waiting if not container.state.running]
                 since_ns = max(since_ns, change.StoppedNs)
             await self._store(project, changes)
-        return left, since_ns
+        return left_stopped, since_ns
 
-    async def end_problems(self, old: Container) -> None:
+    async def close_container_problems(self, old: Container) -> None:
         """Close the problems of a container replaced by another version; ignore write errors."""
-        async with self._writing:
+        async with self._write_lock:
             changes = self._changes.get(old.history_key, ())
             with suppress(SampanError, OSError):  # the changed version also closes them
                 await self._store(

@@ -23,34 +23,34 @@ class SourcesLost(Conflict):
         )
 
 
-def check_sources(old: Container, mounts: Sequence[MountPoint], *, with_folders: bool) -> None:
+def check_sources(old: Container, mounts: Sequence[MountPoint], *, with_directories: bool) -> None:
     """Raise SourcesLost if the source of a new mount is missing, but `old` has a file there.
 
-    `with_folders` also counts directories with content, which a user may move away on purpose.
+    `with_directories` also counts directories with content, which a user may move away on purpose.
     Blocks.
     """
     if not old.state.pid:
         return
-    bound = {mount.destination for mount in old.mounts if mount.type == "bind"}
+    bind_targets = {mount.destination for mount in old.mounts if mount.type == "bind"}
     lost = [
         mount.source
         for mount in mounts
         if mount.type == "bind"
-        and mount.destination in bound
+        and mount.destination in bind_targets
         and not Path(mount.source).exists()
-        and _has_content(old.state.pid, mount.destination, with_folders=with_folders)
+        and _has_content(old.state.pid, mount.destination, with_directories=with_directories)
     ]
     if lost:
         raise SourcesLost(old, lost)
 
 
-def _has_content(pid: int, destination: str, *, with_folders: bool) -> bool:
+def _has_content(pid: int, destination: str, *, with_directories: bool) -> bool:
     try:
         descriptor = open_beneath(Path(f"/proc/{pid}/root"), destination, os.O_PATH)
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return False  # the container has exited, or its runtime hides its files
     try:
-        seen = Path(f"/proc/self/fd/{descriptor}")
-        return not seen.is_dir() or (with_folders and any(seen.iterdir()))
+        path = Path(f"/proc/self/fd/{descriptor}")
+        return not path.is_dir() or (with_directories and any(path.iterdir()))
     finally:
         os.close(descriptor)

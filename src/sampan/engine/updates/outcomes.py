@@ -30,35 +30,35 @@ def describe_outcomes(outcomes: Sequence[DataOutcome]) -> str:
 
 
 def describe_outcome(outcome: DataOutcome) -> str:
-    place = describe_volume(outcome.Place)
+    location = describe_volume(outcome.Place)
     match outcome.Result:
         case DataResult.SET_BACK:
-            why = f" ({outcome.Why})" if outcome.Why else ""
-            return (
-                f"{place} was reverted, and the replaced content is kept as {outcome.Snapshot}{why}"
-            )
+            detail = f" ({outcome.Why})" if outcome.Why else ""
+            return f"{location} was reverted, and the replaced content is kept as {outcome.Snapshot}{detail}"
         case DataResult.CHANGED:
-            return f"{place} has changed, and wasn't reverted to {outcome.Snapshot} ({outcome.Why})"
+            return (
+                f"{location} has changed, and wasn't reverted to {outcome.Snapshot} ({outcome.Why})"
+            )
         case _:
-            return f"{place} may have been changed ({outcome.Why})"
+            return f"{location} may have been changed ({outcome.Why})"
 
 
-def note_served_clients(outcomes: Sequence[DataOutcome]) -> list[DataOutcome]:
+def add_served_clients_warning(outcomes: Sequence[DataOutcome]) -> list[DataOutcome]:
     """Return the outcomes, with a warning in each one that has reverted clients' writes."""
-    why = "the new container may have served clients, and only that snapshot has their writes"
+    warning = "the new container may have served clients, and only that snapshot has their writes"
     return [
-        replace(outcome, Why=why) if outcome.Result is DataResult.SET_BACK else outcome
+        replace(outcome, Why=warning) if outcome.Result is DataResult.SET_BACK else outcome
         for outcome in outcomes
     ]
 
 
-def list_unsettled(outcomes: Sequence[DataOutcome]) -> list[DataOutcome]:
+def list_unresolved(outcomes: Sequence[DataOutcome]) -> list[DataOutcome]:
     """Return the outcomes for the service's own data that wasn't reverted."""
-    unsettled = {DataResult.CHANGED, DataResult.UNKNOWN}
-    return [outcome for outcome in outcomes if outcome.Result in unsettled]
+    unresolved = {DataResult.CHANGED, DataResult.UNKNOWN}
+    return [outcome for outcome in outcomes if outcome.Result in unresolved]
 
 
-def has_way_back(outcomes: Sequence[DataOutcome]) -> bool:
+def can_revert(outcomes: Sequence[DataOutcome]) -> bool:
     """Return whether any changed data has a snapshot to revert to."""
     return any(outcome.Result is DataResult.CHANGED for outcome in outcomes)
 
@@ -69,43 +69,52 @@ def has_dependency_snapshot(outcomes: Sequence[DataOutcome]) -> bool:
     )
 
 
-def carry_over(earlier: Sequence[DataOutcome], now: Sequence[DataOutcome]) -> list[DataOutcome]:
+def merge_outcomes(
+    earlier: Sequence[DataOutcome], current: Sequence[DataOutcome]
+) -> list[DataOutcome]:
     """Merge a failure's outcomes with the unresolved outcomes of earlier failures.
 
     The earlier outcomes take precedence, because later snapshots already contain their damage.
     """
-    unsettled = {outcome.Place: outcome for outcome in list_unsettled(earlier)}
-    for outcome in now:
-        before = unsettled.get(outcome.Place)
-        if before and before.Result is DataResult.UNKNOWN and outcome.Result is DataResult.CHANGED:
-            del unsettled[outcome.Place]  # at least the new damage can be reverted
-    return [*unsettled.values(), *(outcome for outcome in now if outcome.Place not in unsettled)]
+    unresolved = {outcome.Place: outcome for outcome in list_unresolved(earlier)}
+    for outcome in current:
+        previous = unresolved.get(outcome.Place)
+        if (
+            previous
+            and previous.Result is DataResult.UNKNOWN
+            and outcome.Result is DataResult.CHANGED
+        ):
+            del unresolved[outcome.Place]  # at least the new damage can be reverted
+    return [
+        *unresolved.values(),
+        *(outcome for outcome in current if outcome.Place not in unresolved),
+    ]
 
 
-def name_in_history(container: Container) -> str:
+def get_history_name(container: Container) -> str:
     """Return the container's name in a history: its service, or else its (renamable) name."""
-    return container.given_labels.get(SERVICE_LABEL, container.name)
+    return container.explicit_labels.get(SERVICE_LABEL, container.name)
 
 
-def name_version(container: Container) -> str:
+def make_version_key(container: Container) -> str:
     """Return a version key that is unchanged when Compose recreates the same container."""
-    return f"{container.image_id} {container.given_labels.get(f'{COMPOSE}config-hash', '')}"
+    return f"{container.image_id} {container.explicit_labels.get(f'{COMPOSE}config-hash', '')}"
 
 
 def is_failure_of(failure: FailedUpdate, container: Container) -> bool:
     """Return whether a failure in the container's history concerns its current version."""
-    is_same_service = not container.project or failure.Service == name_in_history(container)
-    return is_same_service and failure.Version == name_version(container)
+    is_same_service = not container.project or failure.Service == get_history_name(container)
+    return is_same_service and failure.Version == make_version_key(container)
 
 
-def make_set_back_command(container: Container, fellows: Sequence[str] = ()) -> str:
+def make_revert_command(container: Container, other_services: Sequence[str] = ()) -> str:
     """Return the command that restores a container's data from before its failed update.
 
     `other_services` are rolled back together with the data.
     """
     if container.project:
-        services = dict.fromkeys([name_in_history(container), *fellows])
-        words = ["compose", "-p", container.project, "rollback", "--with-data", *services]
+        services = dict.fromkeys([get_history_name(container), *other_services])
+        args = ["compose", "-p", container.project, "rollback", "--with-data", *services]
     else:
-        words = ["updates", "rollback", "--with-data", container.name]
-    return join_command(["sampan", *words])
+        args = ["updates", "rollback", "--with-data", container.name]
+    return join_command(["sampan", *args])

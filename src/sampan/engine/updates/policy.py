@@ -15,7 +15,7 @@ from sampan.lib.labels import UPDATE_SETTING
 from sampan.lib.units import NANOS
 from sampan.network.model import BRIDGE, HOST, NULL_DRIVER
 
-TIMEOUT_S = 60.0
+DEFAULT_READY_TIMEOUT_S = 60.0
 # Many programs can use these at once. Others, such as USB sticks and tuners, may serve only one.
 _SHARED_DEVICES = re.compile(r"/dev/(dri(/.*)?|nvidia.*|kfd|net/tun|fuse|kvm|kmsg|null|u?random)")
 
@@ -32,11 +32,11 @@ class ReplacePolicy(Struct, frozen=True):
 def read_policy(labels: Mapping[str, str]) -> ReplacePolicy:
     """Read the policy from the labels that a container's creator set. Raises InvalidArgument."""
 
-    def read_word(key: str, *words: str) -> str:
-        text = labels.get(UPDATE_SETTING + key, words[0])
-        if text not in words:
+    def read_choice(key: str, *choices: str) -> str:
+        text = labels.get(UPDATE_SETTING + key, choices[0])
+        if text not in choices:
             raise InvalidArgument(
-                f'invalid update setting {key} "{text}": use {" or ".join(words)}'
+                f'invalid update setting {key} "{text}": use {" or ".join(choices)}'
             )
         return text
 
@@ -53,12 +53,12 @@ def read_policy(labels: Mapping[str, str]) -> ReplacePolicy:
         return seconds
 
     return ReplacePolicy(
-        stop_first=read_word("order", "rolling", "stop-first") == "stop-first",
-        share_volumes=read_word("share-volumes", "false", "true") == "true",
+        stop_first=read_choice("order", "rolling", "stop-first") == "stop-first",
+        share_volumes=read_choice("share-volumes", "false", "true") == "true",
         drain_s=read_seconds("drain", "30s"),
         timeout_s=read_seconds("timeout", "") if f"{UPDATE_SETTING}timeout" in labels else None,
         monitor_s=read_seconds("monitor", "5s"),
-        snapshot=read_word("snapshot", "auto", "true", "false"),
+        snapshot=read_choice("snapshot", "auto", "true", "false"),
     )
 
 
@@ -68,7 +68,7 @@ def choose_timeout_s(policy: ReplacePolicy, container: Container) -> float:
     An explicit timeout overrides the check's default interval, but not the check's explicit
     timings.
     """
-    timeout_s = TIMEOUT_S if policy.timeout_s is None else policy.timeout_s
+    timeout_s = DEFAULT_READY_TIMEOUT_S if policy.timeout_s is None else policy.timeout_s
     check = container.config.Healthcheck
     if check is None or (probe := make_probe(check, container.config.Shell)) is None:
         return timeout_s
@@ -82,25 +82,27 @@ def explain_stop_first(
     policy: ReplacePolicy,
     others: Iterable[Container],
     *,
-    has_common_data: bool,
+    has_shared_data: bool,
 ) -> str:
     """Return why the two containers can't run side by side; "" if they can."""
     modes = {old.host.NetworkMode, new.host.NetworkMode}
-    drivers = {joined.endpoint.driver for joined in old.networks.values() if joined.endpoint}
+    drivers = {
+        membership.endpoint.driver for membership in old.networks.values() if membership.endpoint
+    }
     owners = {parse_container_mode(other.host.NetworkMode) for other in others}
     reasons = {
         "its update settings require it": policy.stop_first,
         f"it is {old.state.status}": old.state.status != "running",
-        "it has a writable volume": has_common_data and not policy.share_volumes,
+        "it has a writable volume": has_shared_data and not policy.share_volumes,
         "it uses the host's network": HOST in modes,
         "it uses another container's network": any(map(parse_container_mode, modes)),
         "other containers use its network": bool(owners & {old.id, old.name}),
         "it is on a non-bridge network": bool(drivers - {BRIDGE, NULL_DRIVER}),
-        "it has a fixed address": any(map(_is_fixed, new.networks.values())),
+        "it has a fixed address": any(map(_has_fixed_address, new.networks.values())),
         "a published port moves to another address": _has_moved_port(old, new),
         "it has a device": _has_exclusive_device(old) and _has_exclusive_device(new),
     }
-    return next((reason for reason, holds in reasons.items() if holds), "")
+    return next((reason for reason, applies in reasons.items() if applies), "")
 
 
 def _has_exclusive_device(container: Container) -> bool:
@@ -108,7 +110,7 @@ def _has_exclusive_device(container: Container) -> bool:
     return any(not _SHARED_DEVICES.fullmatch(device.PathOnHost) for device in devices)
 
 
-def _is_fixed(membership: NetworkMembership) -> bool:
+def _has_fixed_address(membership: NetworkMembership) -> bool:
     addresses = membership.asked.IPAMConfig
     has_address = addresses and (addresses.IPv4Address or addresses.IPv6Address)
     return bool(membership.asked.MacAddress or has_address)

@@ -11,46 +11,52 @@ from sampan.wire.containers import CreateRequest
 from sampan.wire.projects.replacement import PlaceForecast, UpdateForecast
 
 
-async def forecast_update(
+async def preview_update(
     replacer: Replacer, old: Container, request: CreateRequest
 ) -> UpdateForecast:
     """Preview a container's replacement, using the same rules as the update."""
-    new, pause = await _plan(replacer, old, request)
+    new, downtime_reason = await _plan_successor(replacer, old, request)
     policy = read_policy(read_labels(request.Labels))
-    if not pause:
+    if not downtime_reason:
         return UpdateForecast(Pause="", Places=[])
-    reasons = await replacer.watch.data.plan(new, policy.snapshot, own=[old.id])
-    told = replacer.histories.list_told_binds(old.history_key)
-    places = []
-    for place, reason in reasons.items():
-        if reason and policy.snapshot == "true" and await replacer.watch.data.can_save(place, new):
+    reasons = await replacer.watch.data.plan(new, policy.snapshot, own_ids=[old.id])
+    reported_binds = replacer.histories.list_reported_binds(old.history_key)
+    previews = []
+    for location, reason in reasons.items():
+        if (
+            reason
+            and policy.snapshot == "true"
+            and await replacer.watch.data.can_snapshot(location, new)
+        ):
             # The change's snapshot includes shared data; `rollback --with-data` restores it.
-            places.append(PlaceForecast(Place=place.name))
+            previews.append(PlaceForecast(Place=location.name))
             continue
-        forecast = PlaceForecast(
-            Place=place.name,
+        preview = PlaceForecast(
+            Place=location.name,
             Obstacle=reason,
-            IsAutomatic=not reason and (place.is_volume or policy.snapshot == "true"),
-            IsNews=place.name not in told,
+            IsAutomatic=not reason and (location.is_volume or policy.snapshot == "true"),
+            IsNews=location.name not in reported_binds,
         )
-        places.append(forecast)
-    return UpdateForecast(Pause=pause, Places=places)
+        previews.append(preview)
+    return UpdateForecast(Pause=downtime_reason, Places=previews)
 
 
-async def _plan(
+async def _plan_successor(
     replacer: Replacer, old: Container, request: CreateRequest
 ) -> tuple[Container, str]:
     """Return the planned successor, and why it needs downtime or ""."""
     try:
-        planned, pause = await replacer.plan(old, request)
+        planned, downtime_reason = await replacer.plan(old, request)
     except (NotFound, InvalidArgument):  # a dry run hasn't pulled images or created networks
-        former = (await replacer.histories.definitions.export(old)).Request
+        previous = (await replacer.histories.definitions.export(old)).Request
         host = replace(
-            former.HostConfig,
+            previous.HostConfig,
             Binds=request.HostConfig.Binds,
             Mounts=[mount for mount in request.HostConfig.Mounts or () if mount.Type != "image"],
             PortBindings=request.HostConfig.PortBindings,
         )
-        similar = replace(former, Labels=request.Labels, HostConfig=host)
-        planned, pause = await replacer.plan(old, similar, ReplaceOptions(image_id=old.image_id))
-    return planned.container, pause
+        similar = replace(previous, Labels=request.Labels, HostConfig=host)
+        planned, downtime_reason = await replacer.plan(
+            old, similar, ReplaceOptions(image_id=old.image_id)
+        )
+    return planned.container, downtime_reason

@@ -6,7 +6,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.domains.routes import list_routes
 from sampan.linux.net.tcpdiag import TcpConnection
 
-_PROXY_LABEL_WORDS = ("traefik", "caddy", "nginx", "swag", "proxy")
+_PROXY_LABEL_KEYWORDS = ("traefik", "caddy", "nginx", "swag", "proxy")
 _NGINX_PROXY_VARIABLE = "VIRTUAL_HOST"
 
 
@@ -18,7 +18,7 @@ def may_have_label_proxy(container: Container) -> bool:
     if not list_routes(container):
         return True
     keys = " ".join(container.labels).lower()
-    if any(word in keys for word in _PROXY_LABEL_WORDS):
+    if any(word in keys for word in _PROXY_LABEL_KEYWORDS):
         return True
     return any(entry.startswith(_NGINX_PROXY_VARIABLE) for entry in container.config.Env or ())
 

@@ -29,27 +29,27 @@ from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.stop import Stopper, choose_stop_signal
-from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.definitions.containers import describe_mount, plan_again
+from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.definitions.containers import describe_mount, plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.domains.replicas import has_listener
-from sampan.engine.readiness.check import ReadinessEvidence, list_listening
+from sampan.engine.readiness.check import ReadinessEvidence, list_listening_ports
 from sampan.engine.updates.drain import IDLE_S
 from sampan.engine.updates.gate import UpdateGate
-from sampan.engine.updates.handover import ContainerHandover
+from sampan.engine.updates.handover import ContainerCutover
 from sampan.engine.updates.history import ProjectHistories
 from sampan.engine.updates.lost_devices import check_devices
 from sampan.engine.updates.lost_sources import check_sources
-from sampan.engine.updates.outcomes import name_version
+from sampan.engine.updates.outcomes import make_version_key
 from sampan.engine.updates.policy import explain_stop_first, read_policy
 from sampan.engine.updates.readiness import (
     ProgressListener,
     ReadinessWatch,
-    UpdateCalledOff,
-    check_wanted,
+    UpdateCancelled,
+    check_not_cancelled,
 )
 from sampan.engine.updates.running_requests import RunningRequests
-from sampan.engine.updates.undo import UpdateUndo, quote_diagnosis, quote_log
+from sampan.engine.updates.undo import UpdateUndo, format_diagnosis, format_log_lines
 from sampan.errors import (
     Conflict,
     NotFound,
@@ -70,7 +70,8 @@ from sampan.wire.projects.replacement import InjectedFile
 
 log = logging.getLogger(__name__)
 
-UNDO_S = 10.0  # how long a starting daemon waits for an undo before it serves clients
+# How long a starting daemon waits for an undo before it serves clients.
+STARTUP_UNDO_TIMEOUT_S = 10.0
 
 # Called at each stage with its container and a detail; may block the replacement. Stages: "created"
 # (why it is stop-first), "started", "waiting" (why it isn't ready; repeated), "ready" (the
@@ -100,10 +101,10 @@ class ReplaceOptions(Struct, frozen=True):
     before_undo: Callable[[], Awaitable[None]] | None = None  # must not raise
 
 
-_USUAL = ReplaceOptions()
+_DEFAULT_OPTIONS = ReplaceOptions()
 
 
-class Replacer(ContainerVerb, kw_only=True):
+class Replacer(ContainerOperation, kw_only=True):
     creator: Creator
     starter: ContainerStarter
     stopper: Stopper
@@ -111,12 +112,12 @@ class Replacer(ContainerVerb, kw_only=True):
     undoer: UpdateUndo
     histories: ProjectHistories
     watch: ReadinessWatch
-    handover: ContainerHandover
+    handover: ContainerCutover
     gate: UpdateGate
     requests: RunningRequests
 
     async def replace(
-        self, text: str, request: CreateRequest, options: ReplaceOptions = _USUAL
+        self, reference: str, request: CreateRequest, options: ReplaceOptions = _DEFAULT_OPTIONS
     ) -> Container:
         """Replace a container and return the new one, which runs if the old one did.
 
@@ -124,16 +125,16 @@ class Replacer(ContainerVerb, kw_only=True):
         containers, and any error of the creation. After an undo, raises ReplaceFailed or
         UpdateCancelled. The replacement continues if the caller is cancelled.
         """
-        await self.claims.admit(self.registry.get(text))
-        old = await self.stopper.wait_settled(text)
-        if old.succession or old.id in self.claims.users.list_updated():
+        await self.claims.admit(self.registry.get(reference))
+        old = await self.stopper.get_after_start(reference)
+        if old.succession or old.id in self.claims.users.list_updating():
             raise AlreadyReplacing(f"container {old.name} is already being replaced")
         if not old.kind.is_updated:
             raise Unsupported(
                 f"{old.name} can't be replaced: it is a swarm task or a one-off container"
             )
         updating = ExitStack()
-        updating.enter_context(self.claims.users.updating(old))
+        updating.enter_context(self.claims.users.mark_updating(old))
         outcome: list[Container | Exception] = []
 
         async def run() -> None:
@@ -152,38 +153,41 @@ class Replacer(ContainerVerb, kw_only=True):
     async def _replace(
         self, old: Container, request: CreateRequest, options: ReplaceOptions
     ) -> Container:
-        new, why = await self._create(old, request, options)
+        new, reason = await self._create(old, request, options)
 
-        async def begin() -> None:
+        async def start() -> None:
             await pass_point(StoppingPoint.CREATED)
-            await options.listener("created", new, why if old.state.running else "")
+            await options.listener("created", new, reason if old.state.running else "")
             if old.state.running:
                 await self._start(old, new, options)
 
-        return await self._conclude(new, begin, options)
+        return await self._complete_or_undo(new, start, options)
 
-    async def _conclude(
-        self, new: Container, begin: Callable[[], Awaitable[None]] | None, options: ReplaceOptions
+    async def _complete_or_undo(
+        self, new: Container, start: Callable[[], Awaitable[None]] | None, options: ReplaceOptions
     ) -> Container:
         """Run `start`, wait for readiness, switch to the successor, and remove the old container.
 
-        A failure before the switch undoes the update and raises ReplaceFailed or UpdateCalledOff.
+        A failure before the switch undoes the update and raises ReplaceFailed or UpdateCancelled.
         During engine shutdown, raises Unavailable and leaves the update to the next daemon.
         """
-        old_id = new.part.other
+        old_id = new.replacement_state.other
         try:
-            if begin:
-                await begin()
-            if new.part.role != record.UNSTARTED:
+            if start:
+                await start()
+            if new.replacement_state.role != record.ROLE_UNSTARTED:
                 await self._await_ready(self.registry.get(new.id), options)
-                if not new.part.is_beside:  # first, so that no crash leaves it closed permanently
+                # first, so that no crash leaves it closed permanently.
+                if not new.replacement_state.is_start_first:
                     await self.gate.open(self.registry.get(new.id))
             else:  # a user's start may be in progress
-                await self.stopper.wait_settled(old_id)
+                await self.stopper.get_after_start(old_id)
             await pass_point(StoppingPoint.COMMITTING)
-            heir = await self.handover.commit(old_id, new.id, read_policy(new.own_labels).drain_s)
+            successor = await self.handover.commit(
+                old_id, new.id, read_policy(new.control_labels).drain_s
+            )
         except Exception as error:
-            if any(map(self.is_shut_down, (old_id, new.id))):
+            if any(map(self.is_stopping_for_shutdown, (old_id, new.id))):
                 raise Unavailable(
                     "the engine is shutting down; it will finish or undo the update when it "
                     "starts again"
@@ -191,25 +195,29 @@ class Replacer(ContainerVerb, kw_only=True):
             if not isinstance(error, SampanError | OSError):
                 log.exception("update interrupted id=%s", old_id)
             reason = SystemFailed(error).message if isinstance(error, OSError) else str(error)
-            is_called_off = isinstance(error, UpdateCalledOff)
+            is_cancelled = isinstance(error, UpdateCancelled)
             if options.before_undo:
                 await options.before_undo()
-            undoing = self.undoer.undo(new, reason or repr(error), is_called_off=is_called_off)
-            raise await undoing from error
-        log.info(fields("container.replaced", id=old_id, by=heir.id, role=new.part.role))
-        await options.listener("switched", heir, "")
+            undo = self.undoer.undo(new, reason or repr(error), is_cancelled=is_cancelled)
+            raise await undo from error
+        log.info(
+            fields(
+                "container.replaced", id=old_id, by=successor.id, role=new.replacement_state.role
+            )
+        )
+        await options.listener("switched", successor, "")
         await pass_point(StoppingPoint.SWITCHED)
         if retired := self.registry.find(old_id):
             await self._retire(retired, options)
-        return heir
+        return successor
 
-    def is_shut_down(self, identifier: ContainerId) -> bool:
+    def is_stopping_for_shutdown(self, identifier: ContainerId) -> bool:
         """Return whether the engine is stopping the container in order to exit."""
         restarts = self.stopper.restarts
-        return restarts.is_held(identifier) and not restarts.starts_again(identifier)
+        return restarts.is_suspended(identifier) and not restarts.will_restart(identifier)
 
     async def plan(
-        self, old: Container, request: CreateRequest, options: ReplaceOptions = _USUAL
+        self, old: Container, request: CreateRequest, options: ReplaceOptions = _DEFAULT_OPTIONS
     ) -> tuple[PlannedContainer, str]:
         """Plan a successor; also return why it can't start beside the old container, or ""."""
         policy = read_policy(read_labels(request.Labels))
@@ -220,29 +228,29 @@ class Replacer(ContainerVerb, kw_only=True):
             Mounts=[] if options.renew_volumes else list(map(describe_mount, old.mounts)),
             Files=list(options.files),
         )
-        planned = await plan_again(self.creator, definition, options.platform)
+        planned = await plan_from_definition(self.creator, definition, options.platform)
         new = planned.container
-        has_common_data = await self.claims.users.have_common_data(old, new)
+        has_shared_data = await self.claims.users.has_shared_data(old, new)
         others = self.registry.list_all()
-        why = explain_stop_first(old, new, policy, others, has_common_data=has_common_data)
-        if self.handover.networking.service.needs_link_rules and self._list_linking(old):
-            why = why or "the firewall rules for its links refer to its address"
-        return planned, why or options.stop_first
+        reason = explain_stop_first(old, new, policy, others, has_shared_data=has_shared_data)
+        if self.handover.networking.service.needs_link_rules and self._list_link_parents(old):
+            reason = reason or "the firewall rules for its links refer to its address"
+        return planned, reason or options.stop_first
 
     async def _create(
         self, old: Container, request: CreateRequest, options: ReplaceOptions
     ) -> tuple[Container, str]:
         """Create the hidden successor; also return why it can't start beside the old container."""
-        planned, why = await self.plan(old, request, options)
+        planned, reason = await self.plan(old, request, options)
         new = planned.container
-        await self.workers.run(check_sources, old, new.mounts, with_folders=False)
+        await self.workers.run(check_sources, old, new.mounts, with_directories=False)
         await self.workers.run(check_devices, old, new)
-        stop_first_role = record.AFTER if old.state.running else record.UNSTARTED
+        stop_first_role = record.ROLE_STOP_FIRST if old.state.running else record.ROLE_UNSTARTED
         succession = ReplacementState(
-            stop_first_role if why else record.BESIDE,
+            stop_first_role if reason else record.ROLE_START_FIRST,
             old.id,
             old.name,
-            snapshot=f"{self.histories.name_snapshot(old)}-{short(new.id)}",
+            snapshot=f"{self.histories.make_snapshot_prefix(old)}-{short(new.id)}",
             other_writers={},
             is_prepared=options.is_prepared,
         )
@@ -250,54 +258,57 @@ class Replacer(ContainerVerb, kw_only=True):
         new = replace(new, succession=succession, lineage="" if old.project else old.history_key)
         self.events.hidden.add(new.id)
         try:
-            await self.creator.make_all([replace(planned, container=new)])
+            await self.creator.create_all([replace(planned, container=new)])
         except BaseException:
             self.events.hidden.discard(new.id)
             raise
-        return self.registry.get(new.id), why
+        return self.registry.get(new.id), reason
 
     async def _await_earlier_versions(self, old: Container, new: Container) -> None:
         """Wait for the drain of the old container's predecessor, if it shares data with `new`."""
-        if read_policy(new.own_labels).share_volumes:
+        if read_policy(new.control_labels).share_volumes:
             return
-        for half in self.registry.list_counterparts(old.id):
-            if half.part.role == record.RETIRED and await self.claims.users.have_common_data(
-                half, new
+        for counterpart in self.registry.list_counterparts(old.id):
+            if (
+                counterpart.replacement_state.role == record.ROLE_RETIRED
+                and await self.claims.users.has_shared_data(counterpart, new)
             ):
-                await self.live.starts.until(partial(self._has_ended, half))
+                await self.live.starts.wait_until(partial(self._has_exited, counterpart))
 
-    def _has_ended(self, container: Container) -> bool:
+    def _has_exited(self, container: Container) -> bool:
         return container.id not in self.live.tasks
 
     async def _start(self, old: Container, new: Container, options: ReplaceOptions) -> None:
         """Start the successor; if needed, stop the old container and save its data first."""
-        listened = await self.workers.run(list_listening, old.state.pid)
-        shared = await self._list_pid_sharers_ports(old, listened)
-        answered = await self.watch.probe_old(self.registry.get(old.id), new)
+        listening_ports = await self.workers.run(list_listening_ports, old.state.pid)
+        shared_ports = await self._list_pid_sharer_ports(old, listening_ports)
+        healthy_sites = await self.watch.probe_old(self.registry.get(old.id), new)
         await self._await_earlier_versions(old, new)
 
         @asynccontextmanager
         async def stopped() -> AsyncIterator[None]:
             if not old.state.paused:
                 await self.watch.await_unpaused(new)
-            await self.requests.finish(old, read_policy(new.own_labels).drain_s)
+            await self.requests.finish(old, read_policy(new.control_labels).drain_s)
             await self._stop(old, options)
             await pass_point(StoppingPoint.STOPPED)
             yield
 
-        if not new.part.is_beside:
-            await self.watch.data.save_own(
-                new, stopped(), lambda _: check_wanted(new.id, self.registry)
+        if not new.replacement_state.is_start_first:
+            await self.watch.data.snapshot_stop_first(
+                new, stopped(), lambda _: check_not_cancelled(new.id, self.registry)
             )
-            shared |= await self.watch.list_shared_ports(old)
+            shared_ports |= await self.watch.list_shared_ports(old)
         await self.watch.await_unpaused(new)
         await self.starter.start(new.id)
         await options.listener("started", new, "")
-        mark = partial(_mark_started, listened=listened, shared=shared, answered=answered)
+        mark = partial(
+            _mark_started, listened=listening_ports, shared=shared_ports, answered=healthy_sites
+        )
         await self.registry.update(new.id, mark)
         await pass_point(StoppingPoint.ON_TRIAL)
 
-    async def _list_pid_sharers_ports(
+    async def _list_pid_sharer_ports(
         self, old: Container, listened: frozenset[int]
     ) -> frozenset[int]:
         """Return the ports that sharers of a PID namespace serve in the old container's network.
@@ -324,18 +335,20 @@ class Replacer(ContainerVerb, kw_only=True):
         caveat = ", not verified" if result.evidence is ReadinessEvidence.NONE else ""
         await options.listener("ready", new, f"it {result.detail}{caveat}")
 
-    async def check_first(self, text: str, report: ProgressListener | None = None) -> None:
+    async def await_first_ready(
+        self, reference: str, report: ProgressListener | None = None
+    ) -> None:
         """Wait until a container that replaces none is ready, or has exited with status 0.
 
         Raises Conflict with the reason and its last log lines; the container is left unchanged.
         """
-        container = await self.stopper.wait_settled(text)
+        container = await self.stopper.get_after_start(reference)
         try:
             await self.watch.await_ready(container, report=report)
         except Conflict as error:
             if (state := self.registry.get(container.id).state).running or state.exit_code:
-                lines = quote_log(await self.undoer.read_last_lines(container))
-                lines += quote_diagnosis(await self.undoer.diagnose(container))
+                lines = format_log_lines(await self.undoer.read_last_lines(container))
+                lines += format_diagnosis(await self.undoer.diagnose(container))
                 raise Conflict(f"container {container.name} {error.message}{lines}") from error
 
     async def _stop(self, old: Container, options: ReplaceOptions) -> None:
@@ -350,48 +363,55 @@ class Replacer(ContainerVerb, kw_only=True):
         """Stop the old container, and notify the listener if it exceeded its grace period."""
         await self.stopper.stop(old.id, options.stop_timeout_s, signal_name)
         state = self.registry.get(old.id).state
-        had_time = 0 not in {options.stop_timeout_s, old.config.StopTimeout}
-        was_asked = had_time and choose_stop_signal(old) != signal.SIGKILL
-        if was_asked and state.exit_code == 128 + signal.SIGKILL and not state.oom_killed:
+        had_grace_period = 0 not in {options.stop_timeout_s, old.config.StopTimeout}
+        was_graceful = had_grace_period and choose_stop_signal(old) != signal.SIGKILL
+        if was_graceful and state.exit_code == 128 + signal.SIGKILL and not state.oom_killed:
             await options.listener("killed", old, "")
 
     async def _drain(self, old: Container, options: ReplaceOptions) -> None:
         """Stop a retired container when its connections allow it (drain.py)."""
-        heir = self.registry.get(old.part.other)
-        left_s = (old.part.until_ns - gotime.now_ns()) / NANOS
-        until = time.monotonic() + min(left_s, read_policy(heir.own_labels).drain_s)
+        successor = self.registry.get(old.replacement_state.other)
+        remaining_s = (old.replacement_state.until_ns - gotime.now_ns()) / NANOS
+        deadline = time.monotonic() + min(
+            remaining_s, read_policy(successor.control_labels).drain_s
+        )
         try:
-            seen = await self.watch.watch_connections(old)
+            watch = await self.watch.watch_connections(old)
         except OSError as error:  # it has just exited, or the kernel has no packet sockets
             log.info(fields("update.connections_not_watched", id=old.id, why=error))
-            await self.live.starts.until(
-                lambda: old.id not in self.live.tasks, until - time.monotonic()
+            await self.live.starts.wait_until(
+                lambda: old.id not in self.live.tasks, deadline - time.monotonic()
             )
             return
-        with seen:
-            await self.watch.await_drained(old, seen, until, seen.may_signal)
-            if seen.open and time.monotonic() < until and self.registry.get(old.id).state.pid:
+        with watch:
+            await self.watch.await_drained(old, watch, deadline, watch.can_signal)
+            if watch.open and time.monotonic() < deadline and self.registry.get(old.id).state.pid:
                 await options.listener("stopping", old, "")
                 await self.stopper.kill(old.id, str(choose_stop_signal(old)))
-                calm = time.monotonic() + IDLE_S  # lets a last long request show up as busy
+                quiet_at = time.monotonic() + IDLE_S  # lets a last long request show up as busy
                 await self.watch.await_drained(
-                    old, seen, until, lambda: time.monotonic() > calm and not seen.list_busy()
+                    old,
+                    watch,
+                    deadline,
+                    lambda: time.monotonic() > quiet_at and not watch.list_busy(),
                 )
                 # A second stop signal means "at once" to many servers.
                 await self._stop_and_report(old, options, "CONT")
 
-    async def _retire(self, old: Container, options: ReplaceOptions = _USUAL) -> None:
+    async def _retire(self, old: Container, options: ReplaceOptions = _DEFAULT_OPTIONS) -> None:
         """Point legacy links at the successor, then drain and remove the replaced container.
 
         Also closes the previous version's problems, and expires old snapshots.
         """
-        if heir := self.registry.find(old.part.other):
-            if name_version(heir) != name_version(old):
-                await self.histories.end_problems(old)
-            for parent in self._list_linking(old):
+        if successor := self.registry.find(old.replacement_state.other):
+            if make_version_key(successor) != make_version_key(old):
+                await self.histories.close_container_problems(old)
+            for parent in self._list_link_parents(old):
                 with suppress(NotFound):
-                    await self.registry.update(parent.id, partial(_relink, old=old.id, new=heir.id))
-            await self.starter.bundles.refresh_parents(heir)
+                    await self.registry.update(
+                        parent.id, partial(_relink, old=old.id, new=successor.id)
+                    )
+            await self.starter.bundles.refresh_linking_hosts(successor)
         if old.state.pid:
             with suppress(NotFound, NotModified, Conflict, OSError):  # it has exited
                 await self._drain(old, options)
@@ -400,10 +420,10 @@ class Replacer(ContainerVerb, kw_only=True):
             await self.remover.remove(old.id, force=True)
         await self.undoer.changed_data.expire_snapshots()
 
-    def _list_linking(self, target: Container) -> list[Container]:
+    def _list_link_parents(self, target: Container) -> list[Container]:
         return [
             parent
-            for parent in self.registry.linking()
+            for parent in self.registry.list_with_links()
             if any(link.container_id == target.id for link in parent.links)
         ]
 
@@ -413,22 +433,33 @@ class Replacer(ContainerVerb, kw_only=True):
         A stop-first successor that only has to get ready continues: it may be migrating.
         """
         await self.histories.load()
-        undoing = []
-        for half in self.registry.list_halves():
-            if half.part.role == record.RETIRED:
-                self.background.spawn(_settle(self._retire(half)), what=f"retire {half.id}")
+        undo_tasks = []
+        for container in self.registry.list_hidden():
+            if container.replacement_state.role == record.ROLE_RETIRED:
+                self.background.spawn(
+                    _await_recovery(self._retire(container)), what=f"retire {container.id}"
+                )
                 continue
-            self.events.hidden.add(half.id)
-            if half.part.role == record.AFTER and half.part.listened is not None and half.state.pid:
-                self.background.spawn(_settle(self._conclude(half, None, _USUAL)), what=half.name)
+            self.events.hidden.add(container.id)
+            if (
+                container.replacement_state.role == record.ROLE_STOP_FIRST
+                and container.replacement_state.listened is not None
+                and container.state.pid
+            ):
+                self.background.spawn(
+                    _await_recovery(self._complete_or_undo(container, None, _DEFAULT_OPTIONS)),
+                    what=container.name,
+                )
             else:
-                undo = self.undoer.undo(half, reason=None)
-                undoing.append(self.background.spawn(_settle(undo), what=f"undo {half.id}"))
-        if undoing:
-            await asyncio.wait(undoing, timeout=UNDO_S)
+                undo = self.undoer.undo(container, reason=None)
+                undo_tasks.append(
+                    self.background.spawn(_await_recovery(undo), what=f"undo {container.id}")
+                )
+        if undo_tasks:
+            await asyncio.wait(undo_tasks, timeout=STARTUP_UNDO_TIMEOUT_S)
 
 
-async def _settle(work: Awaitable[object]) -> None:
+async def _await_recovery(work: Awaitable[object]) -> None:
     """Await recovery work, ignoring Conflict: the history and the recorder get the result."""
     with caused_by("the recovery of an update"), suppress(Conflict):
         await work
@@ -437,15 +468,18 @@ async def _settle(work: Awaitable[object]) -> None:
 def _mark_started(
     new: Container, *, listened: frozenset[int], shared: frozenset[int], answered: frozenset[str]
 ) -> Container:
-    part = replace(
-        new.part,
+    succession = replace(
+        new.replacement_state,
         listened=tuple(listened - shared),
         shared_ports=tuple(shared),
         answered=tuple(answered),
     )
-    return replace(new, succession=part)
+    return replace(new, succession=succession)
 
 
 def _relink(parent: Container, *, old: ContainerId, new: ContainerId) -> Container:
-    links = (replace(to, container_id=new) if to.container_id == old else to for to in parent.links)
+    links = (
+        replace(link, container_id=new) if link.container_id == old else link
+        for link in parent.links
+    )
     return replace(parent, links=tuple(links))

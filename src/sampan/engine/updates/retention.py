@@ -11,7 +11,7 @@ from sampan.lib.units import NANOS
 from sampan.volumes.snapshots import KEPT_NS
 from sampan.wire.projects.replacement import ProjectChange
 
-IMAGES_KEPT_S = 30 * 86400  # except for those that the next rollback needs
+IMAGE_RETENTION_S = 30 * 86400  # except for those that the next rollback needs
 
 
 def list_last_snapshots(histories: ProjectHistories) -> set[str]:
@@ -33,7 +33,7 @@ def list_last_snapshots(histories: ProjectHistories) -> set[str]:
 
 def map_rollback_images(histories: ProjectHistories) -> dict[str, int]:
     """Map the images that a rollback may need to how many releases ago they were replaced."""
-    since_s = gotime.now_ns() // NANOS - IMAGES_KEPT_S
+    since_s = gotime.now_ns() // NANOS - IMAGE_RETENTION_S
     ages: dict[str, int] = {}
     for key in histories.list_keys():
         recorded = [change for change in histories.list_entries(key) if change.Id]
@@ -50,7 +50,7 @@ def _rank_changes(histories: ProjectHistories, key: str) -> Iterator[tuple[int, 
     """Yield each change with its age. A release and the failed attempts at it have the same age."""
     releases = 0
     for change in reversed(histories.list_entries(key)):
-        replaced = [former for former in change.Replaced if histories.is_replaced(former.Id)]
+        replaced = [previous for previous in change.Replaced if histories.is_replaced(previous.Id)]
         if is_release(change) and list_touched(replace(change, Replaced=replaced)):
             releases += 1
         yield max(releases - 1, 0), change

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.dependencies import find_network_owner
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.domains.replicas import has_listener
 from sampan.engine.updates.drain import open_tap, read_segments
 from sampan.engine.updates.gate import UpdateGate, has_own_network
@@ -34,34 +34,35 @@ from sampan.network.model import HOST
 
 log = logging.getLogger(__name__)
 
-LONGEST_S = 15.0  # new requests wait meanwhile
+MAX_WAIT_S = 15.0  # new requests wait meanwhile
 STREAM_GAP_S = 2.0
 _POLL_INTERVAL_S = 0.1
-_SHORTEST_REQUEST_BYTES = len(b"GET / HTTP/1.0\r\n\r\n")
+_MIN_REQUEST_BYTES = len(b"GET / HTTP/1.0\r\n\r\n")
 _CONTINUE_BYTES = len(b"HTTP/1.1 100 Continue\r\n\r\n")
-_FRAME_STARTS = frozenset(b"\x81\x82\x89\x8a\xc1\xc2")  # text, binary, ping, pong; two compressed
+# text, binary, ping, pong; two compressed.
+_WEBSOCKET_FIRST_BYTES = frozenset(b"\x81\x82\x89\x8a\xc1\xc2")
 
 
 def may_carry_request(connection: TcpConnection, *, is_proxied: bool) -> bool:
     """Return whether a connection's counters fit an HTTP request in progress. Pure."""
-    if connection.received_bytes < _SHORTEST_REQUEST_BYTES:
+    if connection.received_bytes < _MIN_REQUEST_BYTES:
         return False
     if is_proxied and connection.is_answer_due:
         return connection.sent_bytes <= _CONTINUE_BYTES
     return connection.silent_s < STREAM_GAP_S
 
 
-def has_client_resumed(before: TcpConnection, now: TcpConnection) -> bool:
+def has_client_resumed(previous: TcpConnection, current: TcpConnection) -> bool:
     """Return whether the client has sent data after a response, between two polls. Pure."""
-    if now.received_bytes == before.received_bytes or now.sent_bytes <= _CONTINUE_BYTES:
+    if current.received_bytes == previous.received_bytes or current.sent_bytes <= _CONTINUE_BYTES:
         return False
-    was_answered = before.sent_bytes > _CONTINUE_BYTES and not before.is_answer_due
-    return was_answered or (now.sent_bytes > before.sent_bytes and now.is_answer_due)
+    was_answered = previous.sent_bytes > _CONTINUE_BYTES and not previous.is_answer_due
+    return was_answered or (current.sent_bytes > previous.sent_bytes and current.is_answer_due)
 
 
 def is_websocket_frame(start: bytes, size_bytes: int) -> bool:
     """Return whether a payload of this size and beginning is one whole frame (RFC 6455). Pure."""
-    if len(start) < 2 or start[0] not in _FRAME_STARTS:
+    if len(start) < 2 or start[0] not in _WEBSOCKET_FIRST_BYTES:
         return False
     mask_bytes = 4 if start[1] & 0x80 else 0
     length = start[1] & 0x7F
@@ -89,7 +90,7 @@ class RequestWatch(AbstractContextManager["RequestWatch"]):
 
     def count(self) -> int:
         """Return the number of requests in progress."""
-        self._note_websockets()
+        self._record_websockets()
         with enter_netns_at(self._netns):
             connections = list(filter(self._is_client, list_established(unsettled=True)))
         running = 0
@@ -108,14 +109,14 @@ class RequestWatch(AbstractContextManager["RequestWatch"]):
         is_internal = connection.remote.is_loopback and not self._is_on_host
         return connection.local_port in self._ports and not is_internal
 
-    def _note_websockets(self) -> None:
+    def _record_websockets(self) -> None:
         for segment in read_segments(self._tap):
             if is_websocket_frame(segment.payload_start, segment.payload_bytes):
                 self._finished.add((segment.source_port, segment.destination_port))
                 self._finished.add((segment.destination_port, segment.source_port))
 
 
-class RunningRequests(ContainerVerb, kw_only=True):
+class RunningRequests(ContainerOperation, kw_only=True):
     gate: UpdateGate
 
     async def finish(self, old: Container, drain_s: float) -> None:
@@ -126,8 +127,8 @@ class RunningRequests(ContainerVerb, kw_only=True):
         old = self.registry.get(old.id)
         if old.state.status != "running" or not drain_s:
             return
-        await self.live.announce_stop(old.id)
-        deadline = time.monotonic() + min(drain_s, LONGEST_S)
+        await self.live.notify_stopping(old.id)
+        deadline = time.monotonic() + min(drain_s, MAX_WAIT_S)
         domains = DomainConnections(find_network_owner(old, self.registry.find) or old)
         try:
             with await self.workers.run(_watch_requests, old, domains) as watch:

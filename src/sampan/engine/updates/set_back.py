@@ -16,9 +16,9 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.claims.claims import DataClaimed, DataInUse
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.outcomes import has_way_back
+from sampan.engine.updates.outcomes import can_revert
 from sampan.engine.updates.policy import read_policy
 from sampan.errors import NotFound, SystemFailed
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
@@ -28,11 +28,11 @@ from sampan.volumes.place_snapshots import LeftHalfway
 from sampan.volumes.snapshots import BEFORE_UPDATE, REPLACED, VolumeSnapshot
 from sampan.wire.projects.replacement import AUTO_UPDATE, DataOutcome, DataResult, ProjectChange
 
-CLAIM_WAITS_S = 30.0  # wait for a backup or copy of the data, while the service is down
-LOOK_S = 2.0  # timeout for finding changes in data that has no snapshot
+CLAIM_TIMEOUT_S = 30.0  # wait for a backup or copy of the data, while the service is down
+CHANGE_SCAN_TIMEOUT_S = 2.0  # timeout for finding changes in data that has no snapshot
 
 
-class SetBack(ContainerVerb, kw_only=True):
+class DataReverter(ContainerOperation, kw_only=True):
     data: UpdateData
 
     async def run(self, new: Container, change: ProjectChange | None = None) -> list[DataOutcome]:
@@ -40,26 +40,28 @@ class SetBack(ContainerVerb, kw_only=True):
 
         Returns an outcome for each volume or bind mount, except those known to be unchanged.
         """
-        places = await self.claims.users.list_written([new])
-        settled = [await self._settle(new, place) for place in places]
-        outcomes = {outcome.Place: outcome for outcome in settled if outcome}
-        needed = self.data.list_needed([new])
+        locations = await self.claims.users.list_writable_sources([new])
+        results = [await self._revert_if_safe(new, location) for location in locations]
+        outcomes = {outcome.Place: outcome for outcome in results if outcome}
+        needed = self.data.list_dependencies([new])
         if new.state.started_ns:
-            own = {place.path for place in places}
-            for place in await self.claims.users.list_written(needed):
-                if place.path not in own:
-                    offered = await self._offer_snapshot_of_change(new, place, why="")
-                    outcomes[place.name] = replace(offered, Result=DataResult.OF_DEPENDENCY)
+            own_paths = {location.path for location in locations}
+            for location in await self.claims.users.list_writable_sources(needed):
+                if location.path not in own_paths:
+                    fallback = await self._make_change_snapshot_outcome(new, location, reason="")
+                    outcomes[location.name] = replace(fallback, Result=DataResult.OF_DEPENDENCY)
         migrations = {  # with the containers whose data each could reach
-            migration.name: [migration, *self.data.list_needed([migration])]
+            migration.name: [migration, *self.data.list_dependencies([migration])]
             for migration in (self._list_migrations(new, needed, change) if change else ())
         }
-        if new.part.is_prepared:
+        if new.replacement_state.is_prepared:
             migrations["a pre_start hook"] = [new, *needed]
-        for migration, reached in migrations.items():
-            for place in await self.claims.users.list_written(reached):
-                before = outcomes.get(place.name)
-                outcomes[place.name] = await self._judge_migrated(new, place, migration, before)
+        for migration, reachable in migrations.items():
+            for location in await self.claims.users.list_writable_sources(reachable):
+                previous = outcomes.get(location.name)
+                outcomes[location.name] = await self._evaluate_migrated(
+                    new, location, migration, previous
+                )
         return list(outcomes.values())
 
     def _list_migrations(
@@ -70,10 +72,10 @@ class SetBack(ContainerVerb, kw_only=True):
         Automatic updates keep track of their migrations themselves, and a dependency that is in an
         update of its own has its data handled by that update.
         """
-        old = self.registry.find(new.part.other)
+        old = self.registry.find(new.replacement_state.other)
         if old is None or change.Command == AUTO_UPDATE:
             return []
-        updated = self.claims.users.list_updated(with_drain=True)
+        updated = self.claims.users.list_updating(include_draining=True)
         return [
             container
             for container in needed
@@ -83,107 +85,128 @@ class SetBack(ContainerVerb, kw_only=True):
             and container.id not in updated
         ]
 
-    async def _judge_migrated(
-        self, new: Container, place: DataPlace, migration: str, before: DataOutcome | None
+    async def _evaluate_migrated(
+        self, new: Container, location: DataPlace, migration: str, previous: DataOutcome | None
     ) -> DataOutcome:
         """Return the outcome for data that a migration could reach before the update began."""
-        why = f"{migration} ran before the update"
-        if before and before.Result is DataResult.SET_BACK:
-            why += f"; only later writes were reverted, and are kept as {before.Snapshot}"
-        outcome = await self._offer_snapshot_of_change(new, place, why)
-        has_only_way_back = before and has_way_back([before]) and not has_way_back([outcome])
+        reason = f"{migration} ran before the update"
+        if previous and previous.Result is DataResult.SET_BACK:
+            reason += f"; only later writes were reverted, and are kept as {previous.Snapshot}"
+        outcome = await self._make_change_snapshot_outcome(new, location, reason)
+        is_previous_better = previous and can_revert([previous]) and not can_revert([outcome])
         return (
-            replace(before, Why=f"{before.Why}; {why}") if before and has_only_way_back else outcome
+            replace(previous, Why=f"{previous.Why}; {reason}")
+            if previous and is_previous_better
+            else outcome
         )
 
-    async def _offer_snapshot_of_change(
-        self, new: Container, place: DataPlace, why: str
+    async def _make_change_snapshot_outcome(
+        self, new: Container, location: DataPlace, reason: str
     ) -> DataOutcome:
         """Return an outcome that names the change-wide snapshot (`snapshot: true`), if any."""
-        name = new.part.snapshot.rpartition("-")[0]
-        stored = self.data.get_snapshots(place).stored
+        name = new.replacement_state.snapshot.rpartition("-")[0]
+        stored = self.data.get_snapshots(location).stored
         snapshot = await self.workers.run(stored.find, name)
         if name and snapshot:
-            return DataOutcome(Place=place.name, Result=DataResult.CHANGED, Why=why, Snapshot=name)
-        return DataOutcome(Place=place.name, Result=DataResult.UNKNOWN, Why=why)
+            return DataOutcome(
+                Place=location.name, Result=DataResult.CHANGED, Why=reason, Snapshot=name
+            )
+        return DataOutcome(Place=location.name, Result=DataResult.UNKNOWN, Why=reason)
 
     async def drop_snapshots(self, new: Container, outcomes: Sequence[DataOutcome]) -> None:
         """Delete those snapshots of an undone update that equal the data."""
-        left = {outcome.Place for outcome in outcomes if outcome.Result is not DataResult.SET_BACK}
-        for place in await self.claims.users.list_written([new]):
-            if new.part.snapshot and place.name not in left:
-                stored = self.data.get_snapshots(place).stored
+        unreverted = {
+            outcome.Place for outcome in outcomes if outcome.Result is not DataResult.SET_BACK
+        }
+        for location in await self.claims.users.list_writable_sources([new]):
+            if new.replacement_state.snapshot and location.name not in unreverted:
+                stored = self.data.get_snapshots(location).stored
                 scratch = self.data.store.name_scratch()
                 with suppress(NotFound):
-                    await self.workers.run(stored.remove, new.part.snapshot, scratch)
+                    await self.workers.run(stored.remove, new.replacement_state.snapshot, scratch)
 
-    async def _settle(self, new: Container, place: DataPlace) -> DataOutcome | None:
+    async def _revert_if_safe(self, new: Container, location: DataPlace) -> DataOutcome | None:
         """Revert one volume or bind mount if that is safe; return None if it is unchanged.
 
         A failed revert is reported in the outcome.
         """
-        snapshots = self.data.get_snapshots(place)
-        name = new.part.snapshot  # "" in the records of the first releases
+        snapshots = self.data.get_snapshots(location)
+        name = new.replacement_state.snapshot  # "" in the records of the first releases
         snapshot = await self.workers.run(snapshots.stored.find, name) if name else None
         if snapshot is None:
-            return await self._judge_unsaved(new, place)
-        kept_name = name.replace(BEFORE_UPDATE, REPLACED)
-        kept = await self.workers.run(snapshots.stored.find, kept_name)  # left by a crash
-        was_begun = False
+            return await self._evaluate_unsaved(new, location)
+        undo_name = name.replace(BEFORE_UPDATE, REPLACED)
+        undo_snapshot = await self.workers.run(snapshots.stored.find, undo_name)  # left by a crash
+        was_interrupted = False
         try:
             if await self.workers.run(snapshots.equals, snapshot):
-                return _note_set_back(place, kept) if kept else None
-            was_begun = kept is not None and not await self.workers.run(snapshots.equals, kept)
-            own = (new.id, new.part.other)
-            async with self.claims.be_alone(
-                [place], "reverted", own=own, swaps=False, patience_s=CLAIM_WAITS_S
+                return _make_reverted_outcome(location, undo_snapshot) if undo_snapshot else None
+            was_interrupted = undo_snapshot is not None and not await self.workers.run(
+                snapshots.equals, undo_snapshot
+            )
+            update_ids = (new.id, new.replacement_state.other)
+            async with self.claims.claim_exclusive(
+                [location],
+                "reverted",
+                excluded_ids=update_ids,
+                swaps_directories=False,
+                timeout_s=CLAIM_TIMEOUT_S,
             ):
-                why = await self._find_doubt(new, place)
-                if not why:
+                reason = await self._find_unsafe_reason(new, location)
+                if not reason:
                     await pass_point(StoppingPoint.SETTING_BACK)
-                    kept = await self.workers.run(snapshots.set_back, snapshot, kept_name)
-                    return _note_set_back(place, kept)
+                    undo_snapshot = await self.workers.run(snapshots.set_back, snapshot, undo_name)
+                    return _make_reverted_outcome(location, undo_snapshot)
         except DataInUse as error:
-            why = f"{error.names} may also write to it"
+            reason = f"{error.names} may also write to it"
         except DataClaimed as error:
-            why = error.reason
+            reason = error.reason
         except LeftHalfway as error:
-            why = f"THE REVERT WAS INTERRUPTED HALFWAY: {SystemFailed(error).message}"
+            reason = f"THE REVERT WAS INTERRUPTED HALFWAY: {SystemFailed(error).message}"
         except OSError as error:
-            why = f"the revert failed: {SystemFailed(error).message}"
-        if was_begun:
-            why = f"THE REVERT WAS INTERRUPTED HALFWAY when the engine stopped, and {why}"
-        return DataOutcome(Place=place.name, Result=DataResult.CHANGED, Why=why, Snapshot=name)
+            reason = f"the revert failed: {SystemFailed(error).message}"
+        if was_interrupted:
+            reason = f"THE REVERT WAS INTERRUPTED HALFWAY when the engine stopped, and {reason}"
+        return DataOutcome(
+            Place=location.name, Result=DataResult.CHANGED, Why=reason, Snapshot=name
+        )
 
-    async def _find_doubt(self, new: Container, place: DataPlace) -> str:
+    async def _find_unsafe_reason(self, new: Container, location: DataPlace) -> str:
         """Return why the data may contain writes by others, or "" if it can't."""
-        present = self.registry.find(new.id)  # the current record tracks the other writers
-        writers = present.part.other_writers if present else None
+        current = self.registry.find(new.id)  # the current record tracks the other writers
+        writers = current.replacement_state.other_writers if current else None
         if writers is None:
             return "writes by other containers weren't tracked"
-        if place.name in writers:
-            return f"{writers[place.name]} may have written there too"
-        if not place.is_volume and read_policy(new.own_labels).snapshot != "true":
+        if location.name in writers:
+            return f"{writers[location.name]} may have written there too"
+        if not location.is_volume and read_policy(new.control_labels).snapshot != "true":
             return "a bind mount is reverted automatically only with snapshot: true"
-        find = partial(self.data.get_snapshots(place).find_holder, writers_only=place.is_volume)
+        find = partial(
+            self.data.get_snapshots(location).find_holder, writers_only=location.is_volume
+        )
         holder = await self.workers.run(find)
         return f"{holder} has a file open there" if holder else ""
 
-    async def _judge_unsaved(self, new: Container, place: DataPlace) -> DataOutcome | None:
+    async def _evaluate_unsaved(self, new: Container, location: DataPlace) -> DataOutcome | None:
         """Return the outcome for a location that this update has no snapshot of."""
         if not new.state.started_ns:
             return None
         since_ns = min(new.created_ns, new.state.started_ns)
-        if await self.data.is_written_since(place, since_ns, limit_s=LOOK_S) is False:
+        if (
+            await self.data.is_written_since(location, since_ns, timeout_s=CHANGE_SCAN_TIMEOUT_S)
+            is False
+        ):
             return None
-        own = (new.id, new.part.other)
-        writers = await self.claims.users.list_users([place], but=own)
-        why = f"{writers[0].known_name} may also write to it" if writers else "it has no snapshot"
-        if new.part.is_beside:
-            return DataOutcome(Place=place.name, Result=DataResult.UNKNOWN, Why=why)
-        return await self._offer_snapshot_of_change(new, place, why)
+        update_ids = (new.id, new.replacement_state.other)
+        writers = await self.claims.users.list_users([location], excluded_ids=update_ids)
+        reason = (
+            f"{writers[0].display_name} may also write to it" if writers else "it has no snapshot"
+        )
+        if new.replacement_state.is_start_first:
+            return DataOutcome(Place=location.name, Result=DataResult.UNKNOWN, Why=reason)
+        return await self._make_change_snapshot_outcome(new, location, reason)
 
 
-def _note_set_back(place: DataPlace, kept: VolumeSnapshot) -> DataOutcome:
-    where = kept.name if place.is_volume else str(kept.folder)
-    return DataOutcome(Place=place.name, Result=DataResult.SET_BACK, Snapshot=where)
+def _make_reverted_outcome(location: DataPlace, undo_snapshot: VolumeSnapshot) -> DataOutcome:
+    snapshot_ref = undo_snapshot.name if location.is_volume else str(undo_snapshot.folder)
+    return DataOutcome(Place=location.name, Result=DataResult.SET_BACK, Snapshot=snapshot_ref)

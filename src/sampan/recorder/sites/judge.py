@@ -8,12 +8,12 @@ from msgspec import Struct, field
 
 from sampan.engine.containers.record import Container
 from sampan.engine.sites.checks import (
-    ANSWER_S,
+    RESPONSE_TIMEOUT_S,
     CheckedRoute,
-    SiteAnswer,
-    ask_container,
-    ask_proxy,
-    ask_upstream,
+    SiteProbeResult,
+    probe_container,
+    probe_proxy,
+    probe_upstream,
 )
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
@@ -55,7 +55,7 @@ class SiteJudge(Collaborator, kw_only=True):
     was_well: bool
     fails_visitors: bool
     handshakes: HandshakeBudget = field(default_factory=HandshakeBudget)  # shared
-    proxy: SiteAnswer = field(default_factory=SiteAnswer)
+    proxy: SiteProbeResult = field(default_factory=SiteProbeResult)
     connected_s: float = -math.inf  # when Caddy last accepted a connection
     _asked_s: float = -math.inf
     _proxy_s: float = -math.inf  # when Caddy was last probed
@@ -139,7 +139,7 @@ class SiteJudge(Collaborator, kw_only=True):
 
     @property
     def _limit_s(self) -> float:
-        return min(ANSWER_S, max(_CONNECT_S, self.settings.look_s))
+        return min(RESPONSE_TIMEOUT_S, max(_CONNECT_S, self.settings.look_s))
 
     async def _is_well_past_proxy(self, route: CheckedRoute, container: Container) -> bool:
         """Once the handshake budget is spent, probe a known site directly; True if healthy."""
@@ -147,10 +147,10 @@ class SiteJudge(Collaborator, kw_only=True):
         is_recent = time.monotonic() - self._proxy_s < self.settings.calm_s
         if not (is_known and is_recent) or self.handshakes.take():
             return False
-        answer = await ask_upstream(
+        answer = await probe_upstream(
             container, route, route.check or route.front_page, self._limit_s
         )
-        return answer.passes_check if route.check else answer.is_well
+        return answer.passes_check if route.check else answer.is_healthy
 
     async def _judge_answers(
         self, route: CheckedRoute, serving: Sequence[Container], visits: RequestTally
@@ -168,7 +168,7 @@ class SiteJudge(Collaborator, kw_only=True):
                 return WELL
         self._has_tried_front_page = True
         answer = await self._ask(route, serving, route.front_page)
-        if answer.is_well:
+        if answer.is_healthy:
             self.was_well = True
             return WELL
         if refusal := await self._find_refusal(route, serving):
@@ -187,7 +187,7 @@ class SiteJudge(Collaborator, kw_only=True):
 
     async def _ask(
         self, route: CheckedRoute, serving: Sequence[Container], path: str
-    ) -> SiteAnswer:
+    ) -> SiteProbeResult:
         """Probe through Caddy; if the response is inconclusive, probe the containers directly."""
         is_routed = path.startswith(route.front_page)
         await self._ask_proxy(route, path if is_routed else None)
@@ -195,7 +195,7 @@ class SiteJudge(Collaborator, kw_only=True):
         if is_routed and self.proxy.is_connected and not (is_cut or self.proxy.status in _GUARDED):
             return self.proxy
         for container in serving:
-            answer = await ask_container(container, route, path, self._limit_s, self.workers)
+            answer = await probe_container(container, route, path, self._limit_s, self.workers)
             if answer.passes_check:
                 break
         return answer
@@ -203,14 +203,14 @@ class SiteJudge(Collaborator, kw_only=True):
     async def _ask_proxy(self, route: CheckedRoute, path: str | None) -> None:
         """Probe Caddy, and store the response in `proxy_response`."""
         self._proxy_s = time.monotonic()
-        self.proxy = await ask_proxy(route.name, path, self._limit_s)
+        self.proxy = await probe_proxy(route.name, path, self._limit_s)
         if self.proxy.is_connected or self.proxy.is_tls_refused:
             self.connected_s = time.monotonic()
 
     async def _find_refusal(self, route: CheckedRoute, serving: Sequence[Container]) -> str:
         """Return an error message if no container accepts a connection, or else ""."""
         for container in serving:
-            answer = await ask_container(container, route, None, _CONNECT_S, self.workers)
+            answer = await probe_container(container, route, None, _CONNECT_S, self.workers)
             if answer.is_connected or answer.is_tls_refused:
                 return ""
         return f"{serving[0].name} accepts no connections on port {route.port}"

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 
 from sampan.engine.containers.record import HEALTH_HEALTHY, Container
-from sampan.engine.sites.checks import CheckedRoute, ask_container, list_checked_routes
+from sampan.engine.sites.checks import CheckedRoute, list_checked_routes, probe_container
 from sampan.lib.concurrency.workers import Workers
 
 
@@ -30,10 +30,13 @@ async def find_failing_replica(
 ) -> str:
     """Probe each replica at `path`. Return a message if some but not all fail, or else ""."""
     answers = await asyncio.gather(
-        *(ask_container(container, route, path, limit_s, workers) for container, route in replicas)
+        *(
+            probe_container(container, route, path, limit_s, workers)
+            for container, route in replicas
+        )
     )
     failures = []
     for (container, _), answer in zip(replicas, answers, strict=True):
-        if not (answer.passes_check if is_check else answer.is_well):
+        if not (answer.passes_check if is_check else answer.is_healthy):
             failures.append(f"at its replica {container.name}, {answer.describe(path)}")
     return "; ".join(failures) if len(failures) < len(replicas) else ""

@@ -6,8 +6,13 @@ from enum import Enum, auto
 
 from msgspec import Struct
 
-from sampan.engine.containers.kinds import HALF
-from sampan.engine.containers.record import AFTER, HEALTH_STARTING, UNDONE, Container
+from sampan.engine.containers.kinds import HIDDEN_BY_UPDATE
+from sampan.engine.containers.record import (
+    HEALTH_STARTING,
+    ROLE_REVERTED,
+    ROLE_STOP_FIRST,
+    Container,
+)
 from sampan.recorder.sites.requests import RequestTally
 
 _FEWEST_ERRORS = 3  # when visitors' errors are the only evidence
@@ -38,10 +43,14 @@ def fail(reason: str) -> SiteVerdict:
 def list_serving(members: Sequence[Container]) -> list[Container]:
     """Return the containers that could answer now, without those that an update is stopping."""
     updates = [member.succession for member in members if member.succession]
-    stopped_first = {update.other for update in updates if update.role in {AFTER, UNDONE}}
+    stopped_first = {
+        update.other for update in updates if update.role in {ROLE_STOP_FIRST, ROLE_REVERTED}
+    }
     running = [member for member in members if member.state.pid and not member.state.paused]
     return [
-        member for member in running if member.kind is not HALF and member.id not in stopped_first
+        member
+        for member in running
+        if member.kind is not HIDDEN_BY_UPDATE and member.id not in stopped_first
     ]
 
 
@@ -51,7 +60,7 @@ def judge_members(members: Sequence[Container]) -> SiteVerdict | None:
         healths = [member.state.health for member in serving]
         is_starting = all(health and health.status == HEALTH_STARTING for health in healths)
         return UNKNOWN if is_starting else None
-    if any(member.kind is HALF for member in members):  # the update evaluates them
+    if any(member.kind is HIDDEN_BY_UPDATE for member in members):  # the update evaluates them
         return UNKNOWN
     for member in members:
         state = member.state

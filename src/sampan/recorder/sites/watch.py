@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from msgspec import Struct, field
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb, Shared
+from sampan.engine.containers.verb import ContainerOperation, OperationDependencies
 from sampan.engine.findings import ProblemFinding
 from sampan.engine.sites.checks import CheckedRoute, list_checked_routes
 from sampan.errors import Unavailable
@@ -57,10 +57,10 @@ class _Site(Struct):
 
     @property
     def is_silenced(self) -> bool:
-        return self.members[0].own_labels.get(ALERTS) == "false"
+        return self.members[0].control_labels.get(ALERTS) == "false"
 
 
-class SiteWatch(ContainerVerb, kw_only=True):
+class SiteWatch(ContainerOperation, kw_only=True):
     settings: RecorderSettings
     store: RecorderStore
     problems: Mapping[str, Problem]
@@ -270,7 +270,7 @@ class SiteWatch(ContainerVerb, kw_only=True):
 
 
 async def open_site_watch(
-    shared: Shared,
+    shared: OperationDependencies,
     settings: RecorderSettings,
     store: RecorderStore,
     problems: Mapping[str, Problem],

@@ -46,7 +46,7 @@ def _note_update(events: EventLog, new: Service, old: Service) -> None:
     status = new.update_status
     if status and status.state != old.update_state and _has_failed(new):
         words = {"what": "failed to update", "detail": status.message, "alerts": _read_switch(new)}
-        events.note("service", "update_failed", new.spec.Name, None, **words)
+        events.record_note("service", "update_failed", new.spec.Name, None, **words)
 
 
 def _has_failed(service: Service) -> bool:

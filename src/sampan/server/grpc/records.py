@@ -52,7 +52,7 @@ class RecordServices(Collaborator, kw_only=True):
         events = self.history.listen(
             reference=request.Ref,
             active=request.ActiveOnly,
-            stays=not request.EarlyExit,
+            follow=not request.EarlyExit,
             limit=0 if request.Filter else request.Limit,  # the client still filters
         )
         async for event in events:
@@ -82,7 +82,7 @@ class RecordServices(Collaborator, kw_only=True):
 
     def _find_blob(self, digest: str) -> Path:
         """Return the file of a blob of the history or of an image. Raises NotFound."""
-        blob = self.history.blob(digest)
+        blob = self.history.find_blob(digest)
         if blob is not None:
             return blob
         known = Digest(parse_digest(digest))

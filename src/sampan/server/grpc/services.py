@@ -9,10 +9,10 @@ from collections.abc import Mapping
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.gateway.methods import make_methods
 from sampan.engine.builds.buildkit.solves import Solves
-from sampan.engine.builds.buildkit.worker import WorkerFacts, make_version
-from sampan.engine.builds.cache_request import parse_terms
-from sampan.engine.builds.cache_use import BuildCacheUse, CacheRecord, is_match
-from sampan.engine.builds.prune_options import PruneWish
+from sampan.engine.builds.buildkit.worker import WorkerDescription, make_version
+from sampan.engine.builds.cache_request import parse_buildkit_filters
+from sampan.engine.builds.cache_use import BuildCacheUsage, CacheRecord, matches_filters
+from sampan.engine.builds.prune_options import CachePruneOptions
 from sampan.lib.structs import Collaborator
 from sampan.rpc.connection import Handler
 from sampan.rpc.methods import read, unary
@@ -40,8 +40,8 @@ _CONTROL = "/moby.buildkit.v1.Control/"
 class BuildServices(Collaborator, kw_only=True):
     solves: Solves
     bridge: Bridge
-    cache: BuildCacheUse
-    worker: WorkerFacts
+    cache: BuildCacheUsage
+    worker: WorkerDescription
 
     def methods(self) -> Mapping[str, Handler]:
         return {
@@ -63,23 +63,23 @@ class BuildServices(Collaborator, kw_only=True):
             await stream.send(encode(update))
 
     async def _list_workers(self, _: Empty) -> Message:
-        return ListWorkersResponse([self.worker.record()])
+        return ListWorkersResponse([self.worker.make_record()])
 
     async def _report_version(self, _: Empty) -> Message:
         return InfoResponse(make_version())
 
     async def _list_cache(self, request: DiskUsageRequest) -> Message:
-        filters = parse_terms(request.filter)
-        records = await self.cache.records()
+        filters = parse_buildkit_filters(request.filter)
+        records = await self.cache.list_records()
         return DiskUsageResponse(
-            [_make_usage_record(record) for record in records if is_match(record, filters)]
+            [_make_usage_record(record) for record in records if matches_filters(record, filters)]
         )
 
     async def _prune(self, stream: GrpcStream) -> None:
         request = await read(stream, PruneRequest)
-        wish = PruneWish(
+        wish = CachePruneOptions(
             everything=request.all,
-            filters=parse_terms(request.filter),
+            filters=parse_buildkit_filters(request.filter),
             unused_for_ns=request.keepDuration,
             reserved_bytes=request.reservedSpace,
             max_used_bytes=request.maxUsedSpace,

@@ -34,11 +34,15 @@ def make_backup_routes(
 
     async def be_alone(call: EngineCall) -> web.StreamResponse:
         """Respond once the paths are unused, and block new users until the client disconnects."""
-        return await streams.send_bytes(call, pauses.keep_alone(await call.body(list[str])), JSON)
+        return await streams.send_bytes(
+            call, pauses.claim_exclusively(await call.body(list[str])), JSON
+        )
 
     async def keep_volumes(call: EngineCall) -> web.StreamResponse:
         """Respond, and block removal of the named volumes until the client disconnects."""
-        return await streams.send_bytes(call, pauses.keep_volumes(await call.body(list[str])), JSON)
+        return await streams.send_bytes(
+            call, pauses.protect_volumes(await call.body(list[str])), JSON
+        )
 
     return [
         *(EngineRoute("POST", f"/backups/{kind}", partial(run_job, kind)) for kind in _ASKED),
@@ -47,9 +51,9 @@ def make_backup_routes(
         EngineRoute("POST", "/backups/alone", be_alone),
         EngineRoute("POST", "/backups/kept", keep_volumes),
         answer("GET /backups/users", lambda call: pauses.list_users(call.texts("path"))),
-        answer("GET /backups/pause/{name}", lambda call: pauses.explain_broken(call.subject)),
+        answer("GET /backups/pause/{name}", lambda call: pauses.explain_interrupted(call.subject)),
         answer("POST /backups/updated", lambda c: pauses.wait_for_update(c.text("container")), 204),
-        answer("GET /backups/data", lambda _: coverage.locate_data()),
+        answer("GET /backups/data", lambda _: coverage.describe_data()),
         answer("GET /backups/status", lambda _: coverage.describe()),
     ]
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from aiohttp import web
 
-from sampan.engine.containers.run.batch import BatchStarter, BringUpEvent, RequestedContainer
+from sampan.engine.containers.run.batch import BatchEvent, BatchStarter, RequestedContainer
 from sampan.lib.structs import Collaborator
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
@@ -35,7 +35,9 @@ class BatchRouter(Collaborator, kw_only=True):
         """Create and start the request's containers, and stream a report of each step."""
         request = await call.body(BringUpRequest)
         wanted = [_read_container(call, container) for container in request.Containers]
-        return await streams.send_bytes(call, _encode_reports(self.together.bring_up(wanted)), JSON)
+        return await streams.send_bytes(
+            call, _encode_reports(self.together.create_and_start(wanted)), JSON
+        )
 
 
 def _read_container(call: EngineCall, wanted: WantedContainer) -> RequestedContainer:
@@ -48,7 +50,7 @@ def _read_container(call: EngineCall, wanted: WantedContainer) -> RequestedConta
     )
 
 
-async def _encode_reports(news: AsyncIterator[Sequence[BringUpEvent]]) -> AsyncIterator[bytes]:
+async def _encode_reports(news: AsyncIterator[Sequence[BatchEvent]]) -> AsyncIterator[bytes]:
     try:
         async for happened in news:
             yield b"".join(
@@ -58,7 +60,7 @@ async def _encode_reports(news: AsyncIterator[Sequence[BringUpEvent]]) -> AsyncI
         await news.aclose()  # type: ignore[attr-defined]  # it's a generator
 
 
-def _describe(news: BringUpEvent) -> dict[str, Any]:
+def _describe(news: BatchEvent) -> dict[str, Any]:
     """Return the JSON fields that report a container as created, failed or started."""
     if news.created is not None:
         return {"Id": news.created.id, "Warnings": news.created.warnings}

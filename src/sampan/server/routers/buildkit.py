@@ -93,7 +93,7 @@ class BuildKitRouter:
         """Upgrade the connection to gRPC, so that builds can call the client's services."""
         _check_upgrade(call)
         identifier = call.request.headers.get(_SESSION_ID, "")
-        self._sessions.check_free(identifier)
+        self._sessions.check_id_available(identifier)
         methods = call.request.headers.getall(_SESSION_METHOD, [])
         connection = GrpcConnection(call.connection, calls_out=True, methods={}, greeting=SWITCH)
         shared_key = call.request.headers.get(_SHARED_KEY, "")
@@ -103,7 +103,7 @@ class BuildKitRouter:
     async def _serve_nested_session(self, stream: GrpcStream) -> None:
         """Serve a build client's session that is tunnelled through this gRPC call."""
         identifier = stream.headers.get(_SESSION_ID.lower(), "")
-        self._sessions.check_free(identifier)
+        self._sessions.check_id_available(identifier)
         methods = stream.values(_SESSION_METHOD.lower())
         nested = Nested(stream)
         connection = GrpcConnection(nested, calls_out=True, methods={})

@@ -4,7 +4,7 @@ from aiohttp import web
 
 from sampan.engine.containers.io.archive import Archives
 from sampan.engine.containers.io.changes import Changes, CommitRequest
-from sampan.engine.project_files import FileFacts, describe_files
+from sampan.engine.project_files import ProjectFileState, describe_files
 from sampan.errors import InvalidArgument
 from sampan.server import streams
 from sampan.server.call import EngineCall
@@ -32,7 +32,7 @@ class ContainerFilesRouter:
             answer("GET /sampan/files", self.describe),
         ]
 
-    async def describe(self, call: EngineCall) -> FileFacts:
+    async def describe(self, call: EngineCall) -> ProjectFileState:
         return await describe_files(self.archives, call.texts("path"), call.texts("container"))
 
     async def stat(self, call: EngineCall) -> web.Response:

@@ -4,7 +4,7 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from sampan.engine.containers.io.attach import AttachOptions, ContainerAttacher
-from sampan.engine.containers.io.logs import LogReading, LogSelection
+from sampan.engine.containers.io.logs import ContainerLogs, LogSelection
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.go import gotime
 from sampan.server import streams
@@ -22,7 +22,7 @@ WEBSOCKET_STREAMS_SINCE = ApiVersion(1, 42)
 
 
 class ContainerIoRouter:
-    def __init__(self, *, attacher: ContainerAttacher, logs: LogReading) -> None:
+    def __init__(self, *, attacher: ContainerAttacher, logs: ContainerLogs) -> None:
         self._attacher = attacher
         self._logs = logs
 

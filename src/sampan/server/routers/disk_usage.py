@@ -27,7 +27,7 @@ class DiskUsageRouter:
         kinds = frozenset(call.texts("type")) or USAGE_KINDS
         for kind in sorted(kinds - USAGE_KINDS):
             raise InvalidArgument(f"unknown object type: {kind}")
-        usage = await self._usage.usage(kinds)
+        usage = await self._usage.measure(kinds)
         plain = to_plain(usage)
         if usage.Images is not None:  # clients before Docker 25 expect VirtualSize
             plain["Images"] = [adapt_summary(call.version, image) for image in usage.Images]

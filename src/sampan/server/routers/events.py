@@ -94,7 +94,7 @@ class EventsRouter:
         # No await between subscribing and reading the history, so there is no gap or duplicate.
         with self._events.subscribe() as live:
             if since_ns is not None or until_ns is not None:
-                past = self._events.history(since_ns or 0, until_ns)
+                past = self._events.list_history(since_ns or 0, until_ns)
                 if self._archive and (number := self._events.find_gap(since_ns or 0)):
                     read = await asyncio.shield(self._archive)
                     async for batch in read((since_ns or 0, min(until_ns or _END, _END)), number):

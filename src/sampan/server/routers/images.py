@@ -81,7 +81,7 @@ class ImagesRouter(Collaborator, kw_only=True):
         platforms = call.every_platform()
         if len(platforms) > 1:
             raise InvalidArgument("only one platform can be requested")
-        attestations = await self.inspector.attestations(
+        attestations = await self.inspector.list_attestations(
             call.params["name"],
             platform=platforms[0] if platforms else None,
             types=call.texts("type"),
@@ -91,7 +91,7 @@ class ImagesRouter(Collaborator, kw_only=True):
 
     async def show_history(self, call: EngineCall) -> web.Response:
         name = call.params["name"]
-        return call.reply(await self.inspector.history(name, platform=call.platform()))
+        return call.reply(await self.inspector.list_history(name, platform=call.platform()))
 
     async def tag(self, call: EngineCall) -> web.Response:
         await self.tagger.tag(call.params["name"], call.text("repo"), call.text("tag"))

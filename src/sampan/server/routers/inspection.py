@@ -64,9 +64,9 @@ class InspectionRouter(Collaborator, kw_only=True):
         ]
 
     async def list(self, call: EngineCall) -> web.Response:
-        rows = await self.lister.rows(
+        rows = await self.lister.list_rows(
             _read_filters(call),
-            everything=call.flag("all"),
+            include_stopped=call.flag("all"),
             limit=call.integer("limit") or 0,
             size=call.flag("size"),
         )

@@ -10,7 +10,7 @@ from sampan.engine.containers.create.create import Creator
 from sampan.engine.containers.run.remove import Remover
 from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.wait import Waiter, WaitHandle
-from sampan.engine.containers.service_verbs import ServiceVerbs
+from sampan.engine.containers.service_verbs import UpdateAwareOperations
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.structs import Collaborator
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS
@@ -36,7 +36,7 @@ _NO_SETTINGS_BYTES = 7  # a start body this short (`null`, `{}`, a newline) has 
 
 class LifecycleRouter(Collaborator, kw_only=True):
     creator: Creator
-    verbs: ServiceVerbs
+    verbs: UpdateAwareOperations
     remover: Remover
     waiter: Waiter
     renamer: Renamer
@@ -65,7 +65,7 @@ class LifecycleRouter(Collaborator, kw_only=True):
             adapt_request(request, call.answers),
             name=call.text("name") or None,
             platform=call.text("platform") or None,
-            read_only_below=call.version >= READ_ONLY_BELOW_SINCE,
+            recursive_read_only=call.version >= READ_ONLY_BELOW_SINCE,
         )
         warnings = [*made.warnings, *list_port_warnings(request, call.version)]
         return call.reply({"Id": made.id, "Warnings": warnings}, status=201)

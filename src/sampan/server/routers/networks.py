@@ -5,7 +5,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from sampan.engine.containers.service_verbs import ServiceVerbs
+from sampan.engine.containers.service_verbs import UpdateAwareOperations
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire.filters import Filters
@@ -32,7 +32,9 @@ class NetworksBackend(Protocol):
     async def prune(self, filters: Filters) -> NetworksPruned: ...
 
 
-def make_network_routes(networks: NetworksBackend, connector: ServiceVerbs) -> list[EngineRoute]:
+def make_network_routes(
+    networks: NetworksBackend, connector: UpdateAwareOperations
+) -> list[EngineRoute]:
     async def create(_call: EngineCall, request: NetworkCreate) -> NetworkCreated:
         return await networks.create(request)
 

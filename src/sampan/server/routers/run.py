@@ -19,7 +19,7 @@ from typing import Any
 from aiohttp import web
 
 from sampan.engine.containers.io.attach import AttachOptions
-from sampan.engine.containers.run.foreground import AttachedRun, Attendance
+from sampan.engine.containers.run.foreground import AttachedRun, ForegroundRunner
 from sampan.lib.structs import Collaborator
 from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
@@ -35,7 +35,7 @@ STATUS_STREAM = 4  # a stream that Docker doesn't have
 
 
 class RunRouter(Collaborator, kw_only=True):
-    attendance: Attendance
+    attendance: ForegroundRunner
 
     def routes(self) -> list[EngineRoute]:
         return [EngineRoute("POST", "/sampan/run", self.run)]
@@ -44,12 +44,12 @@ class RunRouter(Collaborator, kw_only=True):
         """Create, attach to, start and wait for a container over one hijacked connection."""
         request = await call.body(CreateRequest)
         streams = {name: call.flag(name) for name in ("stdin", "stdout", "stderr")}
-        run = await self.attendance.make(
+        run = await self.attendance.create(
             adapt_request(request, call.answers),
             AttachOptions(**streams, stream=True, detach_keys=call.text("detachKeys")),
             name=call.text("name") or None,
             platform=call.text("platform") or None,
-            read_only_below=call.version >= READ_ONLY_BELOW_SINCE,
+            recursive_read_only=call.version >= READ_ONLY_BELOW_SINCE,
         )
         warnings = [*run.created.warnings, *list_port_warnings(request, call.version)]
         shown = _RunSession(run, warnings, stays=not call.flag("detach"))
@@ -98,7 +98,7 @@ class _RunSession:
         session = run.session
         while session is not None and (data := await session.read()):
             yield frame(Stream.STDOUT, data) if session.tty else data
-        outcome = await run.outcome()
+        outcome = await run.wait()
         status: dict[str, object] = {"StatusCode": outcome.exit_code}
         if outcome.error:
             status["Error"] = {"Message": outcome.error}

@@ -55,7 +55,7 @@ class SystemRouter:
 
     def _describe_swarm(self) -> str:
         """Return the ping's `Swarm` header: the node's state, and a member's role."""
-        swarm = self._system.standing()
+        swarm = self._system.describe_swarm()
         if swarm.LocalNodeState != "active":
             return swarm.LocalNodeState
         return "active/manager" if swarm.ControlAvailable else "active/worker"

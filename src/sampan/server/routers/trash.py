@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 
 from sampan.engine.prune_preview import PrunePreview
-from sampan.engine.trash.undo import TrashVerbs
+from sampan.engine.trash.undo import TrashService
 from sampan.server.call import EngineCall
 from sampan.server.routes import EngineRoute, answer
 
@@ -12,7 +12,7 @@ ForgetLogs = Callable[[Sequence[str] | None], Awaitable[None]]
 
 
 def make_trash_routes(
-    trash: TrashVerbs, preview: PrunePreview, forget_logs: ForgetLogs
+    trash: TrashService, preview: PrunePreview, forget_logs: ForgetLogs
 ) -> list[EngineRoute]:
     async def empty(call: EngineCall) -> object:
         """Permanently delete the named or all trash entries, and their recorded logs."""

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from aiohttp import web
 
-from sampan.engine.volume_copies import VolumeCopier, report
+from sampan.engine.volume_copies import VolumeCopier, stream_copy_progress
 from sampan.engine.volumes import Volumes
 from sampan.errors import Unavailable, Unsupported
 from sampan.server import streams
@@ -70,7 +70,7 @@ def make_copy_routes(copier: VolumeCopier) -> list[EngineRoute]:
     async def snapshot(call: EngineCall) -> web.StreamResponse:
         names = call.subject, call.text("snapshot")
         work = partial(copier.snapshot, *names, pause=call.flag("pause"))
-        return await streams.send_progress(call, report(work))
+        return await streams.send_progress(call, stream_copy_progress(work))
 
     async def list_snapshots(call: EngineCall) -> object:
         return await copier.list_snapshots(call.subject, automatic=call.flag("all"))
@@ -80,13 +80,13 @@ def make_copy_routes(copier: VolumeCopier) -> list[EngineRoute]:
 
     async def rollback(call: EngineCall) -> web.StreamResponse:
         work = partial(copier.rollback, call.subject, call.text("snapshot"))
-        return await streams.send_progress(call, report(work))
+        return await streams.send_progress(call, stream_copy_progress(work))
 
     async def clone(call: EngineCall) -> web.StreamResponse:
         names = (call.subject, call.text("to"))
         snapshot = call.text("snapshot")
         work = partial(copier.clone, *names, pause=call.flag("pause"), snapshot=snapshot)
-        return await streams.send_progress(call, report(work))
+        return await streams.send_progress(call, stream_copy_progress(work))
 
     async def export(call: EngineCall) -> web.StreamResponse:
         chunks = copier.export(call.subject, pause=call.flag("pause"))

@@ -24,8 +24,8 @@ class Remembering:
             (record.result for record in self.made if record.key.digest == key.digest), None
         )
 
-    async def find_layer(self, apart):
-        return next((record.result for record in self.made if record.key.apart == apart), None)
+    async def find_layer(self, layer_key):
+        return next((record.result for record in self.made if record.key.apart == layer_key), None)
 
     async def explain_miss(self, key, step):
         known = any(

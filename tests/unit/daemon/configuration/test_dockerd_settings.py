@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.daemon import main
-from sampan.engine.builds.prune_options import PruneWish
+from sampan.engine.builds.prune_options import CachePruneOptions
 from sampan.errors import InvalidArgument
 
 
@@ -140,7 +140,9 @@ def test_rules_for_the_build_cache(configured):
     first, second = configured({"builder": {"gc": {"policy": rules}}}).builder.policy
     assert (first.reserved_bytes, first.unused_for_ns) == (10 << 30, 24 * 3600 * 10**9)
     assert first.filters.get("type") == ("source.local",)
-    assert second == PruneWish(everything=True, max_used_bytes=50 << 30, filters=second.filters)
+    assert second == CachePruneOptions(
+        everything=True, max_used_bytes=50 << 30, filters=second.filters
+    )
     assert second.filters.get("id") == ("x",)
 
 

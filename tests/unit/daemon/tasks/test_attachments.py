@@ -30,7 +30,7 @@ class Node:
         self.answers = []
         self.attacher = SwarmNetworkAttacher(self.ask, self)
 
-    async def containers_on(self, network_id):
+    async def list_endpoints(self, network_id):
         return self.there if network_id == "n1" else set()
 
     async def ask(self, wanted):

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.engine.auto_updates.installer import list_restarted
+from sampan.engine.auto_updates.installer import list_dependents_to_restart
 from sampan.engine.containers.record import NetworkShare, RunState
 from sampan.wire.containers import HostSettings
 
@@ -21,4 +21,6 @@ def test_a_sharer_is_restarted_with_each_dependency_but_its_owner(mode, owner, e
         share=NetworkShare((owner,)),
     )
     project = SimpleNamespace(list_restarted_with=lambda _: [sharer])
-    assert [container.id for container in list_restarted(project, [updated])] == expected
+    assert [
+        container.id for container in list_dependents_to_restart(project, [updated])
+    ] == expected

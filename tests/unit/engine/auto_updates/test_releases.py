@@ -7,7 +7,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from sampan.engine.auto_updates.releases import ANSWER_S, Releases
+from sampan.engine.auto_updates.releases import RESPONSE_TIMEOUT_S, ReleaseFetcher
 from sampan.errors import SampanError
 from sampan.oci.reference import parse_reference
 from sampan.registry.client import Registries
@@ -32,7 +32,7 @@ async def serve(answer, clock=time.monotonic):
     async with RawTestServer(handle) as server:
         try:
             yield (
-                Releases(registries, clock),
+                ReleaseFetcher(registries, clock),
                 parse_reference(f"127.0.0.1:{server.port}/app:1"),
                 asked,
             )
@@ -103,7 +103,7 @@ async def test_the_time_limit_is_for_each_page(monkeypatch):
 
     def answer(request):
         nonlocal passed_s
-        passed_s += ANSWER_S / 2
+        passed_s += RESPONSE_TIMEOUT_S / 2
         tag = int(request.query.get("last", 0)) + 1
         link = {"Link": f'<list?last={tag}>; rel="next"'} if tag < 5 else {}
         return web.json_response({"tags": [str(tag)]}, headers=link)

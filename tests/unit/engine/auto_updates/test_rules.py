@@ -59,14 +59,14 @@ def test_invalid_labels_are_refused(rule, more):
     [("2:00-05:00", [2, 3, 4]), ("23:00-01:30", [0, 1, 23]), ("00:00-24:00", list(range(24)))],
 )
 def test_a_window_may_span_midnight(window, hours):
-    assert [hour for hour in range(24) if rules.is_open(window, hour * 60)] == hours
+    assert [hour for hour in range(24) if rules.is_window_open(window, hour * 60)] == hours
 
 
 def sight(*digests):
     """The sightings of a tag that had these digests, one each hour."""
     seen = []
     for hour, digest in enumerate(digests):
-        seen = rules.note_newest(seen, Sighting("latest", digest, *[hour * HOUR] * 2), {"latest"})
+        seen = rules.add_newest(seen, Sighting("latest", digest, *[hour * HOUR] * 2), {"latest"})
     return seen
 
 
@@ -89,7 +89,7 @@ def test_withdrawn_releases_are_forgotten():
     assert choose(sight("a", "b", "bad", "b"), 25) == ("b", "")
     deleted = Sighting("1.1", "bad", 0, 0)
     newest = Sighting("1.2", "b", 1, 1)
-    assert rules.note_newest([deleted], newest, {"1.2"}) == [newest]
+    assert rules.add_newest([deleted], newest, {"1.2"}) == [newest]
 
 
 def test_an_image_that_the_user_chose_is_not_replaced_by_an_older_one():
@@ -99,5 +99,5 @@ def test_an_image_that_the_user_chose_is_not_replaced_by_an_older_one():
 
 def test_a_cooldown_begins_anew_after_a_clock_that_was_ahead():
     seen = [Sighting("latest", "b", 9000 * HOUR, 9000 * HOUR)]
-    seen = rules.note_newest(seen, Sighting("latest", "b", HOUR, HOUR), {"latest"})
+    seen = rules.add_newest(seen, Sighting("latest", "b", HOUR, HOUR), {"latest"})
     assert choose(seen, 2) == ("b", "waits: the cooldown ends in 23h")

@@ -107,12 +107,12 @@ def start_updater(shared, database, outside, tmp_path):
 async def check(updater):
     """Let the updater attend to `app` now, and wait until it has finished."""
     before = asyncio.all_tasks()
-    assert await updater.note_push("app")
+    assert await updater.handle_push("app")
     await asyncio.gather(*asyncio.all_tasks() - before)
 
 
 async def read_status(updater):
-    (row,) = await updater.list_statuses(asks=False)
+    (row,) = await updater.list_statuses(query_registries=False)
     return row.status
 
 
@@ -141,7 +141,7 @@ async def test_a_ban_reaches_a_container_that_was_renamed_during_its_update(star
     async def rename():
         (app,) = updater.registry.list()
         renamed = await updater.registry.update(app.id, lambda old: replace(old, name="wiki"))
-        updater.note_renamed(renamed, "app")
+        updater.handle_renamed(renamed, "app")
         await asyncio.sleep(0)
 
     outside.meanwhile = rename
@@ -198,7 +198,7 @@ async def test_a_passing_fault_is_tried_again_soon_and_told_only_if_it_lasts(
         await check(updater)
         assert await read_status(updater) == "updates in 5m; the last attempt: 429"
         assert await list_details(updater) == []
-        monkeypatch.setattr(faults, "LASTING_S", 0)
+        monkeypatch.setattr(faults, "TRANSIENT_GRACE_S", 0)
         await check(updater)
         assert await list_details(updater) == ["429"]
 

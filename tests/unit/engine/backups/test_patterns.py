@@ -5,10 +5,10 @@ import pytest
 from sampan.engine.backups.model import BackupSettings
 from sampan.engine.backups.patterns import is_matched, narrow_pattern
 from sampan.engine.backups.sources import (
-    MISSING,
+    REASON_MISSING,
     DataUser,
     EngineData,
-    is_of_system,
+    is_system_path,
     list_sources,
 )
 from sampan.engine.definitions.model import ResolvedMount
@@ -37,7 +37,7 @@ def test_a_pattern_may_match_the_root_itself_but_a_name_s_pattern_does_not():
 def test_only_docker_s_own_folders_in_its_root_belong_to_the_system():
     own = ["", "/volumes", "/containers/1/log", "/overlay2"]
     data = ["/appdata/wiki", "/volumes/wiki/_data"]
-    assert [end for end in own + data if is_of_system(f"/var/lib/docker{end}")] == own
+    assert [end for end in own + data if is_system_path(f"/var/lib/docker{end}")] == own
 
 
 def test_a_missing_folder_is_no_lack_if_its_container_ended_long_ago(tmp_path):
@@ -46,6 +46,6 @@ def test_a_missing_folder_is_no_lack_if_its_container_ended_long_ago(tmp_path):
         user = DataUser("old", {}, mounts, has_long_ended=has_long_ended)
         return list_sources(EngineData("/none", [], [user]), BackupSettings())[0]
 
-    assert find_source(has_long_ended=True).left_out == MISSING
+    assert find_source(has_long_ended=True).left_out == REASON_MISSING
     recent = find_source(has_long_ended=False)
     assert (recent.left_out, recent.lack) == ("", "it doesn't exist: create it, or remove old")

@@ -24,23 +24,23 @@ def test_a_single_target_stays_open_only_if_it_was_touched_or_its_failure_is_uns
 def test_a_failed_retry_of_one_volume_leaves_it_blocked():
     earlier = restore_record.mark_ended(make_record("rows", project="shop"), "failed")
     retry = restore_record.mark_ended(make_record("rows", target="rows"), "failed")
-    assert restore_record.hand_over(earlier, retry) == earlier
+    assert restore_record.remove_superseded(earlier, retry) == earlier
 
 
 def test_a_restore_replaces_only_the_earlier_restore_of_the_same_data():
     shop = restore_record.mark_ended(make_record("rows", project="shop"), "failed", "no space")
     blog = restore_record.mark_ended(make_record("posts", project="blog"), "failed")
-    assert restore_record.hand_over(shop, blog) == shop
-    assert not restore_record.hand_over(shop, shop).is_open
+    assert restore_record.remove_superseded(shop, blog) == shop
+    assert not restore_record.remove_superseded(shop, shop).is_open
 
 
 def test_an_interrupted_restore_of_an_earlier_release_is_closed_by_a_restore_but_not_by_a_start():
     state = BackupState(running="restore", owed={"web": ""}, owed_from={"web": "ed7f25cd"})
-    [record] = restore_record.convert_owed(state)
+    [record] = restore_record.convert_legacy_state(state)
     started = restore_record.update_starts(record, {"web": None})
     assert started.is_open
-    assert restore_record.hand_over(started, make_record(target="rows")).is_open
-    assert not restore_record.hand_over(started, make_record(project="shop")).is_open
+    assert restore_record.remove_superseded(started, make_record(target="rows")).is_open
+    assert not restore_record.remove_superseded(started, make_record(project="shop")).is_open
 
 
 def test_a_newer_format_is_refused(tmp_path):

@@ -5,7 +5,13 @@ import os
 import pytest
 
 from sampan.engine.backups.model import BackupSettings
-from sampan.engine.backups.sources import PROJECT, DataUser, EngineData, is_of_system, list_sources
+from sampan.engine.backups.sources import (
+    PROJECT,
+    DataUser,
+    EngineData,
+    is_system_path,
+    list_sources,
+)
 from sampan.engine.definitions.model import ResolvedMount
 from sampan.wire.volumes import VolumeView
 
@@ -48,7 +54,7 @@ def judge(tmp_path):
     "path", ["/", "/etc", "/etc/localtime", "/proc/1", "/run/x", "/usr/lib/x", "/srv/gone.sock"]
 )
 def test_system_paths_are_known(path):
-    assert is_of_system(path)
+    assert is_system_path(path)
 
 
 @pytest.mark.parametrize(
@@ -56,7 +62,7 @@ def test_system_paths_are_known(path):
     ["/etc/nginx", "/run/media/ann/disk", "/var/lib/app", "/usr/local/x", "/library", "/srv"],
 )
 def test_data_near_them_is_not_taken_for_them(path):
-    assert not is_of_system(path)
+    assert not is_system_path(path)
 
 
 def test_a_project_has_the_files_that_it_names(judge, tmp_path):

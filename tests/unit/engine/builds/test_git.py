@@ -6,7 +6,13 @@ import pytest
 
 from sampan.builder.git_url import GitUrl
 from sampan.builder.secrets import ClientSecrets
-from sampan.engine.builds.git import BuildNeedsGit, CloneFailed, GitClones, SubdirMissing, _finish
+from sampan.engine.builds.git import (
+    BuildNeedsGit,
+    CloneFailed,
+    GitClones,
+    SubdirMissing,
+    _finalize_checkout,
+)
 from sampan.lib.concurrency.workers import Workers
 
 
@@ -38,17 +44,17 @@ def repository(tmp_path):
 
 
 def test_a_finished_clone(repository):
-    assert _finish(repository, "", keep_git_dir=True) == repository
+    assert _finalize_checkout(repository, "", keep_git_dir=True) == repository
     assert (repository / ".git").is_dir()
-    assert _finish(repository, "sub", keep_git_dir=False) == repository / "sub"
+    assert _finalize_checkout(repository, "sub", keep_git_dir=False) == repository / "sub"
     assert sorted(path.name for path in repository.rglob("*")) == ["sub", "way"]
 
 
 @pytest.mark.parametrize("subdir", ["nosuch", "way", "way/../nosuch"])
 def test_folders_are_the_clones_own(repository, subdir):
     with pytest.raises(SubdirMissing):
-        _finish(repository, subdir, keep_git_dir=False)
+        _finalize_checkout(repository, subdir, keep_git_dir=False)
 
 
 def test_a_folder_above_is_the_root(repository):
-    assert _finish(repository, "../..", keep_git_dir=False) == repository
+    assert _finalize_checkout(repository, "../..", keep_git_dir=False) == repository

@@ -9,13 +9,13 @@ from sampan.builder import progress
 from sampan.builder.ops.exec import RunFailed
 from sampan.engine.builds import backpressure
 from sampan.engine.builds.classic_stream import EventRenderer
-from sampan.engine.builds.messages import ClassicProgress, read_build
+from sampan.engine.builds.messages import ClassicProgress, stream_build
 from sampan.errors import InvalidArgument
 
 
 def collect(work, *, quiet=False):
     async def run():
-        return [message async for message in read_build(work, quiet=quiet)]
+        return [message async for message in stream_build(work, quiet=quiet)]
 
     return asyncio.run(run())
 
@@ -88,7 +88,7 @@ async def test_reader_that_leaves_cancels_the_build():
         messages(started(1))
         await never
 
-    stream = read_build(work, quiet=False)
+    stream = stream_build(work, quiet=False)
     await anext(stream)
     await stream.aclose()
     assert never.cancelled()
@@ -133,13 +133,13 @@ def test_a_stage_that_is_held_back_never_waits_for_its_turn_and_keeps_its_newest
 
 
 async def test_a_reader_that_has_stalled_holds_no_program_up(monkeypatch):
-    monkeypatch.setattr(backpressure, "PATIENCE_S", 0)
+    monkeypatch.setattr(backpressure, "STALL_TIMEOUT_S", 0)
     messages = ClassicProgress(quiet=False)
     for _ in range(300):
         messages(progress.ProgramOutput(b"x" * 65536))
         await messages.ready()
-    messages.end()
-    *kept, notice = texts([entry async for entry in messages.items()])
+    messages.close()
+    *kept, notice = texts([entry async for entry in messages.read_messages()])
     assert (len(kept), notice) == (4, "[some output was omitted]\n")
 
 

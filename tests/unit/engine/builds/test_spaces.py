@@ -19,8 +19,8 @@ def make_builds(kind=Builds, **parts):
 
 def test_bases_of_builds_with_a_space_are_proven():
     builds = make_builds()
-    assert builds.builder(None, space="alice").base_images.proven
-    assert not builds.builder(None).base_images.proven
+    assert builds.make_builder(None, namespace="alice").base_images.proven
+    assert not builds.make_builder(None).base_images.proven
 
 
 class Enough(InvalidArgument):
@@ -28,13 +28,13 @@ class Enough(InvalidArgument):
 
 
 class Asked(Builds):
-    def builder(self, credentials, **given):
+    def make_builder(self, credentials, **given):
         raise Enough(f"{given['space']}: {given['imports']}")
 
 
 class Caches:
     async def sources(self, wanted, credentials, note):
-        return [option.get("ref") for option in wanted]
+        return [option.require("ref") for option in wanted]
 
 
 @pytest.mark.parametrize(("space", "told"), [("", ": ['mine']"), ("alice", "alice: []")])

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.engine.containers.claims.claims import DataClaimed, DataInUse
-from sampan.engine.containers.record import AFTER, MountPoint, ReplacementState, RunState
+from sampan.engine.containers.record import ROLE_STOP_FIRST, MountPoint, ReplacementState, RunState
 from sampan.errors import Conflict
 from sampan.volumes.mount_sources import DataPlace
 from unit.engine.containers.samples import container
@@ -62,7 +62,9 @@ async def test_users_are_found_above_at_and_inside_a_place(
     await add(path, rw=rw)
     await add("srv/data", name="stopped", state=RunState())
     assert len(await claims.users.list_users([place])) == is_writer
-    assert len(await claims.users.list_users([place], by_readers=True)) == is_in_the_way_of_a_swap
+    assert (
+        len(await claims.users.list_users([place], include_readers=True)) == is_in_the_way_of_a_swap
+    )
 
 
 async def test_a_volume_that_is_a_folder_of_the_host_is_that_folder(claims, registry, place):
@@ -75,25 +77,25 @@ async def test_a_volume_that_is_a_folder_of_the_host_is_that_folder(claims, regi
 
 async def test_a_run_keeps_the_place_that_its_link_led_to(claims, registry, place, add, tmp_path):
     writer = await add("link", state=RunState())
-    async with claims.starting(writer):
+    async with claims.admit_start(writer):
         await registry.update(writer.id, partial(replace, state=RUNNING))
     (tmp_path / "link").unlink()
     (tmp_path / "link").symlink_to("elsewhere")
-    assert await claims.users.list_written([registry.get(writer.id)]) != []
+    assert await claims.users.list_writable_sources([registry.get(writer.id)]) != []
     assert await claims.users.list_users([place])
 
 
 async def test_nobody_is_alone_beside_a_run_a_start_or_an_update(claims, place, add):
     async def be_alone():
-        async with claims.be_alone([place], "restored"):
+        async with claims.claim_exclusive([place], "restored"):
             return True
 
     stopped = await add("srv", state=RunState())
     assert await be_alone()
-    async with claims.starting(stopped):
+    async with claims.admit_start(stopped):
         with pytest.raises(DataInUse, match="data is in use by running containers: box"):
             await be_alone()
-    with claims.users.updating(stopped), pytest.raises(DataInUse):
+    with claims.users.mark_updating(stopped), pytest.raises(DataInUse):
         await be_alone()
     await add("srv/data/db", name="reader", rw=False)
     with pytest.raises(DataInUse, match="reader"):
@@ -103,7 +105,7 @@ async def test_nobody_is_alone_beside_a_run_a_start_or_an_update(claims, place, 
 async def test_a_start_waits_while_somebody_is_alone_in_its_data(claims, place, add):
     writer = await add("link/db", state=RunState())
     stranger = await add("elsewhere", name="stranger", state=RunState())
-    async with claims.be_alone([place], "restored"):
+    async with claims.claim_exclusive([place], "restored"):
         await claims.admit(stranger)
         admission = asyncio.create_task(claims.admit(writer))
         assert await is_waiting(admission)
@@ -112,31 +114,34 @@ async def test_a_start_waits_while_somebody_is_alone_in_its_data(claims, place, 
 
 async def test_being_alone_excludes_every_other_claim_and_a_copy_only_a_copy(claims, place):
     inside = DataPlace("db", place.path / "db")
-    async with claims.be_alone([inside], "restored"):
+    async with claims.claim_exclusive([inside], "restored"):
         with pytest.raises(DataClaimed, match="volume data is being restored"):
-            await claims.copy(place).__aenter__()
+            await claims.claim_copy(place).__aenter__()
         with pytest.raises(DataClaimed):
-            await claims.hold_still([place], patience_s=0).__aenter__()
-    async with claims.read([place]), claims.hold_still([place]), claims.copy(place):
+            await claims.freeze_writers([place], timeout_s=0).__aenter__()
+    async with claims.claim_read([place]), claims.freeze_writers([place]), claims.claim_copy(place):
         with pytest.raises(DataClaimed, match="is being copied"):
-            await claims.copy(inside).__aenter__()
-    async with claims.read([place]):
+            await claims.claim_copy(inside).__aenter__()
+    async with claims.claim_read([place]):
         with pytest.raises(DataClaimed):
-            await claims.be_alone([inside], "restored").__aenter__()
+            await claims.claim_exclusive([inside], "restored").__aenter__()
 
 
 async def test_writers_are_not_held_still_in_the_middle_of_their_update(claims, place, add):
-    with claims.users.updating(await add("srv/data")), pytest.raises(Conflict, match="updated"):
-        await claims.hold_still([place], patience_s=0).__aenter__()
+    with (
+        claims.users.mark_updating(await add("srv/data")),
+        pytest.raises(Conflict, match="updated"),
+    ):
+        await claims.freeze_writers([place], timeout_s=0).__aenter__()
 
 
 async def test_a_watch_notes_other_writers_before_they_start(claims, registry, place, add):
     old = await add("srv/data", name="web", state=RunState())
     new = await add("srv/data", name="hidden")
-    succession = ReplacementState(AFTER, old.id, "web", other_writers={})
+    succession = ReplacementState(ROLE_STOP_FIRST, old.id, "web", other_writers={})
     await registry.update(new.id, partial(replace, succession=succession))
     for harmless in (old, await add("srv/data", name="reader", rw=False, state=RunState())):
-        async with claims.starting(harmless):
-            assert registry.get(new.id).part.other_writers == {}
-    async with claims.starting(await add("srv", name="cron", state=RunState())):
-        assert registry.get(new.id).part.other_writers == {str(place.path): "cron"}
+        async with claims.admit_start(harmless):
+            assert registry.get(new.id).replacement_state.other_writers == {}
+    async with claims.admit_start(await add("srv", name="cron", state=RunState())):
+        assert registry.get(new.id).replacement_state.other_writers == {str(place.path): "cron"}

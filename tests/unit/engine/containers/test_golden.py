@@ -11,7 +11,7 @@ import pytest
 from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.views import parts as views
-from sampan.engine.containers.views.inspect import network_settings, state_view
+from sampan.engine.containers.views.inspect import make_network_settings, make_state_view
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.lib.go import gotime
 from sampan.network.model import PublishedPort, SandboxEndpoint
@@ -110,11 +110,11 @@ def differences(golden, ours, path=""):
 def test_state_config_mounts_and_networks_are_a_real_engines(name):
     golden = load(name)
     container = container_of(golden)
-    assert differences(golden["State"], to_plain(state_view(container.state))) == []
+    assert differences(golden["State"], to_plain(make_state_view(container.state))) == []
     assert differences(golden["Config"], to_plain(container.config)) == []
     assert differences(golden["HostConfig"], to_plain(container.host)) == []
-    assert differences(golden["Mounts"], to_plain(views.mount_views(container.mounts))) == []
-    mismatches = differences(golden["NetworkSettings"], to_plain(network_settings(container)))
+    assert differences(golden["Mounts"], to_plain(views.make_mount_views(container.mounts))) == []
+    mismatches = differences(golden["NetworkSettings"], to_plain(make_network_settings(container)))
     assert [
         line for line in mismatches if ".Sandbox" not in line
     ] == []  # ids and paths are our own

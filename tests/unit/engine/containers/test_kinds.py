@@ -2,7 +2,7 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.engine.containers import kinds
-from sampan.engine.containers.record import BESIDE, ReplacementState
+from sampan.engine.containers.record import ROLE_START_FIRST, ReplacementState
 from sampan.wire.containers import HostSettings
 from unit.engine.containers.samples import container
 
@@ -15,13 +15,13 @@ TASK = {"com.docker.swarm.task.id": "1", "com.docker.swarm.service.name": "api"}
     ("name", "labels", "removes_itself", "kind", "service"),
     [
         ("box", {}, False, kinds.ORDINARY, "box"),
-        ("box", {}, True, kinds.PASSING, "box"),
+        ("box", {}, True, kinds.AUTO_REMOVE, "box"),
         ("shop-web-2", WEB, False, kinds.ORDINARY, "shop/web"),
         ("shop-web-run-1", ONE_OFF, False, kinds.ONE_OFF, "shop-web-run-1"),
-        ("shop-web-run-1", ONE_OFF, True, kinds.PASSING_ONE_OFF, "shop-web-run-1"),
+        ("shop-web-run-1", ONE_OFF, True, kinds.AUTO_REMOVE_ONE_OFF, "shop-web-run-1"),
         ("api.1.x", TASK, False, kinds.TASK, "api"),
         ("job-tidy-up-3-ab", {"com.docker.job.id": "1"}, False, kinds.JOB_RUN, "job tidy-up"),
-        ("copy", {**WEB, "org.sampan.backup.trial": "true"}, False, kinds.TRIAL, "copy"),
+        ("copy", {**WEB, "org.sampan.backup.trial": "true"}, False, kinds.RESTORE_TEST, "copy"),
     ],
 )
 def test_each_container_has_one_kind_and_one_service(name, labels, removes_itself, kind, service):
@@ -37,9 +37,9 @@ def test_an_images_labels_decide_nothing():
 async def test_a_half_has_its_services_key_and_is_listed_only_on_request(registry):
     old = container("web")
     half = replace(
-        container("0123456789ab_web"), succession=ReplacementState(BESIDE, old.id, "web")
+        container("0123456789ab_web"), succession=ReplacementState(ROLE_START_FIRST, old.id, "web")
     )
     await registry.add(old, half)
-    assert (half.kind, half.service) == (kinds.HALF, "web")
-    assert (registry.list(), registry.list_halves()) == ([old], [half])
+    assert (half.kind, half.service) == (kinds.HIDDEN_BY_UPDATE, "web")
+    assert (registry.list(), registry.list_hidden()) == ([old], [half])
     assert len(registry.list_all()) == 2

@@ -3,7 +3,7 @@ import logging
 
 import pytest
 
-from sampan.engine.containers.live import Background, LiveContainers, NotRunning, WaitOutcome
+from sampan.engine.containers.live import BackgroundTasks, LiveContainers, NotRunning, WaitOutcome
 
 
 async def test_waiters_are_told_once_and_forgotten():
@@ -12,10 +12,10 @@ async def test_waiters_are_told_once_and_forgotten():
     removal_waiter = live.wait_for_removal("a")
     cancelled = live.wait_for_exit("a")
     cancelled.cancel()
-    live.tell_exit("a", WaitOutcome(3))
+    live.notify_exit("a", WaitOutcome(3))
     assert (await exit_waiter).exit_code == 3
     assert not removal_waiter.done()
-    live.tell_removal("a", WaitOutcome(3, "disk"))
+    live.notify_removal("a", WaitOutcome(3, "disk"))
     assert (await removal_waiter).error == "disk"
     await asyncio.sleep(0)
     assert live._exits == live._removals == {}
@@ -24,13 +24,13 @@ async def test_waiters_are_told_once_and_forgotten():
 async def test_a_removal_ends_waits_for_an_exit():
     live = LiveContainers()
     waiter = live.wait_for_exit("a")
-    live.tell_removal("a", WaitOutcome(0))
+    live.notify_removal("a", WaitOutcome(0))
     assert (await waiter).exit_code == 0
 
 
 def test_without_a_task_nothing_runs():
     with pytest.raises(NotRunning, match="container abc is not running"):
-        LiveContainers().task("abc")
+        LiveContainers().get_task("abc")
 
 
 async def test_background_finishes_what_must_be_and_cancels_the_rest(caplog):
@@ -44,10 +44,10 @@ async def test_background_finishes_what_must_be_and_cancels_the_rest(caplog):
         raise ZeroDivisionError
 
     caplog.set_level(logging.ERROR)
-    background = Background()
+    background = BackgroundTasks()
     background.spawn(asyncio.sleep(60), what="idle")
     background.spawn(broken(), what="broken")
-    caller = asyncio.ensure_future(background.finish(important(), what="important"))
+    caller = asyncio.ensure_future(background.run_to_completion(important(), what="important"))
     await asyncio.sleep(0)
     caller.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -63,7 +63,7 @@ async def test_background_closes_while_a_task_is_ending():
     async def nothing():
         pass
 
-    background = Background()
+    background = BackgroundTasks()
     task = background.spawn(nothing(), what="short")
     await asyncio.sleep(0)
     assert task.done()

@@ -8,7 +8,12 @@ from msgspec.structs import replace
 
 from sampan.engine.containers import record
 from sampan.engine.containers.record import MountPoint
-from sampan.engine.containers.registry import AmbiguousId, Busy, ContainerNameTaken, NoSuchContainer
+from sampan.engine.containers.registry import (
+    AmbiguousId,
+    ContainerBusy,
+    ContainerNameTaken,
+    NoSuchContainer,
+)
 from sampan.lib.concurrency.workers import Workers
 from sampan.store.metadata import Documents
 from unit.engine.containers.samples import container
@@ -44,7 +49,7 @@ async def test_a_name_has_one_holder_until_it_is_removed(registry):
     stored = await added(registry)
     with pytest.raises(ContainerNameTaken, match=f'name "/box" is already in use .* "{stored.id}"'):
         registry.reserve("box", container().id)
-    with pytest.raises(ZeroDivisionError), registry.reserved("other", container().id):
+    with pytest.raises(ZeroDivisionError), registry.reserve_name_or_undo("other", container().id):
         raise ZeroDivisionError
     assert not registry.is_taken("other")
     await registry.remove(stored.id)
@@ -54,7 +59,7 @@ async def test_a_name_has_one_holder_until_it_is_removed(registry):
 async def test_committed_changes_survive_and_unsaved_ones_do_not(registry):
     stored = await added(registry)
     await registry.update(stored.id, partial(record.set_name, name="new"))
-    await registry.update_unsaved(stored.id, partial(record.set_paused, value=True))
+    await registry.update_in_memory(stored.id, partial(record.set_paused, value=True))
     assert registry.get(stored.id).state.paused
     again = await reopen(registry)
     assert again.get(stored.id).name == "new"
@@ -66,7 +71,7 @@ async def test_what_is_about_to_be_removed_is_saved_without_a_sync(registry, mon
     monkeypatch.setattr(Documents, "put_unsynced", unsynced)
     stored = await added(registry)
     other = await added(registry, "other")
-    with registry.leaving(stored.id):
+    with registry.skip_fsync(stored.id):
         await registry.update(stored.id, record.mark_stop_requested)
         await registry.update(other.id, record.mark_stop_requested)
     await registry.update(stored.id, partial(record.set_name, name="new"))
@@ -100,23 +105,29 @@ async def test_a_removed_container_can_not_be_changed(registry):
 async def test_users_dont_wait_for_ever_behind_a_start_that_hangs(registry):
     stored = await added(registry)
     async with registry.lock(stored.id):
-        with pytest.raises(Busy, match="still being started or removed"):
-            async with registry.lock_in_time(stored.id, 0.01):
+        with pytest.raises(ContainerBusy, match="still being started or removed"):
+            async with registry.lock_with_timeout(stored.id, 0.01):
                 pass
-    async with registry.lock_in_time(stored.id, 0.01):
+    async with registry.lock_with_timeout(stored.id, 0.01):
         pass
 
 
 async def test_users_of_an_image_follow_every_change(registry):
     first = await added(registry, "a")
     second = await added(registry, "b")
-    assert {stored.id for stored in registry.using_image(first.image_id)} == {first.id, second.id}
+    assert {stored.id for stored in registry.list_image_users(first.image_id)} == {
+        first.id,
+        second.id,
+    }
     mounted = MountPoint(type="image", source="x", destination="/x", image_id="sha256:other")
     await registry.update(second.id, lambda stored: replace(stored, mounts=(mounted,)))
-    assert [stored.id for stored in registry.using_image("sha256:other")] == [second.id]
+    assert [stored.id for stored in registry.list_image_users("sha256:other")] == [second.id]
     third = await added(registry, "c")
     await registry.remove(first.id)
-    assert {stored.id for stored in registry.using_image(first.image_id)} == {second.id, third.id}
+    assert {stored.id for stored in registry.list_image_users(first.image_id)} == {
+        second.id,
+        third.id,
+    }
 
 
 async def test_many_images_are_asked_for_with_one_look_at_the_containers(registry):
@@ -124,7 +135,7 @@ async def test_many_images_are_asked_for_with_one_look_at_the_containers(registr
         await added(registry, f"c{number}")
     registry._records = records = CountingDict(registry._records)
     for number in range(100):
-        assert registry.using_image(f"sha256:{number}") == []
+        assert registry.list_image_users(f"sha256:{number}") == []
     assert records.walks == 1
 
 

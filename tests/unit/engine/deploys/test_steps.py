@@ -14,11 +14,11 @@ import pytest
 
 from sampan.engine.deploys.model import CancelMode, ChangeIntent, ChangeProgress
 from sampan.engine.deploys.outcome import (
-    ReplicaFacts,
-    conclude_entry,
+    ReplicaStatus,
     explain_rollback_risk,
-    list_half_done,
-    wants_rollback,
+    finalize_entry,
+    list_partially_applied,
+    needs_rollback,
 )
 from sampan.engine.deploys.references import map_units
 from sampan.engine.deploys.runner import ChangeRun
@@ -124,7 +124,7 @@ class Model:
         self.succeeded = []
         self.migrations = Counter()
         self.replicas = {
-            member.Name: ReplicaFacts(member.Id, not service.IsMigration, True)
+            member.Name: ReplicaStatus(member.Id, not service.IsMigration, True)
             for service in intent.target.Services
             for member in service.Containers
         }
@@ -136,10 +136,10 @@ class Model:
             self.has_crashed = False
             progress = msgspec.json.decode(self.disk, type=ChangeProgress)
             self.run = ChangeRun(self.intent, progress, self.save)
-            self.daemon = asyncio.create_task(self.run.take_steps(self.perform))
+            self.daemon = asyncio.create_task(self.run.run_steps(self.perform))
             await asyncio.wait([self.daemon])
         self.daemon.result()
-        return conclude_entry(self.run, self.intent.entry, self.replicas)
+        return finalize_entry(self.run, self.intent.entry, self.replicas)
 
     async def pass_point(self):
         if not self.has_crashed:
@@ -164,7 +164,7 @@ class Model:
             raise Conflict("it failed")
         if step.kind is StepKind.RESTORE_DATA:
             self.replicas = {
-                name: ReplicaFacts(old.id, False, True) for name, old in self.replicas.items()
+                name: ReplicaStatus(old.id, False, True) for name, old in self.replicas.items()
             }
         elif step.service:
             self.change_service(run, step, run.get_service(step.service))
@@ -188,7 +188,7 @@ class Model:
             has_started = step.kind is not StepKind.CREATE
             for member in members:
                 assert step.kind is not StepKind.START or self.replicas[member.Name].id == "new"
-                self.replicas[member.Name] = ReplicaFacts(
+                self.replicas[member.Name] = ReplicaStatus(
                     "new", has_started and not service.IsMigration, has_started
                 )
 
@@ -203,13 +203,13 @@ async def check(intent, failing="", events=None):
     lasting = [replica for name, replica in model.replicas.items() if "migration" not in name]
     is_at_target = new == model.replicas.keys() and all(replica.is_running for replica in lasting)
     is_at_target &= not intent.target.Jobs or StepKind.SWITCH_JOBS in model.succeeded
-    is_reported = list_half_done([entry]) and (entry.Behind or entry.Unstarted)
+    is_reported = list_partially_applied([entry]) and (entry.Behind or entry.Unstarted)
 
     assert is_at_target or not (new or model.migrations) or is_reported, case
     assert is_at_target or entry.State is not ChangeState.DONE, case
     assert {former.Name for former in entry.Replaced} == new, case
     assert max(model.migrations.values(), default=0) <= (0 if intent.entry.Rollback else 1), case
-    if wants_rollback(model.run, [entry]) and not explain_rollback_risk([entry]):
+    if needs_rollback(model.run, [entry]) and not explain_rollback_risk([entry]):
         assert not model.migrations, case
         assert not [name for name in new if name.startswith(("volume", "sharer", "side"))], case
     if not (model.run.progress.failures or model.run.progress.cancel):

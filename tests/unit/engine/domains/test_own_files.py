@@ -5,7 +5,7 @@ import gzip
 import pytest
 import trustme
 
-from sampan.engine.domains.own_files import OwnFiles, UnusableSnippet
+from sampan.engine.domains.own_files import CustomDomainFiles, UnusableSnippet
 
 GUARD = 'respond "d\xe9fendu" 403\n'
 PEM = "-----BEGIN {0}-----\r\nMIIBszCCAVmgAwIBAgIU\r\n-----END {0}-----\r\n"
@@ -17,7 +17,7 @@ def read_directory(tmp_path, name, content):
     path = tmp_path / "domains" / name
     path.parent.mkdir(parents=True)
     path.write_bytes(content)
-    return OwnFiles(tmp_path / "domains", tmp_path / "caddy")
+    return CustomDomainFiles(tmp_path / "domains", tmp_path / "caddy")
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def read_directory(tmp_path, name, content):
 def test_file_that_cannot_be_directives_is_ignored(tmp_path, name, content):
     files = read_directory(tmp_path, name, content)
     assert files.read("shop.test", [], None).snippet == ""
-    assert files.list_strays(["shop.test"], "") == []
+    assert files.list_unused(["shop.test"], "") == []
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_any_other_misnamed_file_closes_its_site(tmp_path, content):
 
 def test_certificate_of_no_domain_is_still_reported(tmp_path):
     files = read_directory(tmp_path, "other.crt", CERTIFICATE.encode())
-    assert files.list_strays(["shop.test"], "") == [str(tmp_path / "domains/other.crt")]
+    assert files.list_unused(["shop.test"], "") == [str(tmp_path / "domains/other.crt")]
 
 
 def test_certificate_with_a_key_is_preferred_to_a_copy_without(tmp_path):
@@ -65,7 +65,7 @@ def test_certificate_with_a_key_is_preferred_to_a_copy_without(tmp_path):
     for name in ("shop.test.crt", "shop.test.fullchain.crt"):
         issued.cert_chain_pems[0].write_to_path(directory / name)
     (tmp_path / "caddy/own").mkdir(parents=True)
-    files = OwnFiles(directory, tmp_path / "caddy")
+    files = CustomDomainFiles(directory, tmp_path / "caddy")
     files.read("shop.test", [], None)
     (copy,) = (tmp_path / "caddy/own").iterdir()
     assert "PRIVATE KEY" in copy.read_text()

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.engine.containers.io.changes import CommitRequest
-from sampan.engine.images.commit import ContainerCommit, merge
+from sampan.engine.images.commit import ContainerCommit, merge_configs
 from sampan.errors import InvalidArgument, NotFound
 from sampan.oci.image_config import HealthSpec, ImageRunConfig
 from sampan.store.snapshots import SnapshotKey
@@ -92,7 +92,7 @@ def test_the_requests_configuration_is_completed_by_the_containers():
         ExposedPorts={"90/tcp": {}},
         Healthcheck=HealthSpec(Retries=5),
     )
-    merged = merge(asked, container)
+    merged = merge_configs(asked, container)
     assert (merged.Cmd, merged.User, merged.Env) == (["a"], "u", ["A=new", "PATH=/bin"])
     assert merged.Labels == {"kept": "1", "b": "new"}
     assert set(merged.ExposedPorts) == {"80/tcp", "90/tcp"}
@@ -101,9 +101,9 @@ def test_the_requests_configuration_is_completed_by_the_containers():
 
 def test_an_entrypoint_that_is_given_brings_its_own_command():
     container = ImageRunConfig(Entrypoint=["/bin/sh", "-c"], Cmd=["old"])
-    merged = merge(ImageRunConfig(Entrypoint=["new"]), container)
+    merged = merge_configs(ImageRunConfig(Entrypoint=["new"]), container)
     assert (merged.Entrypoint, merged.Cmd) == (["new"], None)
-    merged = merge(ImageRunConfig(Entrypoint=[], Cmd=["run"]), container)
+    merged = merge_configs(ImageRunConfig(Entrypoint=[], Cmd=["run"]), container)
     assert (merged.Entrypoint, merged.Cmd) == ([], ["run"])
 
 

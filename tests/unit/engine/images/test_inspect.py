@@ -49,7 +49,7 @@ def test_inspect_is_as_dockers(loaded):
 
 
 def test_history_is_as_dockers(loaded):
-    history = to_plain(asyncio.run(loaded.inspector.history("other")))
+    history = to_plain(asyncio.run(loaded.inspector.list_history("other")))
     expected = golden("history")
     for step in expected[1:]:
         step["Id"] = "<missing>"  # parents aren't in the archive
@@ -77,7 +77,7 @@ def test_versions_differ_in_what_they_show(engine):
 def test_history_names_parents_that_are_here(engine):
     base = engine.tag(engine.image(("a", 5)), "base")
     engine.tag(engine.image(None, ("b", 7), parent=base), "app")
-    steps = asyncio.run(engine.inspector.history("app"))
+    steps = asyncio.run(engine.inspector.list_history("app"))
     assert [step.Size for step in steps] == [7, 0, 5]
     assert [step.Id for step in steps][1:] == [base.id, "<missing>"]
     assert steps[1].Tags == ["base:latest"]

@@ -2,7 +2,13 @@ import asyncio
 
 import pytest
 
-from sampan.engine.images.progress import ProgressThrottle, bar, read_progress, render, status
+from sampan.engine.images.progress import (
+    ProgressThrottle,
+    make_bar,
+    make_status,
+    read_progress,
+    render_bar,
+)
 from sampan.errors import NotFound
 
 
@@ -16,18 +22,18 @@ def collect(work):
 def test_objects_come_in_order():
     async def work(report):
         for number in range(3):
-            report(status(str(number)))
+            report(make_status(str(number)))
 
     assert [item["status"] for item in collect(work)] == ["0", "1", "2"]
 
 
 async def test_a_failure_is_raised_after_what_was_reported():
     async def work(report):
-        report(status("begun"))
+        report(make_status("begun"))
         raise NotFound("nothing")
 
     stream = read_progress(work)
-    assert await anext(stream) == status("begun")
+    assert await anext(stream) == make_status("begun")
     with pytest.raises(NotFound):
         await anext(stream)
 
@@ -35,9 +41,9 @@ async def test_a_failure_is_raised_after_what_was_reported():
 def test_a_slow_reader_gets_the_newest_bar_in_its_place():
     async def work(report):
         for current in range(1, 100):
-            report(bar("Downloading", "a", current, 100))
-        report(status("Download complete", "a"))
-        report(bar("Extracting", "a", 5, 100))
+            report(make_bar("Downloading", "a", current, 100))
+        report(make_status("Download complete", "a"))
+        report(make_bar("Extracting", "a", 5, 100))
 
     messages = collect(work)
     assert [(i["status"], i["progressDetail"].get("current")) for i in messages] == [
@@ -50,7 +56,7 @@ async def test_a_reader_that_leaves_cancels_the_work():
     never = asyncio.Future()
 
     async def work(report):
-        report(status("begun"))
+        report(make_status("begun"))
         await never
 
     stream = read_progress(work)
@@ -84,4 +90,4 @@ def test_bars_are_rationed_but_the_last_one_is_shown():
     ],
 )
 def test_bars_look_as_dockers(current, total, expected):
-    assert render(current, total) == expected
+    assert render_bar(current, total) == expected

@@ -160,7 +160,7 @@ def test_prune_takes_only_nameless_unused_images(engine):
     assert [i.Deleted for i in report.ImagesDeleted] == [dangling.id, dangling.chain_id]
     assert report.SpaceReclaimed == 100
     assert {i.id for i in engine.images.list()} == {named.id, used.id}
-    assert engine.log.history(0)[-1].attributes == {"reclaimed": "100"}
+    assert engine.log.list_history(0)[-1].attributes == {"reclaimed": "100"}
 
 
 def test_prune_all_takes_every_image_without_container(engine):

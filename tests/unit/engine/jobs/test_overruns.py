@@ -9,7 +9,7 @@ pytestmark = pytest.mark.anyio
 
 async def test_a_job_that_hangs_is_reported_once_and_closed_by_its_success(world):  # noqa: F811
     await world.add(every_ten_minutes())
-    notes = world.jobs._means.events.notes
+    notes = world.jobs._deps.events.notes
     for minute in (10, 19, 21):
         await world.go_to(minute)
     assert not notes

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from sampan.engine.containers.live import Background, LiveContainers, WaitOutcome
+from sampan.engine.containers.live import BackgroundTasks, LiveContainers, WaitOutcome
 from sampan.engine.containers.record import RunState
 from sampan.engine.events import EventLog
 from sampan.engine.jobs import store
@@ -41,7 +41,7 @@ class World:
         self.documents = documents
         self.containers = {}
         self.live = LiveContainers()
-        self.background = Background()
+        self.background = BackgroundTasks()
         self.minute = 1
         self.is_full = False
         self.tick = asyncio.Event()
@@ -92,7 +92,7 @@ class World:
         for container in self.containers.values():
             if container.state.running:
                 container.state = RunState(0, 1, self.now_ns(), code)
-                self.live.tell_exit(container.id, WaitOutcome(code))
+                self.live.notify_exit(container.id, WaitOutcome(code))
         await self.go_to(self.minute)
 
     async def list_runs(self, job="job"):
@@ -254,7 +254,7 @@ async def test_removing_cancels_the_run_and_keeps_what_was_asked_for(world, remo
 
 
 async def test_only_so_many_removed_jobs_keep_their_runs(world, monkeypatch):
-    monkeypatch.setattr(store, "HISTORIES_KEPT", 2)
+    monkeypatch.setattr(store, "MAX_RETAINED_HISTORIES", 2)
     for minute in range(2, 8):
         await world.jobs.create_and_run(jobs.NewJob("", make_spec()))
         await world.go_to(minute)

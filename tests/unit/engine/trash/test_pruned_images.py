@@ -63,7 +63,7 @@ async def test_a_tag_that_was_given_again_stays_where_it_is(engine):
     new = await engine.add("app:1", {"file": b"new"})
     engine.sweeper.restore_images(entry)
     assert (engine.images.resolve("app:1").id, engine.images.resolve("also").id) == (new.id, old.id)
-    assert engine.images.pruned.read_all() == {}
+    assert engine.images.publish_prune.read_all() == {}
 
 
 @pytest.mark.parametrize("needed", [0, 1])
@@ -85,7 +85,7 @@ async def test_names_survive_a_prune_in_two_rounds(engine):
     engine.users.use(engine.tag(engine.image(("top", 1), parent=base), "top"), "running")
     entry = await remove_container(engine, "web", base)
     await engine.pruner.prune(ALL)
-    engine.users.by_image.clear()
+    engine.users.by_image.remove_batch()
     await engine.pruner.prune(ALL)
     assert engine.images.list() == []
     engine.sweeper.restore_images(entry)

@@ -30,7 +30,7 @@ def test_the_last_command_is_one_clients_removals_without_a_long_gap():
 
 def list_surplus(entries, sizes, images=None, since_s=0):
     sizes = dict(zip((entry.id for entry in entries), sizes, strict=True))
-    surplus = rules.list_surplus(entries, sizes, images or {}, since_ns=since_s * S, max_bytes=10)
+    surplus = rules.list_evictable(entries, sizes, images or {}, since_ns=since_s * S, max_bytes=10)
     return names(surplus)
 
 
@@ -44,7 +44,7 @@ def test_a_client_that_stays_is_held_to_the_limits():
     assert list_surplus(pausing, [5] * 5) == [6, 3, 0]
     creating = [entry(at, "pid:1", created=at) for at in range(5)]
     assert list_surplus(creating, [5] * 5) == [2, 1, 0]
-    endless = [entry(at, "pid:1") for at in range(rules.MOST_OF_A_KIND + 1)]
+    endless = [entry(at, "pid:1") for at in range(rules.MAX_ENTRIES_PER_KIND + 1)]
     assert list_surplus(endless, [0] * len(endless)) == [0]
 
 
@@ -55,13 +55,15 @@ def test_pruned_images_count_once_and_are_never_spared():
 
 
 def test_undo_passes_over_what_made_way_for_it():
-    entries = [entry(0, "pid:1"), entry(1, rules.REPLACED)]
+    entries = [entry(0, "pid:1"), entry(1, rules.REPLACED_CLIENT)]
     assert names(rules.list_last_command(entries)) == [0]
 
 
 def test_many_containers_push_out_no_volume():
-    many = [entry(at, f"pid:{at}", "container") for at in range(1, rules.MOST_OF_A_KIND + 2)]
-    assert names(rules.list_surplus([entry(0, "x"), *many], {}, {}, since_ns=0, max_bytes=1)) == [1]
+    many = [entry(at, f"pid:{at}", "container") for at in range(1, rules.MAX_ENTRIES_PER_KIND + 2)]
+    assert names(rules.list_evictable([entry(0, "x"), *many], {}, {}, since_ns=0, max_bytes=1)) == [
+        1
+    ]
 
 
 def test_only_a_clients_removals_of_lasting_objects_are_kept():

@@ -30,5 +30,5 @@ async def test_work_that_finds_the_disk_full_goes_on_while_the_trash_can_give_wa
     stores = dict.fromkeys(Stores.__annotations__) | {"workers": Workers()}
     sweeper = TrashSweeper(trash=trash, garbage=None, **stores)
     with nullcontext() if left else pytest.raises(OSError, match="full"):
-        await sweeper.run_with_room(work)
+        await sweeper.run_with_eviction(work)
     assert trash.claimed() == set(left)

@@ -4,7 +4,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from sampan.engine.updates.changed_data import ChangedData
-from sampan.engine.updates.outcomes import carry_over
+from sampan.engine.updates.outcomes import merge_outcomes
 from sampan.wire.projects.replacement import DataOutcome, DataResult, FailedUpdate
 
 
@@ -16,7 +16,7 @@ async def test_the_snapshots_of_an_open_problem_do_not_expire(shared):
     changed = [make(DataResult.CHANGED, "first"), make(DataResult.SET_BACK, "replaced")]
     failure = FailedUpdate(Service="web", Reason="", Data=changed, IsProblem=True)
     histories = SimpleNamespace(
-        list_keys=list, list_troubled=lambda: {"site": [failure]}, data=AsyncMock()
+        list_keys=list, list_unresolved_failures=lambda: {"site": [failure]}, data=AsyncMock()
     )
     await ChangedData(**shared, histories=histories).expire_snapshots()
     histories.data.expire.assert_awaited_once_with(spared={"first"})
@@ -25,5 +25,5 @@ async def test_the_snapshots_of_an_open_problem_do_not_expire(shared):
 @pytest.mark.parametrize("later", list(DataResult))
 def test_the_snapshot_from_before_the_first_failure_counts(later):
     first = make(DataResult.CHANGED, "first")
-    assert carry_over([first], [make(later, "second")]) == [first]
-    assert carry_over([first], []) == [first]
+    assert merge_outcomes([first], [make(later, "second")]) == [first]
+    assert merge_outcomes([first], []) == [first]

@@ -48,12 +48,12 @@ async def test_no_container_starts_on_half_restored_data(rollback, registry):
     barred = []
 
     async def swap_in(*_names, progress):
-        barred.extend(map(rollback.claims.is_barred, (web, cron)))
+        barred.extend(map(rollback.claims.is_blocked, (web, cron)))
 
     rollback.copier.swap_in = swap_in
     await rollback.roll_back("site", DataRollbackRequest(Changes={web.id: 1}))
     assert barred == [True, True]
-    assert not rollback.claims.is_barred(web)
+    assert not rollback.claims.is_blocked(web)
 
 
 async def test_a_stranger_that_runs_is_named_also_by_a_dry_run(rollback, registry):
@@ -76,24 +76,26 @@ async def test_a_printed_command_leaves_the_snapshot_of_a_dependencys_update_alo
 ):
     web = container("web", mounts=MOUNTS)
     await registry.add(web)
-    place = await rollback.claims.users.locate(volume="db")
+    place = await rollback.claims.users.resolve_source(volume="db")
     stored = rollback.data.get_snapshots(place).stored
     stored.add(f"{name_snapshot(3)}-0123456789ab", rollback.data.store.make_draft())
     attempts = await rollback.replacer.histories.list_attempts("site", 3)
-    assert await rollback._choose(web, attempts, {}, is_replaced=False)
-    assert not await rollback._choose(web, attempts, {"/srv": "other"}, is_replaced=False)
+    assert await rollback._select_for_container(web, attempts, {}, is_replaced=False)
+    assert not await rollback._select_for_container(
+        web, attempts, {"/srv": "other"}, is_replaced=False
+    )
 
 
 async def test_one_service_that_stays_unready_keeps_no_other_stopped(rollback, registry):
     stopped = RunState(manually_stopped=True)
     members = [container(name, state=stopped, mounts=MOUNTS) for name in ("web", "worker")]
     await registry.add(*members)
-    rollback.replacer.check_first.side_effect = [Conflict("it isn't ready"), None]
+    rollback.replacer.await_first_ready.side_effect = [Conflict("it isn't ready"), None]
     asked = DataRollbackRequest(Changes={member.id: 1 for member in members})
     with pytest.raises(Conflict, match="the data was restored, but it isn't ready"):
         await rollback.roll_back("site", asked)
     assert rollback.replacer.starter.start.await_count == 2
-    rollback.replacer.histories.note_data_returned.assert_awaited_once()
+    rollback.replacer.histories.record_data_restored.assert_awaited_once()
 
 
 async def test_a_stopped_migration_does_not_run_on_the_restored_data(rollback, registry):

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from sampan.engine.updates.history import KIND, ProjectHistories
+from sampan.engine.updates.history import DOCUMENT_KIND, ProjectHistories
 from sampan.store.metadata import Documents
 from sampan.wire.containers import CreateRequest
 from sampan.wire.projects.replacement import ProjectChange, ReplacedContainer
@@ -20,7 +20,7 @@ async def test_a_history_that_was_kept_by_name_goes_only_to_an_updated_container
     request = CreateRequest(Image="wiki")
     former = ReplacedContainer(Id="0" * 64, Name="web", Images=["sha256:1"], Config=request)
     change = ProjectChange(Number=1, Time=1, Command="update", Replaced=[former])
-    documents = Documents(database, KIND)
+    documents = Documents(database, DOCUMENT_KIND)
     documents.put("/web", msgspec.json.encode([change]))
     await registry.add(replace(container("web"), request=request if is_heir else None))
     histories = ProjectHistories(**shared, documents=documents, data=None, definitions=None)

@@ -44,7 +44,7 @@ def test_a_pause_has_its_reason(settings, host, has_common_data, why):
     old = container(state=RunState(pid=7, started_ns=1))
     new = container(host=HostSettings(**host))
     policy = read_policy({f"org.sampan.update.{key}": text for key, text in settings.items()})
-    assert explain_stop_first(old, new, policy, [], has_common_data=has_common_data) == why
+    assert explain_stop_first(old, new, policy, [], has_shared_data=has_common_data) == why
 
 
 @pytest.mark.parametrize(
@@ -61,4 +61,4 @@ def test_two_versions_share_only_devices_that_are_made_for_it(path, why):
     host = HostSettings(Devices=[DeviceMapping(PathOnHost=path)])
     old = container(state=RunState(pid=7, started_ns=1), host=host)
     new = container(host=host)
-    assert explain_stop_first(old, new, read_policy({}), [], has_common_data=False) == why
+    assert explain_stop_first(old, new, read_policy({}), [], has_shared_data=False) == why

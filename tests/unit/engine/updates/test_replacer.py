@@ -4,8 +4,14 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from sampan.engine.containers.record import BESIDE, RETIRED, MountPoint, ReplacementState, RunState
-from sampan.engine.containers.run.restart_policy import Restarts
+from sampan.engine.containers.record import (
+    ROLE_RETIRED,
+    ROLE_START_FIRST,
+    MountPoint,
+    ReplacementState,
+    RunState,
+)
+from sampan.engine.containers.run.restart_policy import RestartManager
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, Unavailable
 from unit.engine.containers.samples import container
@@ -30,9 +36,10 @@ async def test_a_successor_waits_for_an_earlier_version_that_drains_on_its_data(
     mounts = (MountPoint("bind", "/d", source=str(tmp_path)),)
     old = container("web", state=RunState(pid=7))
     draining = container("first", state=RunState(pid=8), mounts=mounts)
-    draining = replace(draining, succession=ReplacementState(RETIRED, old.id, "web"))
+    draining = replace(draining, succession=ReplacementState(ROLE_RETIRED, old.id, "web"))
     new = replace(
-        container("third", mounts=mounts), succession=ReplacementState(BESIDE, old.id, "web")
+        container("third", mounts=mounts),
+        succession=ReplacementState(ROLE_START_FIRST, old.id, "web"),
     )
     await registry.add(old, draining, new)
     shared["live"].tasks[draining.id] = object()
@@ -49,10 +56,12 @@ async def test_a_successor_waits_for_an_earlier_version_that_drains_on_its_data(
 @pytest.mark.parametrize(("starts_again", "error"), [(True, Conflict), (False, Unavailable)])
 async def test_a_restart_of_the_old_container_is_no_shutdown(shared, starts_again, error):
     old = container("web")
-    new = replace(container("new"), succession=ReplacementState(BESIDE, old.id, "web"))
+    new = replace(container("new"), succession=ReplacementState(ROLE_START_FIRST, old.id, "web"))
     replacer = Replacer(**shared, **{part: AsyncMock() for part in PARTS})
-    replacer.stopper.restarts = Restarts()
-    replacer.stopper.restarts.hold(old.id, starts_again=starts_again)
+    replacer.stopper.restarts = RestartManager()
+    replacer.stopper.restarts.suspend(old.id, will_restart=starts_again)
     replacer.undoer.undo.return_value = Conflict("undone")
     with pytest.raises(error):
-        await replacer._conclude(new, AsyncMock(side_effect=Conflict("exited")), ReplaceOptions())
+        await replacer._complete_or_undo(
+            new, AsyncMock(side_effect=Conflict("exited")), ReplaceOptions()
+        )

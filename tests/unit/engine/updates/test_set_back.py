@@ -6,9 +6,9 @@ from contextlib import nullcontext
 import pytest
 from msgspec.structs import replace
 
-from sampan.engine.containers.record import AFTER, MountPoint, ReplacementState, RunState
+from sampan.engine.containers.record import ROLE_STOP_FIRST, MountPoint, ReplacementState, RunState
 from sampan.engine.updates.data import UpdateData
-from sampan.engine.updates.set_back import SetBack
+from sampan.engine.updates.set_back import DataReverter
 from sampan.wire.projects.replacement import DataResult
 from unit.engine.containers.samples import container
 
@@ -37,16 +37,16 @@ def fail(shared, registry, data, file):
         old = container("web", mounts=mounts)
         writers = None if other_writers is None else dict(other_writers)
         succession = ReplacementState(
-            AFTER, old.id, "web", snapshot=SNAPSHOT, other_writers=writers
+            ROLE_STOP_FIRST, old.id, "web", snapshot=SNAPSHOT, other_writers=writers
         )
         new = container("new", state=RunState(started_ns=1), mounts=mounts)
         new = replace(new, succession=succession)
         await registry.add(old, new)
-        await data.save_own(new, nullcontext(), lambda _: None)
+        await data.snapshot_stop_first(new, nullcontext(), lambda _: None)
         file.write_text("migrated")
         if meanwhile:
             await meanwhile(new)
-        set_back = SetBack(**shared, data=data)
+        set_back = DataReverter(**shared, data=data)
         (outcome,) = await set_back.run(new)
         await set_back.drop_snapshots(new, [outcome])
         return outcome
@@ -86,7 +86,7 @@ async def test_nothing_goes_back_under_a_running_writer(fail, file, registry):
 
 async def test_a_way_back_that_a_crash_broke_off_is_named_if_it_cannot_go_on(fail, data, file):
     async def crash(_new):
-        stored = data.get_snapshots(await data.claims.users.locate(volume="db")).stored
+        stored = data.get_snapshots(await data.claims.users.resolve_source(volume="db")).stored
         stored.add(SNAPSHOT.replace("before-update", "replaced"), data.store.make_draft())
 
     assert "INTERRUPTED HALFWAY" in (await fail(crash, {"db": "cron"})).Why
@@ -96,9 +96,9 @@ async def test_a_change_is_saved_while_a_dependencys_successor_waits_for_it(data
     mounts = (MountPoint("volume", "/d", name="db"),)
     old = container("db", mounts=mounts)
     waiting = replace(
-        container("new", mounts=mounts), succession=ReplacementState(AFTER, old.id, "db")
+        container("new", mounts=mounts), succession=ReplacementState(ROLE_STOP_FIRST, old.id, "db")
     )
     await registry.add(old, waiting)
-    with data.claims.users.updating(old):
-        await asyncio.wait_for(data.save_all([old], SNAPSHOT), 20)
+    with data.claims.users.mark_updating(old):
+        await asyncio.wait_for(data.snapshot_all([old], SNAPSHOT), 20)
     assert has_snapshot(file)

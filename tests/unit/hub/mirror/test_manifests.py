@@ -19,7 +19,7 @@ class Remote:
         self.asked = []
         self.is_gone = False
 
-    async def ask_digest(self, _upstream, _name, tag):
+    async def resolve_digest(self, _upstream, _name, tag):
         self.asked.append(f"HEAD {tag}")
         if self.is_gone:
             raise Unreachable(method="HEAD", url="", reason="gone")

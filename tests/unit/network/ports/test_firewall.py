@@ -12,7 +12,7 @@ class Firewall:
     def allow_links(self, links):
         self.open |= set(links)
 
-    def forget_links(self, links):
+    def remove_links(self, links):
         self.open -= set(links)
 
 

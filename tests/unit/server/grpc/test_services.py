@@ -2,7 +2,7 @@
 
 import asyncio
 
-from sampan.engine.builds.buildkit.worker import WorkerFacts
+from sampan.engine.builds.buildkit.worker import WorkerDescription
 from sampan.engine.builds.cache_use import CacheRecord
 from sampan.server.grpc.services import BuildServices
 from sampan.wire.buildkit.control import DiskUsageRequest, DiskUsageResponse, ListWorkersResponse
@@ -32,7 +32,7 @@ class Cache:
 
 
 def ask(method, message=b"", gateways=("172.17.0.1", "fd00::1")):
-    worker = WorkerFacts(lambda: gateways)
+    worker = WorkerDescription(lambda: gateways)
     services = BuildServices(solves=None, bridge=None, cache=Cache(), worker=worker)
     stream = Stream(message)
     asyncio.run(services.methods()[method](stream))

@@ -3,7 +3,7 @@
 import json
 
 from sampan.engine.containers.create.create import CreatedContainer
-from sampan.engine.containers.run.batch import BringUpEvent
+from sampan.engine.containers.run.batch import BatchEvent
 from sampan.errors import Conflict, NotFound
 from sampan.server.routers.batch import BatchRouter
 
@@ -32,9 +32,9 @@ async def ask(serve, *news):
 async def test_news_come_as_json_objects(serve):
     engine, answer = await ask(
         serve,
-        BringUpEvent("web", CreatedContainer("c1", [])),
-        BringUpEvent("web"),
-        BringUpEvent("web", failure=Conflict("no")),
+        BatchEvent("web", CreatedContainer("c1", [])),
+        BatchEvent("web"),
+        BatchEvent("web", failure=Conflict("no")),
     )
     assert [(member.name, member.request.Image) for member in engine.wanted] == [("web", "busybox")]
     rows = [json.loads(row) for row in answer.body.splitlines() if row.startswith(b"{")]

@@ -206,12 +206,12 @@ class Managers:
     def pick(self):
         return self.links[0]
 
-    def answered(self, link) -> None: ...
+    def record_success(self, link) -> None: ...
 
-    def failed(self, link) -> None:
+    def record_failure(self, link) -> None:
         self.links.append(self.links.pop(0))
 
-    def learn(self, addresses) -> None: ...
+    def set_addresses(self, addresses) -> None: ...
 
 
 class RunningAgent:

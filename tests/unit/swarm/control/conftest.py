@@ -40,7 +40,7 @@ class Parts:
     async def update(self, *asked):
         self.updates.append(asked)
 
-    async def read(self, tasks, options, *, later=None):
+    async def read(self, tasks, options, *, select_new=None):
         yield self.lines
         if self.failure is not None:
             raise self.failure

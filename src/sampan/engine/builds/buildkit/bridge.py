@@ -13,7 +13,10 @@ from sampan.builder.cache.space import NAMESPACE_ARGUMENT, get_cache_namespace
 from sampan.builder.entitlements import DEFAULT_ALLOWED, NETWORK_HOST, check_grants, check_step
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import FrontendResult
-from sampan.engine.builds.buildkit.export.attestations import BuildFacts, parse_attested
+from sampan.engine.builds.buildkit.export.attestations import (
+    AttestationInputs,
+    parse_attestation_options,
+)
 from sampan.engine.builds.buildkit.export.sbom_generator import run_generator
 from sampan.engine.builds.buildkit.failures import make_failure
 from sampan.engine.builds.buildkit.frontends.definitions import solve_definition
@@ -25,8 +28,8 @@ from sampan.engine.builds.buildkit.frontends.images import (
 )
 from sampan.engine.builds.buildkit.frontends.named_contexts import define_state, is_result
 from sampan.engine.builds.buildkit.frontends.options import (
-    ATTEST,
-    BUILD_ARG,
+    ATTEST_PREFIX,
+    BUILD_ARG_PREFIX,
     DEFAULT_DOCKERFILE,
     GATEWAY_FRONTEND,
     NETWORK_MODE,
@@ -38,7 +41,7 @@ from sampan.engine.builds.buildkit.gateway.deferred_failures import DeferredFail
 from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.running import RunningBuild, RunningBuilds
 from sampan.engine.builds.buildkit.session.uploads import PostedUploads, SessionUploads
-from sampan.engine.builds.buildkit.worker import WorkerFacts
+from sampan.engine.builds.buildkit.worker import WorkerDescription
 from sampan.engine.builds.caches import CacheOption
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
@@ -56,15 +59,15 @@ class Bridge(Collaborator, kw_only=True):
 
     jobs: BuildJobs
     posted: PostedUploads
-    worker: WorkerFacts
-    make_methods: Callable[["Bridge", WorkerFacts, str], Mapping[str, Handler]]
+    worker: WorkerDescription
+    make_methods: Callable[["Bridge", WorkerDescription, str], Mapping[str, Handler]]
     allowed: frozenset[str] = DEFAULT_ALLOWED
     running: RunningBuilds = field(default_factory=RunningBuilds)
     deferred: DeferredFailures = field(default_factory=DeferredFailures)
 
     async def begin(self, request: SolveRequest) -> RunningBuild:
         """Register a client's build. Raises InvalidArgument if its reference is taken."""
-        build = await self.running.begin(request)
+        build = await self.running.register(request)
         build.uploads = SessionUploads(
             lambda: self.jobs.sessions.get(build.session),
             lambda: build.stack.enter_async_context(self.jobs.builds.scratch_directory()),
@@ -82,30 +85,38 @@ class Bridge(Collaborator, kw_only=True):
 
         Raises Unsupported, NotGrantable, NotEntitled, CallFailed.
         """
-        self.deferred.check(inputs.values())
-        build.attributes = attributes = self._confine(build, attributes)
+        self.deferred.raise_if_failed(inputs.values())
+        build.attributes = attributes = self._apply_restrictions(build, attributes)
         name = attributes.get("source", "") if frontend == GATEWAY_FRONTEND else ""
         if name and not is_built_in(name):
             result = await self._run_image(build, name, attributes, inputs)
         else:
-            call = build.call(await self._solve_inputs(build, inputs))
-            result = await build.within(
+            call = build.make_call(await self._solve_inputs(build, inputs))
+            result = await build.run_task(
                 build_dockerfile, self.jobs, self.posted, frontend, attributes, call
             )
-            if other := result.other:
-                own = {**attributes, "source": other.name, "cmdline": other.command}
-                result = await self._run_image(build, other.name, own, inputs)
-        if (facts := result.facts) is None or not facts.attested.generator:
+            if custom := result.other:
+                frontend_attributes = {
+                    **attributes,
+                    "source": custom.name,
+                    "cmdline": custom.command,
+                }
+                result = await self._run_image(build, custom.name, frontend_attributes, inputs)
+        if (build_info := result.facts) is None or not build_info.attested.generator:
             return result
         images = [
             state.image for state in result.platforms.values() or [result.state] if state.image
         ]
-        call = build.call({})
+        call = build.make_call({})
         host = parse_host_settings(attributes)
-        scans = await build.within(run_generator, self.jobs, facts.attested, images, call, host)
-        return replace(result, facts=replace(facts, scans=scans))
+        scans = await build.run_task(
+            run_generator, self.jobs, build_info.attested, images, call, host
+        )
+        return replace(result, facts=replace(build_info, scans=scans))
 
-    def _confine(self, build: RunningBuild, attributes: Mapping[str, str]) -> dict[str, str]:
+    def _apply_restrictions(
+        self, build: RunningBuild, attributes: Mapping[str, str]
+    ) -> dict[str, str]:
         """Return the attributes with the build's limits applied, and authorize host networking.
 
         A client's own request for host networking adds that entitlement to the build. A frontend's
@@ -117,7 +128,11 @@ class Bridge(Collaborator, kw_only=True):
             else:
                 check_grants([NETWORK_HOST], self.allowed)
                 build.entitlements |= {NETWORK_HOST}
-        space = {f"{BUILD_ARG}{NAMESPACE_ARGUMENT}": build.space} if build.space else {}
+        space = (
+            {f"{BUILD_ARG_PREFIX}{NAMESPACE_ARGUMENT}": build.cache_namespace}
+            if build.cache_namespace
+            else {}
+        )
         return {**attributes, **build.limits, **space}
 
     async def _solve_inputs(
@@ -139,65 +154,69 @@ class Bridge(Collaborator, kw_only=True):
         inputs: Mapping[str, Definition],
     ) -> FrontendResult:
         """Run the frontend in the image `name`; the engine generates the attestations itself."""
-        attested = parse_attested(strip_prefix(attributes, ATTEST))
-        begun_ns = gotime.now_ns()
-        async with self.running.below(build, inputs) as (reference, own):
-            own.space = get_cache_namespace(strip_prefix(attributes, BUILD_ARG))
-            talking = FrontendConnection(
-                name, self.make_methods(self, self.worker, reference), own.returned
+        attested = parse_attestation_options(strip_prefix(attributes, ATTEST_PREFIX))
+        started_ns = gotime.now_ns()
+        async with self.running.open_child(build, inputs) as (reference, child):
+            child.cache_namespace = get_cache_namespace(strip_prefix(attributes, BUILD_ARG_PREFIX))
+            connection = FrontendConnection(
+                name, self.make_methods(self, self.worker, reference), child.returned
             )
 
             async def run() -> None:
                 try:
-                    with build.vertices.begin(f"[internal] run frontend {name}"):
-                        async with self.jobs.open(own.call(inputs)) as job:
-                            await run_frontend_image(job, talking, attributes, self.worker.record())
+                    with build.vertices.start_vertex(f"[internal] run frontend {name}"):
+                        async with self.jobs.open(child.make_call(inputs)) as job:
+                            await run_frontend_image(
+                                job, connection, attributes, self.worker.make_record()
+                            )
                 except SampanError as error:
                     raise make_failure(error) from error
 
-            await build.within(run)
-            result = await own.returned or FrontendResult()
+            await build.run_task(run)
+            result = await child.returned or FrontendResult()
         if result.state.image is None:
             return result
-        facts = BuildFacts(
+        build_info = AttestationInputs(
             attested=attested,
             bases={},
             filename=attributes.get("filename", "") or DEFAULT_DOCKERFILE,
             text="",
             attributes=attributes,
-            begun_ns=begun_ns,
+            begun_ns=started_ns,
         )
-        return replace(result, facts=facts)
+        return replace(result, facts=build_info)
 
     async def run_definition(
         self, build: RunningBuild, definition: Definition, imports: Sequence[CacheEntry] = ()
     ) -> FrontendResult:
         """Solve an LLB definition, with the cache `imports` or else the build's imports."""
-        self.deferred.check([definition])
-        call = build.call({})
+        self.deferred.raise_if_failed([definition])
+        call = build.make_call({})
         if imports:
             call = replace(
                 call, imports=tuple(CacheOption(cache.Type, cache.Attrs) for cache in imports)
             )
-        return await build.within(solve_definition, self.jobs, definition, call)
+        return await build.run_task(solve_definition, self.jobs, definition, call)
 
     async def export_caches(self, build: RunningBuild, result: FrontendResult) -> Mapping[str, str]:
         """Write the caches of solved definitions; the built-in frontend writes its own."""
         if not result.steps or not build.exports:
             return {}
         states = tuple(result.platforms.values()) or (result.state,)
-        async with self.jobs.open(build.call({})) as job:
+        async with self.jobs.open(build.make_call({})) as job:
             return await job.export_caches(result.steps, states)
 
-    async def get_state(self, build: RunningBuild, identifier: str) -> ImageState:
+    async def get_state(self, build: RunningBuild, result_id: str) -> ImageState:
         """Return the result with this id. Raises NotFound, or the result's deferred failure."""
-        build.check_result(identifier)
-        left = await build.left.find(identifier) if build.left is not None else None
-        if left is not None:
-            return left
-        if identifier in build.sources:
-            return (await self.run_definition(build, build.sources[identifier])).state
-        result = build.results.get(identifier)
+        build.check_result(result_id)
+        leftover = (
+            await build.failed_steps.find(result_id) if build.failed_steps is not None else None
+        )
+        if leftover is not None:
+            return leftover
+        if result_id in build.sources:
+            return (await self.run_definition(build, build.sources[result_id])).state
+        result = build.results.get(result_id)
         if result is None:
-            raise NotFound(f"no such result {identifier}")
-        return find_state(result.platforms, identifier, result.state)
+            raise NotFound(f"no such result {result_id}")
+        return find_state(result.platforms, result_id, result.state)

@@ -6,7 +6,7 @@ from msgspec import Struct, field
 
 from sampan.builder.cache.records import SolvedStep
 from sampan.builder.results import ImageState
-from sampan.engine.builds.buildkit.export.attestations import BuildFacts
+from sampan.engine.builds.buildkit.export.attestations import AttestationInputs
 from sampan.engine.builds.buildkit.session.uploads import SessionUploads
 from sampan.engine.builds.buildkit.vertices import Vertices
 from sampan.engine.builds.caches import CacheOption
@@ -38,7 +38,7 @@ class BuildCall(Struct, frozen=True, kw_only=True):
     space: str = ""  # see builder/cache/space.py
 
 
-class OtherFrontend(Struct, frozen=True):
+class CustomFrontend(Struct, frozen=True):
     """The image named by a Dockerfile's `# syntax=` directive, and the directive's command line."""
 
     name: str
@@ -55,8 +55,8 @@ class FrontendResult(Struct, frozen=True):
     platforms: Mapping[Platform, ImageState] = field(
         default_factory=dict
     )  # if several were requested
-    facts: BuildFacts | None = None  # input for attestations
-    other: OtherFrontend | None = None  # the frontend to delegate to
+    facts: AttestationInputs | None = None  # input for attestations
+    other: CustomFrontend | None = None  # the frontend to delegate to
     steps: tuple[SolvedStep, ...] = ()  # of a definition, for build caches
     is_llb: bool = False  # the client supplies the image config when it returns this result
 
@@ -70,7 +70,7 @@ class BuildResult(Struct, frozen=True, kw_only=True):
     images: Mapping[Platform, Image]
     by_platform: bool = False
     reference: str = ""
-    facts: BuildFacts | None = None
+    facts: AttestationInputs | None = None
     epoch_ns: int | None = None
 
     @property

@@ -16,7 +16,7 @@ from sampan.rpc.calls import CallFailed, failure
 from sampan.wire.buildkit.common import AnyValue, Code, Definition, Position, Range, SourceInfo
 
 _SOURCE_TYPE = "github.com/moby/buildkit/errdefs.Source+json"
-_SHOWN_BYTES = 64 << 10  # details travel in a header: longer Dockerfiles aren't quoted
+_MAX_SOURCE_BYTES = 64 << 10  # details travel in a header: longer Dockerfiles aren't quoted
 
 
 def make_failure(error: SampanError, details: Sequence[AnyValue] = ()) -> CallFailed:
@@ -24,10 +24,10 @@ def make_failure(error: SampanError, details: Sequence[AnyValue] = ()) -> CallFa
     if isinstance(error, CallFailed):
         return error
     code = Code.CANCELLED if isinstance(error, Cancelled) else Code.UNKNOWN
-    return failure(code, word_failure(error), details)
+    return failure(code, format_failure(error), details)
 
 
-def word_failure(error: SampanError) -> str:
+def format_failure(error: SampanError) -> str:
     """Return the error's message as BuildKit formats it, including the hint."""
     match error:
         case RunFailed():
@@ -61,7 +61,7 @@ def list_source_details(definition: Definition, digest: str) -> list[AnyValue]:
 
 def _make_detail(source: SourceInfo, ranges: Sequence[Range]) -> AnyValue | None:
     """Build a gRPC error detail with a source file's failed lines; None if too large."""
-    if len(source.data) > _SHOWN_BYTES:
+    if len(source.data) > _MAX_SOURCE_BYTES:
         return None
     info = {
         "filename": source.filename,
@@ -75,6 +75,8 @@ def _make_detail(source: SourceInfo, ranges: Sequence[Range]) -> AnyValue | None
     return AnyValue(_SOURCE_TYPE, msgspec.json.encode({"info": info, "ranges": spans}))
 
 
-def _encode_position(given: Position | None) -> dict[str, int]:
-    position = {"line": given.line, "character": given.character} if given is not None else {}
-    return {name: value for name, value in position.items() if value}
+def _encode_position(position: Position | None) -> dict[str, int]:
+    values = (
+        {"line": position.line, "character": position.character} if position is not None else {}
+    )
+    return {name: value for name, value in values.items() if value}

@@ -38,21 +38,21 @@ from sampan.wire.buildkit.history import (
 )
 from sampan.wire.buildkit.protobuf import BadMessage, decode, encode
 
-KEPT = 50
-_RECORD = "record"
+MAX_RECORDS = 50
+_RECORD_FILE = "record"
 _DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 _LENGTH_BYTES = 4
-_UNREAD_EVENTS = 1000  # a listener with a full queue misses further events
+_MAX_QUEUED_EVENTS = 1000  # a listener with a full queue misses further events
 
 log = logging.getLogger(__name__)
 
 
-class NoRecord(NotFound):
+class BuildRecordNotFound(NotFound):
     def __init__(self, reference: str) -> None:
         super().__init__(f"build record {reference} not found")
 
 
-class EndedBuild(Struct, frozen=True, kw_only=True):
+class FinishedBuild(Struct, frozen=True, kw_only=True):
     """A finished build. `attestations` are (media type, annotations, bytes)."""
 
     record: HistoryRecord
@@ -72,16 +72,16 @@ class BuildHistory:
         self._workers = workers
         self._running: dict[str, HistoryRecord] = {}
         self._listeners: set[asyncio.Queue[HistoryEvent]] = set()
-        self._saving = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
-    def clean(self) -> None:
+    def remove_incomplete(self) -> None:
         """Remove incomplete records left by a daemon crash. Call at startup."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
-        for folder in self._root.iterdir():
-            if not (folder / _RECORD).exists():
-                shutil.rmtree(folder, ignore_errors=True)
+        for directory in self._root.iterdir():
+            if not (directory / _RECORD_FILE).exists():
+                shutil.rmtree(directory, ignore_errors=True)
 
-    def begin(self, record: HistoryRecord) -> None:
+    def record_start(self, record: HistoryRecord) -> None:
         """Track a running build and notify listeners.
 
         Sets the start time in `record` and redacts its credentials.
@@ -91,18 +91,18 @@ class BuildHistory:
         self._running[record.Ref] = record
         self._notify(HistoryEventType.STARTED, record)
 
-    async def end(self, ended: EndedBuild) -> None:
+    async def record_finish(self, finished: FinishedBuild) -> None:
         """Store a finished build, drop the oldest records, and notify listeners.
 
         Sets the completion time in the record and redacts its credentials. A write failure is only
         logged.
         """
-        record = ended.record
+        record = finished.record
         record.CompletedAt = timestamp(gotime.now_ns())
         _hide_secrets(record)
-        async with self._saving:
+        async with self._lock:
             try:
-                await self._workers.run(self._save, ended)
+                await self._workers.run(self._save, finished)
             except OSError as error:
                 log.warning("a build isn't kept in the history: %s", error)
             finally:
@@ -110,27 +110,27 @@ class BuildHistory:
         self._notify(HistoryEventType.COMPLETE, record)
 
     async def listen(
-        self, *, reference: str = "", active: bool = False, stays: bool = False, limit: int = 0
+        self, *, reference: str = "", active: bool = False, follow: bool = False, limit: int = 0
     ) -> AsyncIterator[HistoryEvent]:
         """Yield events for running builds, then for finished builds, newest first.
 
         `reference` selects one build, `active` omits finished builds, and `limit` caps their
         number. With `follow`, continue yielding new events until closed.
         """
-        queue = asyncio.Queue[HistoryEvent](_UNREAD_EVENTS)
+        queue = asyncio.Queue[HistoryEvent](_MAX_QUEUED_EVENTS)
         self._listeners.add(queue)
         try:
-            async with self._saving:
+            async with self._lock:
                 running = [
                     record for record in self._running.values() if reference in {"", record.Ref}
                 ]
-                ended = [] if active else await self._workers.run(self._list)
+                finished = [] if active else await self._workers.run(self._list)
             for record in running:
                 yield HistoryEvent(HistoryEventType.STARTED, record)
-            records = [record for record in ended if reference in {"", record.Ref}]
+            records = [record for record in finished if reference in {"", record.Ref}]
             for record in records[: limit or None]:
                 yield HistoryEvent(HistoryEventType.COMPLETE, record)
-            while stays:
+            while follow:
                 event = await queue.get()
                 if event.record is not None and reference in {"", event.record.Ref}:
                     yield event
@@ -139,27 +139,29 @@ class BuildHistory:
 
     async def remove(self, reference: str) -> None:
         """Remove a build's record and log, and notify listeners. Raises BuildRecordNotFound."""
-        async with self._saving:
-            record = await self._workers.run(self._read, self._locate(reference))
-            await self._workers.run(shutil.rmtree, self._locate(reference), ignore_errors=True)
+        async with self._lock:
+            record = await self._workers.run(self._read, self._get_record_dir(reference))
+            await self._workers.run(
+                shutil.rmtree, self._get_record_dir(reference), ignore_errors=True
+            )
         self._notify(HistoryEventType.DELETED, record)
 
     async def pin(self, reference: str, *, pinned: bool) -> None:
         """Pin or unpin a record; a pinned record never expires. Raises BuildRecordNotFound."""
-        folder = self._locate(reference)
-        async with self._saving:
-            record = replace(await self._workers.run(self._read, folder), pinned=pinned)
-            await self._workers.run(write_atomic, folder / _RECORD, encode(record))
+        directory = self._get_record_dir(reference)
+        async with self._lock:
+            record = replace(await self._workers.run(self._read, directory), pinned=pinned)
+            await self._workers.run(write_atomic, directory / _RECORD_FILE, encode(record))
 
-    async def updates(self, reference: str) -> list[StatusResponse]:
-        """Return the log of a finished build. Raises NoRecord."""
-        folder = self._locate(reference)
-        record = await self._workers.run(self._read, folder)
+    async def read_log(self, reference: str) -> list[StatusResponse]:
+        """Return the log of a finished build. Raises BuildRecordNotFound."""
+        directory = self._get_record_dir(reference)
+        record = await self._workers.run(self._read, directory)
         if record.logs is None:
             return []
-        return await self._workers.run(_read_log, folder / record.logs.digest)
+        return await self._workers.run(_read_log, directory / record.logs.digest)
 
-    def blob(self, digest: str) -> Path | None:
+    def find_blob(self, digest: str) -> Path | None:
         """Return the path of a blob in any record, or None. Blocks."""
         if not _DIGEST.fullmatch(digest):
             return None
@@ -171,76 +173,78 @@ class BuildHistory:
             with suppress(asyncio.QueueFull):
                 queue.put_nowait(HistoryEvent(kind, record))
 
-    def _locate(self, reference: str) -> Path:
+    def _get_record_dir(self, reference: str) -> Path:
         """Return the directory that holds the record of the build with this reference."""
         return self._root / hashlib.sha256(reference.encode()).hexdigest()
 
     # --- in a worker ------------------------------------------------------------------------
 
-    def _save(self, ended: EndedBuild) -> None:
+    def _save(self, finished: FinishedBuild) -> None:
         """Write a finished build's record, log, error and attestations; trim old records.
 
         Replaces an existing record with the same reference. Adds descriptors and counts to the
         record.
         """
-        record = ended.record
-        folder = self._locate(ended.record.Ref)
-        shutil.rmtree(folder, ignore_errors=True)
-        folder.mkdir(mode=0o700)
-        record.logs = _put(folder, _encode_log(ended.updates), LOGS_TYPE)
-        _count(record, ended.updates)
-        if ended.error is not None:
-            record.error = Status(ended.error.code, ended.error.message)
-            record.externalError = _put(folder, encode(ended.error), ERROR_TYPE)
-        if ended.attestations:
+        record = finished.record
+        directory = self._get_record_dir(finished.record.Ref)
+        shutil.rmtree(directory, ignore_errors=True)
+        directory.mkdir(mode=0o700)
+        record.logs = _write_blob(directory, _encode_log(finished.updates), LOGS_TYPE)
+        _set_counts(record, finished.updates)
+        if finished.error is not None:
+            record.error = Status(finished.error.code, finished.error.message)
+            record.externalError = _write_blob(directory, encode(finished.error), ERROR_TYPE)
+        if finished.attestations:
             descriptors = [
-                replace(_put(folder, data, kind), annotations=annotations)
-                for kind, annotations, data in ended.attestations
+                replace(_write_blob(directory, data, kind), annotations=annotations)
+                for kind, annotations, data in finished.attestations
             ]
             record.Result = ResultInfo(descriptors)
-        write_atomic(folder / _RECORD, encode(record), durable=False)
+        write_atomic(directory / _RECORD_FILE, encode(record), durable=False)
         self._trim()
 
     def _trim(self) -> None:
-        """Remove unpinned records other than the newest `KEPT`."""
-        folders = sorted(self._root.iterdir(), key=lambda folder: folder.stat().st_mtime_ns)
-        for folder in folders[:-KEPT]:
-            with suppress(NoRecord):
-                if not self._read(folder).pinned:
-                    shutil.rmtree(folder, ignore_errors=True)
+        """Remove unpinned records other than the newest `MAX_RECORDS`."""
+        directories = sorted(
+            self._root.iterdir(), key=lambda directory: directory.stat().st_mtime_ns
+        )
+        for directory in directories[:-MAX_RECORDS]:
+            with suppress(BuildRecordNotFound):
+                if not self._read(directory).pinned:
+                    shutil.rmtree(directory, ignore_errors=True)
 
     def _list(self) -> list[HistoryRecord]:
         """Return all readable records, newest first."""
         records = []
-        for folder in self._root.iterdir():
-            with suppress(NoRecord):
-                records.append(self._read(folder))
-        return sorted(records, key=_get_start, reverse=True)
+        for directory in self._root.iterdir():
+            with suppress(BuildRecordNotFound):
+                records.append(self._read(directory))
+        return sorted(records, key=_get_start_time, reverse=True)
 
-    def _read(self, folder: Path) -> HistoryRecord:
+    def _read(self, directory: Path) -> HistoryRecord:
         """Read a record. Raises BuildRecordNotFound if it is missing or corrupt."""
         try:
-            return decode(HistoryRecord, (folder / _RECORD).read_bytes())
+            return decode(HistoryRecord, (directory / _RECORD_FILE).read_bytes())
         except (OSError, BadMessage) as error:
-            raise NoRecord(folder.name) from error
+            raise BuildRecordNotFound(directory.name) from error
 
 
 def _hide_secrets(record: HistoryRecord) -> None:
     """Redact credentials in the record's attributes in place, such as in a context's URL."""
-    given = record.FrontendAttrs
-    record.FrontendAttrs = {name: hide_credentials(value) for name, value in given.items()}
+    attributes = record.FrontendAttrs
+    record.FrontendAttrs = {name: hide_credentials(value) for name, value in attributes.items()}
 
 
-def _get_start(record: HistoryRecord) -> tuple[int, int]:
+def _get_start_time(record: HistoryRecord) -> tuple[int, int]:
     """Return a build's creation time as (seconds, nanoseconds), for sorting."""
     created = record.CreatedAt
     return (0, 0) if created is None else (created.seconds, created.nanos)
 
 
-def _put(folder: Path, data: bytes, media_type: str) -> BlobDescriptor:
+def _write_blob(directory: Path, data: bytes, media_type: str) -> BlobDescriptor:
     """Write a blob into the directory under its digest, and return its descriptor."""
     digest = sha256_of(data)
-    (folder / digest).write_bytes(data)
+    (directory / digest).write_bytes(data)
     return BlobDescriptor(media_type=media_type, digest=digest, size=len(data))
 
 
@@ -252,16 +256,16 @@ def _encode_log(updates: Iterable[StatusResponse]) -> bytes:
 
 def _read_log(path: Path) -> list[StatusResponse]:
     data = path.read_bytes()
-    at = 0
+    offset = 0
     statuses = []
-    while at < len(data):
-        start = at + _LENGTH_BYTES
-        at = start + int.from_bytes(data[at:start], "little")
-        statuses.append(decode(StatusResponse, data[start:at]))
+    while offset < len(data):
+        start = offset + _LENGTH_BYTES
+        offset = start + int.from_bytes(data[offset:start], "little")
+        statuses.append(decode(StatusResponse, data[start:offset]))
     return statuses
 
 
-def _count(record: HistoryRecord, updates: Iterable[StatusResponse]) -> None:
+def _set_counts(record: HistoryRecord, updates: Iterable[StatusResponse]) -> None:
     """Set the record's numbers of steps and warnings."""
     last = {vertex.digest: vertex for update in updates for vertex in update.vertexes}
     record.numTotalSteps = len(last)

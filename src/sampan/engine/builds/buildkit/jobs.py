@@ -21,7 +21,7 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.results import ImageState
 from sampan.builder.secrets import ClientSecrets
 from sampan.builder.solver import Solver
-from sampan.engine.builds.bases import CredentialSource, GivenCredentials
+from sampan.engine.builds.bases import CredentialSource, RequestCredentials
 from sampan.engine.builds.buildkit.build_call import BuildCall
 from sampan.engine.builds.buildkit.frontends.options import DEFAULT_HOSTNAME
 from sampan.engine.builds.buildkit.session.attachables import (
@@ -50,7 +50,7 @@ class BuildJob(Collaborator, kw_only=True):
     call: BuildCall
     stack: AsyncExitStack
     scratch: Path
-    lent: ClientSecrets
+    client_secrets: ClientSecrets
     credentials: CredentialSource
     policy: SessionPolicy | None
     downloader: UrlDownloader
@@ -59,10 +59,14 @@ class BuildJob(Collaborator, kw_only=True):
         self, imports: Sequence[ImportedCache] = (), base_images: dict[str, Image] | None = None
     ) -> Builder:
         """Return a builder that also uses the caches `imports`, and fills `base_images`."""
-        space = self.call.space
+        namespace = self.call.space
         policy = self.policy
-        return self.builds.builder(
-            self.credentials, imports=imports, space=space, base_images=base_images, policy=policy
+        return self.builds.make_builder(
+            self.credentials,
+            imports=imports,
+            namespace=namespace,
+            base_images=base_images,
+            policy=policy,
         )
 
     async def resolve_image(self, name: str) -> Image:
@@ -78,7 +82,7 @@ class BuildJob(Collaborator, kw_only=True):
         spec = BuildSpec(
             build_args={NAMESPACE_ARGUMENT: self.call.space},
             host=host,
-            lent=self.lent,
+            lent=self.client_secrets,
             entitlements=self.call.entitlements,
             hostname=DEFAULT_HOSTNAME,
             keep=self.call.keep,
@@ -94,11 +98,11 @@ class BuildJob(Collaborator, kw_only=True):
         )
         return self.stack.enter_context(tree), name
 
-    async def import_caches(self, wanted: Sequence[CacheOption]) -> list[ImportedCache]:
+    async def import_caches(self, options: Sequence[CacheOption]) -> list[ImportedCache]:
         """Read the --cache-from caches; skip an unreadable cache with a warning."""
         warn = self.call.vertices.warn
         stores = make_store_finder(self.sessions, self.call, self.builds.workers)
-        return await self.builds.caches.sources(wanted, self.credentials, warn, stores)
+        return await self.builds.caches.import_caches(options, self.credentials, warn, stores)
 
     async def export_caches(
         self, steps: Sequence[SolvedStep], states: Sequence[ImageState]
@@ -108,26 +112,26 @@ class BuildJob(Collaborator, kw_only=True):
         A failed export raises, or only warns if the target has `ignore-error`.
         """
         call = self.call
-        answers: dict[str, str] = {}
-        write = self.builds.caches.write
+        response: dict[str, str] = {}
+        write = self.builds.caches.export_cache
         stores = make_store_finder(self.sessions, call, self.builds.workers)
         for target in call.exports:
             if target.kind == INLINE:
                 continue
             try:
-                with call.vertices.begin(f"exporting cache to {target.kind}"):
-                    answer = await write(target, steps, states, self.credentials, stores)
+                with call.vertices.start_vertex(f"exporting cache to {target.kind}"):
+                    entries = await write(target, steps, states, self.credentials, stores)
             except (SampanError, OSError) as error:
-                if not target.may_fail:
+                if not target.ignores_errors:
                     raise
                 call.vertices.warn(f"the build cache was not written: {error}")
                 continue
-            answers.update(answer)
+            response.update(entries)
             if (
-                answer and sum(export.kind == LOCAL for export in call.exports) > 1
+                entries and sum(export.kind == LOCAL for export in call.exports) > 1
             ):  # BuildKit reports only one cache manifest
-                answers[f"cache.manifest:{target.get('dest')}"] = answer["cache.manifest"]
-        return answers
+                response[f"cache.manifest:{target.require('dest')}"] = entries["cache.manifest"]
+        return response
 
 
 class BuildJobs(Struct, frozen=True):
@@ -138,14 +142,14 @@ class BuildJobs(Struct, frozen=True):
     async def open(self, call: BuildCall) -> AsyncIterator[BuildJob]:
         """Yield a new job; on exit, close its SSH agent sockets and remove its scratch directory."""
         async with self.builds.scratch_directory() as scratch, AsyncExitStack() as stack:
-            lent = ClientSecrets()
+            client_secrets = ClientSecrets()
             policy = None
-            credentials: CredentialSource = GivenCredentials({})
+            credentials: CredentialSource = RequestCredentials({})
             if call.session:
                 get_caller = partial(self.sessions.get, call.session)
                 agents = SessionAgents(get_caller, scratch)
                 stack.push_async_callback(run_shielded, agents.aclose, what="ssh agents of a build")
-                lent = ClientSecrets(SessionSecrets(get_caller), agents)
+                client_secrets = ClientSecrets(SessionSecrets(get_caller), agents)
                 credentials = SessionCredentials(get_caller)
                 if call.policy:
                     policy = SessionPolicy(partial(self.sessions.get, call.policy))
@@ -155,8 +159,8 @@ class BuildJobs(Struct, frozen=True):
                 call=call,
                 stack=stack,
                 scratch=scratch,
-                lent=lent,
+                client_secrets=client_secrets,
                 credentials=credentials,
                 policy=policy,
-                downloader=UrlDownloader(scratch, self.builds.workers, lent, policy),
+                downloader=UrlDownloader(scratch, self.builds.workers, client_secrets, policy),
             )

@@ -31,8 +31,8 @@ from sampan.wire.buildkit.protobuf import encode
 
 CLIENT_SESSION = "client-session"
 UPLOAD_REQUEST = "upload-request"
-_CLASSIC = ("squash", "securityopt")
-_LIMITS = (  # step resource limits, named the same in both protocols
+_CLASSIC_ONLY_OPTIONS = ("squash", "securityopt")
+_LIMIT_OPTIONS = (  # step resource limits, named the same in both protocols
     *("cpuperiod", "cpuquota", "cpushares", "memory", "memswap", "cpusetcpus", "cpusetmems"),
 )
 
@@ -42,7 +42,7 @@ class LegacyBuilds:
 
     def __init__(self, *, solves: Solves, posted: PostedUploads) -> None:
         self._solves = solves
-        self._posted = posted
+        self._uploads = posted
         self._running: dict[str, asyncio.Task[Any]] = {}
 
     async def build(
@@ -52,20 +52,20 @@ class LegacyBuilds:
 
         An invalid request raises before the first object; a build failure is yielded last.
         """
-        kind, _, of_build = _get_first(query, "buildid").partition(":")
+        kind, _, build_id = _get_first(query, "buildid").partition(":")
         if kind == UPLOAD_REQUEST:
-            await self._posted.offer(of_build, body)
+            await self._uploads.offer(build_id, body)
             return
         request = make_solve_request(query)
-        own = _get_first(query, "remote") == ""
-        task = asyncio.ensure_future(self._solve(request, body if own else None))
+        has_context_body = _get_first(query, "remote") == ""
+        task = asyncio.ensure_future(self._solve(request, body if has_context_body else None))
         self._running[request.Ref] = task
         try:
             async for update in self._solves.watch(request.Ref):
                 trace = base64.b64encode(encode(update)).decode()
                 yield {"id": "moby.buildkit.trace", "aux": trace}
-            answer = await task
-            image = answer.get("containerimage.digest", "")
+            response = await task
+            image = response.get("containerimage.digest", "")
             if image:
                 yield {"id": "moby.image.id", "aux": {"ID": image}}
         except SampanError as error:
@@ -81,12 +81,12 @@ class LegacyBuilds:
         """Run the build; `body` is the context, if it came with the request."""
         if body is None:
             return await self._solves.solve(request)
-        offering = asyncio.ensure_future(self._posted.offer(request.Ref, body))
+        upload_task = asyncio.ensure_future(self._uploads.offer(request.Ref, body))
         try:
             return await self._solves.solve(request)
         finally:
-            offering.cancel()
-            await asyncio.wait([offering])
+            upload_task.cancel()
+            await asyncio.wait([upload_task])
 
     def cancel(self, identifier: str) -> None:
         """Cancel the build with that id, if it still runs."""
@@ -97,7 +97,7 @@ class LegacyBuilds:
 
 def make_solve_request(query: Query) -> SolveRequest:
     """Convert the classic query to a Solve request. Raises Unsupported, InvalidArgument."""
-    for name in _CLASSIC:
+    for name in _CLASSIC_ONLY_OPTIONS:
         if _get_first(query, name) not in {"", "0"}:
             raise Unsupported(
                 f"{name} is an option of the classic builder: BuildKit doesn't support it"
@@ -105,7 +105,7 @@ def make_solve_request(query: Query) -> SolveRequest:
     request = parse_build_query({**query, "version": ["1"], "outputs": [""]}, {})
     identifier = _get_first(query, "buildid") or random_id()
     host = request.host
-    given = [(name, value) for name, value in request.build_args.items() if value is not None]
+    build_args = [(name, value) for name, value in request.build_args.items() if value is not None]
     attributes = {
         "filename": request.dockerfile,
         "target": request.target,
@@ -117,10 +117,10 @@ def make_solve_request(query: Query) -> SolveRequest:
         "ulimit": ",".join(
             f"{limit.Name}={limit.Soft}:{limit.Hard}" for limit in host.Ulimits or ()
         ),
-        **{name: _get_first(query, name) for name in _LIMITS},
+        **{name: _get_first(query, name) for name in _LIMIT_OPTIONS},
         "cache-from": ",".join(request.cache_from),
         "image-resolve-mode": "pull" if request.pull else "default",
-        **{f"build-arg:{name}": value for name, value in given},
+        **{f"build-arg:{name}": value for name, value in build_args},
         **{f"label:{name}": value for name, value in request.labels.items()},
     }
     if request.remote in {UPLOAD_REQUEST, ""}:
@@ -150,10 +150,10 @@ def _parse_outputs(text: str) -> list[Exporter]:
     if not text:
         return []
     try:
-        wanted = msgspec.json.decode(text, type=list[_Output] | None) or []
+        outputs = msgspec.json.decode(text, type=list[_Output] | None) or []
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"invalid outputs: {error}") from error
-    return [Exporter(output.Type, dict(output.Attrs or {})) for output in wanted]
+    return [Exporter(output.Type, dict(output.Attrs or {})) for output in outputs]
 
 
 def _get_first(query: Query, name: str) -> str:

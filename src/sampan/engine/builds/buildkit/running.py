@@ -12,10 +12,10 @@ from typing import Any, ParamSpec, Self, TypeVar
 
 from sampan.builder.files.trees import FileTree
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
-from sampan.engine.builds.buildkit.export.attestations import BuildFacts
-from sampan.engine.builds.buildkit.frontends.options import LIMITS, parse_host_settings
+from sampan.engine.builds.buildkit.export.attestations import AttestationInputs
+from sampan.engine.builds.buildkit.frontends.options import LIMIT_ATTRIBUTES, parse_host_settings
 from sampan.engine.builds.buildkit.gateway.container import ContainerSlot
-from sampan.engine.builds.buildkit.gateway.failed_steps import LeftSteps
+from sampan.engine.builds.buildkit.gateway.failed_steps import FailedStepSnapshots
 from sampan.engine.builds.buildkit.session.uploads import SessionUploads
 from sampan.engine.builds.buildkit.status_log import StatusLog
 from sampan.engine.builds.buildkit.vertices import Vertices
@@ -28,14 +28,14 @@ from sampan.rpc.calls import CallFailed, failure
 from sampan.wire.buildkit.common import Code, Definition, Status
 from sampan.wire.buildkit.control import CacheOptions, SolveRequest
 
-Arguments = ParamSpec("Arguments")
-Done = TypeVar("Done")
+P = ParamSpec("Arguments")
+T = TypeVar("T")
 
-WAIT_S = 10.0
-REMEMBERED = 16  # retained for late watchers
+REGISTER_TIMEOUT_S = 10.0
+MAX_FINISHED_BUILDS = 16  # retained for late watchers
 
 
-class NoBuild(NotFound):
+class NoSuchRunningBuild(NotFound):
     def __init__(self, reference: str) -> None:
         super().__init__(f"no such build {reference}")
 
@@ -46,7 +46,7 @@ class RunningBuild:
     def __init__(self, request: SolveRequest) -> None:
         self.session = request.Session
         self.entitlements = frozenset(request.Entitlements)
-        self.policy = request.SourcePolicySession
+        self.policy_session = request.SourcePolicySession
         self.name = _find_name(request)
         caches = request.Cache or CacheOptions()
         self.imports = tuple(CacheOption(cache.Type, cache.Attrs) for cache in caches.Imports)
@@ -56,37 +56,40 @@ class RunningBuild:
         self.uploads: SessionUploads | None = None
         self.inputs: Mapping[str, Definition] = request.FrontendInputs
         self.is_frontend = False  # true for the child build of a containerized frontend
-        self.space = ""  # private cache namespace, which a frontend cannot override
+        self.cache_namespace = ""  # private cache namespace, which a frontend cannot override
         self.results: dict[str, FrontendResult] = {}
         self.sources: dict[str, Definition] = {}  # sources that were fetched but not solved
         self.trees: dict[str, FileTree] = {}  # result files opened for the client
         self.containers: dict[str, ContainerSlot] = {}
-        self.left: LeftSteps | None = None  # failed steps, for containers; None if not retained
+        # Failed steps, for containers; None if not retained.
+        self.failed_steps: FailedStepSnapshots | None = None
         self.failures: dict[str, Status] = {}  # deferred failures, by result id
         self.stack = AsyncExitStack()  # resources released when the build ends
         self.returned: asyncio.Future[FrontendResult | None] = (
             asyncio.get_running_loop().create_future()
         )
-        self.work: set[asyncio.Task[Any]] = set()  # cancelled when the build ends
-        self.ended = False
+        self.tasks: set[asyncio.Task[Any]] = set()  # cancelled when the build ends
+        self.finished = False
         self.attributes: dict[str, str] = {}  # options of the frontend that ran last
         self.limits: dict[str, str] = {}  # set by the client; a frontend cannot override them
-        self.facts: BuildFacts | None = None  # provenance data of the exported result
+        self.provenance: AttestationInputs | None = None  # provenance data of the exported result
 
-    def for_frontend(self, inputs: Mapping[str, Definition]) -> Self:
+    def create_child(self, inputs: Mapping[str, Definition]) -> Self:
         """Return a child build for a containerized frontend.
 
         The child shares this build's session, progress, entitlements and resource limits.
         """
-        own = type(self)(SolveRequest(Session=self.session, SourcePolicySession=self.policy))
-        own.entitlements, own.name, own.imports = self.entitlements, self.name, self.imports
-        own.log, own.vertices = self.log, self.vertices
-        own.inputs, own.is_frontend, own.uploads = inputs, True, self.uploads
-        own.left, own.attributes = self.left, self.attributes
-        own.limits = {name: self.attributes.get(name, "") for name in LIMITS}
-        return own
+        child = type(self)(
+            SolveRequest(Session=self.session, SourcePolicySession=self.policy_session)
+        )
+        child.entitlements, child.name, child.imports = self.entitlements, self.name, self.imports
+        child.log, child.vertices = self.log, self.vertices
+        child.inputs, child.is_frontend, child.uploads = inputs, True, self.uploads
+        child.failed_steps, child.attributes = self.failed_steps, self.attributes
+        child.limits = {name: self.attributes.get(name, "") for name in LIMIT_ATTRIBUTES}
+        return child
 
-    def call(self, inputs: Mapping[str, Definition]) -> BuildCall:
+    def make_call(self, inputs: Mapping[str, Definition]) -> BuildCall:
         """Return the parts of the build that a frontend needs, with these inputs."""
         return BuildCall(
             session=self.session,
@@ -100,10 +103,10 @@ class RunningBuild:
                 cache.options.get("src") or cache.options.get("dest", "")
                 for cache in (*self.imports, *self.exports)
             ),
-            policy=self.policy,
+            policy=self.policy_session,
             uploads=self.uploads,
-            keep=self.left.keep if self.left is not None else None,
-            space=self.space,
+            keep=self.failed_steps.keep if self.failed_steps is not None else None,
+            space=self.cache_namespace,
             host=parse_host_settings(self.limits),
         )
 
@@ -112,21 +115,21 @@ class RunningBuild:
         if identifier in self.failures:
             raise CallFailed(self.failures[identifier])
 
-    async def within(
+    async def run_task(
         self,
-        work: Callable[Arguments, Coroutine[Any, Any, Done]],
-        *args: Arguments.args,
-        **kwargs: Arguments.kwargs,
-    ) -> Done:
+        function: Callable[P, Coroutine[Any, Any, T]],
+        *args: P.args,
+        **kwargs: P.kwargs,
+    ) -> T:
         """Run `function` in a task owned by the build.
 
         Raises CallFailed if the build ends first.
         """
-        if self.ended:
+        if self.finished:
             raise failure(Code.CANCELLED, "the build has ended")
-        task = asyncio.ensure_future(work(*args, **kwargs))
-        self.work.add(task)
-        task.add_done_callback(self.work.discard)
+        task = asyncio.ensure_future(function(*args, **kwargs))
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
         try:
             return await task
         except asyncio.CancelledError:
@@ -137,13 +140,13 @@ class RunningBuild:
             await asyncio.wait([task])
             raise
 
-    async def end(self) -> None:
+    async def aclose(self) -> None:
         """Cancel the build's tasks, wait for them, and release its resources.
 
         Also closes the status log, unless this is a child build, which shares its parent's log.
         """
-        self.ended = True
-        tasks = list(self.work)
+        self.finished = True
+        tasks = list(self.tasks)
         for task in tasks:
             task.cancel()
         if tasks:
@@ -154,7 +157,7 @@ class RunningBuild:
         self.trees.clear()
         await run_shielded(self.stack.aclose, what="sources that a client looked into")
         if not self.is_frontend:
-            self.log.end()
+            self.log.close()
 
 
 class RunningBuilds:
@@ -167,26 +170,26 @@ class RunningBuilds:
     def __contains__(self, reference: str) -> bool:
         return reference in self._builds
 
-    async def begin(self, request: SolveRequest) -> RunningBuild:
+    async def register(self, request: SolveRequest) -> RunningBuild:
         """Register a new build, and evict the oldest finished builds beyond the limit.
 
         Raises InvalidArgument if the reference is empty or belongs to a running build.
         """
-        known = self._builds.get(request.Ref)
-        if not request.Ref or (known is not None and not known.ended):
+        existing = self._builds.get(request.Ref)
+        if not request.Ref or (existing is not None and not existing.finished):
             raise InvalidArgument(f"build {request.Ref!r} already exists or has no name")
         build = RunningBuild(request)
         async with self._changed:
             self._builds[request.Ref] = build
             self._builds.move_to_end(request.Ref)
-            ended = [reference for reference, build in self._builds.items() if build.ended]
-            for reference in ended[: max(0, len(ended) - REMEMBERED)]:
+            finished = [reference for reference, build in self._builds.items() if build.finished]
+            for reference in finished[: max(0, len(finished) - MAX_FINISHED_BUILDS)]:
                 del self._builds[reference]
             self._changed.notify_all()
         return build
 
     @asynccontextmanager
-    async def below(
+    async def open_child(
         self, build: RunningBuild, inputs: Mapping[str, Definition]
     ) -> AsyncIterator[tuple[str, RunningBuild]]:
         """Register a child build for a frontend, and yield its reference and the child.
@@ -194,21 +197,21 @@ class RunningBuilds:
         The child is unregistered and closed on exit.
         """
         reference = f"frontend-{random_id()}"
-        own = build.for_frontend(inputs)
-        self._builds[reference] = own
+        child = build.create_child(inputs)
+        self._builds[reference] = child
         try:
-            yield reference, own
+            yield reference, child
         finally:
             del self._builds[reference]
-            await own.end()
+            await child.aclose()
 
     async def get(self, reference: str) -> RunningBuild:
         """Return a build, waiting up to `REGISTER_TIMEOUT_S` for it. Raises NoSuchRunningBuild."""
         try:
-            async with asyncio.timeout(WAIT_S), self._changed:
+            async with asyncio.timeout(REGISTER_TIMEOUT_S), self._changed:
                 await self._changed.wait_for(lambda: reference in self._builds)
         except TimeoutError:
-            raise NoBuild(reference) from None
+            raise NoSuchRunningBuild(reference) from None
         return self._builds[reference]
 
 

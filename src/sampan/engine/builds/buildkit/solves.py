@@ -20,10 +20,10 @@ import msgspec
 from sampan.builder.entitlements import check_grants
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.build_call import BuildResult, FrontendResult
-from sampan.engine.builds.buildkit.export.attestations import BuildFacts, make_provenance
+from sampan.engine.builds.buildkit.export.attestations import AttestationInputs, make_provenance
 from sampan.engine.builds.buildkit.export.exporters import ResultExporter, list_exporters
 from sampan.engine.builds.buildkit.failures import make_failure
-from sampan.engine.builds.buildkit.history import BuildHistory, EndedBuild
+from sampan.engine.builds.buildkit.history import BuildHistory, FinishedBuild
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.caches import check_targets
 from sampan.errors import NotFound, SampanError, Unsupported
@@ -56,25 +56,25 @@ class Solves(Collaborator, kw_only=True):
         )
         error: Status | None = None
         if not request.Internal:
-            self.history.begin(record)
+            self.history.record_start(record)
         try:
-            answer = await self._build_and_export(build, request)
-            record.ExporterResponse = dict(answer)
-            return answer
-        except SampanError as failed:
-            error = make_status(failed)
+            response = await self._build_and_export(build, request)
+            record.ExporterResponse = dict(response)
+            return response
+        except SampanError as exception:
+            error = make_status(exception)
             raise
         except asyncio.CancelledError:
             error = Status(Code.CANCELLED, "context canceled")
             raise
-        except Exception as failed:
-            error = Status(Code.UNKNOWN, str(failed))
+        except Exception as exception:
+            error = Status(Code.UNKNOWN, str(exception))
             raise
         finally:
             # A disconnecting client cancels twice: this call, then all calls of its connection.
-            await finish(asyncio.ensure_future(self._end(build, request, record, error)))
+            await finish(asyncio.ensure_future(self._finish(build, request, record, error)))
 
-    async def _end(
+    async def _finish(
         self,
         build: RunningBuild,
         request: SolveRequest,
@@ -82,25 +82,27 @@ class Solves(Collaborator, kw_only=True):
         error: Status | None,
     ) -> None:
         """End the build, and store its record unless it is internal."""
-        await build.end()
+        await build.aclose()
         if not request.Internal:
             record.FrontendAttrs = record.FrontendAttrs or build.attributes
-            ended = EndedBuild(
+            finished = FinishedBuild(
                 record=record,
-                updates=build.log.kept,
+                updates=build.log.updates,
                 error=error,
-                attestations=self._list_attestations(request.Ref, build.facts),
+                attestations=self._list_attestations(request.Ref, build.provenance),
             )
-            await run_shielded(lambda: self.history.end(ended), what="a build's record")
+            await run_shielded(
+                lambda: self.history.record_finish(finished), what="a build's record"
+            )
 
     def _list_attestations(
-        self, reference: str, facts: BuildFacts | None
+        self, reference: str, provenance: AttestationInputs | None
     ) -> list[tuple[str, dict[str, str], bytes]]:
         """Return the provenance attestation to store in the build history, if there is one."""
-        if facts is None:
+        if provenance is None:
             return []
-        kind, predicate = make_provenance(facts, reference=reference, digests={})
-        return [(STATEMENT, {PREDICATE: kind}, msgspec.json.encode(predicate))]
+        predicate_type, predicate = make_provenance(provenance, reference=reference, digests={})
+        return [(STATEMENT, {PREDICATE: predicate_type}, msgspec.json.encode(predicate))]
 
     async def _build_and_export(
         self, build: RunningBuild, request: SolveRequest
@@ -120,46 +122,46 @@ class Solves(Collaborator, kw_only=True):
                 "rule-based source policies are not supported: use the --policy flag of buildx"
             )
         check_targets(build.exports)
-        wanted: FrontendResult | None
+        solved: FrontendResult | None
         if request.Frontend:
-            wanted = await self.bridge.run_frontend(
+            solved = await self.bridge.run_frontend(
                 build, request.Frontend, request.FrontendAttrs, request.FrontendInputs
             )
         elif request.definition is not None:
-            wanted = await self.bridge.run_definition(build, request.definition)
+            solved = await self.bridge.run_definition(build, request.definition)
         else:
-            wanted = await build.returned
-        if wanted is None:
+            solved = await build.returned
+        if solved is None:
             return {}
-        build.facts = wanted.facts
-        answers = {**wanted.answers, **await self.bridge.export_caches(build, wanted)}
-        if wanted.state.image is None:
-            return {name: value.decode() for name, value in wanted.metadata.items()}
-        states = wanted.platforms or {wanted.state.image.spec.platform: wanted.state}
+        build.provenance = solved.facts
+        metadata = {**solved.answers, **await self.bridge.export_caches(build, solved)}
+        if solved.state.image is None:
+            return {name: value.decode() for name, value in solved.metadata.items()}
+        states = solved.platforms or {solved.state.image.spec.platform: solved.state}
         result = BuildResult(
             images={
                 platform: state.image
                 for platform, state in states.items()
                 if state.image is not None
             },
-            by_platform=bool(wanted.platforms),
+            by_platform=bool(solved.platforms),
             reference=request.Ref,
-            facts=wanted.facts,
-            epoch_ns=wanted.epoch_ns,
+            facts=solved.facts,
+            epoch_ns=solved.epoch_ns,
         )
-        answer = await self.exporter.export(
+        response = await self.exporter.export(
             result, exporters, session=build.session, vertices=build.vertices
         )
-        return {**answer, **answers}
+        return {**response, **metadata}
 
     async def watch(self, reference: str) -> AsyncIterator[StatusResponse]:
         """Yield the progress of a running build, or the log of one in the history.
 
-        Raises NoBuild.
+        Raises NoSuchRunningBuild.
         """
         if reference not in self.bridge.running:
             with suppress(NotFound):
-                for update in await self.history.updates(reference):
+                for update in await self.history.read_log(reference):
                     yield update
                 return
         build = await self.bridge.running.get(reference)

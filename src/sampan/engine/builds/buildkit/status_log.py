@@ -15,10 +15,10 @@ from msgspec import Struct, field
 from sampan.engine.builds.backpressure import ReaderPace
 from sampan.wire.buildkit.control import StatusResponse
 
-KEPT_BYTES = 4 << 20
-BEHIND_BYTES = 1 << 20  # unread output at which writers must wait
+MAX_RETAINED_BYTES = 4 << 20
+MAX_UNREAD_BYTES = 1 << 20  # unread output at which writers must wait
 
-_UPDATE_BYTES = 256  # overhead counted per update
+_UPDATE_OVERHEAD_BYTES = 256  # overhead counted per update
 
 
 class _Reader(Struct, eq=False):
@@ -34,64 +34,64 @@ class StatusLog:
 
     def __init__(self) -> None:
         self._updates: deque[tuple[StatusResponse, int]] = deque()  # with their sizes
-        self._first = 0  # index of the oldest retained update
-        self._kept_bytes = 0
+        self._first_index = 0  # index of the oldest retained update
+        self._retained_bytes = 0
         self._written_bytes = 0
         self._readers: set[_Reader] = set()
-        self._ended = False
+        self._closed = False
         self._changed = asyncio.Event()
 
     def add(self, update: StatusResponse) -> None:
         """Append an update and wake the readers, dropping the oldest beyond the size limit."""
-        size = _UPDATE_BYTES + sum(len(log.msg) for log in update.logs)
+        size = _UPDATE_OVERHEAD_BYTES + sum(len(log.msg) for log in update.logs)
         self._updates.append((update, size))
-        self._kept_bytes += size
+        self._retained_bytes += size
         self._written_bytes += size
-        while self._kept_bytes > KEPT_BYTES and len(self._updates) > 1:
-            self._kept_bytes -= self._updates.popleft()[1]
-            self._first += 1
+        while self._retained_bytes > MAX_RETAINED_BYTES and len(self._updates) > 1:
+            self._retained_bytes -= self._updates.popleft()[1]
+            self._first_index += 1
         self._wake()
 
     @property
-    def kept(self) -> list[StatusResponse]:
+    def updates(self) -> list[StatusResponse]:
         return [update for update, _ in self._updates]
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Mark the log as complete; watchers return after reading the remaining updates."""
-        self._ended = True
+        self._closed = True
         self._wake()
 
-    async def ready(self) -> None:
+    async def wait_for_readers(self) -> None:
         """Wait while a watcher is far behind, unless it has stalled."""
         for reader in list(self._readers):
             await reader.pace.wait_while(partial(self._is_behind, reader))
 
     async def watch(self) -> AsyncIterator[StatusResponse]:
         """Yield all retained updates, then new ones, until the build ends."""
-        reader = _Reader(self._first, self._written_bytes - self._kept_bytes)
+        reader = _Reader(self._first_index, self._written_bytes - self._retained_bytes)
         self._readers.add(reader)
         try:
             while True:
-                if reader.update < self._first:  # unread updates were dropped
-                    reader.update = self._first
-                    reader.offset = self._written_bytes - self._kept_bytes
-                if reader.update - self._first < len(self._updates):
-                    update, size = self._updates[reader.update - self._first]
+                if reader.update < self._first_index:  # unread updates were dropped
+                    reader.update = self._first_index
+                    reader.offset = self._written_bytes - self._retained_bytes
+                if reader.update - self._first_index < len(self._updates):
+                    update, size = self._updates[reader.update - self._first_index]
                     reader.update += 1
                     reader.offset += size
-                    reader.pace.note_read()
+                    reader.pace.record_read()
                     yield update
-                elif self._ended:
+                elif self._closed:
                     return
                 else:
                     await self._changed.wait()
         finally:
             self._readers.remove(reader)
-            reader.pace.note_read()
+            reader.pace.record_read()
 
     def _is_behind(self, reader: _Reader) -> bool:
         """Return whether an active reader has more than `MAX_UNREAD_BYTES` left to read."""
-        return reader in self._readers and self._written_bytes - reader.offset > BEHIND_BYTES
+        return reader in self._readers and self._written_bytes - reader.offset > MAX_UNREAD_BYTES
 
     def _wake(self) -> None:
         self._changed.set()

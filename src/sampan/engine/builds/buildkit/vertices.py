@@ -13,7 +13,7 @@ from typing import Any, Self
 from sampan.builder import progress
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.progress import Changed, Reason
-from sampan.engine.builds.buildkit.failures import word_failure
+from sampan.engine.builds.buildkit.failures import format_failure
 from sampan.engine.builds.buildkit.frontends.lint import make_rule_url
 from sampan.engine.builds.buildkit.status_log import StatusLog
 from sampan.errors import SampanError
@@ -27,10 +27,10 @@ from sampan.wire.buildkit.control import (
     VertexWarning,
 )
 
-TRANSFER_INTERVAL_NS = 100_000_000
+MIN_STATUS_INTERVAL_NS = 100_000_000
 _STDOUT = 1
 _STDERR = 2
-_EXPLANATION = 3
+_EXPLANATION_STREAM = 3
 
 
 def _read_clock() -> Timestamp:
@@ -47,10 +47,10 @@ class VertexProgress:
         self._name = name
         self._inputs = inputs
         self._started = _read_clock()
-        self._ended = False
+        self._completed = False
         self._error = ""
-        self._begun: dict[str, Timestamp] = {}
-        self._told_ns = 0
+        self._status_started: dict[str, Timestamp] = {}
+        self._last_status_ns = 0
         self._publish()
 
     def __enter__(self) -> Self:
@@ -58,20 +58,20 @@ class VertexProgress:
 
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         if isinstance(error, SampanError):
-            self.fail(word_failure(error))
+            self.fail(format_failure(error))
         elif error is not None:
             self.fail(str(error) or "context canceled")
-        self.done()
+        self.complete()
 
-    def done(self) -> None:
-        self._end("")
+    def complete(self) -> None:
+        self._finish("")
 
     def fail(self, message: str) -> None:
-        self._end(message)
+        self._finish(message)
 
-    def repeat_end(self) -> None:
+    def resend_completion(self) -> None:
         """Resend a finished vertex: Compose prints a warning only when its vertex changes."""
-        if self._ended:
+        if self._completed:
             self._publish(completed=_read_clock(), error=self._error)
 
     def output(self, data: bytes, *, is_stderr: bool = False) -> None:
@@ -82,21 +82,25 @@ class VertexProgress:
     def explain(self, line: bytes) -> None:
         """Log the reason why the step isn't cached; clients show it like output."""
         self._log.add(
-            StatusResponse(logs=[VertexLog(self.digest, _read_clock(), _EXPLANATION, line)])
+            StatusResponse(logs=[VertexLog(self.digest, _read_clock(), _EXPLANATION_STREAM, line)])
         )
 
-    def status(
+    def update_status(
         self, label: str, *, current: int = 0, total: int = 0, done: bool = False, name: str = ""
     ) -> None:
         """Update a status line of the vertex; intermediate updates are limited to 10 per second."""
         now_ns = gotime.now_ns()
-        begun = self._begun.get(label)
-        if begun is not None and not done and now_ns - self._told_ns < TRANSFER_INTERVAL_NS:
+        started = self._status_started.get(label)
+        if (
+            started is not None
+            and not done
+            and now_ns - self._last_status_ns < MIN_STATUS_INTERVAL_NS
+        ):
             return
-        self._told_ns = now_ns
+        self._last_status_ns = now_ns
         now = timestamp(now_ns)
-        if begun is None:
-            begun = self._begun[label] = now
+        if started is None:
+            started = self._status_started[label] = now
         line = VertexStatus(
             ID=label,
             vertex=self.digest,
@@ -104,14 +108,14 @@ class VertexProgress:
             current=current,
             total=total,
             timestamp=now,
-            started=begun,
+            started=started,
             completed=now if done else None,
         )
         self._log.add(StatusResponse(statuses=[line]))
 
-    def _end(self, error: str) -> None:
-        if not self._ended:
-            self._ended = True
+    def _finish(self, error: str) -> None:
+        if not self._completed:
+            self._completed = True
             self._error = error
             self._publish(completed=_read_clock(), error=error)
 
@@ -140,15 +144,17 @@ class Vertices:
         self._log = log
         self._reference = reference
         self._count = 0
-        self._own = StageVertices(self)
-        self._all = [self._own]
+        self._default_stage = StageVertices(self)
+        self._stages = [self._default_stage]
         self.last: VertexProgress | None = None  # the vertex that gets warnings
         self.where: SourceRange | None = None  # the running or failed instruction
         self.failed = False
         self.source: SourceInfo | None = None  # the Dockerfile
         self.platform = ""  # the current platform of a multi-platform build
 
-    def begin(self, name: str, inputs: list[str] | None = None, digest: str = "") -> VertexProgress:
+    def start_vertex(
+        self, name: str, inputs: list[str] | None = None, digest: str = ""
+    ) -> VertexProgress:
         """Create a vertex, publish its start, and return it."""
         self._count += 1
         unique = f"{self._reference}\0{self._count}\0{name}".encode()
@@ -158,28 +164,30 @@ class Vertices:
         return vertex
 
     def __call__(self, event: progress.Event) -> None:
-        self._own(event)
+        self._default_stage(event)
 
     def stage(self, index: int) -> "StageVertices":
         """Create the receiver of one build stage's progress events."""
-        steps = StageVertices(self)
-        self._all.append(steps)
-        return steps
+        stage = StageVertices(self)
+        self._stages.append(stage)
+        return stage
 
     async def ready(self) -> None:
         """Wait while a watcher of the build's progress is far behind."""
-        await self._log.ready()
+        await self._log.wait_for_readers()
 
     def fail(self, message: str) -> None:
         """End the running steps of a failed build with this message."""
-        for steps in self._all:
-            steps.fail(message)
+        for stage in self._stages:
+            stage.fail(message)
 
-    def lint(self, warning: progress.LintFound) -> None:
+    def add_lint_warning(self, warning: progress.LintFound) -> None:
         """Show a lint finding as a warning of the build."""
         line = warning.where.first_line
         text = f"{warning.rule}: {warning.message}" + (f" (line {line})" if line else "")
-        self.warn(text, where=warning.where, detail=warning.detail, url=make_rule_url(warning.rule))
+        self.warn(
+            text, source_range=warning.where, detail=warning.detail, url=make_rule_url(warning.rule)
+        )
 
     def add_warning(self, warning: VertexWarning) -> None:
         """Add a warning to the status log unchanged."""
@@ -189,14 +197,14 @@ class Vertices:
         self,
         text: str,
         *,
-        where: SourceRange | None = None,
+        source_range: SourceRange | None = None,
         detail: str = "",
         url: str = "",
     ) -> None:
         """Add a warning to the latest vertex, and resend that vertex if it has finished."""
         ranges = []
-        if where is not None:
-            ranges = [Range(Position(where.first_line), Position(where.last_line))]
+        if source_range is not None:
+            ranges = [Range(Position(source_range.first_line), Position(source_range.last_line))]
         warning = VertexWarning(
             vertex=self.last.digest if self.last else "",
             level=1,
@@ -208,7 +216,7 @@ class Vertices:
         )
         self.add_warning(warning)
         if self.last is not None:
-            self.last.repeat_end()
+            self.last.resend_completion()
 
 
 class StageVertices:
@@ -217,8 +225,8 @@ class StageVertices:
     def __init__(self, owner: Vertices) -> None:
         self._owner = owner
         self._step: VertexProgress | None = None
-        self._last = ""
-        self._where: SourceRange | None = None
+        self._last_digest = ""
+        self._source_range: SourceRange | None = None
         self._cancelled = False
 
     def __call__(self, event: progress.Event) -> None:
@@ -228,11 +236,11 @@ class StageVertices:
             case progress.UserNotice(is_warning=True):
                 self._owner.warn(event.text)
             case progress.LintFound():
-                self._owner.lint(event)
+                self._owner.add_lint_warning(event)
             case progress.StepResult():
                 self._finish()
             case progress.StepFailed():
-                self._note_failure(event)
+                self._record_failure(event)
             case _ if self._step is not None:
                 self._show_event(self._step, event)
 
@@ -249,37 +257,39 @@ class StageVertices:
     def _start(self, event: progress.StepStarted) -> None:
         """Finish the current step, and start a vertex for the new step if it has a prefix."""
         self._finish()
-        self._where = event.where
+        self._source_range = event.where
         if not self._owner.failed:
             self._owner.where = event.where
         if event.place:
-            inputs = [self._last] if self._last else []
-            place = event.place
+            inputs = [self._last_digest] if self._last_digest else []
+            prefix = event.place
             if self._owner.platform:
-                place = f"[{self._owner.platform} {place.removeprefix('[')}"
-            self._step = self._owner.begin(f"{place} {event.text}".strip(), inputs, event.digest)
-            self._last, self._owner.last = self._step.digest, self._step
+                prefix = f"[{self._owner.platform} {prefix.removeprefix('[')}"
+            self._step = self._owner.start_vertex(
+                f"{prefix} {event.text}".strip(), inputs, event.digest
+            )
+            self._last_digest, self._owner.last = self._step.digest, self._step
 
     def _finish(self) -> None:
         """Mark the current step, if any, as done."""
         if self._step is not None:
-            self._step.done()
+            self._step.complete()
             self._step = None
 
-    def _note_failure(self, event: progress.StepFailed) -> None:
+    def _record_failure(self, event: progress.StepFailed) -> None:
         """Record the first failed instruction. The vertex fails later, with the build's error."""
         if event.cancelled:
             self._cancelled = True
         elif not self._owner.failed:
             self._owner.failed = True
-            self._owner.where = self._where
+            self._owner.where = self._source_range
 
     def _show_event(self, step: VertexProgress, event: progress.Event) -> None:
         match event:
             case progress.CacheUsed():
                 step.cached = True
             case progress.CacheMissed() if self._owner.explain:
-                step.explain(f"not cached: {explain_miss(event.reasons)}\n".encode())
+                step.explain(f"not cached: {format_cache_miss(event.reasons)}\n".encode())
             case progress.ProgramOutput():
                 step.output(event.data, is_stderr=event.is_stderr)
             case progress.UserNotice():
@@ -296,7 +306,7 @@ def _show_pull(step: VertexProgress, message: Mapping[str, Any]) -> None:
         return
     detail = message.get("progressDetail") or {}
     finished = status in {"Pull complete", "Already exists"}
-    step.status(
+    step.update_status(
         layer,
         current=int(detail.get("current") or 0),
         total=int(detail.get("total") or 0),
@@ -305,9 +315,9 @@ def _show_pull(step: VertexProgress, message: Mapping[str, Any]) -> None:
     )
 
 
-SHOWN = 5
+MAX_REASONS_SHOWN = 5
 
-_NAMED = {
+_REASON_TEMPLATES = {
     Changed.BASE: "base image {name} changed",
     Changed.SOURCE: "{name}, which files come from, changed",
     Changed.FILE_ADDED: "file {name} added",
@@ -319,19 +329,21 @@ _NAMED = {
 }
 
 
-def explain_miss(reasons: Sequence[Reason]) -> str:
+def format_cache_miss(reasons: Sequence[Reason]) -> str:
     """Return the reasons for a cache miss as one line: "file app/x.py changed, ..."."""
-    told = [_word_reason(reason) for reason in reasons[:SHOWN]]
-    rest = len(reasons) - SHOWN
-    if rest > 0:
-        told.append(f"and {rest} more")
-    return ", ".join(told)
+    descriptions = [_format_reason(reason) for reason in reasons[:MAX_REASONS_SHOWN]]
+    omitted = len(reasons) - MAX_REASONS_SHOWN
+    if omitted > 0:
+        descriptions.append(f"and {omitted} more")
+    return ", ".join(descriptions)
 
 
-def _word_reason(reason: Reason) -> str:
+def _format_reason(reason: Reason) -> str:
     """Describe one reason for a cache miss, with the old and the new value if known."""
-    form = _NAMED.get(reason.changed)
-    text = form.format(name=reason.name) if form and reason.name else str(reason.changed.value)
+    template = _REASON_TEMPLATES.get(reason.changed)
+    text = (
+        template.format(name=reason.name) if template and reason.name else str(reason.changed.value)
+    )
     if reason.before or reason.after:
         return f"{text} ({_shorten(reason.before)} -> {_shorten(reason.after)})"
     return text

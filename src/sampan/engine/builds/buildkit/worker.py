@@ -8,7 +8,7 @@ from sampan.oci.platform import host_platform
 from sampan.wire.buildkit.common import BuildkitVersion, PlatformMessage, WorkerRecord
 from sampan.wire.versions import BUILDKIT_VERSION
 
-WORKER = "sampan"
+WORKER_ID = "sampan"
 # Supported LLBBridge capabilities. If one is missing, a client falls back or reports an error.
 FRONTEND_CAPABILITIES = (
     "solve.base",
@@ -69,16 +69,18 @@ def make_version() -> BuildkitVersion:
     return BuildkitVersion(package="sampan", version=BUILDKIT_VERSION)
 
 
-class WorkerFacts(Struct, frozen=True):
+class WorkerDescription(Struct, frozen=True):
     """`host_gateways` returns the addresses at which containers reach this machine."""
 
     host_gateways: Callable[[], tuple[str, ...]]
 
-    def record(self) -> WorkerRecord:
+    def make_record(self) -> WorkerRecord:
         """Return the worker's record: its platform, labels and version."""
         host = host_platform()
         platform = PlatformMessage(host.architecture, host.os, host.variant)
         labels = {_SNAPSHOTTER_LABEL: "overlayfs"}
         if gateways := self.host_gateways():
             labels[_GATEWAY_LABEL] = gateways[0]  # clients read a single address
-        return WorkerRecord(ID=WORKER, Labels=labels, platforms=[platform], buildkit=make_version())
+        return WorkerRecord(
+            ID=WORKER_ID, Labels=labels, platforms=[platform], buildkit=make_version()
+        )

@@ -5,35 +5,35 @@ import hashlib
 from sampan.engine.builds.sbom.scan import ScannedPackages
 from sampan.lib.go import gotime
 
-_NONE = "NOASSERTION"
-_ROOT = "SPDXRef-DocumentRoot"
+_NO_ASSERTION = "NOASSERTION"
+_ROOT_ID = "SPDXRef-DocumentRoot"
 
 
 def make_document(name: str, scanned: ScannedPackages) -> dict[str, object]:
     """Return the SPDX document of the image whose id is `name`."""
     packages: list[dict[str, object]] = [
         {
-            "SPDXID": _ROOT,
+            "SPDXID": _ROOT_ID,
             "name": scanned.title or name,
-            "downloadLocation": _NONE,
+            "downloadLocation": _NO_ASSERTION,
             "filesAnalyzed": False,
             "primaryPackagePurpose": "CONTAINER",
         }
     ]
-    relations = [_relate("SPDXRef-DOCUMENT", "DESCRIBES", _ROOT)]
+    relationships = [_make_relationship("SPDXRef-DOCUMENT", "DESCRIBES", _ROOT_ID)]
     for package in scanned.packages:
         purl = package.purl(scanned.distribution, scanned.release)
-        place = hashlib.sha256(f"{purl}\0{package.source}".encode()).hexdigest()[:16]
-        identifier = f"SPDXRef-Package-{package.kind}-{place}"
+        suffix = hashlib.sha256(f"{purl}\0{package.source}".encode()).hexdigest()[:16]
+        identifier = f"SPDXRef-Package-{package.kind}-{suffix}"
         packages.append(
             {
                 "SPDXID": identifier,
                 "name": package.name,
                 "versionInfo": package.version,
-                "downloadLocation": _NONE,
+                "downloadLocation": _NO_ASSERTION,
                 "filesAnalyzed": False,
-                "licenseConcluded": _NONE,
-                "licenseDeclared": _NONE,
+                "licenseConcluded": _NO_ASSERTION,
+                "licenseDeclared": _NO_ASSERTION,
                 "licenseComments": package.licence,
                 "sourceInfo": f"found in /{package.source}",
                 "externalRefs": [
@@ -45,7 +45,7 @@ def make_document(name: str, scanned: ScannedPackages) -> dict[str, object]:
                 ],
             }
         )
-        relations.append(_relate(_ROOT, "CONTAINS", identifier))
+        relationships.append(_make_relationship(_ROOT_ID, "CONTAINS", identifier))
     return {
         "spdxVersion": "SPDX-2.3",
         "dataLicense": "CC0-1.0",
@@ -57,10 +57,10 @@ def make_document(name: str, scanned: ScannedPackages) -> dict[str, object]:
             "creators": ["Tool: sampan"],
         },
         "packages": packages,
-        "relationships": relations,
+        "relationships": relationships,
     }
 
 
-def _relate(element_id: str, kind: str, other: str) -> dict[str, str]:
+def _make_relationship(element_id: str, kind: str, related_id: str) -> dict[str, str]:
     """Build an SPDX relationship of type `kind` from element `element_id` to `related_id`."""
-    return {"spdxElementId": element_id, "relationshipType": kind, "relatedSpdxElement": other}
+    return {"spdxElementId": element_id, "relationshipType": kind, "relatedSpdxElement": related_id}

@@ -21,7 +21,7 @@ from sampan.oci.packages.files import LIMIT_BYTES, find_reader, read_release
 from sampan.oci.packages.gobinary import ELF, read_go
 from sampan.oci.packages.package import Package
 
-_EXECUTABLE = 0o111
+_EXECUTABLE_BITS = 0o111
 
 
 class ScannedPackages(Struct, frozen=True):
@@ -35,8 +35,8 @@ class ScannedPackages(Struct, frozen=True):
 
 async def read_packages(tree: DirectoryTree, workers: Workers) -> ScannedPackages:
     """Scan an untrusted file system in a resource-limited subprocess. Raises NotRead."""
-    answer = await run_reader(__name__, str(tree.root), workers=workers)
-    return msgspec.json.decode(answer, type=ScannedPackages)
+    output = await run_reader(__name__, str(tree.root), workers=workers)
+    return msgspec.json.decode(output, type=ScannedPackages)
 
 
 def scan(tree: DirectoryTree) -> ScannedPackages:
@@ -45,7 +45,7 @@ def scan(tree: DirectoryTree) -> ScannedPackages:
     for entry in walk(tree, ""):
         if entry.kind is TarKind.REGULAR:
             packages |= set(_read_file(tree, entry))
-    release = _find_release(tree)
+    release = _read_os_release(tree)
     return ScannedPackages(
         release.get("ID", ""),
         release.get("VERSION_ID", ""),
@@ -60,14 +60,14 @@ def _read_file(tree: DirectoryTree, entry: TarEntry) -> Iterator[Package]:
     if read is not None:
         if entry.size_bytes <= LIMIT_BYTES:
             yield from read(b"".join(tree.data(entry)), entry.name)
-    elif entry.mode & _EXECUTABLE:
+    elif entry.mode & _EXECUTABLE_BITS:
         blocks = iter(tree.data(entry))
         first = bytes(next(blocks, b""))
         if first.startswith(ELF):
             yield from read_go(chain([first], map(bytes, blocks)), entry.name)
 
 
-def _find_release(tree: DirectoryTree) -> dict[str, str]:
+def _read_os_release(tree: DirectoryTree) -> dict[str, str]:
     """Return the fields of the tree's /etc/os-release, or an empty dict."""
     resolved = resolve(tree, "etc/os-release")
     if resolved is None or resolved.entry.kind is not TarKind.REGULAR:

@@ -29,11 +29,11 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.engine.containers.claims.freeze import Freezes, Hold
-from sampan.engine.containers.claims.users import DataUsers, Uses, is_touched
+from sampan.engine.containers.claims.users import DataUsers, ResolvedDataMounts, affects_sources
 from sampan.engine.containers.live import LiveContainers
-from sampan.engine.containers.record import AFTER, Container
+from sampan.engine.containers.record import ROLE_STOP_FIRST, Container
 from sampan.engine.containers.registry import ContainerRegistry
-from sampan.engine.containers.run.starts import Starts
+from sampan.engine.containers.run.starts import StartTracker
 from sampan.errors import Conflict, NotFound
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.concurrency.workers import Workers
@@ -42,8 +42,8 @@ from sampan.lib.structs import Collaborator
 from sampan.volumes.mount_sources import DataPlace
 from sampan.volumes.store import VolumeStore
 
-STOP_WAITS_S = 30.0
-UPDATE_ENDS_S = 900.0
+STOP_THAW_TIMEOUT_S = 30.0
+CLAIM_TIMEOUT_S = 900.0
 
 
 class ClaimMode(Enum):
@@ -65,32 +65,36 @@ class DataClaim(Struct, eq=False):
     despite: Collection[str] = ()  # IDs of containers whose updates are not waited for
     holder: object = field(default_factory=asyncio.current_task)
 
-    def excludes(self, other: "DataClaim") -> bool:
+    def conflicts_with(self, other: "DataClaim") -> bool:
         """Return whether the claims overlap, and one is ALONE or both are COPY."""
         modes = {self.mode, other.mode}
         if ClaimMode.ALONE not in modes and modes != {ClaimMode.COPY}:
             return False
-        return any(place.overlaps(theirs) for place in self.places for theirs in other.places)
+        return any(
+            source.overlaps(other_source) for source in self.places for other_source in other.places
+        )
 
 
 class DataClaimed(Conflict):
-    def __init__(self, place: DataPlace, purpose: str) -> None:
-        super().__init__(f"{_title(place)} is being {purpose}: try again when that has finished")
+    def __init__(self, source: DataPlace, purpose: str) -> None:
+        super().__init__(
+            f"{_describe_source(source)} is being {purpose}: try again when that has finished"
+        )
         self.reason = f"it is being {purpose}"
 
 
 class DataInUse(Conflict):
-    def __init__(self, place: DataPlace, users: Sequence[Container]) -> None:
-        self.names = ", ".join(dict.fromkeys(user.known_name for user in users))
+    def __init__(self, source: DataPlace, users: Sequence[Container]) -> None:
+        self.names = ", ".join(dict.fromkeys(user.display_name for user in users))
         super().__init__(
-            f"{_title(place)} is in use by running containers: {self.names}",
+            f"{_describe_source(source)} is in use by running containers: {self.names}",
             hint=f"stop {self.names} first",
         )
 
 
 class DataHeldOpen(Conflict):
-    def __init__(self, place: DataPlace, holder: str) -> None:
-        super().__init__(f"{holder} writes to a file in {place.name}", hint="stop it first")
+    def __init__(self, source: DataPlace, holder: str) -> None:
+        super().__init__(f"{holder} writes to a file in {source.name}", hint="stop it first")
 
 
 class UnrestoredData(Struct, frozen=True):
@@ -106,60 +110,60 @@ class DataNotRestored(Conflict):
         state = "is still running" if data.is_running else "has failed"
         advice = "wait for it" if data.is_running else "run it again"
         super().__init__(
-            f"{_title(data.place)} isn't restored yet: the restore of backup {data.backup} {state}",
+            f"{_describe_source(data.place)} isn't restored yet: the restore of backup {data.backup} {state}",
             hint=f"{advice}, or give it up with `sampan restore --abort`",
         )
 
 
-class HoldOvertaken(Conflict):
+class HoldInterrupted(Conflict):
     """A container had to stop while its data was being copied."""
 
 
-def _title(place: DataPlace) -> str:
-    return place.name if place.name.startswith("/") else f"volume {place.name}"
+def _describe_source(source: DataPlace) -> str:
+    return source.name if source.name.startswith("/") else f"volume {source.name}"
 
 
 class DataClaims(Collaborator, kw_only=True):
     registry: ContainerRegistry
-    starts: Starts
+    starts: StartTracker
     users: DataUsers
     freezes: Freezes
     unrestored: Sequence[UnrestoredData] = ()
     _claims: list[DataClaim] = field(default_factory=list)
-    _waiting: list[object] = field(default_factory=list)  # tasks waiting for a STILL claim
-    _stops: dict[asyncio.Future[Any], ContainerId] = field(default_factory=dict)
+    _freeze_waiters: list[object] = field(default_factory=list)  # tasks waiting for a STILL claim
+    _pending_stops: dict[asyncio.Future[Any], ContainerId] = field(default_factory=dict)
 
     # --- claims -----------------------------------------------------------------------------------
 
     @asynccontextmanager
-    async def read(self, places: Sequence[DataPlace]) -> AsyncIterator[None]:
+    async def claim_read(self, sources: Sequence[DataPlace]) -> AsyncIterator[None]:
         """Prevent the data from being replaced during the block.
 
         Waits up to `CLAIM_TIMEOUT_S` for an exclusive claim to end, then raises DataClaimed.
         """
-        claim = DataClaim(ClaimMode.READ, "copied", places)
-        await self._await_turn(claim, UPDATE_ENDS_S)
-        with self._granted(claim):
+        claim = DataClaim(ClaimMode.READ, "copied", sources)
+        await self._wait_until_grantable(claim, CLAIM_TIMEOUT_S)
+        with self._register_claim(claim):
             yield
 
     @asynccontextmanager
-    async def copy(self, place: DataPlace) -> AsyncIterator[None]:
+    async def claim_copy(self, source: DataPlace) -> AsyncIterator[None]:
         """Hold the exclusive right to copy the data or change its snapshots.
 
         Raises DataClaimed without waiting if a conflicting claim exists.
         """
-        claim = DataClaim(ClaimMode.COPY, "copied", [place])
-        await self._await_turn(claim, 0)
-        with self._granted(claim):
+        claim = DataClaim(ClaimMode.COPY, "copied", [source])
+        await self._wait_until_grantable(claim, 0)
+        with self._register_claim(claim):
             yield
 
     @asynccontextmanager
-    async def hold_still(
+    async def freeze_writers(
         self,
-        places: Sequence[DataPlace],
+        sources: Sequence[DataPlace],
         containers: Collection[str] = (),
-        patience_s: float = UPDATE_ENDS_S,
-        despite: Collection[str] = (),
+        timeout_s: float = CLAIM_TIMEOUT_S,
+        ignored_updates: Collection[str] = (),
     ) -> AsyncIterator[Hold]:
         """Freeze the data's writers and `containers` during the block, and delay their starts.
 
@@ -167,40 +171,40 @@ class DataClaims(Collaborator, kw_only=True):
         update must not freeze its own containers. Raises Conflict if the wait exceeds `timeout_s`,
         and Unsupported if the engine cannot pause containers.
         """
-        claim = DataClaim(ClaimMode.STILL, "copied", places, containers, despite=despite)
-        self._waiting.append(claim.holder)
+        claim = DataClaim(ClaimMode.STILL, "copied", sources, containers, despite=ignored_updates)
+        self._freeze_waiters.append(claim.holder)
         self.starts.wake_waiters()
         try:
-            await self._await_turn(claim, patience_s)
+            await self._wait_until_grantable(claim, timeout_s)
         finally:
-            self._waiting.remove(claim.holder)
-        with self._granted(claim):
+            self._freeze_waiters.remove(claim.holder)
+        with self._register_claim(claim):
             async with self.freezes.hold(partial(self._is_covered, claim)) as hold:
                 await pass_point(StoppingPoint.HELD_STILL)
                 yield hold
 
     @asynccontextmanager
-    async def hold_intact(
-        self, places: Sequence[DataPlace], despite: Collection[str] = ()
+    async def freeze_writers_checked(
+        self, sources: Sequence[DataPlace], ignored_updates: Collection[str] = ()
     ) -> AsyncIterator[None]:
         """Freeze the writers like `freeze_writers`, and verify afterwards that they stayed frozen.
 
         Raises HoldInterrupted if a writer was stopped, and Conflict if one could not be paused.
         """
-        async with self.hold_still(places, despite=despite) as hold:
+        async with self.freeze_writers(sources, ignored_updates=ignored_updates) as hold:
             yield
         if hold.broken:
-            raise (HoldOvertaken if hold.is_overtaken else Conflict)(hold.broken)
+            raise (HoldInterrupted if hold.is_overtaken else Conflict)(hold.broken)
 
     @asynccontextmanager
-    async def be_alone(
+    async def claim_exclusive(
         self,
-        places: Sequence[DataPlace],
+        sources: Sequence[DataPlace],
         purpose: str,
         *,
-        own: Collection[str] = (),
-        swaps: bool = True,
-        patience_s: float = 0,
+        excluded_ids: Collection[str] = (),
+        swaps_directories: bool = True,
+        timeout_s: float = 0,
     ) -> AsyncIterator[None]:
         """Hold exclusive access to the data: its users cannot start during the block.
 
@@ -208,70 +212,82 @@ class DataClaims(Collaborator, kw_only=True):
         With `swaps_directories`, read-only users must be stopped too. Raises DataInUse if another
         container uses the data, and DataClaimed if a conflicting claim outlasts `timeout_s`.
         """
-        claim = DataClaim(ClaimMode.ALONE, purpose, places, own, by_readers=swaps)
-        await self._await_turn(claim, patience_s)
-        with self._granted(claim):
+        claim = DataClaim(
+            ClaimMode.ALONE, purpose, sources, excluded_ids, by_readers=swaps_directories
+        )
+        await self._wait_until_grantable(claim, timeout_s)
+        with self._register_claim(claim):
             # Check after registering the claim, so that no user can start after the check.
-            await self.check_unused(places, own=own, swaps=swaps)
+            await self.check_unused(
+                sources, excluded_ids=excluded_ids, swaps_directories=swaps_directories
+            )
             yield
 
     async def check_unused(
-        self, places: Sequence[DataPlace], *, own: Collection[str] = (), swaps: bool = True
+        self,
+        sources: Sequence[DataPlace],
+        *,
+        excluded_ids: Collection[str] = (),
+        swaps_directories: bool = True,
     ) -> None:
         """Raise DataInUse if active containers other than `excluded_ids` may write to the data.
 
         With `swaps_directories`, read-only users count too. Containers whose restart is waiting for
         a restore do not count.
         """
-        for place in places:
-            users = await self.users.list_users([place], by_readers=swaps, but=own)
+        for source in sources:
+            users = await self.users.list_users(
+                [source], include_readers=swaps_directories, excluded_ids=excluded_ids
+            )
             if users := [user for user in users if not self._is_awaiting_restore(user)]:
-                raise DataInUse(place, users)
+                raise DataInUse(source, users)
 
-    async def check_closed(self, places: Iterable[DataPlace]) -> None:
+    async def check_no_host_writers(self, sources: Iterable[DataPlace]) -> None:
         """Raise DataHeldOpen if a host process has one of the data's files open for writing."""
-        for place in places:
-            if holder := await self.users.find_host_writer(place):
-                raise DataHeldOpen(place, holder)
+        for source in sources:
+            if holder := await self.users.find_host_writer(source):
+                raise DataHeldOpen(source, holder)
 
-    async def _await_turn(self, claim: DataClaim, patience_s: float) -> None:
+    async def _wait_until_grantable(self, claim: DataClaim, timeout_s: float) -> None:
         """Wait until the claim can be granted; raise Conflict after `timeout_s`.
 
         No other task runs between the last check and the return.
         """
-        deadline = asyncio.get_running_loop().time() + patience_s
+        deadline = asyncio.get_running_loop().time() + timeout_s
         while True:
-            await self.users.catch_up()
-            obstacle = self._find_obstacle(claim)
-            if obstacle is None:
+            await self.users.resolve_active_mounts()
+            conflict = self._find_conflict(claim)
+            if conflict is None:
                 return
-            left_s = deadline - asyncio.get_running_loop().time()
-            if left_s <= 0:
-                raise obstacle
-            await self.starts.until(lambda: self._find_obstacle(claim) is None, left_s)
+            remaining_s = deadline - asyncio.get_running_loop().time()
+            if remaining_s <= 0:
+                raise conflict
+            await self.starts.wait_until(lambda: self._find_conflict(claim) is None, remaining_s)
 
-    def _find_obstacle(self, claim: DataClaim) -> Conflict | None:
+    def _find_conflict(self, claim: DataClaim) -> Conflict | None:
         """Return the error that explains why the claim cannot be granted now, or None."""
-        for other in filter(claim.excludes, self._claims):
+        for other in filter(claim.conflicts_with, self._claims):
             # A copy that waits for an update to finish must not block that update's revert. The
             # copy scans all files again, so it treats the revert like any other write.
             is_in_place = claim.mode is ClaimMode.ALONE and not claim.by_readers
-            if is_in_place and other.holder in self._waiting:
+            if is_in_place and other.holder in self._freeze_waiters:
                 continue
-            common = (place for place in claim.places if any(map(place.overlaps, other.places)))
-            return DataClaimed(next(common), other.purpose)
+            overlapping = (
+                source for source in claim.places if any(map(source.overlaps, other.places))
+            )
+            return DataClaimed(next(overlapping), other.purpose)
         if claim.mode is ClaimMode.STILL:
-            busy = self.users.list_updated(with_drain=True).difference(claim.despite)
-            busy.update(self._stops.values())
+            busy = self.users.list_updating(include_draining=True).difference(claim.despite)
+            busy.update(self._pending_stops.values())
             for container in self.registry.list_all():
                 is_busy = container.id in busy or container.id in self.starts
                 if is_busy and self._is_covered(claim, container):
-                    why = "it is being updated, started or stopped"
-                    return Conflict(f"{container.known_name} can't be paused: {why}")
+                    reason = "it is being updated, started or stopped"
+                    return Conflict(f"{container.display_name} can't be paused: {reason}")
         return None
 
     @contextmanager
-    def _granted(self, claim: DataClaim) -> Iterator[None]:
+    def _register_claim(self, claim: DataClaim) -> Iterator[None]:
         """Register the claim during the block, and wake waiting tasks afterwards."""
         self._claims.append(claim)
         try:
@@ -282,14 +298,14 @@ class DataClaims(Collaborator, kw_only=True):
 
     def _is_covered(self, claim: DataClaim, container: Container) -> bool:
         """Return whether the claim applies to the container, by ID or by its cached mounts."""
-        uses = self.users.recall(container)
-        return container.id in claim.containers or is_touched(
-            claim.places, uses, by_readers=claim.by_readers
+        mounts = self.users.get_cached_mounts(container)
+        return container.id in claim.containers or affects_sources(
+            claim.places, mounts, include_readers=claim.by_readers
         )
 
     # --- the containers' side ---------------------------------------------------------------------
 
-    def is_barred(self, container: Container) -> bool:
+    def is_blocked(self, container: Container) -> bool:
         """Return whether a claim keeps an admitted or running container from running now."""
         return any(
             claim.mode in {ClaimMode.STILL, ClaimMode.ALONE} and self._is_covered(claim, container)
@@ -303,30 +319,30 @@ class DataClaims(Collaborator, kw_only=True):
         check and the return.
         """
         if container.mounts and not container.state.pid:  # claims resolve running containers
-            await self.users.look_up(container)
-        if self.is_barred(container):
-            await self.starts.until(lambda: not self.is_barred(container))
+            await self.users.resolve_mounts(container)
+        if self.is_blocked(container):
+            await self.starts.wait_until(lambda: not self.is_blocked(container))
 
     @asynccontextmanager
-    async def starting(self, container: Container) -> AsyncIterator[None]:
+    async def admit_start(self, container: Container) -> AsyncIterator[None]:
         """Wait for `admit`, then mark the container as starting during the block.
 
         Records the container as a writer in stop-first updates that share its data. Raises
         DataNotRestored if it mounts data that a restore has yet to write.
         """
         if self.unrestored:  # refuse now, instead of waiting for the restore's claim
-            await self.users.list_uses(container)
+            await self.users.list_mounts(container)
             self._check_restored(container)
         await self.admit(container)
         self._check_restored(container)
-        with self.starts.underway(container.id):
-            await self._tell_watches(container, self.users.recall(container))
+        with self.starts.track(container.id):
+            await self._record_writer(container, self.users.get_cached_mounts(container))
             yield
 
     def _find_unrestored(self, container: Container) -> UnrestoredData | None:
-        uses = self.users.recall(container)
+        mounts = self.users.get_cached_mounts(container)
         for data in self.unrestored:
-            if is_touched([data.place], uses, by_readers=True):
+            if affects_sources([data.place], mounts, include_readers=True):
                 return data
         return None
 
@@ -342,54 +358,62 @@ class DataClaims(Collaborator, kw_only=True):
 
     def is_superseded(self, container: Container) -> bool:
         """Return whether the container's successor has its data, so that it must stay stopped."""
-        return self.registry.find_stand_in(container.id) is not None
+        return self.registry.find_stop_first_successor(container.id) is not None
 
-    async def note_copy_into(self, container: Container, path: str) -> None:
+    async def record_copy_into(self, container: Container, path: str) -> None:
         """Record a `cp` to `path` as a write, in the stop-first updates that share the data."""
-        if self._list_watches():
+        if self._list_stop_first_successors():
             target = PurePosixPath("/", path)
-            reached = [
-                use
-                for use in await self.users.list_uses(container)
-                if target.is_relative_to(use.destination)
-                or PurePosixPath(use.destination).is_relative_to(target)
+            affected = [
+                mount
+                for mount in await self.users.list_mounts(container)
+                if target.is_relative_to(mount.destination)
+                or PurePosixPath(mount.destination).is_relative_to(target)
             ]
-            await self._tell_watches(None, reached, f"a copy into {container.known_name}")
+            await self._record_writer(None, affected, f"a copy into {container.display_name}")
 
-    async def _tell_watches(self, writer: Container | None, uses: Uses, name: str = "") -> None:
+    async def _record_writer(
+        self, writer: Container | None, mounts: ResolvedDataMounts, name: str = ""
+    ) -> None:
         """Record an outside writer in each uncommitted stop-first update whose data it shares."""
-        for successor in self._list_watches() if uses else ():
-            if writer and writer.id in {successor.id, successor.part.other}:
+        for successor in self._list_stop_first_successors() if mounts else ():
+            if writer and writer.id in {successor.id, successor.replacement_state.other}:
                 continue
-            places = await self.users.list_written([successor])
+            sources = await self.users.list_writable_sources([successor])
             writers = {
-                place.name: writer.known_name if writer else name
-                for place in places
-                if is_touched([place], uses)
+                source.name: writer.display_name if writer else name
+                for source in sources
+                if affects_sources([source], mounts)
             }
             if writers:
                 with suppress(NotFound):  # the update has ended
-                    await self.registry.update_anyway(successor.id, partial(_add_writers, writers))
+                    await self.registry.update_best_effort(
+                        successor.id, partial(_add_writers, writers)
+                    )
 
-    def _list_watches(self) -> list[Container]:
+    def _list_stop_first_successors(self) -> list[Container]:
         """Return the new containers of all uncommitted stop-first updates."""
-        return [half for half in self.registry.list_halves() if half.part.role == AFTER]
+        return [
+            container
+            for container in self.registry.list_hidden()
+            if container.replacement_state.role == ROLE_STOP_FIRST
+        ]
 
     async def admit_stop(
-        self, container: Container, ended: asyncio.Future[Any], *, is_kill: bool
+        self, container: Container, stop_done: asyncio.Future[Any], *, is_kill: bool
     ) -> None:
         """Ensure that the container is thawed for a stop; delay new freezes until `stop_done`.
 
         A stop waits up to `STOP_THAW_TIMEOUT_S` for a current freeze to end; a kill does not wait.
         The container is then thawed, and the hold is marked as broken.
         """
-        self._stops[ended] = container.id
-        ended.add_done_callback(self._stops.pop)
+        self._pending_stops[stop_done] = container.id
+        stop_done.add_done_callback(self._pending_stops.pop)
         is_held: Callable[[], bool] = partial(self.freezes.is_held, container)
         if is_held() and not is_kill:
-            await self.starts.until(lambda: not is_held(), STOP_WAITS_S)
+            await self.starts.wait_until(lambda: not is_held(), STOP_THAW_TIMEOUT_S)
         if is_held():
-            await self.freezes.let_go(container)
+            await self.freezes.force_thaw(container)
 
 
 def make_claims(
@@ -402,7 +426,9 @@ def make_claims(
 
 def _add_writers(writers: dict[str, str], successor: Container) -> Container:
     """Return the successor with `writers` added, if it tracks writers; existing entries win."""
-    part = successor.succession
-    if part is None or part.other_writers is None:
+    succession = successor.succession
+    if succession is None or succession.other_writers is None:
         return successor
-    return replace(successor, succession=replace(part, other_writers=writers | part.other_writers))
+    return replace(
+        successor, succession=replace(succession, other_writers=writers | succession.other_writers)
+    )

@@ -44,9 +44,9 @@ class Freezes:
         self._tasks = tasks
         self._holds: list[Hold] = []
         self._frozen: set[ContainerId] = set()
-        self._turn = asyncio.Lock()  # acquire before a container's lifecycle lock
+        self._lock = asyncio.Lock()  # acquire before a container's lifecycle lock
         # Counts released holds, so that a health probe that failed during a freeze can be ignored.
-        self.count = 0
+        self.release_count = 0
 
     @asynccontextmanager
     async def hold(self, select: Callable[[Container], bool]) -> AsyncIterator[Hold]:
@@ -67,9 +67,9 @@ class Freezes:
         """Return whether a hold has frozen the container, or is about to."""
         return any(hold.select(container) for hold in self._holds)
 
-    async def let_go(self, container: Container) -> None:
+    async def force_thaw(self, container: Container) -> None:
         """Thaw a container that has to stop, and mark its holds as broken."""
-        async with self._turn:
+        async with self._lock:
             for hold in self._holds:
                 if container.id in hold.pids:
                     hold.broken = f"{container.name} was stopped during the pause"
@@ -78,11 +78,15 @@ class Freezes:
 
     async def _freeze(self, hold: Hold) -> None:
         """Record the selected running containers in `hold`, and freeze those not yet paused."""
-        async with self._turn:
-            for chosen in list(filter(hold.select, self._registry.list_all())):
-                async with self._registry.lock_in_time(chosen.id):
-                    container = self._registry.find(chosen.id)
-                    if container is None or not container.state.pid or chosen.id not in self._tasks:
+        async with self._lock:
+            for selected in list(filter(hold.select, self._registry.list_all())):
+                async with self._registry.lock_with_timeout(selected.id):
+                    container = self._registry.find(selected.id)
+                    if (
+                        container is None
+                        or not container.state.pid
+                        or selected.id not in self._tasks
+                    ):
                         continue
                     hold.pids[container.id] = container.state.pid
                     if container.id not in self._frozen and not container.state.paused:
@@ -94,7 +98,9 @@ class Freezes:
         task = self._tasks[container.id]
         self._frozen.add(container.id)
         # Save the flag first, so that the next daemon thaws the container after a crash.
-        await self._registry.update_anyway(container.id, partial(record.set_frozen, value=True))
+        await self._registry.update_best_effort(
+            container.id, partial(record.set_frozen, value=True)
+        )
         try:
             await task.pause(held=True)
         except (Conflict, Unavailable):
@@ -106,16 +112,16 @@ class Freezes:
 
     async def _release(self, hold: Hold) -> None:
         """Remove the hold, and thaw its containers unless another hold covers them."""
-        async with self._turn:
+        async with self._lock:
             try:
-                free = set(hold.pids)
+                to_thaw = set(hold.pids)
                 for other in self._holds:
                     if other is not hold:
-                        free -= other.pids.keys()
-                await asyncio.gather(*map(self._thaw, free))
+                        to_thaw -= other.pids.keys()
+                await asyncio.gather(*map(self._thaw, to_thaw))
             finally:
                 self._holds.remove(hold)
-                self.count += 1
+                self.release_count += 1
 
     async def _thaw(self, identifier: ContainerId) -> None:
         """Resume a frozen container and clear its `frozen` flag; ignore one that has exited."""
@@ -124,6 +130,6 @@ class Freezes:
             with suppress(Conflict, Unavailable, KeyError):  # the container has exited
                 await self._tasks[identifier].resume()
             with suppress(NotFound):
-                await self._registry.update_anyway(
+                await self._registry.update_best_effort(
                     identifier, partial(record.set_frozen, value=False)
                 )

@@ -20,9 +20,9 @@ from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.image_mounts import IMAGE, ImageMounts
 from sampan.engine.containers.create.links import parse_link
 from sampan.engine.containers.create.mounts import MountPlan, NoBindSource, plan_mounts
-from sampan.engine.containers.create.names import check_name, random_name
+from sampan.engine.containers.create.names import check_name, generate_name
 from sampan.engine.containers.create.network_plan import plan_networks
-from sampan.engine.containers.create.own_settings import read_own_settings
+from sampan.engine.containers.create.own_settings import extract_explicit_settings
 from sampan.engine.containers.create.resolve import Defaults
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.features import Features
@@ -32,7 +32,7 @@ from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.seccomp_choice import BUILTIN, UNCONFINED
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SystemFailed
 from sampan.lib.concurrency.cleanup import run_shielded
@@ -70,10 +70,10 @@ class PlannedContainer(Struct, frozen=True):
 
 
 # Cache of image lookups by name and platform, shared by the requests of one batch.
-FoundImages = dict[tuple[str, str | None], tuple[Image | None, Sequence[str]]]
+ImageLookupCache = dict[tuple[str, str | None], tuple[Image | None, Sequence[str]]]
 
 
-class Creator(ContainerVerb, kw_only=True):
+class Creator(ContainerOperation, kw_only=True):
     images: ImageStore
     rootfs: RootFilesystems
     image_mounts: ImageMounts
@@ -81,7 +81,7 @@ class Creator(ContainerVerb, kw_only=True):
     networking: Networking
     host_binds: HostBinds
     features: Features
-    facts: HostLimits
+    host_limits: HostLimits
     runtimes: Runtimes
     defaults: Defaults
     hostname: str  # the host's name
@@ -94,7 +94,7 @@ class Creator(ContainerVerb, kw_only=True):
         *,
         name: str | None = None,
         platform: str | None = None,
-        read_only_below: bool = True,
+        recursive_read_only: bool = True,
     ) -> CreatedContainer:
         """Validate a request, create the container and publish `create`.
 
@@ -102,9 +102,9 @@ class Creator(ContainerVerb, kw_only=True):
         """
         self.warm_up()
         planned = await self.plan(
-            request, name=name, platform=platform, read_only_below=read_only_below
+            request, name=name, platform=platform, recursive_read_only=recursive_read_only
         )
-        return (await self.make_all([planned]))[0]
+        return (await self.create_all([planned]))[0]
 
     async def plan(
         self,
@@ -112,8 +112,8 @@ class Creator(ContainerVerb, kw_only=True):
         *,
         name: str | None = None,
         platform: str | None = None,
-        read_only_below: bool = True,
-        images: FoundImages | None = None,
+        recursive_read_only: bool = True,
+        images: ImageLookupCache | None = None,
         is_restored: bool = False,
     ) -> PlannedContainer:
         """Validate a request and complete it from the image and the defaults; create nothing.
@@ -123,23 +123,27 @@ class Creator(ContainerVerb, kw_only=True):
         NoSuchImage, InvalidArgument and the errors of volumes and networks.
         """
         identifier = ContainerId(random_id())
-        wanted_name = check_name(name) if name else ""
+        requested_name = check_name(name) if name else ""
         validate.check_request(request)
         notices: list[str] = []
         for feature in self.features:
-            request, more = await feature.adapt(request)
-            notices += more
+            request, feature_notices = await feature.adapt_request(request)
+            notices += feature_notices
         images = {} if images is None else images
         key = request.Image, platform
-        wanted = parse_platform(platform) if platform else None
+        requested_platform = parse_platform(platform) if platform else None
         if request.Image and key not in images:
-            images[key] = await self.workers.run(self._find_image, request.Image, wanted)
-        image, foreign = images.get(key, (None, ()))
+            images[key] = await self.workers.run(
+                self._find_image, request.Image, requested_platform
+            )
+        image, platform_warnings = images.get(key, (None, ()))
         container, plans = await self._resolve(identifier, request, image)
         warnings: list[str] = []
         if plans:
-            plans, warnings = await self.workers.run(self._settle_binds, plans, read_only_below)
-        container = replace(container, name=wanted_name)
+            plans, warnings = await self.workers.run(
+                self._resolve_binds, plans, recursive_read_only
+            )
+        container = replace(container, name=requested_name)
         for feature in self.features:
             container, warnings = await feature.admit(
                 container, plans, warnings, is_restored=is_restored
@@ -147,27 +151,34 @@ class Creator(ContainerVerb, kw_only=True):
         warnings += self._check_host(container.host)
         if container.host.NetworkMode == HOST and container.host.PortBindings:
             warnings.append("Published ports are discarded when using host network mode")
-        warnings += [*notices, *foreign, *check_labels(container.given_labels, CONTAINER)]
-        warnings += list_ignored(image.spec.config.Labels, container.own_labels) if image else []
+        warnings += [
+            *notices,
+            *platform_warnings,
+            *check_labels(container.explicit_labels, CONTAINER),
+        ]
+        warnings += (
+            list_ignored(image.spec.config.Labels, container.control_labels) if image else []
+        )
         return PlannedContainer(container, plans, warnings)
 
-    async def make_all(self, planned: Sequence[PlannedContainer]) -> Sequence[CreatedContainer]:
+    async def create_all(self, planned: Sequence[PlannedContainer]) -> Sequence[CreatedContainer]:
         """Create all planned containers in one commit, or none, and publish `create` events.
 
         Generates missing names, and creates volumes, directories and snapshots. Named volumes
         remain after a failure. Raises ContainerNameTaken.
         """
-        with ExitStack() as held:  # protects images and volumes until the records refer to them
+        with ExitStack() as stack:  # protects images and volumes until the records refer to them
             containers = []
             for plan in planned:
-                name = plan.container.name or random_name(self.registry.is_taken)
-                held.enter_context(self.registry.reserved(name, plan.container.id))
+                name = plan.container.name or generate_name(self.registry.is_taken)
+                stack.enter_context(self.registry.reserve_name_or_undo(name, plan.container.id))
                 containers.append(replace(plan.container, name=name))
-                held.enter_context(self.registry.coming(containers[-1]))
-            if self.registry.image_removal.locked():  # wait: it may have missed these containers
-                async with self.registry.image_removal:
+                stack.enter_context(self.registry.track_pending(containers[-1]))
+            # wait: it may have missed these containers.
+            if self.registry.image_removal_lock.locked():
+                async with self.registry.image_removal_lock:
                     pass
-            await self._make(containers, planned, held)
+            await self._create_and_commit(containers, planned, stack)
         for container in containers:
             self.publish(container, "create")
         return [CreatedContainer(plan.container.id, plan.warnings) for plan in planned]
@@ -175,7 +186,7 @@ class Creator(ContainerVerb, kw_only=True):
     def _find_image(self, name: str, platform: Platform | None) -> tuple[Image, list[str]]:
         """Resolve an image, and return it with any warnings about its platform."""
         image = self.images.resolve(name, platform)
-        return image, _warn_of_platform(image, is_asked=platform is not None)
+        return image, _list_platform_warnings(image, is_explicit=platform is not None)
 
     # --- validation and planning ------------------------------------------------------------------
 
@@ -183,12 +194,12 @@ class Creator(ContainerVerb, kw_only=True):
         self, identifier: ContainerId, request: CreateRequest, image: Image | None
     ) -> tuple[Container, list[MountPlan]]:
         """Build the container's record, and plan its mounts and networks."""
-        host = resolve.complete_host(resolve.read_host_settings(request), self.defaults)
-        base = image.spec.config if image else ImageRunConfig()
+        host = resolve.apply_host_defaults(resolve.read_host_settings(request), self.defaults)
+        image_config = image.spec.config if image else ImageRunConfig()
         config = resolve.merge_config(
-            request, base, hostname=self._choose_hostname(identifier, host)
+            request, image_config, hostname=self._choose_hostname(identifier, host)
         )
-        own = read_own_settings(request, base)
+        explicit = extract_explicit_settings(request, image_config)
         host = self._pin_namespaces(host)
         plans = plan_mounts(config, host, self._get_mounts)
         endpoints = request.NetworkingConfig.EndpointsConfig or {}
@@ -201,13 +212,13 @@ class Creator(ContainerVerb, kw_only=True):
             chain_id=image.chain_id if image else None,
             config=config,
             host=host,
-            argv=resolve.argv(config),
+            argv=resolve.build_argv(config),
             networks=networks,
             links=self._resolve_links(host),
             log_path=self._choose_log_path(identifier, host),
-            asked_labels=tuple(own.Labels or ()),
-            own_config=replace(own, Labels=None),
-            request=request if UPDATE in read_labels(own.Labels) else None,
+            asked_labels=tuple(explicit.Labels or ()),
+            own_config=replace(explicit, Labels=None),
+            request=request if UPDATE in read_labels(explicit.Labels) else None,
         )
         return container, plans
 
@@ -221,11 +232,11 @@ class Creator(ContainerVerb, kw_only=True):
             check_profile(seccomp)
         drivers.check(host.LogConfig.Type, host.LogConfig.Config or {})
         profile = security_options.find(host.SecurityOpt, "apparmor")
-        warnings = apparmor.check(profile, supported=self.facts.apparmor)
-        return [*warnings, *limits.check(host, self.facts)]
+        warnings = apparmor.check(profile, supported=self.host_limits.apparmor)
+        return [*warnings, *limits.check(host, self.host_limits)]
 
-    def _settle_binds(
-        self, plans: Sequence[MountPlan], read_only_below: bool
+    def _resolve_binds(
+        self, plans: Sequence[MountPlan], recursive_read_only: bool
     ) -> tuple[list[MountPlan], list[str]]:
         """Resolve bind sources and propagation; return the plans and warnings. Blocks.
 
@@ -234,11 +245,11 @@ class Creator(ContainerVerb, kw_only=True):
         binds = []
         warnings = []
         for plan in plans:
-            point, warning = self.host_binds.settle(plan.point)
+            point, warning = self.host_binds.resolve(plan.point)
             if plan.must_exist and not Path(point.source).exists():
                 raise NoBindSource(point.source)
-            below = point.read_only_below and read_only_below
-            binds.append(replace(plan, point=replace(point, read_only_below=below)))
+            is_recursive = point.read_only_below and recursive_read_only
+            binds.append(replace(plan, point=replace(point, read_only_below=is_recursive)))
             warnings += [warning] if warning else []
         return binds, warnings
 
@@ -301,11 +312,11 @@ class Creator(ContainerVerb, kw_only=True):
 
     # --- creation ---------------------------------------------------------------------------------
 
-    async def _make(
+    async def _create_and_commit(
         self,
         containers: Sequence[Container],
         planned: Sequence[PlannedContainer],
-        held: ExitStack,
+        stack: ExitStack,
     ) -> None:
         """Create volumes, directories and snapshots, then commit the records.
 
@@ -313,20 +324,22 @@ class Creator(ContainerVerb, kw_only=True):
         volumes.
         """
         async with AsyncExitStack() as undo:
-            whole = []
+            records = []
             for container, container_plan in zip(containers, planned, strict=True):
-                plans = await self._hold_images(container.id, container_plan.mounts, held)
+                plans = await self._lease_images(container.id, container_plan.mounts, stack)
                 for plan in plans:
                     if plan.point.type == "volume" and plan.point.name:
-                        held.enter_context(self.volumes.held(plan.point.name))
+                        stack.enter_context(self.volumes.hold(plan.point.name))
                 points = await self._ensure_volumes(container.id, plans, undo)
-                whole.append(replace(container, mounts=tuple(points)))
+                records.append(replace(container, mounts=tuple(points)))
             undo.push_async_callback(
-                run_shielded, partial(self._discard, whole), what="undo a creation"
+                run_shielded, partial(self._discard, records), what="undo a creation"
             )
-            lacking = await self.workers.run(self._prepare, whole)
+            unpopulated = await self.workers.run(self._prepare, records)
             fills = [(plan.container.id, plan.fill) for plan in planned if plan.fill]
-            fills[:0] = [(container.id, partial(self._fill, container)) for container in lacking]
+            fills[:0] = [
+                (container.id, partial(self._populate, container)) for container in unpopulated
+            ]
             for identifier, fill in fills:
                 async with self.rootfs.mounted(identifier) as root:
                     try:
@@ -334,20 +347,20 @@ class Creator(ContainerVerb, kw_only=True):
                     except OSError as error:
                         raise SystemFailed(error) from error
             # Commit point: once the records are stored, nothing is undone.
-            await self.registry.add(*whole)
+            await self.registry.add(*records)
             undo.pop_all()
 
-    async def _hold_images(
-        self, identifier: ContainerId, plans: Sequence[MountPlan], held: ExitStack
+    async def _lease_images(
+        self, identifier: ContainerId, plans: Sequence[MountPlan], stack: ExitStack
     ) -> list[MountPlan]:
         """Resolve the images of image mounts, and protect them from GC until `stack` closes."""
         points = [plan.point for plan in plans]
         if not any(point.type == IMAGE for point in points):
             return list(plans)
-        leased = self.image_mounts.named(identifier, points)
-        images = await self.workers.run(leased.__enter__)
-        held.push(leased.__exit__)
-        return [replace(plan, point=point) for plan, point in zip(plans, images, strict=True)]
+        lease = self.image_mounts.resolve_and_lease(identifier, points)
+        resolved = await self.workers.run(lease.__enter__)
+        stack.push(lease.__exit__)
+        return [replace(plan, point=point) for plan, point in zip(plans, resolved, strict=True)]
 
     async def _ensure_volumes(
         self, owner: ContainerId, plans: Sequence[MountPlan], undo: AsyncExitStack
@@ -383,22 +396,22 @@ class Creator(ContainerVerb, kw_only=True):
         for container in containers:
             self.paths.home(container.id).mkdir(parents=True, mode=0o710)
         self.rootfs.prepare({container.id: container.chain_id for container in containers})
-        return [container for container in containers if self._lacks_files(container)]
+        return [container for container in containers if self._needs_populating(container)]
 
-    def _lacks_files(self, container: Container) -> bool:
+    def _needs_populating(self, container: Container) -> bool:
         """Return whether a volume must be filled from the image, or the workdir created."""
         if any(point.type == "volume" and point.copy_up for point in container.mounts):
             return True
-        place = container.config.WorkingDir
-        layers = self.rootfs.snapshots.lowers(container.id) if place else ()
-        return bool(place) and not workdir.is_in_layers(layers, place)
+        working_dir = container.config.WorkingDir
+        layers = self.rootfs.snapshots.lowers(container.id) if working_dir else ()
+        return bool(working_dir) and not workdir.is_in_layers(layers, working_dir)
 
     async def _discard(self, containers: Sequence[Container]) -> None:
         """Remove the root file systems and directories of containers whose creation failed."""
         for container in containers:
             await self.rootfs.remove(container.id)
 
-    def _fill(self, container: Container, root: Path) -> None:
+    def _populate(self, container: Container, root: Path) -> None:
         """Create the working directory, and populate empty volumes with the image's files.
 
         Raises InvalidArgument if a volume would be mounted over a file.
@@ -415,19 +428,19 @@ class Creator(ContainerVerb, kw_only=True):
                         "cannot mount volume over existing file, file exists " + point.destination
                     )
                 volume = self.volumes.store.get(point.name)
-                own = self.remapping.of(container.host)
-                ids = own.ids if own else None
+                userns = self.remapping.get_userns(container.host)
+                ids = userns.ids if userns else None
                 self.volumes.store.mounter.copy_up(volume, source, subpath=point.subpath, ids=ids)
 
 
-def _warn_of_platform(image: Image, *, is_asked: bool) -> list[str]:
+def _list_platform_warnings(image: Image, *, is_explicit: bool) -> list[str]:
     """Return warnings if the image is for another platform or can't run on this host."""
     if not image.spec.architecture:
         return []
     actual = image.spec.platform
     host = host_platform()
     warnings = []
-    if not is_asked and not serves(actual, host):
+    if not is_explicit and not serves(actual, host):
         warnings.append(
             f"The requested image's platform ({actual}) does not match the detected host platform "
             f"({host}) and no specific platform was requested"

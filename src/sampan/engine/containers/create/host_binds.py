@@ -20,11 +20,11 @@ from sampan.linux.mountinfo import find_mount
 
 DOCKER_SOCKETS = frozenset({"/var/run/docker.sock", "/run/docker.sock"})
 DOCKER_DATA = Path("/var/lib/docker")
-_ALIKE = ("containers", "volumes")  # subdirectories with the same layout as ours
-PRIVATE = "rprivate"  # for sources outside the engine's directories
+_COMPATIBLE_SUBDIRS = ("containers", "volumes")  # subdirectories with the same layout as ours
+DEFAULT_PROPAGATION = "rprivate"  # for sources outside the engine's directories
 
 
-class NotPassedOn(InvalidArgument):
+class PropagationRequired(InvalidArgument):
     def __init__(self, root: Path, point: MountPoint) -> None:
         super().__init__(
             'invalid mount config: must use either propagation mode "rslave" or "rshared" when '
@@ -40,24 +40,26 @@ class HostBinds(Struct, frozen=True, kw_only=True):
     exec_root: Path
     socket: Path | None
 
-    def settle(self, point: MountPoint) -> tuple[MountPoint, str]:
+    def resolve(self, point: MountPoint) -> tuple[MountPoint, str]:
         """Return the mount with its final source and propagation, and a warning or "". Blocks.
 
-        Raises NoBindSource, NotPassedOn.
+        Raises NoBindSource, PropagationRequired.
         """
         if point.type != "bind":
             return point, ""
         warning = ""
-        if not Path(point.source).exists() and (own := self._find_own(point.source)):
+        if not Path(point.source).exists() and (equivalent := self._find_equivalent(point.source)):
             warning = (
                 f"{point.source} does not exist on this host: the container gets this engine's "
-                f"equivalent, {own}"
+                f"equivalent, {equivalent}"
             )
-            asked = point.source if point.source in DOCKER_SOCKETS else ""  # for audits
-            point = replace(point, source=str(own), asked_source=asked, create_source=False)
+            requested = point.source if point.source in DOCKER_SOCKETS else ""  # for audits
+            point = replace(
+                point, source=str(equivalent), asked_source=requested, create_source=False
+            )
         return replace(point, propagation=self._choose_propagation(point)), warning
 
-    def _find_own(self, source: str) -> Path | None:
+    def _find_equivalent(self, source: str) -> Path | None:
         """Return this engine's equivalent of a dockerd path, or None.
 
         Raises NoBindSource for the Docker socket if this engine has no socket.
@@ -66,30 +68,30 @@ class HostBinds(Struct, frozen=True, kw_only=True):
             if self.socket is None:
                 raise NoBindSource(source)
             return self.socket
-        for name in _ALIKE:
+        for name in _COMPATIBLE_SUBDIRS:
             if Path(source).is_relative_to(DOCKER_DATA / name):
-                own = self.data_root / Path(source).relative_to(DOCKER_DATA)
-                return own if own.exists() else None
+                equivalent = self.data_root / Path(source).relative_to(DOCKER_DATA)
+                return equivalent if equivalent.exists() else None
         return None
 
     def _choose_propagation(self, point: MountPoint) -> str:
         """Return the requested propagation, or a default: preferably rslave for engine files.
 
-        Raises NotPassedOn if private propagation is requested for a source that overlaps the data
-        root.
+        Raises PropagationRequired if private propagation is requested for a source that overlaps
+        the data root.
         """
         source = Path(point.source)
-        passed_on = point.propagation.removeprefix("r") in {"slave", "shared"}
-        if point.propagation and not passed_on and _overlap(source, self.data_root):
-            raise NotPassedOn(self.data_root, point)
+        propagates = point.propagation.removeprefix("r") in {"slave", "shared"}
+        if point.propagation and not propagates and _paths_overlap(source, self.data_root):
+            raise PropagationRequired(self.data_root, point)
         if point.propagation:
             return point.propagation
-        if not (_overlap(source, self.data_root) or _overlap(source, self.exec_root)):
-            return PRIVATE
+        if not (_paths_overlap(source, self.data_root) or _paths_overlap(source, self.exec_root)):
+            return DEFAULT_PROPAGATION
         mount = find_mount(source)
-        return "rslave" if mount.shared or mount.slave else PRIVATE
+        return "rslave" if mount.shared or mount.slave else DEFAULT_PROPAGATION
 
 
-def _overlap(path: Path, other: Path) -> bool:
+def _paths_overlap(path: Path, other: Path) -> bool:
     """Return whether the paths are equal or one lies below the other."""
     return path.is_relative_to(other) or other.is_relative_to(path)

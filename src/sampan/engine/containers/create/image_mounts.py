@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.lib.ids import ContainerId
 from sampan.linux.mounts import mount_all, unmount_below
 from sampan.store.images import ImageStore
@@ -27,7 +27,7 @@ from sampan.store.snapshots import Snapshotter
 IMAGE = "image"
 
 
-class ImageMounts(ContainerVerb, kw_only=True):
+class ImageMounts(ContainerOperation, kw_only=True):
     """Mounts a container's image mounts while the container runs."""
 
     images: ImageStore
@@ -36,7 +36,7 @@ class ImageMounts(ContainerVerb, kw_only=True):
     remapping: Remapping = NO_REMAPPING
 
     @contextmanager
-    def named(
+    def resolve_and_lease(
         self, identifier: ContainerId, points: Sequence[MountPoint]
     ) -> Iterator[list[MountPoint]]:
         """Yield the mounts with their images resolved, holding a lease on the layers. Blocks.
@@ -45,17 +45,17 @@ class ImageMounts(ContainerVerb, kw_only=True):
         """
         with self.leases.hold() as lease:
             image_mounts = []
-            for number, point in enumerate(points):
+            for index, point in enumerate(points):
                 if point.type == IMAGE:
-                    point = self._resolve(point, identifier, number)
+                    point = self._resolve(point, identifier, index)
                     if point.chain_id:
                         lease.add_snapshot(point.chain_id)
                 image_mounts.append(point)
             yield image_mounts
 
-    def _resolve(self, point: MountPoint, identifier: ContainerId, number: int) -> MountPoint:
+    def _resolve(self, point: MountPoint, identifier: ContainerId, index: int) -> MountPoint:
         """Complete the container's image mount at `index` with its host path and image ids."""
-        source = str(self.paths.image_mount(identifier, number))
+        source = str(self.paths.image_mount(identifier, index))
         if point.image_id:  # inherited (`--volumes-from`)
             return replace(point, source=source)
         image = self.images.resolve(point.name)
@@ -75,32 +75,32 @@ class ImageMounts(ContainerVerb, kw_only=True):
         if _has_image_mounts(container):
             await self.workers.run(self._unmount_all, container.id)
 
-    def clean(self, running: set[ContainerId]) -> None:
+    def remove_leftovers(self, running: set[ContainerId]) -> None:
         """Unmount the images of containers that don't run. At daemon startup; blocks."""
         if self.paths.image_mounts.exists():
-            for folder in self.paths.image_mounts.iterdir():
-                if folder.name not in running:
-                    self._unmount_all(ContainerId(folder.name))
+            for directory in self.paths.image_mounts.iterdir():
+                if directory.name not in running:
+                    self._unmount_all(ContainerId(directory.name))
 
     def _mount_all(self, container: Container) -> None:
         self._unmount_all(container.id)  # leftovers of an interrupted start
         self.paths.image_mounts.mkdir(parents=True, exist_ok=True, mode=0o700)
-        shifted = self.remapping.of(container.host) is not None
-        for number, point in enumerate(container.mounts):
+        shifted = self.remapping.get_userns(container.host) is not None
+        for index, point in enumerate(container.mounts):
             if point.type != IMAGE:
                 continue
-            target = self.paths.image_mount(container.id, number)
+            target = self.paths.image_mount(container.id, index)
             target.mkdir(parents=True, mode=0o755)
             if point.chain_id:  # an image without layers is empty
                 mount_all(self.snapshots.mounts(point.chain_id, shifted=shifted), target)
 
     def _unmount_all(self, identifier: ContainerId) -> None:
-        folder = self.paths.image_mounts / identifier
-        if folder.exists():
-            unmount_below(folder)
-            for target in folder.iterdir():  # not recursive: a layer could still be mounted
+        directory = self.paths.image_mounts / identifier
+        if directory.exists():
+            unmount_below(directory)
+            for target in directory.iterdir():  # not recursive: a layer could still be mounted
                 target.rmdir()
-            folder.rmdir()
+            directory.rmdir()
 
 
 def _has_image_mounts(container: Container) -> bool:

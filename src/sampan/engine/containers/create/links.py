@@ -58,7 +58,7 @@ def find_bridge_address(container: Container) -> str:
     return attachment.endpoint.ipv4 if attachment and attachment.endpoint else ""
 
 
-def describe_link(container: Container, target: Container, alias: str) -> str:
+def format_link(container: Container, target: Container, alias: str) -> str:
     """Format a link as `inspect` shows it: `/TARGET:/CONTAINER/ALIAS`."""
     return f"/{target.name}:/{container.name}/{alias}"
 
@@ -81,8 +81,8 @@ def make_link_environment(
     if ordered:
         number, proto = ordered[0]
         variables.append(f"{prefix}_PORT={proto}://{address}:{number}")
-    for run in _group_consecutive(ordered):
-        variables += _describe_ports(prefix, address, run)
+    for port_range in _group_consecutive(ordered):
+        variables += _make_port_variables(prefix, address, port_range)
     variables.append(f"{prefix}_NAME=/{parent.name}/{alias}")
     for entry in target.config.Env or ():
         name, equals, value = entry.partition("=")
@@ -91,17 +91,17 @@ def make_link_environment(
     return variables
 
 
-def _describe_ports(prefix: str, address: str, run: Sequence[Port]) -> Iterator[str]:
+def _make_port_variables(prefix: str, address: str, port_range: Sequence[Port]) -> Iterator[str]:
     """Yield the `--link` environment variables for a range of consecutive ports."""
-    if len(run) > 1:
-        (start, proto) = run[0]
-        (end, _) = run[-1]
+    if len(port_range) > 1:
+        (start, proto) = port_range[0]
+        (end, _) = port_range[-1]
         base = f"{prefix}_PORT_{start}_{proto.upper()}"
         yield f"{base}_START={proto}://{address}:{start}"
         yield f"{base}_PORT_START={start}"
         yield f"{base}_END={proto}://{address}:{end}"
         yield f"{base}_PORT_END={end}"
-    for number, proto in run:
+    for number, proto in port_range:
         base = f"{prefix}_PORT_{number}_{proto.upper()}"
         yield f"{base}={proto}://{address}:{number}"
         yield f"{base}_ADDR={address}"
@@ -111,5 +111,7 @@ def _describe_ports(prefix: str, address: str, run: Sequence[Port]) -> Iterator[
 
 def _group_consecutive(ports: Sequence[Port]) -> Iterator[list[Port]]:
     """Yield ranges of consecutive ports with the same protocol."""
-    for _, run in groupby(enumerate(ports), key=lambda item: (item[1][1], item[1][0] - item[0])):
-        yield [port for _, port in run]
+    for _, port_range in groupby(
+        enumerate(ports), key=lambda item: (item[1][1], item[1][0] - item[0])
+    ):
+        yield [port for _, port in port_range]

@@ -28,12 +28,12 @@ from sampan.wire.containers import (
     VolumeDriverConfig,
 )
 
-_RW = {"rw", "ro"}
-_LABELS = {"z", "Z"}
-_PROPAGATION = {"private", "rprivate", "slave", "rslave", "shared", "rshared"}
-_COPY = {"nocopy"}
-_CONSISTENCY = {"consistent", "cached", "delegated", "default"}
-_KINDS = (_RW, _LABELS, _PROPAGATION, _COPY, _CONSISTENCY)
+_ACCESS_MODES = {"rw", "ro"}
+_SELINUX_MODES = {"z", "Z"}
+_PROPAGATION_MODES = {"private", "rprivate", "slave", "rslave", "shared", "rshared"}
+_COPY_MODES = {"nocopy"}
+_CONSISTENCY_MODES = {"consistent", "cached", "delegated", "default"}
+_MODE_GROUPS = (_ACCESS_MODES, _SELINUX_MODES, _PROPAGATION_MODES, _COPY_MODES, _CONSISTENCY_MODES)
 
 _TMPFS_DEFAULTS = ("nosuid", "nodev", "noexec")
 
@@ -66,7 +66,7 @@ class MountPlan(Struct, frozen=True):
 def plan_mounts(
     config: ContainerConfig,
     host: HostSettings,
-    mounts_of: Callable[[str], Iterable[MountPoint]],
+    get_mounts: Callable[[str], Iterable[MountPoint]],
 ) -> list[MountPlan]:
     """Resolve all mounts of a new container. `get_mounts` returns another container's.
 
@@ -74,20 +74,20 @@ def plan_mounts(
     """
     plans: dict[str, MountPlan] = {}
     for text in host.VolumesFrom or ():
-        for point in _inherit(text, mounts_of):
+        for point in _inherit_mounts(text, get_mounts):
             plans[point.destination] = MountPlan(point)
-    own: dict[str, MountPlan] = {}
-    for plan in _read_requested(host):
+    explicit: dict[str, MountPlan] = {}
+    for plan in _plan_requested_mounts(host):
         _check_no_nul(plan.point)
-        if plan.point.destination in own:
+        if plan.point.destination in explicit:
             raise InvalidArgument(f"Duplicate mount point: {plan.point.destination}")
-        own[plan.point.destination] = plan
+        explicit[plan.point.destination] = plan
     tmpfs = {_parse_destination("tmpfs", path) for path in host.Tmpfs or ()}
     for path in sorted(tmpfs):
-        if path in own:
+        if path in explicit:
             raise InvalidArgument(f"Duplicate mount point: {path}")
         plans.pop(path, None)
-    plans.update(own)
+    plans.update(explicit)
     for path in sorted(config.Volumes or ()):
         destination = _parse_destination("volume", "/" + path.partition(":")[0])
         if destination not in plans and destination not in tmpfs:
@@ -104,7 +104,7 @@ def _check_no_nul(point: MountPoint) -> None:
         raise InvalidMount(point.type, "paths can't contain null characters")
 
 
-def _read_requested(host: HostSettings) -> Iterable[MountPlan]:
+def _plan_requested_mounts(host: HostSettings) -> Iterable[MountPlan]:
     """Yield a plan for each of the host config's `Binds` and `Mounts`."""
     for text in host.Binds or ():
         yield MountPlan(parse_bind(text, driver=host.VolumeDriver))
@@ -115,17 +115,19 @@ def _read_requested(host: HostSettings) -> Iterable[MountPlan]:
 # --- volumes-from -------------------------------------------------------------------------------
 
 
-def _inherit(text: str, mounts_of: Callable[[str], Iterable[MountPoint]]) -> Iterable[MountPoint]:
+def _inherit_mounts(
+    text: str, get_mounts: Callable[[str], Iterable[MountPoint]]
+) -> Iterable[MountPoint]:
     """Yield the mounts that one `--volumes-from` takes from another container."""
     if not text:
         raise InvalidArgument("volumes-from specification cannot be an empty string")
     name, _, mode = text.partition(":")
-    words = _parse_mode(mode)
-    if words & (_COPY | _PROPAGATION):
+    options = _parse_mode(mode)
+    if options & (_COPY_MODES | _PROPAGATION_MODES):
         raise InvalidArgument(f"invalid mode: {mode}")
-    for point in mounts_of(name):
+    for point in get_mounts(name):
         propagation = "" if point.propagation == "rprivate" else point.propagation
-        rw = point.rw and "ro" not in words
+        rw = point.rw and "ro" not in options
         yield replace(point, rw=rw, mode="", copy_up=False, propagation=propagation)
 
 
@@ -140,11 +142,11 @@ def parse_bind(text: str, *, driver: str = "") -> MountPoint:
         raise InvalidArgument(invalid)
     source = parts[0] if len(parts) > 1 else ""
     mode = parts[2] if len(parts) == 3 else ""
-    words = _parse_mode(mode)
+    options = _parse_mode(mode)
     kind = "bind" if source.startswith("/") else "volume"
     try:
         destination = _parse_destination(kind, parts[1] if len(parts) > 1 else parts[0])
-        _check_words(kind, words)
+        _check_bind_options(kind, options)
     except InvalidMount as error:
         raise InvalidArgument(f"{invalid}: {error.message}") from error
     if kind == "bind":
@@ -153,8 +155,8 @@ def parse_bind(text: str, *, driver: str = "") -> MountPoint:
             destination,
             source=normpath(source),
             mode=mode,
-            rw="ro" not in words,
-            propagation=next(iter(words & _PROPAGATION), ""),
+            rw="ro" not in options,
+            propagation=next(iter(options & _PROPAGATION_MODES), ""),
             create_source=True,
         )
     return MountPoint(
@@ -163,34 +165,36 @@ def parse_bind(text: str, *, driver: str = "") -> MountPoint:
         name=source,
         driver=driver,
         mode=mode or "z",
-        rw="ro" not in words,
-        copy_up="nocopy" not in words,
+        rw="ro" not in options,
+        copy_up="nocopy" not in options,
         own=not source,
     )
 
 
-def _check_words(kind: str, words: set[str]) -> None:
+def _check_bind_options(kind: str, options: set[str]) -> None:
     """Refuse `-v` options that don't suit the mount's kind, bind or volume."""
-    if kind == "bind" and words & _COPY:
+    if kind == "bind" and options & _COPY_MODES:
         raise InvalidMount(kind, "field VolumeOptions must not be specified")
-    if kind == "volume" and words & _PROPAGATION:
+    if kind == "volume" and options & _PROPAGATION_MODES:
         raise InvalidMount(kind, "field BindOptions must not be specified")
 
 
 def _is_mode(text: str) -> bool:
     """Return whether the text consists only of `-v` options, such as "ro,z"."""
-    words = text.split(",")
-    return all(any(word in kind for kind in _KINDS) for word in words)
+    options = text.split(",")
+    return all(any(option in group for group in _MODE_GROUPS) for option in options)
 
 
 def _parse_mode(mode: str) -> set[str]:
     """Split a mode such as `ro,z`. Raises InvalidArgument for unknown or conflicting options."""
     if not mode:
         return set()
-    words = mode.split(",")
-    if not _is_mode(mode) or any(sum(word in kind for word in words) > 1 for kind in _KINDS):
+    options = mode.split(",")
+    if not _is_mode(mode) or any(
+        sum(option in group for option in options) > 1 for group in _MODE_GROUPS
+    ):
         raise InvalidArgument(f"invalid mode: {mode}")
-    return set(words)
+    return set(options)
 
 
 # --- --mount ------------------------------------------------------------------------------------
@@ -200,13 +204,18 @@ def plan_mount(mount: Mount) -> MountPlan:
     """Validate a `--mount` and return its plan. Raises InvalidMount."""
     if not mount.Target:
         raise InvalidMount(mount.Type, "field Target must not be empty")
-    kinds = {"bind": _plan_bind, "volume": _plan_volume, "tmpfs": _plan_tmpfs, "image": _plan_image}
-    if mount.Type not in kinds:
+    planners = {
+        "bind": _plan_bind,
+        "volume": _plan_volume,
+        "tmpfs": _plan_tmpfs,
+        "image": _plan_image,
+    }
+    if mount.Type not in planners:
         raise InvalidMount(mount.Type, "mount type unknown")
-    return kinds[mount.Type](mount)
+    return planners[mount.Type](mount)
 
 
-def _forbid(mount: Mount, *names: str) -> None:
+def _forbid_fields(mount: Mount, *names: str) -> None:
     """Raise InvalidMount if any of the mount's named fields is set."""
     for name in names:
         if getattr(mount, name):
@@ -216,13 +225,13 @@ def _forbid(mount: Mount, *names: str) -> None:
 def _plan_bind(mount: Mount) -> MountPlan:
     if not mount.Source:
         raise InvalidMount("bind", "field Source must not be empty")
-    _forbid(mount, "VolumeOptions", "TmpfsOptions", "ImageOptions")
+    _forbid_fields(mount, "VolumeOptions", "TmpfsOptions", "ImageOptions")
     options = mount.BindOptions or MountBindOptions()
-    if options.Propagation and options.Propagation not in _PROPAGATION:
+    if options.Propagation and options.Propagation not in _PROPAGATION_MODES:
         raise InvalidMount("bind", f"invalid propagation mode: {options.Propagation}")
     _check_absolute("bind", mount.Source)
     if options.ReadOnlyForceRecursive:
-        _check_forced(mount, options)
+        _check_recursive_read_only(mount, options)
     point = MountPoint(
         "bind",
         _parse_destination("bind", mount.Target),
@@ -236,7 +245,7 @@ def _plan_bind(mount: Mount) -> MountPlan:
     return MountPlan(point, must_exist=not options.CreateMountpoint)
 
 
-def _check_forced(mount: Mount, options: MountBindOptions) -> None:
+def _check_recursive_read_only(mount: Mount, options: MountBindOptions) -> None:
     """Refuse `bind-recursive=readonly` if a submount could remain writable."""
     if options.ReadOnlyNonRecursive or options.NonRecursive:
         raise InvalidMount("bind", "ReadOnlyForceRecursive conflicts with the other modes")
@@ -255,7 +264,7 @@ def has_recursive_attributes() -> bool:
 
 
 def _plan_volume(mount: Mount) -> MountPlan:
-    _forbid(mount, "BindOptions", "TmpfsOptions", "ImageOptions")
+    _forbid_fields(mount, "BindOptions", "TmpfsOptions", "ImageOptions")
     options = mount.VolumeOptions or MountVolumeOptions()
     driver = options.DriverConfig or VolumeDriverConfig()
     if options.Subpath:
@@ -277,30 +286,30 @@ def _plan_volume(mount: Mount) -> MountPlan:
 
 
 def _plan_tmpfs(mount: Mount) -> MountPlan:
-    _forbid(mount, "BindOptions", "VolumeOptions", "ImageOptions", "Source")
+    _forbid_fields(mount, "BindOptions", "VolumeOptions", "ImageOptions", "Source")
     options = mount.TmpfsOptions or MountTmpfsOptions()
-    words = []
+    mount_options = []
     if options.Mode:
-        words.append(f"mode={options.Mode:o}")
+        mount_options.append(f"mode={options.Mode:o}")
     if options.SizeBytes:
         if options.SizeBytes < 0:
             raise InvalidMount("tmpfs", "size must not be negative")
-        words.append(f"size={options.SizeBytes}")
-    words += ["=".join(pair) for pair in options.Options or ()]
-    place = _parse_destination("tmpfs", mount.Target)
-    flags = _add_tmpfs_defaults(words)
-    return MountPlan(MountPoint("tmpfs", place, rw=not mount.ReadOnly, options=flags))
+        mount_options.append(f"size={options.SizeBytes}")
+    mount_options += ["=".join(pair) for pair in options.Options or ()]
+    destination = _parse_destination("tmpfs", mount.Target)
+    flags = _add_tmpfs_defaults(mount_options)
+    return MountPlan(MountPoint("tmpfs", destination, rw=not mount.ReadOnly, options=flags))
 
 
 def _plan_image(mount: Mount) -> MountPlan:
-    _forbid(mount, "BindOptions", "VolumeOptions", "TmpfsOptions")
+    _forbid_fields(mount, "BindOptions", "VolumeOptions", "TmpfsOptions")
     if not mount.Source:
         raise InvalidMount("image", "field Source must not be empty")
     subpath = mount.ImageOptions.Subpath if mount.ImageOptions else ""
     if subpath:
         _check_subpath("image", subpath)
-    place = _parse_destination("image", mount.Target)
-    return MountPlan(MountPoint("image", place, name=mount.Source, rw=False, subpath=subpath))
+    destination = _parse_destination("image", mount.Target)
+    return MountPlan(MountPoint("image", destination, name=mount.Source, rw=False, subpath=subpath))
 
 
 def _check_subpath(kind: str, subpath: str) -> None:
@@ -310,13 +319,13 @@ def _check_subpath(kind: str, subpath: str) -> None:
 
 def parse_tmpfs_options(text: str) -> tuple[str, ...]:
     """Return the mount options of `--tmpfs path:options`: defaults, then the given ones."""
-    return _add_tmpfs_defaults([word for word in text.split(",") if word])
+    return _add_tmpfs_defaults([option for option in text.split(",") if option])
 
 
-def _add_tmpfs_defaults(words: list[str]) -> tuple[str, ...]:
+def _add_tmpfs_defaults(options: list[str]) -> tuple[str, ...]:
     """Prepend the defaults that are not overridden; in crun, `noexec` always beats `exec`."""
-    defaults = (word for word in _TMPFS_DEFAULTS if word.removeprefix("no") not in words)
-    return (*defaults, *words)
+    defaults = (option for option in _TMPFS_DEFAULTS if option.removeprefix("no") not in options)
+    return (*defaults, *options)
 
 
 def _check_absolute(kind: str, path: str) -> None:

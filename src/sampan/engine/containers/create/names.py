@@ -9,9 +9,9 @@ from collections.abc import Callable
 
 from sampan.errors import InvalidArgument
 
-PATTERN = r"[a-zA-Z0-9][a-zA-Z0-9_.-]"  # as shown in the error; two characters minimum
-MAX_LENGTH = 1024
-_NAME = re.compile(rf"/?{PATTERN}+")
+NAME_PATTERN = r"[a-zA-Z0-9][a-zA-Z0-9_.-]"  # as shown in the error; two characters minimum
+MAX_NAME_LENGTH = 1024
+_NAME = re.compile(rf"/?{NAME_PATTERN}+")
 
 ADJECTIVES = (
     "able", "agile", "alert", "amber", "ample", "ancient", "arctic", "artful", "autumn", "awake",
@@ -48,7 +48,7 @@ SURNAMES = (
 
 class InvalidName(InvalidArgument):
     def __init__(self, name: str) -> None:
-        super().__init__(f"Invalid container name ({name}), only {PATTERN} are allowed")
+        super().__init__(f"Invalid container name ({name}), only {NAME_PATTERN} are allowed")
 
 
 def check_name(name: str) -> str:
@@ -61,11 +61,11 @@ def check_name(name: str) -> str:
 
 def check_length(kind: str, name: str) -> None:
     """Raise InvalidArgument for an overlong name, which would bloat records, events and logs."""
-    if len(name) > MAX_LENGTH:
-        raise InvalidArgument(f"{kind} must not be more than {MAX_LENGTH} characters")
+    if len(name) > MAX_NAME_LENGTH:
+        raise InvalidArgument(f"{kind} must not be more than {MAX_NAME_LENGTH} characters")
 
 
-def random_name(is_taken: Callable[[str], bool]) -> str:
+def generate_name(is_taken: Callable[[str], bool]) -> str:
     """Return a free `adjective_surname`, with a number if several tries fail."""
     for attempt in range(8):
         name = f"{secrets.choice(ADJECTIVES)}_{secrets.choice(SURNAMES)}"

@@ -30,92 +30,96 @@ from sampan.wire.containers import ContainerConfig, EndpointSettings, HostSettin
 
 
 async def plan_networks(
-    known: NodeNetworking,
+    networking: NodeNetworking,
     config: ContainerConfig,
     host: HostSettings,
-    asked: Mapping[str, EndpointSettings],
+    endpoints: Mapping[str, EndpointSettings],
 ) -> dict[str, NetworkMembership]:
     """Return the container's networks by current name, the primary network first.
 
     A network that does not exist yet keeps the requested name and is looked up at the start. Raises
     InvalidArgument for conflicting network options.
     """
-    shared = parse_container_mode(host.NetworkMode) is not None
+    is_container_mode = parse_container_mode(host.NetworkMode) is not None
     if config.NetworkDisabled:
-        if shared or host.NetworkMode == HOST:
+        if is_container_mode or host.NetworkMode == HOST:
             raise InvalidArgument("conflicting options: disabled networking and the network mode")
         return {}
-    if shared:
-        if asked:
+    if is_container_mode:
+        if endpoints:
             raise InvalidArgument(
                 "conflicting options: cannot attach container-type network to other networks"
             )
         return {}
-    named = {BRIDGE if name == "default" else name: endpoint for name, endpoint in asked.items()}
+    requested = {
+        BRIDGE if name == "default" else name: endpoint for name, endpoint in endpoints.items()
+    }
     memberships: dict[str, NetworkMembership] = {}
-    for name, settings in (named or {host.NetworkMode: EndpointSettings()}).items():
+    for name, settings in (requested or {host.NetworkMode: EndpointSettings()}).items():
         settings = drop_reported_mac(settings)
-        network = await find_network(known, settings.NetworkID or name)
+        network = await find_network(networking, settings.NetworkID or name)
         key = network.name if network else name
         if key in memberships and settings == EndpointSettings():
             continue
         if network is not None and settings != EndpointSettings():
-            await known.check(make_endpoint_request(network.id, settings, config, host))
+            await networking.check(make_endpoint_request(network.id, settings, config, host))
         memberships[key] = NetworkMembership(network.id if network else "", settings)
-    main = await _find_main_name(known, host.NetworkMode, memberships)
-    if {HOST, NONE} & {main, *memberships} and set(memberships) != {main}:
+    primary = await _resolve_primary_name(networking, host.NetworkMode, memberships)
+    if {HOST, NONE} & {primary, *memberships} and set(memberships) != {primary}:
         raise InvalidArgument(
             "conflicting options: cannot attach both user-defined and non-user-defined "
             "network-modes"
         )
-    ordered = {key: memberships[key] for key in sorted(memberships, key=lambda key: key != main)}
-    return _apply_mac(ordered, config, main)
+    ordered = {key: memberships[key] for key in sorted(memberships, key=lambda key: key != primary)}
+    return _apply_mac(ordered, config, primary)
 
 
-async def find_network(known: NodeNetworking, text: str) -> LocalNetwork | None:
+async def find_network(networking: NodeNetworking, text: str) -> LocalNetwork | None:
     try:
-        return await known.get(text)
+        return await networking.get(text)
     except NotFound:
         return None
 
 
-async def _find_main_name(
-    known: NodeNetworking, mode: str, memberships: Mapping[str, NetworkMembership]
+async def _resolve_primary_name(
+    networking: NodeNetworking, mode: str, memberships: Mapping[str, NetworkMembership]
 ) -> str:
     """Resolve the network mode, a name or id, to a network name; `mode` itself if unknown."""
     if mode in memberships:
         return mode
-    network = await find_network(known, mode)
+    network = await find_network(networking, mode)
     return network.name if network else mode
 
 
 def make_endpoint_request(
-    network_id: str, asked: EndpointSettings, config: ContainerConfig, host: HostSettings
+    network_id: str, settings: EndpointSettings, config: ContainerConfig, host: HostSettings
 ) -> EndpointRequest:
-    for alias in asked.Aliases or ():
+    for alias in settings.Aliases or ():
         check_length("network alias", alias)
-    addressing = asked.IPAMConfig
+    ipam = settings.IPAMConfig
     return EndpointRequest(
         network_id=network_id,
-        aliases=tuple(asked.Aliases or ()),
-        ipv4=addressing.IPv4Address if addressing else "",
-        ipv6=addressing.IPv6Address if addressing else "",
-        mac=_normalise_mac(asked.MacAddress),
-        driver_opts=asked.DriverOpts or {},
-        gw_priority=asked.GwPriority,
-        links=tuple(parse_link(text) for text in asked.Links or ()),
+        aliases=tuple(settings.Aliases or ()),
+        ipv4=ipam.IPv4Address if ipam else "",
+        ipv6=ipam.IPv6Address if ipam else "",
+        mac=_normalise_mac(settings.MacAddress),
+        driver_opts=settings.DriverOpts or {},
+        gw_priority=settings.GwPriority,
+        links=tuple(parse_link(text) for text in settings.Links or ()),
         hostname=config.Hostname,
-        link_local=tuple((addressing and addressing.LinkLocalIPs) or ()),
+        link_local=tuple((ipam and ipam.LinkLocalIPs) or ()),
         with_ipv6=not is_ipv6_disabled(host.Sysctls or {}),
     )
 
 
-def drop_reported_mac(asked: EndpointSettings) -> EndpointSettings:
+def drop_reported_mac(settings: EndpointSettings) -> EndpointSettings:
     """Drop a generated MAC address, which management UIs copy from `inspect` into requests."""
     with suppress(ValueError):
-        if asked.IPAddress and _normalise_mac(asked.MacAddress) == derive_mac(asked.IPAddress):
-            return replace(asked, MacAddress="")
-    return asked
+        if settings.IPAddress and _normalise_mac(settings.MacAddress) == derive_mac(
+            settings.IPAddress
+        ):
+            return replace(settings, MacAddress="")
+    return settings
 
 
 def _normalise_mac(text: str) -> str:
@@ -123,7 +127,7 @@ def _normalise_mac(text: str) -> str:
 
 
 def _apply_mac(
-    memberships: dict[str, NetworkMembership], config: ContainerConfig, main: str
+    memberships: dict[str, NetworkMembership], config: ContainerConfig, primary: str
 ) -> dict[str, NetworkMembership]:
     """Apply the `Config.MacAddress` of old clients to the primary network, or the only one.
 
@@ -139,7 +143,7 @@ def _apply_mac(
     if not config.MacAddress:
         return memberships
     name, first = next(iter(memberships.items()))
-    if name != main and len(memberships) > 1:
+    if name != primary and len(memberships) > 1:
         raise InvalidArgument(
             "HostConfig.NetworkMode must match the identity of a network in "
             "NetworkSettings.Networks"
@@ -149,5 +153,5 @@ def _apply_mac(
             "the container-wide MAC address must match the endpoint-specific MAC address for the "
             "main network, or be left empty"
         )
-    asked = msgspec.structs.replace(first.asked, MacAddress=config.MacAddress)
-    return {**memberships, name: replace(first, asked=asked)}
+    settings = msgspec.structs.replace(first.asked, MacAddress=config.MacAddress)
+    return {**memberships, name: replace(first, asked=settings)}

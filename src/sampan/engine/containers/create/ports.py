@@ -13,12 +13,12 @@ class InvalidPortSpec(InvalidArgument):
         super().__init__(f'invalid port specification: "{text}"')
 
 
-def parse_range(text: str, *, within: str) -> tuple[int, int]:
+def parse_range(text: str, *, spec: str) -> tuple[int, int]:
     """Parse `8080` or `8080-8090` into first and last port; InvalidPortSpec quotes `spec`."""
     try:
         return read_range(text)
     except ValueError as error:
-        raise InvalidPortSpec(within) from error
+        raise InvalidPortSpec(spec) from error
 
 
 def parse_port(text: str) -> tuple[int, int, str]:
@@ -27,7 +27,7 @@ def parse_port(text: str) -> tuple[int, int, str]:
     proto = proto.lower() or "tcp"
     if proto not in PROTOCOLS:
         raise InvalidArgument(f"invalid proto: {proto}")
-    return (*parse_range(number, within=text), proto)
+    return (*parse_range(number, spec=text), proto)
 
 
 def list_port_requests(config: ContainerConfig, host: HostSettings) -> Iterator[PortRequest]:
@@ -52,7 +52,7 @@ def _parse_binding(port: int, proto: str, binding: PortBinding) -> PortRequest:
     start = 0
     end = 0
     if binding.HostPort:
-        start, end = parse_range(binding.HostPort, within=binding.HostPort)
+        start, end = parse_range(binding.HostPort, spec=binding.HostPort)
     if binding.HostIp:
         try:
             parse_address(binding.HostIp)
@@ -80,11 +80,11 @@ def list_exposed(config: ContainerConfig, host: HostSettings) -> list[tuple[int,
 
 
 def describe_bindings(
-    ports: tuple[PublishedPort, ...], declared: list[tuple[int, str]]
+    ports: tuple[PublishedPort, ...], exposed: list[tuple[int, str]]
 ) -> dict[str, list[PortBinding] | None]:
     """Return `NetworkSettings.Ports` of a running container; None for unpublished ports."""
     port_bindings: dict[str, list[PortBinding] | None] = {
-        f"{port}/{proto}": None for port, proto in declared
+        f"{port}/{proto}": None for port, proto in exposed
     }
     for port in ports:
         key = f"{port.container_port}/{port.proto}"

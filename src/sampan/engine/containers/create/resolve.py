@@ -29,10 +29,10 @@ BRIDGE = "bridge"
 NO_IMAGE = Digest("")  # containers created without an image
 
 
-def tidy_path(text: str) -> str:
+def clean_path(text: str) -> str:
     """Clean a path as Go does: `/tmp/` becomes `/tmp`."""
-    tidy = posixpath.normpath(text) if text else ""
-    return tidy[1:] if tidy.startswith("//") else tidy
+    cleaned = posixpath.normpath(text) if text else ""
+    return cleaned[1:] if cleaned.startswith("//") else cleaned
 
 
 class Defaults(Struct, frozen=True):
@@ -56,7 +56,7 @@ def merge_config(
     request: CreateRequest, image: ImageRunConfig, *, hostname: str
 ) -> ContainerConfig:
     """Return the container's `Config`. Raises InvalidArgument if there is nothing to run."""
-    own = {name: getattr(request, name) for name in ContainerConfig.__struct_fields__}
+    fields = {name: getattr(request, name) for name in ContainerConfig.__struct_fields__}
     entrypoint, command = merge_argv(request, image)
     if entrypoint == [""]:
         entrypoint = None
@@ -64,16 +64,16 @@ def merge_config(
         raise InvalidArgument("no command specified")
     return ContainerConfig(
         **{
-            **own,
+            **fields,
             "Hostname": request.Hostname or hostname,
             "User": request.User or image.User,
             "Env": merge_env(request.Env, image.Env),
             "Entrypoint": entrypoint,
             "Cmd": command,
-            "ExposedPorts": unite(image.ExposedPorts, request.ExposedPorts),
-            "Volumes": unite(image.Volumes, request.Volumes),
+            "ExposedPorts": merge_mappings(image.ExposedPorts, request.ExposedPorts),
+            "Volumes": merge_mappings(image.Volumes, request.Volumes),
             "Labels": {**(image.Labels or {}), **(request.Labels or {})},
-            "WorkingDir": tidy_path(request.WorkingDir) or image.WorkingDir,
+            "WorkingDir": clean_path(request.WorkingDir) or image.WorkingDir,
             "StopSignal": request.StopSignal or image.StopSignal,
             "Shell": request.Shell or image.Shell,
             "Healthcheck": _merge_health(request.Healthcheck, image.Healthcheck),
@@ -82,16 +82,16 @@ def merge_config(
     )
 
 
-def argv(config: ContainerConfig) -> tuple[str, ...]:
+def build_argv(config: ContainerConfig) -> tuple[str, ...]:
     return (*(config.Entrypoint or []), *(config.Cmd or []))
 
 
 def merge_argv(
-    asked: ContainerConfig | ImageRunConfig, base: ImageRunConfig
+    requested: ContainerConfig | ImageRunConfig, base: ImageRunConfig
 ) -> tuple[list[str] | None, list[str] | None]:
     """Return entrypoint and command; an empty entrypoint removes that of `base`."""
-    entrypoint = asked.Entrypoint
-    command = asked.Cmd
+    entrypoint = requested.Entrypoint
+    command = requested.Cmd
     if not entrypoint:
         if not command:
             command = base.Cmd
@@ -100,28 +100,28 @@ def merge_argv(
     return entrypoint, command
 
 
-def merge_env(asked: Sequence[str] | None, image: Sequence[str] | None) -> list[str] | None:
+def merge_env(requested: Sequence[str] | None, image: Sequence[str] | None) -> list[str] | None:
     """Return the requested environment variables, then the image's that they do not override."""
-    if not asked:
-        return list(image) if image else None if asked is None else []
-    names = {entry.partition("=")[0] for entry in asked}
-    return [*asked, *(entry for entry in image or () if entry.partition("=")[0] not in names)]
+    if not requested:
+        return list(image) if image else None if requested is None else []
+    names = {entry.partition("=")[0] for entry in requested}
+    return [*requested, *(entry for entry in image or () if entry.partition("=")[0] not in names)]
 
 
-def unite(
-    image: Mapping[str, Any] | None, asked: Mapping[str, Any] | None
+def merge_mappings(
+    image: Mapping[str, Any] | None, requested: Mapping[str, Any] | None
 ) -> dict[str, Any] | None:
     """Merge the request's mapping over the image's; return None if the result is empty."""
-    return {**(image or {}), **(asked or {})} or None
+    return {**(image or {}), **(requested or {})} or None
 
 
-def _merge_health(asked: HealthConfig | None, image: HealthSpec | None) -> HealthConfig | None:
+def _merge_health(requested: HealthConfig | None, image: HealthSpec | None) -> HealthConfig | None:
     """Fill the request's unset health check fields from the image's."""
     if image is None:
-        return asked
-    own = asked or HealthConfig()
+        return requested
+    health = requested or HealthConfig()
     names = HealthConfig.__struct_fields__
-    return HealthConfig(**{name: getattr(own, name) or getattr(image, name) for name in names})
+    return HealthConfig(**{name: getattr(health, name) or getattr(image, name) for name in names})
 
 
 def read_host_settings(request: CreateRequest) -> HostSettings:
@@ -130,7 +130,7 @@ def read_host_settings(request: CreateRequest) -> HostSettings:
     return msgspec.structs.replace(host, Runtime=host.Runtime or request.Runtime)
 
 
-def complete_host(host: HostSettings, defaults: Defaults) -> HostSettings:
+def apply_host_defaults(host: HostSettings, defaults: Defaults) -> HostSettings:
     """Fill in every default of a `HostConfig`, as inspect shows it."""
     unconfined = host.Privileged or "systempaths=unconfined" in (host.SecurityOpt or ())
     driver = host.LogConfig.Type or defaults.log_driver
@@ -172,10 +172,10 @@ def _merge_security_options(host: HostSettings, defaults: tuple[str, ...]) -> li
 
     A privileged container doesn't get the daemon's seccomp profile.
     """
-    given = {text.replace(":", "=", 1).partition("=")[0] for text in host.SecurityOpt or ()}
+    explicit = {text.replace(":", "=", 1).partition("=")[0] for text in host.SecurityOpt or ()}
     if host.Privileged:
-        given.add("seccomp")
-    added = [text for text in defaults if text.partition("=")[0] not in given]
+        explicit.add("seccomp")
+    added = [text for text in defaults if text.partition("=")[0] not in explicit]
     return [*(host.SecurityOpt or ()), *added] if added else host.SecurityOpt
 
 
@@ -189,9 +189,9 @@ def _choose_swap(host: HostSettings) -> int:
 
 
 def _choose_paths(
-    asked: list[str] | None, defaults: tuple[str, ...], *, unconfined: bool
+    requested: list[str] | None, defaults: tuple[str, ...], *, unconfined: bool
 ) -> list[str] | None:
     """Return the requested masked or read-only paths, else the defaults unless unconfined."""
-    if asked is not None:
-        return asked
+    if requested is not None:
+        return requested
     return None if unconfined else list(defaults)

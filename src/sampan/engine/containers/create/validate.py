@@ -77,8 +77,8 @@ def check_config(config: ContainerConfig) -> None:
     check_labels(config.Labels, CONTAINER)
     reaction = read_labels(config.Labels).get(HEALTH_ON_FAILURE, "none")
     if reaction not in HEALTH_REACTIONS:
-        known = ", ".join(HEALTH_REACTIONS)
-        raise InvalidArgument(f"invalid label {HEALTH_ON_FAILURE}={reaction}: must be of {known}")
+        choices = ", ".join(HEALTH_REACTIONS)
+        raise InvalidArgument(f"invalid label {HEALTH_ON_FAILURE}={reaction}: must be of {choices}")
 
 
 def check_health(health: HealthConfig | None) -> None:
@@ -96,7 +96,7 @@ def check_host(config: ContainerConfig, host: HostSettings) -> None:
     """Refuse a host config that is invalid, unsupported or conflicts with `config`."""
     restart.check(host.RestartPolicy, auto_remove=host.AutoRemove)
     for entry in host.ExtraHosts or ():
-        check_extra_host(entry)
+        parse_extra_host(entry)
     list(list_port_requests(config, host))
     if host.CgroupnsMode not in {"", "host", "private"}:
         raise InvalidArgument(f"invalid cgroup namespace mode: {host.CgroupnsMode}")
@@ -112,10 +112,10 @@ def check_host(config: ContainerConfig, host: HostSettings) -> None:
         )
     if host.Isolation not in {"", "default"}:
         raise InvalidArgument(f'invalid isolation "{host.Isolation}" on linux')
-    for asked in host.DeviceRequests or ():
+    for device_request in host.DeviceRequests or ():
         from sampan.runtime.cdi.requests import check_device_request  # few containers have one
 
-        check_device_request(asked)
+        check_device_request(device_request)
     if (host.Umask or 0) > 0o777:
         raise InvalidArgument(f"invalid umask {host.Umask:#o}: the maximum is 0o777")
     if "" in (host.Annotations or ()):
@@ -129,9 +129,9 @@ def check_host(config: ContainerConfig, host: HostSettings) -> None:
         raise InvalidArgument(f"conflicting options: {reason}")
 
 
-def check_extra_host(entry: str) -> tuple[str, str]:
+def parse_extra_host(entry: str) -> tuple[str, str]:
     """Parse `name:address` or `name=address`; the address may be "host-gateway"."""
-    position = min((entry.find(mark) for mark in "=:" if mark in entry), default=-1)
+    position = min((entry.find(separator) for separator in "=:" if separator in entry), default=-1)
     if position <= 0 or position == len(entry) - 1:
         raise InvalidArgument(f'bad format for add-host: "{entry}"')
     name = entry[:position]
@@ -145,7 +145,7 @@ def check_extra_host(entry: str) -> tuple[str, str]:
 
 
 def resolve_extra_hosts(
-    entries: Sequence[str], gateways: Callable[[], tuple[str, ...]]
+    entries: Sequence[str], get_gateways: Callable[[], tuple[str, ...]]
 ) -> list[tuple[str, str]]:
     """Return names with their addresses; `host-gateway` expands to all gateway addresses.
 
@@ -153,8 +153,8 @@ def resolve_extra_hosts(
     missing.
     """
     hosts = []
-    for name, address in map(check_extra_host, entries):
-        addresses = gateways() if address == HOST_GATEWAY else (address,)
+    for name, address in map(parse_extra_host, entries):
+        addresses = get_gateways() if address == HOST_GATEWAY else (address,)
         if not addresses:
             raise NoHostGateway
         hosts += [(name, address) for address in addresses]
@@ -164,16 +164,16 @@ def resolve_extra_hosts(
 def check_endpoint(settings: EndpointSettings) -> None:
     if settings.MacAddress:
         check_mac(settings.MacAddress)
-    addressing = settings.IPAMConfig
-    if addressing is None:
+    ipam = settings.IPAMConfig
+    if ipam is None:
         return
-    for version, text in ((4, addressing.IPv4Address), (6, addressing.IPv6Address)):
+    for version, text in ((4, ipam.IPv4Address), (6, ipam.IPv6Address)):
         if text:
             try:
-                right = ip_address(text).version == version
+                is_valid = ip_address(text).version == version
             except ValueError:
-                right = False
-            if not right:
+                is_valid = False
+            if not is_valid:
                 raise InvalidArgument(f"invalid IPv{version} address: {text}")
 
 
@@ -197,27 +197,27 @@ def _check_modes(host: HostSettings) -> None:
         raise InvalidArgument(f"invalid UTS mode: {host.UTSMode}")
     if host.PidMode not in {"", "host"} and not parse_container_mode(host.PidMode):
         raise InvalidArgument(f"invalid PID mode: {host.PidMode}")
-    ipc = {"", "none", "private", "shareable", "host"}
-    if host.IpcMode not in ipc and not parse_container_mode(host.IpcMode):
+    ipc_modes = {"", "none", "private", "shareable", "host"}
+    if host.IpcMode not in ipc_modes and not parse_container_mode(host.IpcMode):
         raise InvalidArgument(f"invalid IPC mode: {host.IpcMode}")
 
 
 def _list_network_conflicts(config: ContainerConfig, host: HostSettings) -> Iterator[str]:
-    shared = parse_container_mode(host.NetworkMode) is not None
+    is_container_mode = parse_container_mode(host.NetworkMode) is not None
     if config.Hostname and host.UTSMode == "host":
         yield "hostname and the UTS mode"
     if config.Domainname and host.UTSMode == "host":
         yield "domainname and the UTS mode"
-    if shared and config.Hostname:
+    if is_container_mode and config.Hostname:
         yield "hostname and the network mode"
-    if (shared or host.NetworkMode == "host") and host.Links:
-        kind = "container" if shared else "host"
+    if (is_container_mode or host.NetworkMode == "host") and host.Links:
+        kind = "container" if is_container_mode else "host"
         yield (
             f"{kind} type network can't be used with links. This would result in undefined behavior"
         )
-    if (shared or host.NetworkMode in {"host", "none"}) and config.MacAddress:
+    if (is_container_mode or host.NetworkMode in {"host", "none"}) and config.MacAddress:
         yield "mac-address and the network mode"
-    if not shared:
+    if not is_container_mode:
         return
     if host.Dns:
         yield "dns and the network mode"

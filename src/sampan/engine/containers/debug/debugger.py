@@ -28,14 +28,14 @@ from sampan.engine.containers.create.create import Creator, PlannedContainer
 from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.create.resolve import NO_IMAGE
 from sampan.engine.containers.debug.toolbox import load_toolbox
-from sampan.engine.containers.io.exec_process import find_user
+from sampan.engine.containers.io.exec_process import lookup_user
 from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.io.session import ProcessSession
 from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound, SystemFailed
 from sampan.lib.ids import ContainerId, ExecId, random_id, short
 from sampan.store.snapshots import Snapshotter
@@ -45,7 +45,7 @@ from sampan.wire.execs import ExecCreate, ExecStart
 
 _NAME_PREFIX = "sampan-debug-"
 _FOREVER_S = 2**31 - 1
-_LAUNCHER = 'export PATH="${PATH:+$PATH:}$1"; shift; exec "$@"'
+_LAUNCHER_SCRIPT = 'export PATH="${PATH:+$PATH:}$1"; shift; exec "$@"'
 
 
 class DebugProcess(Struct, frozen=True):
@@ -54,7 +54,7 @@ class DebugProcess(Struct, frozen=True):
     notices: list[str]
 
 
-class Debugger(ContainerVerb, kw_only=True):
+class Debugger(ContainerOperation, kw_only=True):
     creator: Creator
     starter: ContainerStarter
     remover: Remover
@@ -62,17 +62,19 @@ class Debugger(ContainerVerb, kw_only=True):
     snapshots: Snapshotter
 
     @asynccontextmanager
-    async def run(self, text: str, request: ExecCreate) -> AsyncIterator[DebugProcess]:
+    async def run(self, name_or_id: str, request: ExecCreate) -> AsyncIterator[DebugProcess]:
         """Start a command, by default a shell. When the block ends, kill it and remove the tools.
 
         Raises NoSuchContainer, Conflict if the target is paused, and Unsupported without BusyBox.
         """
-        target = await self.live.starts.wait_settled(self.registry, text)
+        target = await self.live.starts.get_after_start(self.registry, name_or_id)
         cleanup = AsyncExitStack()
         try:
             yield await self._start(target, request, cleanup)
         finally:
-            await self.background.finish(cleanup.aclose(), what=f"end of debug {target.id}")
+            await self.background.run_to_completion(
+                cleanup.aclose(), what=f"end of debug {target.id}"
+            )
 
     async def read_exit_status(self, exec_id: ExecId) -> int:
         """Return the exit status of a command whose output has ended; 137 if it is unknown."""
@@ -94,14 +96,14 @@ class Debugger(ContainerVerb, kw_only=True):
         """Start the temporary container and the exec; push their removal on `cleanup`."""
         toolbox = await self.workers.run(load_toolbox)
         name = _NAME_PREFIX + short(random_id())
-        tools = f"/.{name}"
+        tools_dir = f"/.{name}"
         is_running = bool(target.state.pid)
         plan = self._plan_sidecar if is_running else self._plan_copy
         user = request.User or target.config.User
-        planned = await plan(target, _make_request(target, user, tools), name)
+        planned = await plan(target, _make_request(target, user, tools_dir), name)
         temporary_id = planned.container.id
         cleanup.push_async_callback(self._remove, temporary_id)
-        await self.creator.make_all([planned])
+        await self.creator.create_all([planned])
 
         def fill_layer() -> None:
             layer = self.snapshots.upper(temporary_id)
@@ -116,9 +118,11 @@ class Debugger(ContainerVerb, kw_only=True):
         self.registry.get(target.id)  # raises if removed: the copy may be incomplete
         await self.starter.start(temporary_id)
         if is_running:
-            tools = f"/proc/{_read_inner_pid(self.registry.get(temporary_id))}/root{tools}"
-        shell = f"{tools}/sh"
-        command = [shell, "-c", _LAUNCHER, "debug", tools, *(request.Cmd or [shell])]
+            tools_dir = (
+                f"/proc/{_read_namespace_pid(self.registry.get(temporary_id))}/root{tools_dir}"
+            )
+        shell = f"{tools_dir}/sh"
+        command = [shell, "-c", _LAUNCHER_SCRIPT, "debug", tools_dir, *(request.Cmd or [shell])]
         container_id = target.id if is_running else temporary_id
         exec_id = await self.execs.create(container_id, replace(request, Cmd=command))
         cleanup.push_async_callback(self._kill, exec_id)
@@ -131,7 +135,7 @@ class Debugger(ContainerVerb, kw_only=True):
         self, target: Container, request: CreateRequest, name: str
     ) -> PlannedContainer:
         """Plan a container in the target's PID namespace, with its user and no capabilities."""
-        user = await self.workers.run(find_user, target, request.User)
+        user = await self.workers.run(lookup_user, target, request.User)
         host = replace(
             request.HostConfig,
             PidMode=f"container:{target.id}",
@@ -174,7 +178,7 @@ class Debugger(ContainerVerb, kw_only=True):
             await self.remover.remove(identifier, force=True)
 
 
-def _make_request(target: Container, user: str, tools: str) -> CreateRequest:
+def _make_request(target: Container, user: str, tools_dir: str) -> CreateRequest:
     """Return the settings that a sidecar and a copy have in common."""
     host = HostSettings(
         AutoRemove=True,
@@ -185,7 +189,7 @@ def _make_request(target: Container, user: str, tools: str) -> CreateRequest:
         SecurityOpt=target.host.SecurityOpt,
         UsernsMode=target.host.UsernsMode,
     )
-    command = [f"{tools}/sleep", str(_FOREVER_S)]
+    command = [f"{tools_dir}/sleep", str(_FOREVER_S)]
     return CreateRequest(Cmd=command, User=user, StopSignal="SIGKILL", HostConfig=host)
 
 
@@ -226,7 +230,7 @@ def _kill_tree(root_pid: int) -> None:
             os.kill(pid, signal.SIGKILL)
 
 
-def _read_inner_pid(container: Container) -> str:
+def _read_namespace_pid(container: Container) -> str:
     """Return the PID of a container's process in its own PID namespace. Raises NotRunning."""
     try:
         status = Path(f"/proc/{container.state.pid}/status").read_text()

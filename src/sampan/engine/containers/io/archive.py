@@ -16,7 +16,7 @@ from sampan.engine.containers.io import injected
 from sampan.engine.containers.io.rootview import RootViews
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
 from sampan.lib.go import gotime
@@ -27,9 +27,10 @@ from sampan.store.trees.apply import plain_extract
 from sampan.store.trees.diff import write_path
 from sampan.wire.archive import PathStat, convert_mode
 
-_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-_UNREADABLE = ("/proc/", "/sys/")  # their files report a size of 0 or 4096 regardless of content
-_KERNEL = ("/dev/", *_UNREADABLE)
+_OPEN_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+# Their files report a size of 0 or 4096 regardless of content.
+_UNREADABLE_DIRS = ("/proc/", "/sys/")
+_KERNEL_DIRS = ("/dev/", *_UNREADABLE_DIRS)
 
 
 class NoSuchPath(NotFound):
@@ -37,52 +38,54 @@ class NoSuchPath(NotFound):
         super().__init__(f"Could not find the file {path} in container {container}")
 
 
-class NoFolder(SampanError):
+class PathNotDirectory(SampanError):
     """A file was accessed as a directory; dockerd responds with HTTP 500."""
 
     def __init__(self, path: str) -> None:
         super().__init__(f"lstat {path}: not a directory")
 
 
-class Archives(ContainerVerb, kw_only=True):
+class Archives(ContainerOperation, kw_only=True):
     views: RootViews
     remapping: Remapping = NO_REMAPPING
 
-    async def stat(self, text: str, path: str) -> PathStat:
+    async def stat(self, name_or_id: str, path: str) -> PathStat:
         """Describe a path in a container.
 
         Raises NoSuchContainer, NoSuchPath or PathNotDirectory.
         """
-        container = self.registry.get(text)
+        container = self.registry.get(name_or_id)
         async with self.views.open(container) as root:
-            return await self.workers.run(_stat, root, path, text)
+            return await self.workers.run(_stat, root, path, name_or_id)
 
     async def get(
-        self, text: str, path: str, outlet: ThreadOutlet | None = None
+        self, name_or_id: str, path: str, outlet: ThreadOutlet | None = None
     ) -> tuple[PathStat, AsyncIterator[bytes]]:
         """Return a path's description and a tar stream of it.
 
         Raises the errors of `stat` immediately. If the container is removed during the transfer,
         the stream raises NoSuchContainer. Publishes `archive-path` when the stream is complete.
         """
-        container = self.registry.get(text)
-        facts = await self.stat(text, path)
-        return facts, self._read(container, path, outlet)
+        container = self.registry.get(name_or_id)
+        path_stat = await self.stat(name_or_id, path)
+        return path_stat, self._read(container, path, outlet)
 
     async def _read(
         self, container: Container, path: str, outlet: ThreadOutlet | None
     ) -> AsyncIterator[bytes]:
         """Yield a path of the container as a tar stream, then publish "archive-path"."""
-        ids = self.remapping.ids(container)
+        ids = self.remapping.get_id_map(container)
         async with self.views.open(container) as root:
-            folder, name = await self.workers.run(_open_parent, root, path)
+            dir_fd, name = await self.workers.run(_open_parent, root, path)
             try:
-                shown = _name_in_archive(path)
-                keep = _filter_kernel_files(
-                    await self.workers.run(_resolve_inside, root, path), shown
+                archive_name = _get_archive_name(path)
+                include = _make_kernel_file_filter(
+                    await self.workers.run(_resolve_in_root, root, path), archive_name
                 )
                 chunks = stream_from_thread(
-                    lambda out: write_path(folder, name, out, as_name=shown, keep=keep, ids=ids),
+                    lambda out: write_path(
+                        dir_fd, name, out, as_name=archive_name, keep=include, ids=ids
+                    ),
                     outlet,
                 )
                 async for chunk in chunks:
@@ -91,13 +94,13 @@ class Archives(ContainerVerb, kw_only=True):
                 self.registry.get(container.id)  # raises if the container was removed
                 raise
             finally:
-                os.close(folder)
+                os.close(dir_fd)
         self.registry.get(container.id)
         self.publish(container, "archive-path")
 
     async def put(
         self,
-        text: str,
+        name_or_id: str,
         path: str,
         stream: AsyncIterator[bytes],
         *,
@@ -112,24 +115,24 @@ class Archives(ContainerVerb, kw_only=True):
         Raises NoSuchContainer, NoSuchPath, InvalidArgument (not a directory, invalid archive) and
         Denied (read-only root file system or volume).
         """
-        container = self.registry.get(text)
+        container = self.registry.get(name_or_id)
         await self.claims.admit(container)  # a revert or restore would discard the files
-        ids = self.remapping.ids(container)
+        ids = self.remapping.get_id_map(container)
         async with self.views.open(container, writing=True) as root:
-            await self.workers.run(_check_directory, root, path, text)
-            inside = await self.workers.run(_resolve_inside, root, path)
-            _check_writable(container, inside)
+            await self.workers.run(_check_directory, root, path, name_or_id)
+            resolved = await self.workers.run(_resolve_in_root, root, path)
+            _check_writable(container, resolved)
             owner = None
             if as_user and container.config.User:
                 user = await self.workers.run(resolve_user, root, container.config.User)
                 owner = user.uid, user.gid
-            copy = bytearray()
-            is_composed = f"{COMPOSE}service" in container.given_labels
-            is_injection = is_composed and path == "/" and not container.state.pid
+            buffer = bytearray()
+            is_compose = f"{COMPOSE}service" in container.explicit_labels
+            is_injection = is_compose and path == "/" and not container.state.pid
             if container.state.started_ns or not is_injection:
-                await self.claims.note_copy_into(container, str(inside))
+                await self.claims.record_copy_into(container, str(resolved))
             await stream_to_thread(
-                _copy_small(stream, copy) if is_injection else stream,
+                _tee_small_archive(stream, buffer) if is_injection else stream,
                 lambda source: plain_extract(
                     source,
                     root,
@@ -141,59 +144,62 @@ class Archives(ContainerVerb, kw_only=True):
                     write_back=not container.state.pid,  # the unmount waits for the disk
                 ),
             )
-        if 0 < len(copy) <= injected.MOST_BYTES:  # Docker Compose copies again before each start
-            files = await self.workers.run(injected.unpack_files, bytes(copy), owner)
+        # Docker Compose copies again before each start.
+        if 0 < len(buffer) <= injected.MAX_ARCHIVE_BYTES:
+            files = await self.workers.run(injected.unpack_files, bytes(buffer), owner)
             home = self.paths.home(container.id)
             is_new = not container.state.started_ns
-            await self.workers.run(injected.keep_files, home, files, may_add=is_new)
+            await self.workers.run(injected.save_files, home, files, may_add=is_new)
         self.publish(container, "extract-to-dir")
 
 
-async def _copy_small(stream: AsyncIterator[bytes], copy: bytearray) -> AsyncIterator[bytes]:
+async def _tee_small_archive(
+    stream: AsyncIterator[bytes], buffer: bytearray
+) -> AsyncIterator[bytes]:
     """Yield the stream, appending it to `buffer` until too large for a config or secret."""
     async for chunk in stream:
-        if len(copy) <= injected.MOST_BYTES:
-            copy += chunk
+        if len(buffer) <= injected.MAX_ARCHIVE_BYTES:
+            buffer += chunk
         yield chunk
 
 
-def _name_in_archive(path: str) -> str:
+def _get_archive_name(path: str) -> str:
     """Return the name that the path has in its archive; clients use it to rename entries."""
     if path.rstrip("/").rpartition("/")[2] == ".":
         return "."
     return basename(normpath(f"/{path}")) or "/"
 
 
-def _resolve_inside(root: Path, path: str) -> Path:
+def _resolve_in_root(root: Path, path: str) -> Path:
     """Return the path in the container after all symlinks are followed."""
     return "/" / resolve_beneath(root, path).relative_to(root)
 
 
-def _filter_kernel_files(place: Path, shown: str) -> Callable[[str], bool]:
+def _make_kernel_file_filter(path: Path, archive_name: str) -> Callable[[str], bool]:
     """Return a filter for the archive of `path` that excludes /dev, /proc and /sys.
 
     Their files have no size or no end. `archive_name` is the name of `path` in the archive.
     """
-    hidden = tuple(folder for folder in _KERNEL if not str(place).startswith(folder))
-    top = str(place).rstrip("/")
-    start = len(shown.rstrip("/"))
-    return lambda name: not f"{top}{name[start:]}".startswith(hidden)
+    excluded = tuple(directory for directory in _KERNEL_DIRS if not str(path).startswith(directory))
+    top = str(path).rstrip("/")
+    start = len(archive_name.rstrip("/"))
+    return lambda name: not f"{top}{name[start:]}".startswith(excluded)
 
 
 def _check_directory(root: Path, path: str, container: str) -> None:
     """Raise NoSuchPath if the path is missing, or InvalidArgument if it is no directory."""
     try:
-        os.close(open_beneath(root, path, _DIRECTORY))
+        os.close(open_beneath(root, path, _OPEN_DIRECTORY_FLAGS))
     except FileNotFoundError as error:
         raise NoSuchPath(path, container) from error
     except NotADirectoryError as error:
         raise InvalidArgument("extraction point is not a directory") from error
 
 
-def _check_writable(container: Container, inside: Path) -> None:
+def _check_writable(container: Container, resolved: Path) -> None:
     """Raise Denied for a path in a read-only mount or a read-only root file system."""
     for mount in sorted(container.mounts, key=lambda mount: -len(mount.destination)):
-        if inside.is_relative_to(mount.destination):
+        if resolved.is_relative_to(mount.destination):
             if not mount.rw:
                 raise Denied("mounted volume is marked read-only")
             return
@@ -207,26 +213,26 @@ def _stat(root: Path, path: str, container: str) -> PathStat:
     Raises NoSuchPath or PathNotDirectory. Files below /proc and /sys are reported as missing.
     """
     try:
-        folder, name = _open_parent(root, path)
+        dir_fd, name = _open_parent(root, path)
     except FileNotFoundError as error:
         raise NoSuchPath(path, container) from error
     except NotADirectoryError as error:
-        raise NoFolder(path) from error
+        raise PathNotDirectory(path) from error
     try:
-        holder = path if name == "." else path.rstrip("/").rpartition("/")[0]
-        readable = not str(_resolve_inside(root, holder) / name).startswith(_UNREADABLE)
-        file_stat = os.stat(name, dir_fd=folder, follow_symlinks=False) if readable else None
+        parent = path if name == "." else path.rstrip("/").rpartition("/")[0]
+        readable = not str(_resolve_in_root(root, parent) / name).startswith(_UNREADABLE_DIRS)
+        file_stat = os.stat(name, dir_fd=dir_fd, follow_symlinks=False) if readable else None
     except (FileNotFoundError, NotADirectoryError) as error:
         raise NoSuchPath(path, container) from error
     finally:
-        os.close(folder)
+        os.close(dir_fd)
     if file_stat is None:
         raise NoSuchPath(path, container)
     target = ""
     if stat.S_ISLNK(file_stat.st_mode):
         target = f"/{resolve_beneath(root, path).relative_to(root)}"
     return PathStat(
-        name=_name_in_archive(path),
+        name=_get_archive_name(path),
         size=file_stat.st_size,
         mode=convert_mode(file_stat.st_mode),
         mtime=gotime.format_ns(file_stat.st_mtime_ns),
@@ -241,8 +247,8 @@ def _open_parent(root: Path, path: str) -> tuple[int, str]:
     """
     stripped = path.rstrip("/")
     if not stripped or path.endswith("/") or PurePosixPath(path + "x").name == ".x":
-        return open_beneath(root, stripped or "/", _DIRECTORY), "."
+        return open_beneath(root, stripped or "/", _OPEN_DIRECTORY_FLAGS), "."
     parent, _, name = stripped.rpartition("/")
     if name in {".", ".."}:
-        return open_beneath(root, stripped, _DIRECTORY), "."
-    return open_beneath(root, parent or "/", _DIRECTORY), name
+        return open_beneath(root, stripped, _OPEN_DIRECTORY_FLAGS), "."
+    return open_beneath(root, parent or "/", _OPEN_DIRECTORY_FLAGS), name

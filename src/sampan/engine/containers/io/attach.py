@@ -7,18 +7,18 @@ from functools import partial
 from msgspec import Struct
 
 from sampan.engine.containers.io.attach_hub import AttachHub
-from sampan.engine.containers.io.logs import LogReading, LogSelection
+from sampan.engine.containers.io.logs import ContainerLogs, LogSelection
 from sampan.engine.containers.io.session import (
-    DEFAULT,
+    DEFAULT_DETACH_KEYS,
     ProcessSession,
-    Ready,
+    ReadyStreamSource,
     StreamSource,
     parse_detach_keys,
 )
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.starts import StillStarting
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
 
@@ -34,30 +34,30 @@ class AttachOptions(Struct, frozen=True, kw_only=True):
     detach_keys: str = ""
 
 
-class ContainerAttacher(ContainerVerb, kw_only=True):
+class ContainerAttacher(ContainerOperation, kw_only=True):
     hub: AttachHub
-    logs: LogReading
+    logs: ContainerLogs
 
-    async def attach(self, text: str, options: AttachOptions) -> ProcessSession:
+    async def attach(self, name_or_id: str, options: AttachOptions) -> ProcessSession:
         """Attach a client, which misses no output from then on, and publish `attach`.
 
         The caller closes the session. Raises NoSuchContainer, Conflict (paused, restarting) and
         InvalidDetachKeys.
         """
-        container = self.registry.get(text)
-        _check(container, text)
-        keys = parse_detach_keys(options.detach_keys or DEFAULT)
-        source: StreamSource = Ready(None)
+        container = self.registry.get(name_or_id)
+        _check_attachable(container, name_or_id)
+        keys = parse_detach_keys(options.detach_keys or DEFAULT_DETACH_KEYS)
+        source: StreamSource = ReadyStreamSource(None)
         on_end = on_close = None
         if options.stream:
-            ended = self.live.attend(container.id)
+            exited = self.live.register_attached(container.id)
             source = await self._open_source(container, options)
-            on_end = partial(self._wait_for_end, container.id, ended)
-            on_close = ended.cancel
+            on_end = partial(self._wait_for_exit, container.id, exited)
+            on_close = exited.cancel
         replay = None
         if options.logs:
-            wanted = LogSelection(stdout=options.stdout, stderr=options.stderr)
-            replay = self.logs.read(container, wanted)
+            selection = LogSelection(stdout=options.stdout, stderr=options.stderr)
+            replay = self.logs.read(container, selection)
         self.publish(container, "attach")
         return ProcessSession(
             source,
@@ -76,31 +76,31 @@ class ContainerAttacher(ContainerVerb, kw_only=True):
         streams = {"stdin": stdin, "stdout": options.stdout, "stderr": options.stderr}
         task = self.live.tasks.get(container.id)
         return (
-            Ready(await task.attach(**streams))
+            ReadyStreamSource(await task.attach(**streams))
             if task
             else self.hub.register(container.id, **streams)
         )
 
-    async def _wait_for_end(
-        self, identifier: ContainerId, ended: asyncio.Future[WaitOutcome]
+    async def _wait_for_exit(
+        self, identifier: ContainerId, exited: asyncio.Future[WaitOutcome]
     ) -> None:
         """Wait until the run has ended or failed to start: clients then ask for the exit code."""
         with suppress(StillStarting):
-            await self.live.starts.settle(identifier)
+            await self.live.starts.wait_for_start(identifier)
         container = self.registry.find(identifier)
         if container is None or container.state.running or not container.state.error:
-            await ended
+            await exited
 
-    async def resize(self, text: str, *, rows: int, columns: int) -> None:
+    async def resize(self, name_or_id: str, *, rows: int, columns: int) -> None:
         """Resize the container's terminal and publish `resize`. Raises NotRunning."""
-        container = await self.live.starts.wait_settled(self.registry, text)
-        await self.live.task(container.id).resize(rows, columns)
+        container = await self.live.starts.get_after_start(self.registry, name_or_id)
+        await self.live.get_task(container.id).resize(rows, columns)
         self.publish(container, "resize", height=str(rows), width=str(columns))
 
 
-def _check(container: Container, text: str) -> None:
+def _check_attachable(container: Container, name_or_id: str) -> None:
     """Raise Conflict if the container is paused or restarting."""
     if container.state.paused:
-        raise Conflict(f"container {text} is paused, unpause the container before attach")
+        raise Conflict(f"container {name_or_id} is paused, unpause the container before attach")
     if container.state.restarting:
-        raise Conflict(f"container {text} is restarting, wait until the container is running")
+        raise Conflict(f"container {name_or_id} is restarting, wait until the container is running")

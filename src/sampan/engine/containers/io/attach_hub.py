@@ -51,7 +51,7 @@ class AttachHub:
 
     def register(self, container: ContainerId, **streams: bool) -> PendingAttach:
         """Queue a client to be attached to these streams when the container starts."""
-        pending = PendingAttach(streams, partial(self._forget, container))
+        pending = PendingAttach(streams, partial(self._unregister, container))
         self._waiting.setdefault(container, []).append(pending)
         return pending
 
@@ -60,25 +60,25 @@ class AttachHub:
 
         If one can't be attached, the error propagates and the remaining clients get no stream.
         """
-        line = self._waiting.pop(container, [])
+        waiters = self._waiting.pop(container, [])
         try:
-            for pending in line:
+            for pending in waiters:
                 stream = await task.attach(**pending.streams)
                 if not pending.resolve(stream):
                     await stream.aclose()
         except BaseException:
-            for pending in line:
+            for pending in waiters:
                 pending.resolve(None)
             raise
 
-    def dismiss(self, container: ContainerId) -> None:
+    def cancel_all(self, container: ContainerId) -> None:
         """End the wait of all clients of a container that is being removed."""
         for pending in self._waiting.pop(container, []):
             pending.resolve(None)
 
-    def _forget(self, container: ContainerId, pending: PendingAttach) -> None:
-        line = self._waiting.get(container, [])
-        if pending in line:
-            line.remove(pending)
-            if not line:
+    def _unregister(self, container: ContainerId, pending: PendingAttach) -> None:
+        waiters = self._waiting.get(container, [])
+        if pending in waiters:
+            waiters.remove(pending)
+            if not waiters:
                 del self._waiting[container]

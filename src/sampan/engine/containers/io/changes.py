@@ -13,7 +13,7 @@ from msgspec import Struct
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, SampanError, Unsupported
 from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread
 from sampan.oci.digest import Digest
@@ -45,19 +45,19 @@ class ImageFromContainer(Protocol):
     async def commit(self, container: Container, request: CommitRequest) -> Digest: ...
 
 
-class Changes(ContainerVerb, kw_only=True):
+class Changes(ContainerOperation, kw_only=True):
     rootfs: RootFilesystems
     images: ImageFromContainer
     remapping: Remapping = NO_REMAPPING
 
-    async def list(self, text: str) -> Sequence[FilesystemChange]:
+    async def list(self, name_or_id: str) -> Sequence[FilesystemChange]:
         """Return the added, changed and deleted paths, sorted."""
-        container = self.registry.get(text)
-        with self._refusing_removed(container):
+        container = self.registry.get(name_or_id)
+        with self._raise_if_removed(container):
             return await self.workers.run(self._list, container)
 
     @contextmanager
-    def _refusing_removed(self, container: Container) -> Iterator[None]:
+    def _raise_if_removed(self, container: Container) -> Iterator[None]:
         """Raise NoSuchContainer after the block if the container was removed meanwhile."""
         try:
             yield
@@ -71,23 +71,23 @@ class Changes(ContainerVerb, kw_only=True):
         snapshots = self.rootfs.snapshots
         upper = snapshots.upper(container.id)
         lowers = snapshots.lowers(container.id)
-        hidden = find_placeholders(upper, lowers)
+        placeholders = find_placeholders(upper, lowers)
         return [
             FilesystemChange(Path=change.path, Kind=int(change.kind))
             for change in list_changes(upper, lowers)
-            if change.path.lstrip("/") not in hidden
+            if change.path.lstrip("/") not in placeholders
         ]
 
-    def export(self, text: str, outlet: ThreadOutlet | None = None) -> AsyncIterator[bytes]:
+    def export(self, name_or_id: str, outlet: ThreadOutlet | None = None) -> AsyncIterator[bytes]:
         """Return the root file system as a tar stream. Raises NoSuchContainer at once."""
-        return self._export(self.registry.get(text), outlet)
+        return self._export(self.registry.get(name_or_id), outlet)
 
     async def _export(
         self, container: Container, outlet: ThreadOutlet | None
     ) -> AsyncIterator[bytes]:
         """Yield the container's file system as a tar stream, then publish "export"."""
-        with self._refusing_removed(container):
-            ids = self.remapping.ids(container)
+        with self._raise_if_removed(container):
+            ids = self.remapping.get_id_map(container)
             async with self.rootfs.mounted(container.id) as root:
                 tree = stream_from_thread(lambda out: write_tree(root, out, ids=ids), outlet)
                 async for chunk in tree:
@@ -109,7 +109,7 @@ class Changes(ContainerVerb, kw_only=True):
         async with AsyncExitStack() as stack:
             if request.pause and container.state.pid:
                 with suppress(Unsupported):  # this engine has no cgroups
-                    await stack.enter_async_context(self.claims.hold_still((), [container.id]))
+                    await stack.enter_async_context(self.claims.freeze_writers((), [container.id]))
             try:
                 image_id = await self.images.commit(container, request)
             except SampanError:

@@ -20,7 +20,7 @@ from sampan.wire.execs import ExecCreate
 
 
 def make_process(
-    bundle: Path, container: Container, request: ExecCreate, facts: HostLimits
+    bundle: Path, container: Container, request: ExecCreate, host_limits: HostLimits
 ) -> dict[str, Any]:
     """Build an exec's process object from the running container's bundle. Blocks.
 
@@ -37,35 +37,39 @@ def make_process(
     if request.WorkingDir:
         process["cwd"] = request.WorkingDir
     if request.User:
-        user = find_user(container, request.User)
+        user = lookup_user(container, request.User)
         process["user"] |= {
             "uid": user.uid,
             "gid": user.gid,
             "additionalGids": list(user.additional_gids),
         }
-        chosen = [*(container.config.Env or []), *(request.Env or [])]
-        process["env"] = with_home(process["env"], user.home, chosen)
+        explicit_env = [*(container.config.Env or []), *(request.Env or [])]
+        process["env"] = with_home(process["env"], user.home, explicit_env)
     if request.Privileged:
-        every = sorted(facts.capabilities)
-        process["capabilities"] = dict.fromkeys(("bounding", "effective", "permitted"), every)
-        if facts.apparmor:
+        capabilities = sorted(host_limits.capabilities)
+        process["capabilities"] = dict.fromkeys(
+            ("bounding", "effective", "permitted"), capabilities
+        )
+        if host_limits.apparmor:
             process["apparmorProfile"] = UNCONFINED
     process.pop("consoleSize", None)
     return process
 
 
-def find_user(container: Container, wanted: str) -> ProcessUser:
+def lookup_user(container: Container, user_spec: str) -> ProcessUser:
     """Look a user up in the running container's files. Raises InvalidArgument, NotRunning."""
-    root = open_process_root(container.state.pid)
-    if root is None:
+    root_fd = open_process_root(container.state.pid)
+    if root_fd is None:
         raise NotRunning(container.id)
     try:
-        return resolve_user(Path(f"/proc/self/fd/{root}"), wanted, container.host.GroupAdd or [])
+        return resolve_user(
+            Path(f"/proc/self/fd/{root_fd}"), user_spec, container.host.GroupAdd or []
+        )
     finally:
-        os.close(root)
+        os.close(root_fd)
 
 
-def make_environment(base: list[str], chosen: list[str], request: ExecCreate) -> list[str]:
+def make_environment(base: list[str], explicit_env: list[str], request: ExecCreate) -> list[str]:
     """Return the container's environment `base` overridden by the exec's variables.
 
     Without a terminal TERM is dropped, unless the image or user set it (`explicit_env`). An entry
@@ -74,7 +78,7 @@ def make_environment(base: list[str], chosen: list[str], request: ExecCreate) ->
     merged = {entry.partition("=")[0]: entry for entry in base}
     if request.Tty:
         merged.setdefault("TERM", "TERM=xterm")
-    elif not any(entry.startswith("TERM=") for entry in chosen):
+    elif not any(entry.startswith("TERM=") for entry in explicit_env):
         merged.pop("TERM", None)
     for entry in request.Env or []:
         name, equals, _ = entry.partition("=")
@@ -85,8 +89,8 @@ def make_environment(base: list[str], chosen: list[str], request: ExecCreate) ->
     return list(merged.values())
 
 
-def with_home(env: list[str], home: str, chosen: list[str]) -> list[str]:
+def with_home(env: list[str], home: str, explicit_env: list[str]) -> list[str]:
     """Return `env` with HOME set to `home`, unless `explicit_env` sets HOME."""
-    if any(entry.startswith("HOME=") for entry in chosen):
+    if any(entry.startswith("HOME=") for entry in explicit_env):
         return env
     return [entry for entry in env if not entry.startswith("HOME=")] + [f"HOME={home}"]

@@ -21,24 +21,24 @@ from sampan.lib.units import NANOS
 from sampan.linux.beneath import open_beneath
 from sampan.wire.projects.replacement import InjectedFile
 
-MOST_BYTES = 16 << 20  # a larger archive is an ordinary `cp`
-_FILE = "injected.json"
-_NEAR_NS = 300 * NANOS
+MAX_ARCHIVE_BYTES = 16 << 20  # a larger archive is an ordinary `cp`
+_FILENAME = "injected.json"
+_MTIME_TOLERANCE_NS = 300 * NANOS
 
 
 def read_files(home: Path) -> list[InjectedFile]:
     """Return the files saved in a container's directory; empty if there are none."""
     try:
-        return msgspec.json.decode((home / _FILE).read_bytes(), type=list[InjectedFile])
+        return msgspec.json.decode((home / _FILENAME).read_bytes(), type=list[InjectedFile])
     except FileNotFoundError:
         return []
 
 
-def keep_files(home: Path, files: Sequence[InjectedFile], *, may_add: bool = True) -> None:
+def save_files(home: Path, files: Sequence[InjectedFile], *, may_add: bool = True) -> None:
     """Save files atomically, replacing earlier versions; add new paths only if `may_add`."""
-    kept = {file.Path: file for file in read_files(home)}
-    if changed := {file.Path: file for file in files if may_add or file.Path in kept}:
-        write_atomic(home / _FILE, msgspec.json.encode(list((kept | changed).values())))
+    saved = {file.Path: file for file in read_files(home)}
+    if changed := {file.Path: file for file in files if may_add or file.Path in saved}:
+        write_atomic(home / _FILENAME, msgspec.json.encode(list((saved | changed).values())))
 
 
 def unpack_files(archive: bytes, owner: tuple[int, int] | None) -> list[InjectedFile]:
@@ -71,27 +71,29 @@ def detect_files(upper: Path, created_ns: int, started_ns: int) -> Iterator[Inje
     """
     if not upper.stat().st_ctime_ns % NANOS:  # this file system has no sub-second timestamps
         return
-    for folder, _, names, descriptor in os.fwalk(upper):
+    for directory, _, names, dir_fd in os.fwalk(upper):
         for name in names:
             with suppress(FileNotFoundError):
-                facts = os.lstat(name, dir_fd=descriptor)
-                dated_ns, path = facts.st_mtime_ns, Path(folder, name).relative_to(upper)
-                moments = (created_ns, started_ns, facts.st_ctime_ns)
+                file_stat = os.lstat(name, dir_fd=dir_fd)
+                mtime_ns, path = file_stat.st_mtime_ns, Path(directory, name).relative_to(upper)
+                timestamps = (created_ns, started_ns, file_stat.st_ctime_ns)
                 if (
-                    stat.S_ISREG(facts.st_mode)
-                    and facts.st_size <= MOST_BYTES
-                    and not dated_ns % NANOS
-                    and dated_ns <= (started_ns or dated_ns) + NANOS
-                    and any(abs(moment - dated_ns) < _NEAR_NS for moment in moments)
+                    stat.S_ISREG(file_stat.st_mode)
+                    and file_stat.st_size <= MAX_ARCHIVE_BYTES
+                    and not mtime_ns % NANOS
+                    and mtime_ns <= (started_ns or mtime_ns) + NANOS
+                    and any(
+                        abs(timestamp - mtime_ns) < _MTIME_TOLERANCE_NS for timestamp in timestamps
+                    )
                 ):
                     yield _read_file(upper, str(path))
 
 
 def _read_file(upper: Path, path: str) -> InjectedFile:
     with os.fdopen(open_beneath(upper, path, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
-        facts = os.fstat(file.fileno())
-        content = file.read(MOST_BYTES) if stat.S_ISREG(facts.st_mode) else b""
-    mode = stat.S_IMODE(facts.st_mode)
-    uid = facts.st_uid
-    gid = facts.st_gid
+        file_stat = os.fstat(file.fileno())
+        content = file.read(MAX_ARCHIVE_BYTES) if stat.S_ISREG(file_stat.st_mode) else b""
+    mode = stat.S_IMODE(file_stat.st_mode)
+    uid = file_stat.st_uid
+    gid = file_stat.st_gid
     return InjectedFile(Path=f"/{path}", Content=content, Mode=mode, Uid=uid, Gid=gid)

@@ -15,16 +15,16 @@ from urllib.parse import quote_plus
 from msgspec import Struct
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.logs import reader
 from sampan.logs.journal import JournalReader
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.wire.stdcopy import HEADER, Stream
 
-_CHUNK_BYTES = 80 << 10  # a stalled client keeps two of them alive
-_LAST_S = 3.0
-_LINE_BYTES = 2000
+_MIN_CHUNK_BYTES = 80 << 10  # a stalled client keeps two of them alive
+_READ_LAST_TIMEOUT_S = 3.0
+_MAX_LINE_BYTES = 2000
 STREAMS = {"stdout": Stream.STDOUT, "stderr": Stream.STDERR}
 
 
@@ -41,15 +41,15 @@ class LogSelection(Struct, frozen=True, kw_only=True):
     until_ns: int = 0
 
 
-class LogReading(ContainerVerb, kw_only=True):
+class ContainerLogs(ContainerOperation, kw_only=True):
     journal: JournalReader
 
-    def open(self, text: str, options: LogSelection) -> tuple[bool, AsyncIterator[bytes]]:
+    def open(self, name_or_id: str, options: LogSelection) -> tuple[bool, AsyncIterator[bytes]]:
         """Return whether the log is raw (of a terminal) or framed, and its chunks.
 
         Raises NoSuchContainer, InvalidArgument (no stream chosen) and Unsupported at once.
         """
-        container = self.registry.get(text)
+        container = self.registry.get(name_or_id)
         if not (options.stdout or options.stderr):
             raise InvalidArgument("must specify at least one of 'stdout' or 'stderr'")
         self._check_readable(container)
@@ -62,13 +62,13 @@ class LogReading(ContainerVerb, kw_only=True):
         elif not container.log_path:
             raise Unsupported("configured logging driver does not support reading")
 
-    async def records(
+    async def read_records(
         self, container: Container, options: LogSelection
     ) -> AsyncGenerator[list[JsonLogRecord], None]:
         """Yield the container's log in batches of records. Raises Unsupported."""
         self._check_readable(container)
         if not (options.follow or _is_in_journal(container)):
-            stored = reader.read(Path(container.log_path), **_select(options))
+            stored = reader.read(Path(container.log_path), **_make_reader_options(options))
             while batch := await self.workers.run(next, stored, None):
                 yield batch
             return
@@ -82,59 +82,65 @@ class LogReading(ContainerVerb, kw_only=True):
         """
         records: list[JsonLogRecord] = []
         state = container.state
-        wanted = LogSelection(
+        selection = LogSelection(
             tail=count, since_ns=state.finished_ns if state.pid else state.started_ns
         )
         with suppress(SampanError, OSError):
-            async with asyncio.timeout(_LAST_S):
-                async for batch in self.records(container, wanted):
-                    records += map(_shorten, batch)
+            async with asyncio.timeout(_READ_LAST_TIMEOUT_S):
+                async for batch in self.read_records(container, selection):
+                    records += map(_truncate, batch)
         return records
 
     async def read(self, container: Container, options: LogSelection) -> AsyncIterator[bytes]:
         """Yield the container's log in wire format; nothing if its driver stores no log."""
-        render = _Renderer(options, tty=container.config.Tty)
+        renderer = _Renderer(options, tty=container.config.Tty)
         if _is_in_journal(container) or (container.log_path and options.follow):
             async for batch in self._read_live(container, options):
-                yield render.batch(batch)
+                yield renderer.render_batch(batch)
         elif container.log_path:
-            stored = reader.read(Path(container.log_path), **_select(options))
-            while chunk := await self.workers.run(render.gather, stored):
+            stored = reader.read(Path(container.log_path), **_make_reader_options(options))
+            while chunk := await self.workers.run(renderer.render_chunk, stored):
                 yield chunk
 
     async def _read_live(
         self, container: Container, options: LogSelection
     ) -> AsyncIterator[list[JsonLogRecord]]:
         """Yield batches from the journal, or from a followed log file until the run ends."""
-        end = self._watch_end(container)
-        selected = _select(options)
+        exited = self._watch_exit(container)
+        reader_options = _make_reader_options(options)
         try:
             if not _is_in_journal(container):
-                async for batch in reader.follow(Path(container.log_path), **selected, stop=end):
+                async for batch in reader.follow(
+                    Path(container.log_path), **reader_options, stop=exited
+                ):
                     yield batch
                 return
-            del selected["stdout"], selected["stderr"]
+            del reader_options["stdout"], reader_options["stderr"]
             journal_batches = self.journal.read(
-                container.id, **selected, stop=end if options.follow else None
+                container.id, **reader_options, stop=exited if options.follow else None
             )
             async with aclosing(journal_batches) as batches:
                 async for batch in batches:
                     yield [record for record in batch if getattr(options, record.stream)]
         finally:
-            end.cancel()
+            exited.cancel()
 
-    def _watch_end(self, container: Container) -> "asyncio.Future[object]":
+    def _watch_exit(self, container: Container) -> "asyncio.Future[object]":
         """Return a future that completes when the current run ends, or now if there is none."""
         task = self.live.tasks.get(container.id)
         if task is None:
-            ended: asyncio.Future[object] = asyncio.get_running_loop().create_future()
-            ended.set_result(None)
-            return ended
+            exited: asyncio.Future[object] = asyncio.get_running_loop().create_future()
+            exited.set_result(None)
+            return exited
         return asyncio.ensure_future(task.wait())
 
 
-def _shorten(record: JsonLogRecord) -> JsonLogRecord:
-    line = record.line if len(record.line) <= _LINE_BYTES else record.line[:_LINE_BYTES] + b"...\n"
+def _truncate(record: JsonLogRecord) -> JsonLogRecord:
+    line = (
+        record.line
+        if len(record.line) <= _MAX_LINE_BYTES
+        else record.line[:_MAX_LINE_BYTES] + b"...\n"
+    )
     return JsonLogRecord(line.decode(errors="replace"), record.stream, record.time)
 
 
@@ -142,7 +148,7 @@ def _is_in_journal(container: Container) -> bool:
     return container.host.LogConfig.Type == "journald"
 
 
-def _select(options: LogSelection) -> dict[str, Any]:
+def _make_reader_options(options: LogSelection) -> dict[str, Any]:
     """Return the options that select records, as keyword arguments for the readers."""
     names = ("tail", "since_ns", "until_ns", "stdout", "stderr")
     return {name: getattr(options, name) for name in names}
@@ -157,22 +163,22 @@ class _Renderer:
     def __init__(self, options: LogSelection, *, tty: bool) -> None:
         self._options = options
         self._tty = tty
-        self._inside: dict[str, bool] = {}  # by stream
+        self._is_mid_line: dict[str, bool] = {}  # by stream
 
-    def gather(self, batches: Iterator[list[JsonLogRecord]]) -> bytes:
-        """Render batches until the chunk reaches _CHUNK_BYTES; return b"" at the end."""
+    def render_chunk(self, batches: Iterator[list[JsonLogRecord]]) -> bytes:
+        """Render batches until the chunk reaches _MIN_CHUNK_BYTES; return b"" at the end."""
         chunk = b""
-        while len(chunk) < _CHUNK_BYTES and (batch := next(batches, None)):
-            chunk += self.batch(batch)
+        while len(chunk) < _MIN_CHUNK_BYTES and (batch := next(batches, None)):
+            chunk += self.render_batch(batch)
         return chunk
 
-    def batch(self, records: list[JsonLogRecord]) -> bytes:
+    def render_batch(self, records: list[JsonLogRecord]) -> bytes:
         """Render log records as bytes: raw for a terminal, else one frame each.
 
         Empties `records`, which the generators would hold for as long as the client doesn't read.
         """
         if self._options.details or self._options.timestamps:
-            lines = [self._add_head(record) for record in records]
+            lines = [self._add_prefix(record) for record in records]
         else:
             lines = [record.line for record in records]
         if not self._tty:
@@ -183,12 +189,12 @@ class _Renderer:
         records.clear()
         return b"".join(lines)
 
-    def _add_head(self, record: JsonLogRecord) -> bytes:
+    def _add_prefix(self, record: JsonLogRecord) -> bytes:
         """Prefix a record with the requested timestamp and details, unless it continues a line."""
         line = record.line
-        inside = self._inside.get(record.stream, False)
-        self._inside[record.stream] = record.goes_on
-        if inside:
+        is_mid_line = self._is_mid_line.get(record.stream, False)
+        self._is_mid_line[record.stream] = record.goes_on
+        if is_mid_line:
             return line
         if self._options.details:
             line = _render_details(record) + b" " + line

@@ -22,9 +22,9 @@ from msgspec.structs import replace
 from sampan.engine.containers.record import Container, MountPoint
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.etc_files import find_etc_paths
-from sampan.engine.containers.spec.shifted_volumes import ShiftedVolumes
+from sampan.engine.containers.spec.shifted_volumes import IdMappedVolumes
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound
 from sampan.linux.beneath import bind_beneath, open_beneath
 from sampan.linux.file_owner import act_as
@@ -32,10 +32,10 @@ from sampan.linux.mounts import bind, unmount
 from sampan.runtime.placeholders import create_placeholders
 
 
-class RootViews(ContainerVerb, kw_only=True):
+class RootViews(ContainerOperation, kw_only=True):
     rootfs: RootFilesystems
     remapping: Remapping = NO_REMAPPING
-    volumes: ShiftedVolumes | None = None
+    volumes: IdMappedVolumes | None = None
 
     @asynccontextmanager
     async def open(self, container: Container, *, writing: bool = False) -> AsyncIterator[Path]:
@@ -43,30 +43,30 @@ class RootViews(ContainerVerb, kw_only=True):
 
         For a stopped container, mounts a temporary view during the block.
         """
-        held = open_process_root(container.state.pid) if container.state.pid else None
-        if held is not None:
+        root_fd = open_process_root(container.state.pid) if container.state.pid else None
+        if root_fd is not None:
             try:
-                yield Path(f"/proc/self/fd/{held}")
+                yield Path(f"/proc/self/fd/{root_fd}")
             finally:
-                os.close(held)
+                os.close(root_fd)
             return
         files = [] if writing else self._list_network_files(container)
         with ExitStack() as pins:
             mount = partial(self._mount_view, container, files, pins)
-            async with self.rootfs.viewed(container.id, mount, writing=writing) as view:
+            async with self.rootfs.open_view(container.id, mount, writing=writing) as view:
                 try:
                     yield view
                 finally:
-                    await self.workers.run(_drop_view, view)
+                    await self.workers.run(_remove_view, view)
 
     def _mount_view(
         self, container: Container, files: Sequence[MountPoint], pins: ExitStack, root: Path
     ) -> Path:
         """Mount a view of the container's root with its mounts, and return its path."""
-        userns = self.remapping.of(container.host)
+        userns = self.remapping.get_userns(container.host)
         if userns and self.volumes:
-            shown = partial(self.volumes.show, userns, pins)
-            container = replace(container, mounts=tuple(map(shown, container.mounts)))
+            map_mount = partial(self.volumes.map_mount, userns, pins)
+            container = replace(container, mounts=tuple(map(map_mount, container.mounts)))
         with act_as(userns.ids.root if userns else None):
             create_placeholders(root)  # needed even before the first run
             return _mount_view(container, files, root)
@@ -77,7 +77,9 @@ class RootViews(ContainerVerb, kw_only=True):
             etc_paths = find_etc_paths(container, self.registry, self.paths)
         except NotFound:
             return []
-        return [MountPoint("bind", place, source=str(source)) for source, place in etc_paths]
+        return [
+            MountPoint("bind", destination, source=str(source)) for source, destination in etc_paths
+        ]
 
 
 def open_process_root(pid: int) -> int | None:
@@ -86,13 +88,13 @@ def open_process_root(pid: int) -> int | None:
     The pid may belong to another process by now, so the host's own root is never returned.
     """
     try:
-        held = os.open(f"/proc/{pid}/root", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+        root_fd = os.open(f"/proc/{pid}/root", os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     except (FileNotFoundError, ProcessLookupError):
         return None
-    if os.path.samestat(os.fstat(held), os.stat("/")):  # noqa: PTH116 - compared with fstat
-        os.close(held)
+    if os.path.samestat(os.fstat(root_fd), os.stat("/")):  # noqa: PTH116 - compared with fstat
+        os.close(root_fd)
         return None
-    return held
+    return root_fd
 
 
 def _mount_view(container: Container, files: Sequence[MountPoint], root: Path) -> Path:
@@ -100,25 +102,28 @@ def _mount_view(container: Container, files: Sequence[MountPoint], root: Path) -
     view = Path(tempfile.mkdtemp(prefix="view-", dir=root.parent))
     try:
         bind(root, view, recursive=False, propagation="private")
-        own = {mount.destination for mount in container.mounts}
-        mounts = [*container.mounts, *(file for file in files if file.destination not in own)]
+        destinations = {mount.destination for mount in container.mounts}
+        mounts = [
+            *container.mounts,
+            *(file for file in files if file.destination not in destinations),
+        ]
         for mount in sorted(mounts, key=lambda mount: mount.destination):
             source = Path(mount.source)
             if mount.type not in {"bind", "volume"} or not source.exists():
                 continue
-            with ExitStack() as held:
+            with ExitStack() as stack:
                 if mount.subpath:
                     descriptor = open_beneath(source, mount.subpath, os.O_PATH, refuse_exits=True)
-                    held.callback(os.close, descriptor)
+                    stack.callback(os.close, descriptor)
                     source = Path(f"/proc/self/fd/{descriptor}")
                 bind_beneath(source, view, mount.destination, readonly=not mount.rw)
     except BaseException:
-        _drop_view(view)
+        _remove_view(view)
         raise
     return view
 
 
-def _drop_view(view: Path) -> None:
+def _remove_view(view: Path) -> None:
     """Unmount a view of a container's files, and remove its directory."""
     unmount(view, lazy=True)  # including all submounts
     view.rmdir()

@@ -14,9 +14,9 @@ from sampan.errors import InvalidArgument
 from sampan.runtime.streams import TaskStream
 from sampan.wire.stdcopy import Demultiplexer, Stream, frame
 
-DEFAULT = "ctrl-p,ctrl-q"
+DEFAULT_DETACH_KEYS = "ctrl-p,ctrl-q"
 
-_CTRL = {"@": 0, "[": 27, "\\": 28, "]": 29, "^": 30, "_": 31}
+_CTRL_CODES = {"@": 0, "[": 27, "\\": 28, "]": 29, "^": 30, "_": 31}
 
 
 class StreamSource(Protocol):
@@ -28,7 +28,7 @@ class StreamSource(Protocol):
         """Cancel the attachment, closing its stream if there is one."""
 
 
-class Ready:
+class ReadyStreamSource:
     """A source whose stream is already available; None means that there is nothing to read."""
 
     def __init__(self, stream: TaskStream | None) -> None:
@@ -73,10 +73,10 @@ class ProcessSession:
         on_detach: Callable[[], None] | None = None,
         on_end: Callable[[], Awaitable[None]] | None = None,
         on_close: Callable[[], object] | None = None,
-        reshape: Callable[[bytes], bytes] | None = None,
+        convert: Callable[[bytes], bytes] | None = None,
     ) -> None:
         self.tty = tty
-        self._reshape = reshape
+        self._convert = convert
         self._on_end = on_end
         self._on_close = on_close
         self._source = source
@@ -92,7 +92,7 @@ class ProcessSession:
             async for chunk in self._replay:
                 return chunk
             self._replay = None
-        if not self._scanner.armed:
+        if not self._scanner.is_enabled:
             return await self._read_stream()
         return await self._read_until_detached()
 
@@ -100,31 +100,31 @@ class ProcessSession:
         """Return the process's next chunk of output, or b"" at its end."""
         stream = await self._source.stream()
         while data := b"" if stream is None else await stream.read():
-            if shaped := self._reshape(data) if self._reshape else data:
-                return shaped
+            if converted := self._convert(data) if self._convert else data:
+                return converted
         if self._on_end is not None:
             await self._on_end()
         return b""
 
     async def _read_until_detached(self) -> bytes:
         """Return the next chunk of output, or b"" at its end or when the client detaches."""
-        reading = asyncio.ensure_future(self._read_stream())
-        leaving = asyncio.ensure_future(self._detached.wait())
+        read_task = asyncio.ensure_future(self._read_stream())
+        detach_task = asyncio.ensure_future(self._detached.wait())
         try:
-            await asyncio.wait({reading, leaving}, return_when=asyncio.FIRST_COMPLETED)
-            return reading.result() if reading.done() else b""
+            await asyncio.wait({read_task, detach_task}, return_when=asyncio.FIRST_COMPLETED)
+            return read_task.result() if read_task.done() else b""
         finally:
-            leaving.cancel()
-            if not reading.done():
-                reading.cancel()
+            detach_task.cancel()
+            if not read_task.done():
+                read_task.cancel()
 
     async def write(self, data: bytes) -> None:
         """Pass the client's input on, watching for the detach keys; drop it without stdin."""
         if not self._stdin or self._detached.is_set():
             return
-        passed, detach = self._scanner.feed(data)
-        if passed and (stream := await self._source.stream()) is not None:
-            await stream.write(passed)
+        forwarded, detach = self._scanner.feed(data)
+        if forwarded and (stream := await self._source.stream()) is not None:
+            await stream.write(forwarded)
         if detach:
             self._detached.set()
             if self._on_detach is not None:
@@ -150,21 +150,21 @@ class InvalidDetachKeys(InvalidArgument):
 
 def parse_detach_keys(keys: str) -> bytes:
     """Turn keys such as `ctrl-a,x,DEL` into a terminal's bytes. Raises InvalidDetachKeys."""
-    return bytes(_parse_key(word, keys) for word in keys.split(","))
+    return bytes(_parse_key(key, keys) for key in keys.split(","))
 
 
-def _parse_key(word: str, keys: str) -> int:
+def _parse_key(key: str, keys: str) -> int:
     """Convert one of the detach `keys`, such as "ctrl-p", to its byte value."""
-    if len(word) == 1 and word.isascii():
-        return ord(word)
-    if word == "DEL":
+    if len(key) == 1 and key.isascii():
+        return ord(key)
+    if key == "DEL":
         return 127
-    name = word.removeprefix("ctrl-")
-    if len(name) == 1 and name != word:
+    name = key.removeprefix("ctrl-")
+    if len(name) == 1 and name != key:
         if "a" <= name <= "z":  # no capitals, as in Docker
             return ord(name) - ord("a") + 1
-        if name in _CTRL:
-            return _CTRL[name]
+        if name in _CTRL_CODES:
+            return _CTRL_CODES[name]
     raise InvalidDetachKeys(keys)
 
 
@@ -173,10 +173,10 @@ class DetachScanner:
 
     def __init__(self, sequence: bytes) -> None:
         self._sequence = sequence
-        self._seen = 0
+        self._matched = 0
 
     @property
-    def armed(self) -> bool:
+    def is_enabled(self) -> bool:
         """Whether there is a detach key sequence to watch for."""
         return bool(self._sequence)
 
@@ -185,22 +185,22 @@ class DetachScanner:
         keys = self._sequence
         if not keys:  # fast path for piped input, which can be gigabytes
             return data, False
-        passed = bytearray()
-        at = 0
-        while at < len(data):
-            if not self._seen:
-                begin = data.find(keys[:1], at)
-                if begin < 0:
-                    passed += data[at:]
+        forwarded = bytearray()
+        offset = 0
+        while offset < len(data):
+            if not self._matched:
+                start = data.find(keys[:1], offset)
+                if start < 0:
+                    forwarded += data[offset:]
                     break
-                passed += data[at:begin]
-                self._seen, at = 1, begin + 1
-            elif data[at] == keys[self._seen]:
-                self._seen += 1
-                at += 1
+                forwarded += data[offset:start]
+                self._matched, offset = 1, start + 1
+            elif data[offset] == keys[self._matched]:
+                self._matched += 1
+                offset += 1
             else:
-                passed += keys[: self._seen]
-                self._seen = 0  # this byte may start a new match
-            if self._seen == len(keys):
-                return bytes(passed), True
-        return bytes(passed), False
+                forwarded += keys[: self._matched]
+                self._matched = 0  # this byte may start a new match
+            if self._matched == len(keys):
+                return bytes(forwarded), True
+        return bytes(forwarded), False

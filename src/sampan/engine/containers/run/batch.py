@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.create import (
     CreatedContainer,
     Creator,
-    FoundImages,
+    ImageLookupCache,
     PlannedContainer,
 )
 from sampan.engine.containers.registry import ContainerNameTaken, ContainerRegistry
@@ -31,8 +31,8 @@ from sampan.lib.ids import ContainerId
 from sampan.lib.structs import Collaborator
 from sampan.wire.containers import CreateRequest
 
-MADE_TOGETHER = 16  # maximum batch size; the first batches are smaller, so starts begin early
-STARTED_AT_ONCE = 64  # network setup serializes them anyway
+MAX_BATCH_SIZE = 16  # maximum batch size; the first batches are smaller, so starts begin early
+MAX_CONCURRENT_STARTS = 64  # network setup serializes them anyway
 
 
 class RequestedContainer(Struct, frozen=True):
@@ -45,7 +45,7 @@ class RequestedContainer(Struct, frozen=True):
     warnings: Sequence[str] = ()
 
 
-class BringUpEvent(Struct, frozen=True):
+class BatchEvent(Struct, frozen=True):
     """An event of the container `name`: it was `created`, had a `failure`, or else started."""
 
     name: str
@@ -58,120 +58,129 @@ class BatchStarter(Collaborator, kw_only=True):
     creator: Creator
     starter: ContainerStarter
 
-    async def bring_up(
-        self, wanted: Sequence[RequestedContainer]
-    ) -> AsyncIterator[Sequence[BringUpEvent]]:
+    async def create_and_start(
+        self, requested: Sequence[RequestedContainer]
+    ) -> AsyncIterator[Sequence[BatchEvent]]:
         """Create and start the containers, yielding events as they happen.
 
         Raises ContainerNameTaken and planning errors; later failures are yielded as events. If the
         iterator is closed, steps in progress are finished or undone.
         """
-        _check_order(wanted)
-        images: FoundImages = {}
-        planned = [await self._plan(member, images) for member in wanted]
-        run = _Run(self, wanted)
-        work = asyncio.ensure_future(run.bring_up(planned))
-        news = run.news
-        work.add_done_callback(lambda _: news.put_nowait(None))
+        _check_order(requested)
+        images: ImageLookupCache = {}
+        planned = [await self._plan(member, images) for member in requested]
+        run = _BatchRun(self, requested)
+        task = asyncio.ensure_future(run.create_and_start(planned))
+        queue = run.events
+        task.add_done_callback(lambda _: queue.put_nowait(None))
         try:
-            ended = False
-            while not ended:
-                told = [await news.get()]
-                while not news.empty():
-                    told.append(news.get_nowait())
-                ended = None in told
-                if happened := [report for report in told if report is not None]:
-                    yield happened
-            await work
+            is_done = False
+            while not is_done:
+                batch = [await queue.get()]
+                while not queue.empty():
+                    batch.append(queue.get_nowait())
+                is_done = None in batch
+                if events := [event for event in batch if event is not None]:
+                    yield events
+            await task
         finally:
-            work.cancel()
-            await asyncio.gather(work, return_exceptions=True)
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
 
-    async def _plan(self, wanted: RequestedContainer, images: FoundImages) -> PlannedContainer:
+    async def _plan(
+        self, requested: RequestedContainer, images: ImageLookupCache
+    ) -> PlannedContainer:
         """Plan the creation of one requested container; raise if its name is taken."""
-        holder = self.registry.find(wanted.name)
-        if holder is not None and holder.name == wanted.name:
-            raise ContainerNameTaken(wanted.name, holder.id)
+        holder = self.registry.find(requested.name)
+        if holder is not None and holder.name == requested.name:
+            raise ContainerNameTaken(requested.name, holder.id)
         return await self.creator.plan(
-            wanted.request, name=wanted.name, platform=wanted.platform or None, images=images
+            requested.request,
+            name=requested.name,
+            platform=requested.platform or None,
+            images=images,
         )
 
 
-class _Run:
+class _BatchRun:
     """The state of one request.
 
     `_started` has an event for each name, set when that container has started or never will.
     """
 
-    def __init__(self, verbs: BatchStarter, wanted: Sequence[RequestedContainer]) -> None:
-        self._creator = verbs.creator
-        self._starter = verbs.starter
-        self._wanted = wanted
-        self.news: asyncio.Queue[BringUpEvent | None] = asyncio.Queue()
-        self._starting = asyncio.Semaphore(STARTED_AT_ONCE)
-        self._started = {member.name: asyncio.Event() for member in wanted}
-        self._makes = self._starts = True  # until something has failed
+    def __init__(
+        self, batch_starter: BatchStarter, requested: Sequence[RequestedContainer]
+    ) -> None:
+        self._creator = batch_starter.creator
+        self._starter = batch_starter.starter
+        self._requested = requested
+        self.events: asyncio.Queue[BatchEvent | None] = asyncio.Queue()
+        self._start_slots = asyncio.Semaphore(MAX_CONCURRENT_STARTS)
+        self._started = {member.name: asyncio.Event() for member in requested}
+        self._may_create = self._may_start = True  # until something has failed
 
-    async def bring_up(self, planned: Sequence[PlannedContainer]) -> None:
+    async def create_and_start(self, planned: Sequence[PlannedContainer]) -> None:
         """Create the containers in growing batches, and start each as soon as it may."""
-        made = 0
+        offset = 0
         async with TaskGroup() as starts:
-            while made < len(planned) and self._makes:
-                end = made + min(max(made, 2), MADE_TOGETHER)
-                await self._make(self._wanted[made:end], planned[made:end], starts)
-                made = end
+            while offset < len(planned) and self._may_create:
+                end = offset + min(max(offset, 2), MAX_BATCH_SIZE)
+                await self._create_batch(self._requested[offset:end], planned[offset:end], starts)
+                offset = end
 
-    async def _make(
+    async def _create_batch(
         self,
-        wanted: Sequence[RequestedContainer],
+        requested: Sequence[RequestedContainer],
         planned: Sequence[PlannedContainer],
         starts: TaskGroup,
     ) -> None:
         """Create a batch of containers, singly after a failure, and schedule their starts."""
         try:
-            created = await self._creator.make_all(planned)
+            created = await self._creator.create_all(planned)
         except Exception as error:  # noqa: BLE001 - told to the client
             if len(planned) > 1:  # find out which container failed
-                for member, plan in zip(wanted, planned, strict=True):
-                    if self._makes:
-                        await self._make([member], [plan], starts)
+                for member, plan in zip(requested, planned, strict=True):
+                    if self._may_create:
+                        await self._create_batch([member], [plan], starts)
                 return
-            self._makes = False
-            self._fail(wanted[0], error)
+            self._may_create = False
+            self._fail(requested[0], error)
             return
-        for member, new in zip(wanted, created, strict=True):
-            told = replace(new, warnings=[*new.warnings, *member.warnings])
-            self.news.put_nowait(BringUpEvent(member.name, created=told))
-            starts.create_task(self._follow(member, new.id))
+        for member, container in zip(requested, created, strict=True):
+            with_warnings = replace(container, warnings=[*container.warnings, *member.warnings])
+            self.events.put_nowait(BatchEvent(member.name, created=with_warnings))
+            starts.create_task(self._start_when_ready(member, container.id))
 
-    def _fail(self, wanted: RequestedContainer, error: Exception) -> None:
+    def _fail(self, requested: RequestedContainer, error: Exception) -> None:
         """Report a failure and stop all further starts."""
-        self._starts = False
-        self.news.put_nowait(BringUpEvent(wanted.name, failure=error))
+        self._may_start = False
+        self.events.put_nowait(BatchEvent(requested.name, failure=error))
         for started in self._started.values():
             started.set()
 
-    async def _follow(self, wanted: RequestedContainer, identifier: ContainerId) -> None:
+    async def _start_when_ready(
+        self, requested: RequestedContainer, identifier: ContainerId
+    ) -> None:
         """Start a container after those it must wait for, and report the outcome."""
-        for name in wanted.after:
+        for name in requested.after:
             await self._started[name].wait()
-        async with self._starting:
-            if not self._starts:
+        async with self._start_slots:
+            if not self._may_start:
                 return
             try:
                 with suppress(NotModified):  # another client has already started it
                     await self._starter.start(identifier)
             except Exception as error:  # noqa: BLE001 - told to the client
-                self._fail(wanted, error)
+                self._fail(requested, error)
                 return
-        self.news.put_nowait(BringUpEvent(wanted.name))
-        self._started[wanted.name].set()
+        self.events.put_nowait(BatchEvent(requested.name))
+        self._started[requested.name].set()
 
 
-def _check_order(wanted: Sequence[RequestedContainer]) -> None:
+def _check_order(requested: Sequence[RequestedContainer]) -> None:
     """Refuse repeated names, and containers that wait for one that isn't listed before them."""
     seen: set[str] = set()
-    for member in wanted:
+    for member in requested:
         if member.name in seen:
             raise InvalidArgument(f"the container name {member.name} is used twice")
         if missing := member.after - seen:

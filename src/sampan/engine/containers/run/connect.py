@@ -21,7 +21,7 @@ from sampan.engine.containers.record import Container, NetworkMembership, with_n
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.networking import Networking
 from sampan.engine.containers.spec.etc_files import EtcFiles
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.log import fields
 from sampan.network.model import (
@@ -45,17 +45,17 @@ class ContainerNotConnected(SampanError):
     """
 
     def __init__(self, container: Container, network: str) -> None:
-        where = "network" if container.state.pid else "the network"
-        super().__init__(f"container {container.id} is not connected to {where} {network}")
+        noun = "network" if container.state.pid else "the network"
+        super().__init__(f"container {container.id} is not connected to {noun} {network}")
 
 
-class Connections(ContainerVerb, kw_only=True):
+class NetworkConnector(ContainerOperation, kw_only=True):
     service: NodeNetworking
     networking: Networking
     files: EtcFiles
 
     async def connect(
-        self, network_text: str, container_text: str, settings: EndpointSettings | None
+        self, network_ref: str, container_ref: str, settings: EndpointSettings | None
     ) -> None:
         """Connect a container to a network; a stopped container joins at its next start.
 
@@ -63,48 +63,51 @@ class Connections(ContainerVerb, kw_only=True):
         need not exist yet. Raises NotFound, Denied (running and already connected) and
         InvalidArgument.
         """
-        container = self.registry.get(container_text)
-        asked = drop_reported_mac(settings or EndpointSettings())
+        container = self.registry.get(container_ref)
+        requested = drop_reported_mac(settings or EndpointSettings())
         try:
             network = await self.service.summon(
-                network_text, container.id, container.name, asked.Aliases or ()
+                network_ref, container.id, container.name, requested.Aliases or ()
             )
         except NoSuchNetwork:
             if container.state.pid:
                 raise
-            await self._note(container, network_text, asked)
+            await self._record_missing_network(container, network_ref, requested)
             return
-        async with self.registry.lock_in_time(container.id):
+        async with self.registry.lock_with_timeout(container.id):
             container = self.registry.get(container.id)
             if network.name in container.networks:
                 if container.state.pid:
                     exists = f"already exists in network {network.name}"
                     raise Denied(f"endpoint with name {container.name} {exists}")
-                if _asks_nothing(asked):  # other settings replace the earlier ones, as in dockerd
+                # Other settings replace the earlier ones, as in dockerd.
+                if _has_no_settings(requested):
                     return
             _check_modes(container, network)
-            request = make_endpoint_request(network.id, asked, container.config, container.host)
+            request = make_endpoint_request(network.id, requested, container.config, container.host)
             await self.service.check(request)
-            attachment = NetworkMembership(network.id, asked)
+            attachment = NetworkMembership(network.id, requested)
             if container.state.pid:
-                attachment, after = await self._join(container, network, attachment, request)
-                await self._refresh_files(container, after)
+                attachment, updated = await self._join(container, network, attachment, request)
+                await self._refresh_files(container, updated)
             else:
                 await self.registry.update(
                     container.id, lambda current: with_network(current, network.name, attachment)
                 )
         if attachment.endpoint is not None:
-            self.networking.tell("connect", container, attachment)
+            self.networking.publish_event("connect", container, attachment)
 
-    async def _note(self, container: Container, network: str, asked: EndpointSettings) -> None:
+    async def _record_missing_network(
+        self, container: Container, network: str, requested: EndpointSettings
+    ) -> None:
         """Record a network that doesn't exist yet; the next start looks it up.
 
         Raises NoSuchNetwork if the container has started in the meantime.
         """
-        async with self.registry.lock_in_time(container.id):
+        async with self.registry.lock_with_timeout(container.id):
             if self.registry.get(container.id).state.pid:
                 raise NoSuchNetwork(network)
-            attachment = NetworkMembership("", asked)
+            attachment = NetworkMembership("", requested)
             await self.registry.update(
                 container.id, lambda current: with_network(current, network, attachment)
             )
@@ -122,27 +125,27 @@ class Connections(ContainerVerb, kw_only=True):
         """
         endpoint = await self.service.join(container.id, container.name, request, is_running=True)
         joined = replace(attachment, endpoint=endpoint)
-        fresh: tuple[PublishedPort, ...] = ()
+        new_ports: tuple[PublishedPort, ...] = ()
         try:
             if not container.ports:
                 networks = {**container.networks, network.name: joined}
-                fresh = await self.networking.publish_ports(container, networks)
-            after = await self.registry.update(
+                new_ports = await self.networking.publish_ports(container, networks)
+            updated = await self.registry.update(
                 container.id,
                 lambda current: replace(
-                    with_network(current, network.name, joined), ports=fresh or current.ports
+                    with_network(current, network.name, joined), ports=new_ports or current.ports
                 ),
             )
         except BaseException:
-            if fresh:
+            if new_ports:
                 await self.service.unpublish(container.id)
             await self.service.leave(container.id, network.id)
             raise
         await self.service.settle(container.id)
-        return joined, after
+        return joined, updated
 
     async def disconnect(
-        self, network_text: str, container_text: str, *, force: bool = False
+        self, network_ref: str, container_ref: str, *, force: bool = False
     ) -> None:
         """Disconnect a container from a network; publish `disconnect` if it had an endpoint.
 
@@ -150,17 +153,17 @@ class Connections(ContainerVerb, kw_only=True):
         container needs `force` for that. Raises NotFound, ContainerNotConnected, and
         InvalidArgument for the host network of a running container.
         """
-        network = await find_network(self.service, network_text)
-        container = self.registry.find(container_text)
+        network = await find_network(self.service, network_ref)
+        container = self.registry.find(container_ref)
         if container is None and force:
-            raise NotFound(f"endpoint {container_text} not found")
+            raise NotFound(f"endpoint {container_ref} not found")
         if container is None:
-            raise NoSuchContainer(container_text)
-        async with self.registry.lock_in_time(container.id):
+            raise NoSuchContainer(container_ref)
+        async with self.registry.lock_with_timeout(container.id):
             container = self.registry.get(container.id)
             if network is None and container.state.pid and not force:
-                raise NoSuchNetwork(network_text)
-            name = network.name if network else network_text
+                raise NoSuchNetwork(network_ref)
+            name = network.name if network else network_ref
             attachment = container.networks.get(name)
             if attachment is None:
                 raise ContainerNotConnected(container, name)
@@ -169,25 +172,27 @@ class Connections(ContainerVerb, kw_only=True):
                     "cannot disconnect container from host network - "
                     "container was created in host network mode"
                 )
-            leaves = network.id if network is not None and attachment.endpoint is not None else ""
-            if leaves:
-                await self.service.announce_leave(container.id, leaves)
-            after = await self.registry.update(
+            network_id = (
+                network.id if network is not None and attachment.endpoint is not None else ""
+            )
+            if network_id:
+                await self.service.announce_leave(container.id, network_id)
+            updated = await self.registry.update(
                 container.id, lambda current: record.without_network(current, name)
             )
-            if leaves:
-                await self.service.leave(container.id, leaves)
-            if after.state.pid:
-                await self._refresh_files(container, after)
+            if network_id:
+                await self.service.leave(container.id, network_id)
+            if updated.state.pid:
+                await self._refresh_files(container, updated)
         if attachment.endpoint is not None:
-            self.networking.tell("disconnect", container, attachment)
+            self.networking.publish_event("disconnect", container, attachment)
 
-    async def _refresh_files(self, before: Container, after: Container) -> None:
+    async def _refresh_files(self, previous: Container, updated: Container) -> None:
         """Update hosts and resolv.conf; only log a failure, as the change is committed."""
         try:
-            await self.workers.run(self.files.networks_changed, before, after)
+            await self.workers.run(self.files.handle_network_change, previous, updated)
         except OSError as error:
-            log.warning(fields("container.hosts_not_written", id=after.id, why=error))
+            log.warning(fields("container.hosts_not_written", id=updated.id, why=error))
 
 
 def _check_modes(container: Container, network: LocalNetwork) -> None:
@@ -210,10 +215,16 @@ def _check_modes(container: Container, network: LocalNetwork) -> None:
         )
 
 
-def _asks_nothing(asked: EndpointSettings) -> bool:
+def _has_no_settings(requested: EndpointSettings) -> bool:
     """Return whether the endpoint settings name no alias, link, option or address."""
-    addressing = asked.IPAMConfig
-    given = (asked.Aliases, asked.Links, asked.DriverOpts, asked.MacAddress, asked.GwPriority)
-    return not any(given) and not (
-        addressing and (addressing.IPv4Address or addressing.IPv6Address or addressing.LinkLocalIPs)
+    ipam = requested.IPAMConfig
+    options = (
+        requested.Aliases,
+        requested.Links,
+        requested.DriverOpts,
+        requested.MacAddress,
+        requested.GwPriority,
+    )
+    return not any(options) and not (
+        ipam and (ipam.IPv4Address or ipam.IPv6Address or ipam.LinkLocalIPs)
     )

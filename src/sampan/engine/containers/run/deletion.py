@@ -19,88 +19,94 @@ from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run.rootfs import RootFilesystems
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.volumes import VolumeInUse, Volumes
 from sampan.errors import NotFound
 from sampan.lib.ids import ContainerId
 
 
-class ContainerKeeper(Protocol):
+class ContainerTrash(Protocol):
     """The trash, from which removed containers can be restored."""
 
-    async def keep(self, container: Container, commit: Callable[[], Awaitable[None]]) -> bool:
+    async def retain_container(
+        self, container: Container, commit: Callable[[], Awaitable[None]]
+    ) -> bool:
         """Run the commit of a removal; return whether the trash retains the container's files."""
 
-    def sharing_fate(self, container: Container) -> AbstractContextManager[None]:
+    def retain_volumes(self, container: Container) -> AbstractContextManager[None]:
         """Retain anonymous volumes removed in the block, if they are to be restorable too."""
 
-    async def settle(self) -> set[str]:
+    async def recover(self) -> set[str]:
         """Finish interrupted removals, and return the ids of all trashed items. Call at startup."""
 
 
-class Eraser(ContainerVerb, kw_only=True):
+class ContainerDeleter(ContainerOperation, kw_only=True):
     hub: AttachHub
     rootfs: RootFilesystems
     volumes: Volumes
-    keeper: ContainerKeeper
+    trash: ContainerTrash
 
-    async def erase(self, container: Container, *, volumes: bool) -> None:
+    async def delete(self, container: Container, *, volumes: bool) -> None:
         """Delete a stopped container or move it to the trash, and publish `destroy`.
 
         `volumes` also removes its unshared anonymous volumes. The caller holds the lifecycle lock.
         """
-        await self.registry.update_unsaved(container.id, record.mark_removing)
-        commit = partial(self.commit, container, volumes=volumes)
-        is_kept = await self.keeper.keep(container, commit)
-        self.tell(container)
-        with self.keeper.sharing_fate(container):
-            await self.clean(container, volumes=volumes, is_kept=is_kept)
+        await self.registry.update_in_memory(container.id, record.mark_removing)
+        commit = partial(self.delete_record, container, volumes=volumes)
+        is_trashed = await self.trash.retain_container(container, commit)
+        self.notify_removed(container)
+        with self.trash.retain_volumes(container):
+            await self.delete_files(container, volumes=volumes, is_trashed=is_trashed)
 
-    async def commit(self, container: Container, *, volumes: bool) -> None:
+    async def delete_record(self, container: Container, *, volumes: bool) -> None:
         """Disown the volumes to retain, and delete the container's record: the commit point.
 
         If that fails, marks the container dead, notifies its waiters and re-raises.
         """
-        await self.registry.update_unsaved(container.id, record.mark_removing)
+        await self.registry.update_in_memory(container.id, record.mark_removing)
         try:
             # Disown first: daemon startup sweeps anonymous volumes whose owner has no record.
-            await self.volumes.disown(self._list_kept_volumes(container, volumes=volumes))
+            await self.volumes.disown(self._list_retained_volumes(container, volumes=volumes))
             await self.registry.remove(container.id)
         except Exception as error:
-            await self.registry.update_unsaved(container.id, record.mark_dead)
-            self.live.tell_removal(container.id, WaitOutcome(container.state.exit_code, str(error)))
+            await self.registry.update_in_memory(container.id, record.mark_dead)
+            self.live.notify_removal(
+                container.id, WaitOutcome(container.state.exit_code, str(error))
+            )
             raise
 
-    def tell(self, container: Container) -> None:
+    def notify_removed(self, container: Container) -> None:
         """Publish `destroy`, notify waiters and attached clients, and drop the cached mounts."""
         self.publish(container, "destroy")
-        self.live.tell_removal(container.id, WaitOutcome(container.state.exit_code))
-        self.hub.dismiss(container.id)
+        self.live.notify_removal(container.id, WaitOutcome(container.state.exit_code))
+        self.hub.cancel_all(container.id)
         self.claims.users.forget(container)
 
-    def _list_kept_volumes(self, container: Container, *, volumes: bool) -> list[str]:
+    def _list_retained_volumes(self, container: Container, *, volumes: bool) -> list[str]:
         """Return the anonymous volumes to retain: all, or with `volumes` only shared ones."""
-        own = [point.name for point in container.mounts if point.own and point.name]
-        used = self.registry.volumes_in_use() if own else {}
-        return [name for name in own if not volumes or used.get(name) != [container.id]]
+        anonymous = [point.name for point in container.mounts if point.own and point.name]
+        users = self.registry.map_volume_users() if anonymous else {}
+        return [name for name in anonymous if not volumes or users.get(name) != [container.id]]
 
-    async def clean(self, container: Container, *, volumes: bool, is_kept: bool = False) -> None:
+    async def delete_files(
+        self, container: Container, *, volumes: bool, is_trashed: bool = False
+    ) -> None:
         """Delete a removed container's links, snapshot, home and, with `volumes`, its volumes.
 
         With `is_trashed`, the root is only unmounted; the snapshot and home remain for the trash.
         """
-        await self._unlink(container.id)
-        await (self.rootfs.abandon if is_kept else self.rootfs.remove)(container.id)
+        await self._remove_links_to(container.id)
+        await (self.rootfs.force_unmount if is_trashed else self.rootfs.remove)(container.id)
         if volumes:
             await self._remove_volumes(container)
 
-    async def _unlink(self, identifier: ContainerId) -> None:
+    async def _remove_links_to(self, identifier: ContainerId) -> None:
         """Remove other containers' links to a removed container."""
-        for other in self.registry.linking():
+        for other in self.registry.list_with_links():
             if any(link.container_id == identifier for link in other.links):
-                kept = tuple(link for link in other.links if link.container_id != identifier)
+                remaining = tuple(link for link in other.links if link.container_id != identifier)
                 with suppress(NoSuchContainer):  # removed concurrently
-                    await self.registry.update(other.id, partial(replace, links=kept))
+                    await self.registry.update(other.id, partial(replace, links=remaining))
 
     async def _remove_volumes(self, container: Container) -> None:
         """Remove the container's anonymous volumes; disown those that are still in use."""

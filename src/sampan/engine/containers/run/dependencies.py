@@ -16,22 +16,22 @@ from sampan.lib.labels import COMPOSE
 from sampan.network.model import BRIDGE
 from sampan.wire.containers import HostSettings
 
-Find = Callable[[str], Container | None]
+FindContainer = Callable[[str], Container | None]
 
 
-def name_owner(host: HostSettings) -> str:
+def get_namespace_owner(host: HostSettings) -> str:
     """Return the container whose network, or else PID or IPC namespace, is shared; "" if none."""
     names = map(parse_container_mode, (host.NetworkMode, host.PidMode, host.IpcMode))
     return next(filter(None, names), "")
 
 
-def change_owner(host: HostSettings, heir: str) -> HostSettings:
+def replace_namespace_owner(host: HostSettings, new_owner: str) -> HostSettings:
     """Return the settings with `new_owner` replacing the namespace owner."""
-    former = f"container:{name_owner(host)}"
+    old_mode = f"container:{get_namespace_owner(host)}"
     changes: dict[str, Any] = {  # mypy can't match the keys with the fields
-        mode: f"container:{heir}"
+        mode: f"container:{new_owner}"
         for mode in ("NetworkMode", "PidMode", "IpcMode")
-        if getattr(host, mode) == former
+        if getattr(host, mode) == old_mode
     }
     return replace(host, **changes)
 
@@ -42,18 +42,18 @@ def is_reconnecting(container: Container) -> bool:
     return share is not None and share.reconnecting and not container.state.manually_stopped
 
 
-def list_owners(container: Container, find: Find) -> Iterator[Container]:
+def list_dependencies(container: Container, find: FindContainer) -> Iterator[Container]:
     """Yield the existing containers whose namespaces this one shares or that it links to."""
     host = container.host
     names = [parse_container_mode(mode) for mode in (host.NetworkMode, host.IpcMode, host.PidMode)]
     if BRIDGE in container.networks:
         names += [link.container_id for link in container.links]
     for name in names:
-        if name and (owner := find(name)) is not None:
-            yield owner
+        if name and (dependency := find(name)) is not None:
+            yield dependency
 
 
-def find_network_owner(container: Container, find: Find) -> Container | None:
+def find_network_owner(container: Container, find: FindContainer) -> Container | None:
     """Follow `--network container:` references to the owner of the network namespace.
 
     The owner may be the container itself. Returns None if a referenced container does not exist.
@@ -66,56 +66,62 @@ def find_network_owner(container: Container, find: Find) -> Container | None:
     return owner
 
 
-def needs(container: Container, other: ContainerId, find: Find) -> bool:
+def depends_on(container: Container, dependency_id: ContainerId, find: FindContainer) -> bool:
     """Return whether the container depends on `dependency_id`, directly or transitively."""
     seen: set[ContainerId] = set()
     pending = [container]
     while pending:
-        for owner in list_owners(pending.pop(), find):
-            if owner.id == other:
+        for dependency in list_dependencies(pending.pop(), find):
+            if dependency.id == dependency_id:
                 return True
-            if owner.id not in seen:
-                seen.add(owner.id)
-                pending.append(owner)
+            if dependency.id not in seen:
+                seen.add(dependency.id)
+                pending.append(dependency)
     return False
 
 
-def list_missing_owners(container: Container, find: Find) -> Collection[Container]:
+def list_stopped_dependencies(container: Container, find: FindContainer) -> Collection[Container]:
     """Return the containers that this one must wait for: stopped, and not dependent on it."""
-    owners = {
-        owner.id: owner
-        for owner in list_owners(container, find)
-        if not owner.state.pid and owner.id != container.id and not needs(owner, container.id, find)
+    stopped = {
+        dependency.id: dependency
+        for dependency in list_dependencies(container, find)
+        if not dependency.state.pid
+        and dependency.id != container.id
+        and not depends_on(dependency, container.id, find)
     }
-    return owners.values()
+    return stopped.values()
 
 
 def map_dependencies(
-    containers: Sequence[Container], find: Find
+    containers: Sequence[Container], find: FindContainer
 ) -> dict[ContainerId, set[ContainerId]]:
     """Map each container to those that it uses, by namespaces, links or Compose's `depends_on`."""
     services: defaultdict[tuple[str, str], set[ContainerId]] = defaultdict(set)
     for container in containers:
-        if name := container.own_labels.get(f"{COMPOSE}service"):
-            services[container.own_labels.get(f"{COMPOSE}project", ""), name].add(container.id)
-    uses: dict[ContainerId, set[ContainerId]] = {}
+        if name := container.control_labels.get(f"{COMPOSE}service"):
+            services[container.control_labels.get(f"{COMPOSE}project", ""), name].add(container.id)
+    graph: dict[ContainerId, set[ContainerId]] = {}
     for container in containers:
-        project = container.own_labels.get(f"{COMPOSE}project", "")
-        entries = container.own_labels.get(f"{COMPOSE}depends_on", "").split(",")
-        named = (services[project, entry.partition(":")[0]] for entry in entries)
-        uses[container.id] = {owner.id for owner in list_owners(container, find)}.union(*named) - {
-            container.id
-        }
-    return uses
+        project = container.control_labels.get(f"{COMPOSE}project", "")
+        entries = container.control_labels.get(f"{COMPOSE}depends_on", "").split(",")
+        service_ids = (services[project, entry.partition(":")[0]] for entry in entries)
+        graph[container.id] = {
+            dependency.id for dependency in list_dependencies(container, find)
+        }.union(*service_ids) - {container.id}
+    return graph
 
 
-def group_to_stop(containers: Sequence[Container], find: Find) -> Iterator[Sequence[Container]]:
+def group_in_stop_order(
+    containers: Sequence[Container], find: FindContainer
+) -> Iterator[Sequence[Container]]:
     """Yield groups of containers, dependents first; a cycle and its dependencies are one group."""
-    uses = map_dependencies(containers, find)
-    left = {container.id: container for container in containers}
-    while left:
-        used = set[ContainerId]().union(*(uses[identifier] for identifier in left))
-        group = [member for member in left.values() if member.id not in used] or list(left.values())
+    graph = map_dependencies(containers, find)
+    remaining = {container.id: container for container in containers}
+    while remaining:
+        required = set[ContainerId]().union(*(graph[identifier] for identifier in remaining))
+        group = [member for member in remaining.values() if member.id not in required] or list(
+            remaining.values()
+        )
         yield group
         for member in group:
-            del left[member.id]
+            del remaining[member.id]

@@ -22,16 +22,16 @@ from msgspec.structs import replace
 
 from sampan.engine.causes import ENGINE, caused_by
 from sampan.engine.containers import record
-from sampan.engine.containers.io.logs import LogReading
+from sampan.engine.containers.io.logs import ContainerLogs
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.run.deletion import Eraser
+from sampan.engine.containers.run.deletion import ContainerDeleter
 from sampan.engine.containers.run.health import HealthChecks
-from sampan.engine.containers.run.restart_policy import Restarts
-from sampan.engine.containers.run.run_resources import RunResources, together
+from sampan.engine.containers.run.restart_policy import RestartManager
+from sampan.engine.containers.run.run_resources import RunResources, gather_all
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
-from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.events import RunEnd
+from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.events import ContainerRunExit
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import ContainerId
 from sampan.lib.labels import TRASH
@@ -43,15 +43,15 @@ from sampan.runtime.task_spec import ExitStatus
 
 log = logging.getLogger(__name__)
 
-KEPT_LINES = 200
+RECORDED_LOG_LINES = 200
 
 
-class ExitHandler(ContainerVerb, kw_only=True):
+class ExitHandler(ContainerOperation, kw_only=True):
     resources: RunResources
-    restarts: Restarts
-    eraser: Eraser
+    restarts: RestartManager
+    deleter: ContainerDeleter
     probes: HealthChecks
-    logs: LogReading
+    logs: ContainerLogs
 
     async def handle(
         self,
@@ -59,7 +59,7 @@ class ExitHandler(ContainerVerb, kw_only=True):
         task: ContainerTask | None,
         status: ExitStatus,
         *,
-        seen: bool = True,
+        is_recorded: bool = True,
     ) -> RestartDecision:
         """Commit the end of a run and release its resources; return the restart decision.
 
@@ -68,48 +68,57 @@ class ExitHandler(ContainerVerb, kw_only=True):
         Takes the lifecycle lock, publishes `die`, notifies waiters and applies AutoRemove.
         """
         async with self.registry.lock(identifier):
-            before = self.registry.get(identifier)
-            decision = self.restarts.decide(before, exit_code=status.code, now_ns=status.exited_ns)
-            is_held = self.restarts.is_held(identifier)
-            auto_remove = before.auto_remove and not decision.restart and not is_held
-            is_asked = before.state.manually_stopped or is_held
-            end = RunEnd(status, is_asked, self.live.is_attended(identifier), seen)
-            if task and seen and status.code and not (is_asked or status.oom_killed):
+            previous = self.registry.get(identifier)
+            decision = self.restarts.decide(
+                previous, exit_code=status.code, now_ns=status.exited_ns
+            )
+            is_held = self.restarts.is_suspended(identifier)
+            auto_remove = previous.auto_remove and not decision.restart and not is_held
+            is_requested = previous.state.manually_stopped or is_held
+            run_end = ContainerRunExit(
+                status, is_requested, self.live.has_attached_client(identifier), is_recorded
+            )
+            if task and is_recorded and status.code and not (is_requested or status.oom_killed):
                 symptom = Symptom(SymptomKind.EXITED, status.code)
-                end = replace(end, diagnosis=await self.live.diagnose(before, symptom))
+                run_end = replace(run_end, diagnosis=await self.live.diagnose(previous, symptom))
             with span("end.commit"):
-                after, saved = await self._commit(before, status, decision, unsaved=auto_remove)
+                updated, saved = await self._commit(
+                    previous, status, decision, in_memory=auto_remove
+                )
             self.probes.stop(identifier)
             with caused_by(ENGINE):  # not the client that started the container
-                self._publish_die(before, after, status)
+                self._publish_die(previous, updated, status)
             self.live.tasks.pop(identifier, None)
-            ending = [self.resources.disconnect(before)]
-            if before.auto_remove or before.own_labels.get(TRASH) == "false":
-                self.events.note_end(before, end)
+            steps = [self.resources.disconnect(previous)]
+            if previous.auto_remove or previous.control_labels.get(TRASH) == "false":
+                self.events.record_exit(previous, run_end)
             else:
-                ending.append(self._note_with_lines(before, end))
+                steps.append(self._record_exit_with_logs(previous, run_end))
             if auto_remove:
-                ending.append(self.eraser.commit(after, volumes=True))
+                steps.append(self.deleter.delete_record(updated, volumes=True))
             try:
                 with span("end.network"):
-                    await together(*ending)
+                    await gather_all(*steps)
             finally:
-                self.live.tell_exit(identifier, WaitOutcome(status.code, diagnosis=end.diagnosis))
-            with span("end.clean"), ExitStack() as cleaned:
-                if auto_remove and any(point.own for point in after.mounts):
-                    cleaned.callback(self.eraser.tell, after)  # `run --rm` waits for its volumes
+                self.live.notify_exit(
+                    identifier, WaitOutcome(status.code, diagnosis=run_end.diagnosis)
+                )
+            with span("end.clean"), ExitStack() as stack:
+                if auto_remove and any(point.own for point in updated.mounts):
+                    # `run --rm` waits for its volumes.
+                    stack.callback(self.deleter.notify_removed, updated)
                 elif auto_remove:
-                    self.eraser.tell(after)
-                await self.resources.release(before)
+                    self.deleter.notify_removed(updated)
+                await self.resources.release(previous)
                 # If the state wasn't saved, retain the exit file for the next daemon.
                 if task is not None and saved:
                     await run_shielded(task.delete, what="delete task")
                 if auto_remove:
-                    await self.eraser.clean(after, volumes=True)
+                    await self.deleter.delete_files(updated, volumes=True)
         return decision
 
     async def _commit(
-        self, before: Container, status: ExitStatus, decision: RestartDecision, *, unsaved: bool
+        self, previous: Container, status: ExitStatus, decision: RestartDecision, *, in_memory: bool
     ) -> tuple[Container, bool]:
         """Record the exit. Return the new record, and False if it couldn't be saved."""
         change = partial(
@@ -119,25 +128,25 @@ class ExitHandler(ContainerVerb, kw_only=True):
             oom_killed=status.oom_killed,
             restarting=decision.restart,
         )
-        if unsaved:
-            done = await self.registry.update_unsaved(before.id, change), True
+        if in_memory:
+            result = await self.registry.update_in_memory(previous.id, change), True
         else:
-            done = await self.registry.update_anyway(before.id, change)
+            result = await self.registry.update_best_effort(previous.id, change)
         policy = {"restart": decision.restart, "why": decision.reason}
-        log.info(fields("container.exited", id=before.id, code=status.code, **policy))
-        return done
+        log.info(fields("container.exited", id=previous.id, code=status.code, **policy))
+        return result
 
-    async def _note_with_lines(self, container: Container, end: RunEnd) -> None:
+    async def _record_exit_with_logs(self, container: Container, run_end: ContainerRunExit) -> None:
         """Record the exit with the last log lines, before a removal can delete the log."""
-        lines = await self.logs.read_last(container, KEPT_LINES)
-        self.events.note_end(container, replace(end, lines=lines))
+        lines = await self.logs.read_last(container, RECORDED_LOG_LINES)
+        self.events.record_exit(container, replace(run_end, lines=lines))
 
-    def _publish_die(self, before: Container, after: Container, status: ExitStatus) -> None:
+    def _publish_die(self, previous: Container, updated: Container, status: ExitStatus) -> None:
         """Publish `die`, preceded by `oom` if an OOM kill has not been reported yet."""
         if status.oom_killed and not status.oom_told:
-            self.publish(after, "oom")
-        seconds = record.count_run_seconds(before, now_ns=status.exited_ns)
+            self.publish(updated, "oom")
+        seconds = record.get_run_duration_s(previous, now_ns=status.exited_ns)
         attributes = {"exitCode": str(status.code), "execDuration": str(seconds)}
-        if after.state.restarting or self.restarts.starts_again(after.id):
+        if updated.state.restarting or self.restarts.will_restart(updated.id):
             attributes["restarting"] = "true"
-        self.publish(after, "die", **attributes)
+        self.publish(updated, "die", **attributes)

@@ -40,7 +40,7 @@ class AttachedRun(Struct, frozen=True):
                 await self._ticket.result()
             raise
 
-    async def outcome(self) -> WaitOutcome:
+    async def wait(self) -> WaitOutcome:
         """Wait for the container's exit, and with `--rm` for its removal."""
         outcome = await self._ticket.result()
         if self._exit.done():
@@ -54,28 +54,28 @@ class AttachedRun(Struct, frozen=True):
             await self.session.aclose()
 
 
-class Attendance(Collaborator, kw_only=True):
+class ForegroundRunner(Collaborator, kw_only=True):
     creator: Creator
     attacher: ContainerAttacher
     waiter: Waiter
     starter: ContainerStarter
 
-    async def make(
+    async def create(
         self,
         request: CreateRequest,
         options: AttachOptions,
         *,
         name: str | None = None,
         platform: str | None = None,
-        read_only_below: bool = True,
+        recursive_read_only: bool = True,
     ) -> AttachedRun:
         """Create a container and attach to it. The caller starts and closes the result."""
         created = await self.creator.create(
-            request, name=name, platform=platform, read_only_below=read_only_below
+            request, name=name, platform=platform, recursive_read_only=recursive_read_only
         )
         wants_streams = options.stdin or options.stdout or options.stderr
         session = await self.attacher.attach(created.id, options) if wants_streams else None
-        removes_itself = request.HostConfig.AutoRemove
-        ticket = self.waiter.register(created.id, REMOVED if removes_itself else NEXT_EXIT)
+        auto_remove = request.HostConfig.AutoRemove
+        wait_handle = self.waiter.register(created.id, REMOVED if auto_remove else NEXT_EXIT)
         exited = self.starter.live.wait_for_exit(created.id)
-        return AttachedRun(created, session, removes_itself, ticket, self.starter, exited)
+        return AttachedRun(created, session, auto_remove, wait_handle, self.starter, exited)

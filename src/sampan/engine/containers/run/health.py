@@ -24,7 +24,7 @@ from sampan.engine.containers.io.execs import Execs
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, Container, HealthResult
 from sampan.engine.containers.registry import NoSuchContainer
 from sampan.engine.containers.run import health_rules as rules
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound, NotModified, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
@@ -35,36 +35,36 @@ from sampan.lib.units import NANOS
 log = logging.getLogger(__name__)
 
 
-class Reactions(Protocol):
+class UnhealthyActions(Protocol):
     """The actions on an unhealthy container; implemented by stop.Stopper."""
 
-    async def stop(self, text: str) -> None: ...
-    async def restart(self, text: str) -> None: ...
-    async def end_by_force(self, identifier: ContainerId) -> None: ...
+    async def stop(self, name_or_id: str) -> None: ...
+    async def restart(self, name_or_id: str) -> None: ...
+    async def force_kill(self, identifier: ContainerId) -> None: ...
 
 
-class HealthChecks(ContainerVerb, kw_only=True):
+class HealthChecks(ContainerOperation, kw_only=True):
     """Runs a loop of probes for each running container that has a health check."""
 
     execs: Execs
-    get_reactions: Callable[[], Reactions]  # lazy, because Stopper depends on this class
+    get_reactions: Callable[[], UnhealthyActions]  # lazy, because Stopper depends on this class
     probes: int = 0  # total for all containers since daemon startup
     failed_probes: int = 0
     _loops: dict[ContainerId, asyncio.Task[None]] = field(default_factory=dict)
     _reacting: set[ContainerId] = field(default_factory=set)
-    _awaited: set[ContainerId] = field(default_factory=set)
+    _eager_ids: set[ContainerId] = field(default_factory=set)
 
     @contextmanager
-    def awaiting(self, container: Container) -> Iterator[None]:
+    def probe_eagerly(self, container: Container) -> Iterator[None]:
         """Probe a container at least every second during the block, and ignore failures while its
         status is `starting`.
         """
-        self._awaited.add(container.id)
+        self._eager_ids.add(container.id)
         self.watch(container)
         try:
             yield
         finally:
-            self._awaited.discard(container.id)
+            self._eager_ids.discard(container.id)
 
     def watch(self, container: Container) -> None:
         """Start or restart the container's probe loop, if it has a health check."""
@@ -72,7 +72,7 @@ class HealthChecks(ContainerVerb, kw_only=True):
         self.stop(container.id)
         if probe is not None and container.state.health is not None:
             loop = self._probe_forever(container.id, container.state.started_ns, probe)
-            with caused_by(HEALTH_CHECK, lasting=True):  # also covers its execs' exit events
+            with caused_by(HEALTH_CHECK, persistent=True):  # also covers its execs' exit events
                 task = self.background.spawn(loop, what=f"health {container.id}")
             self._loops[container.id] = task
 
@@ -85,46 +85,49 @@ class HealthChecks(ContainerVerb, kw_only=True):
         self, container_id: ContainerId, started_ns: int, probe: rules.Probe
     ) -> None:
         """Probe until the run ends, skipping pauses and ignoring failures during a freeze."""
-        began_ns = time.monotonic_ns() - max(0, gotime.now_ns() - started_ns)
+        start_monotonic_ns = time.monotonic_ns() - max(0, gotime.now_ns() - started_ns)
         while True:
             container = self.registry.find(container_id)
             if container is None or container.state.health is None:
                 return
             health = container.state.health
-            age_ns = time.monotonic_ns() - began_ns
-            pause_ns = rules.pause_before_next_ns(health, probe, age_ns=age_ns)
-            if is_awaited := container_id in self._awaited:
-                pause_ns = min(pause_ns, rules.choose_awaited_pause_ns(health, age_ns=age_ns))
-            await asyncio.sleep(pause_ns / NANOS)
+            age_ns = time.monotonic_ns() - start_monotonic_ns
+            delay_ns = rules.choose_delay_ns(health, probe, age_ns=age_ns)
+            if is_eager := container_id in self._eager_ids:
+                delay_ns = min(delay_ns, rules.choose_eager_delay_ns(health, age_ns=age_ns))
+            await asyncio.sleep(delay_ns / NANOS)
             container = self.registry.find(container_id)
             if container is None or container.state.started_ns != started_ns:
                 return
             freezes = self.claims.freezes
             if container.state.status == "running" and not freezes.is_held(container):
-                age_ns = time.monotonic_ns() - began_ns
-                count = freezes.count
+                age_ns = time.monotonic_ns() - start_monotonic_ns
+                release_count = freezes.release_count
                 result = await self._probe(container, probe)
-                was_frozen = freezes.count != count or freezes.is_held(container)
+                was_frozen = freezes.release_count != release_count or freezes.is_held(container)
                 if not (was_frozen and result.exit_code):
-                    await self._record(container, result, probe, -1 if is_awaited else age_ns)
+                    await self._record(container, result, probe, -1 if is_eager else age_ns)
 
     async def _probe(self, container: Container, probe: rules.Probe) -> HealthResult:
         """Run the health check once in the container; a timeout or error gives code -1."""
-        begun = gotime.now_ns()
-        limit_s = probe.timeout_ns / NANOS
+        started_ns = gotime.now_ns()
+        timeout_s = probe.timeout_ns / NANOS
         try:
-            code, output = await self.execs.run(
-                container, probe.argv, limit_s=limit_s, keep_bytes=rules.KEPT_OUTPUT_BYTES + 1
+            code, output = await self.execs.run_probe(
+                container,
+                probe.argv,
+                timeout_s=timeout_s,
+                max_output_bytes=rules.MAX_OUTPUT_BYTES + 1,
             )
-            text = rules.read_output(output)
+            message = rules.decode_output(output)
         except TimeoutError as error:
-            printed = rules.read_output(getattr(error, "output", b""))
-            code, text = -1, rules.describe_timeout(probe.timeout_ns, printed)
+            partial_output = rules.decode_output(getattr(error, "output", b""))
+            code, message = -1, rules.describe_timeout(probe.timeout_ns, partial_output)
         except (SampanError, OSError) as error:  # missing program, too many open files
-            code, text = -1, str(error)
+            code, message = -1, str(error)
         self.probes += 1
         self.failed_probes += code != 0
-        return HealthResult(begun, gotime.now_ns(), code, text)
+        return HealthResult(started_ns, gotime.now_ns(), code, message)
 
     async def _record(
         self, probed: Container, result: HealthResult, probe: rules.Probe, age_ns: int
@@ -133,19 +136,19 @@ class HealthChecks(ContainerVerb, kw_only=True):
         container = self.registry.find(probed.id)
         if container is None or container.state.health is None:
             return
-        before = container.state.health
+        previous = container.state.health
         if container.state.started_ns != probed.state.started_ns or not container.state.running:
             return
-        health = rules.apply_result(before, result, probe, age_ns=age_ns)
-        changed = health.status != before.status
-        store = self.registry.update_anyway if changed else self.registry.update_unsaved
+        health = rules.apply_result(previous, result, probe, age_ns=age_ns)
+        changed = health.status != previous.status
+        store = self.registry.update_best_effort if changed else self.registry.update_in_memory
         try:
             await store(probed.id, partial(record.with_health, health=health))
         except NoSuchContainer:
             return
         if changed:
             self.publish(container, f"health_status: {health.status}")
-            self.note(container, "health", status=health.status, output=result.output)
+            self.record_note(container, "health", status=health.status, output=result.output)
         if health.status == HEALTH_UNHEALTHY:
             self._react(container)
 
@@ -153,23 +156,23 @@ class HealthChecks(ContainerVerb, kw_only=True):
 
     def _react(self, container: Container) -> None:
         """Spawn the kill, restart or stop that the unhealthy container's label selects."""
-        reaction = container.own_labels.get(HEALTH_ON_FAILURE, "none")
+        reaction = container.control_labels.get(HEALTH_ON_FAILURE, "none")
         if reaction == "none" or container.succession or container.id in self._reacting:
             return
         self._reacting.add(container.id)
         log.info(fields("container.unhealthy", id=container.id, reaction=reaction))
         # Use a separate task, because the container's exit cancels the probe loop.
-        work = self._carry_out(container.id, reaction)
+        work = self._apply_reaction(container.id, reaction)
         self.background.spawn(work, what=f"{reaction} unhealthy {container.id}")
 
-    async def _carry_out(self, identifier: ContainerId, reaction: str) -> None:
+    async def _apply_reaction(self, identifier: ContainerId, reaction: str) -> None:
         """Kill, restart or stop an unhealthy container, as `reaction` says."""
         reactions = self.get_reactions()
         try:
             with caused_by(HEALTH_CHECK):  # not persistent: must not outlast the reaction
                 match reaction:
                     case "kill":
-                        await reactions.end_by_force(identifier)
+                        await reactions.force_kill(identifier)
                     case "restart":
                         await reactions.restart(identifier)
                     case "stop":

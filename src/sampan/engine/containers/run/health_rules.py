@@ -22,15 +22,15 @@ from sampan.lib.go.goduration import format_duration
 from sampan.lib.units import NANOS
 from sampan.wire.containers import HealthConfig
 
-INTERVAL_NS = 30 * NANOS
-TIMEOUT_NS = 30 * NANOS
-START_INTERVAL_NS = 5 * NANOS
-SHORTEST_AWAITED_PAUSE_NS = NANOS // 10
-LONGEST_AWAITED_PAUSE_NS = NANOS
-RETRIES = 3
-MINIMUM_NS = 1_000_000
-KEPT_RESULTS = 5
-KEPT_OUTPUT_BYTES = 4096
+DEFAULT_INTERVAL_NS = 30 * NANOS
+DEFAULT_TIMEOUT_NS = 30 * NANOS
+DEFAULT_START_INTERVAL_NS = 5 * NANOS
+MIN_EAGER_DELAY_NS = NANOS // 10
+MAX_EAGER_DELAY_NS = NANOS
+DEFAULT_RETRIES = 3
+MIN_DURATION_NS = 1_000_000
+MAX_RESULTS = 5
+MAX_OUTPUT_BYTES = 4096
 
 
 class Probe(Struct, frozen=True):
@@ -51,42 +51,42 @@ def make_probe(config: HealthConfig | None, shell: Sequence[str] | None) -> Prob
     """
     if config is None or not config.Test or config.Test[0] == "NONE":
         return None
-    kind, *words = config.Test
+    kind, *args = config.Test
     if kind == "CMD-SHELL":
-        argv = (*(shell or ("/bin/sh", "-c")), *words)
+        argv = (*(shell or ("/bin/sh", "-c")), *args)
     elif kind == "CMD":
-        argv = tuple(words)
+        argv = tuple(args)
     else:
         return None
     return Probe(
         argv=argv,
-        interval_ns=_choose_duration(config.Interval, INTERVAL_NS),
-        timeout_ns=_choose_duration(config.Timeout, TIMEOUT_NS),
+        interval_ns=_choose_duration(config.Interval, DEFAULT_INTERVAL_NS),
+        timeout_ns=_choose_duration(config.Timeout, DEFAULT_TIMEOUT_NS),
         start_period_ns=config.StartPeriod,
-        start_interval_ns=_choose_duration(config.StartInterval, START_INTERVAL_NS),
-        retries=config.Retries if config.Retries > 0 else RETRIES,
+        start_interval_ns=_choose_duration(config.StartInterval, DEFAULT_START_INTERVAL_NS),
+        retries=config.Retries if config.Retries > 0 else DEFAULT_RETRIES,
     )
 
 
-def read_output(output: bytes) -> str:
+def decode_output(output: bytes) -> str:
     """Return a probe's output as text, truncated as in Docker."""
-    more = "..." if len(output) > KEPT_OUTPUT_BYTES else ""
-    return output[:KEPT_OUTPUT_BYTES].decode(errors="replace") + more
+    ellipsis = "..." if len(output) > MAX_OUTPUT_BYTES else ""
+    return output[:MAX_OUTPUT_BYTES].decode(errors="replace") + ellipsis
 
 
-def describe_timeout(limit_ns: int, output: str) -> str:
-    text = f"Health check exceeded timeout ({format_duration(limit_ns)})"
+def describe_timeout(timeout_ns: int, output: str) -> str:
+    text = f"Health check exceeded timeout ({format_duration(timeout_ns)})"
     return f"{text}: {output}" if output else text
 
 
-def _choose_duration(asked_ns: int, default_ns: int) -> int:
+def _choose_duration(requested_ns: int, default_ns: int) -> int:
     """Return the requested duration, or the default if it is below the minimum."""
-    return asked_ns if asked_ns >= MINIMUM_NS else default_ns
+    return requested_ns if requested_ns >= MIN_DURATION_NS else default_ns
 
 
 def apply_result(health: Health, result: HealthResult, probe: Probe, *, age_ns: int) -> Health:
     """Return the health after the result of a probe that began when the run was `age_ns` old."""
-    log = (*health.log, result)[-KEPT_RESULTS:]
+    log = (*health.log, result)[-MAX_RESULTS:]
     if result.exit_code == 0:
         return Health(HEALTH_HEALTHY, 0, log)
     if health.status == HEALTH_STARTING and age_ns < probe.start_period_ns:
@@ -96,15 +96,15 @@ def apply_result(health: Health, result: HealthResult, probe: Probe, *, age_ns: 
     return Health(status, streak, log)
 
 
-def pause_before_next_ns(health: Health, probe: Probe, *, age_ns: int) -> int:
+def choose_delay_ns(health: Health, probe: Probe, *, age_ns: int) -> int:
     """Return the wait before the next probe: shorter while starting in the start period."""
     if health.status == HEALTH_STARTING and age_ns < probe.start_period_ns:
         return min(probe.start_interval_ns, probe.interval_ns)
     return probe.interval_ns
 
 
-def choose_awaited_pause_ns(health: Health, *, age_ns: int) -> int:
+def choose_eager_delay_ns(health: Health, *, age_ns: int) -> int:
     """Return the maximum delay between probes while an update waits; it grows with the age."""
     if health.status != HEALTH_STARTING:
-        return LONGEST_AWAITED_PAUSE_NS
-    return min(max(age_ns // 2, SHORTEST_AWAITED_PAUSE_NS), LONGEST_AWAITED_PAUSE_NS)
+        return MAX_EAGER_DELAY_NS
+    return min(max(age_ns // 2, MIN_EAGER_DELAY_NS), MAX_EAGER_DELAY_NS)

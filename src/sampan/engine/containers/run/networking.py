@@ -20,12 +20,17 @@ from sampan import errors
 from sampan.engine.containers.create.links import make_link_rules
 from sampan.engine.containers.create.network_plan import find_network, make_endpoint_request
 from sampan.engine.containers.create.validate import parse_container_mode
-from sampan.engine.containers.features import Features, list_all_requests
-from sampan.engine.containers.record import BESIDE, RETIRED, Container, NetworkMembership
+from sampan.engine.containers.features import Features, list_all_port_requests
+from sampan.engine.containers.record import (
+    ROLE_RETIRED,
+    ROLE_START_FIRST,
+    Container,
+    NetworkMembership,
+)
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, Denied, InvalidArgument, NotFound, SampanError
 from sampan.lib.log import fields
 from sampan.network.endpoints import find_gateway_endpoint
@@ -45,10 +50,17 @@ from sampan.wire.containers import HostSettings
 
 log = logging.getLogger(__name__)
 
-KINDS = (Conflict, InvalidArgument, NotFound, Denied, errors.Unsupported, errors.Unavailable)
+ERROR_CLASSES = (
+    Conflict,
+    InvalidArgument,
+    NotFound,
+    Denied,
+    errors.Unsupported,
+    errors.Unavailable,
+)
 
 
-class Connected(Struct, frozen=True):
+class RunNetwork(Struct, frozen=True):
     """A run's network state; `netns` is the namespace path, or "" for the host's namespace."""
 
     netns: str = ""
@@ -57,27 +69,27 @@ class Connected(Struct, frozen=True):
     ports: tuple[PublishedPort, ...] = ()
 
     @property
-    def outward(self) -> SandboxEndpoint | None:
-        return _find_outward(self.networks)
+    def port_endpoint(self) -> SandboxEndpoint | None:
+        return _find_port_endpoint(self.networks)
 
 
-def get_running_target(registry: ContainerRegistry, name: str, what: str) -> Container:
+def get_running_target(registry: ContainerRegistry, name: str, namespace: str) -> Container:
     """Return the running container of a mode `container:<name>`. Raises NotFound, Conflict."""
     target = registry.get(name)
     if not target.state.pid:
-        why = f"container {target.name} is {target.state.status}"
-        raise Conflict(f"cannot join {what} of a non running container: {why}")
+        reason = f"container {target.name} is {target.state.status}"
+        raise Conflict(f"cannot join {namespace} of a non running container: {reason}")
     return target
 
 
-class Networking(ContainerVerb, kw_only=True):
+class Networking(ContainerOperation, kw_only=True):
     service: NodeNetworking
     remapping: Remapping = NO_REMAPPING
     features: Features = ()
 
     # --- start ------------------------------------------------------------------------------------
 
-    async def connect(self, container: Container) -> Connected:
+    async def connect(self, container: Container) -> RunNetwork:
         """Create the sandbox, join every network and publish the ports; undo all on failure.
 
         Publishes `connect` events. In `container:` mode, only returns the target's namespace, and
@@ -88,44 +100,51 @@ class Networking(ContainerVerb, kw_only=True):
             if self.registry.get(name).id == container.id:
                 raise Conflict("cannot join own network namespace")
             target = get_running_target(self.registry, name, "network namespace")
-            return Connected(netns=f"/proc/{target.state.pid}/ns/net")
+            return RunNetwork(netns=f"/proc/{target.state.pid}/ns/net")
         try:
             return await self._connect(container)
         except BaseException:
             await self.service.destroy_sandbox(container.id)
             raise
 
-    async def _connect(self, container: Container) -> Connected:
+    async def _connect(self, container: Container) -> RunNetwork:
         """Create the container's sandbox, join its networks and publish its ports."""
         sandbox = ""
-        unmade = None
+        pending_sandbox = None
         if container.host.NetworkMode != HOST:
-            userns = self.remapping.of(container.host)
-            unmade = NewSandbox(
+            userns = self.remapping.get_userns(container.host)
+            pending_sandbox = NewSandbox(
                 dns=tuple(container.host.Dns or ()),
-                sees_rules=_can_change_rules(container.host),
+                sees_rules=_can_change_firewall(container.host),
                 make=userns.make_netns if userns else None,
             )
             sandbox = str(self.service.sandbox_path(container.id))
         networks: dict[str, NetworkMembership] = {}
         for name, attachment in container.networks.items():
-            joined = await self._join(container, name, attachment, unmade)
+            joined = await self._join(container, name, attachment, pending_sandbox)
             if joined.endpoint is None:
                 networks[name] = joined
                 continue
             networks[joined.endpoint.network_name] = joined
-            unmade = None  # joining the first network created the sandbox
-        if unmade is not None:
+            pending_sandbox = None  # joining the first network created the sandbox
+        if pending_sandbox is not None:
             await self.service.create_sandbox(
-                container.id, dns=unmade.dns, sees_rules=unmade.sees_rules, make=unmade.make
+                container.id,
+                dns=pending_sandbox.dns,
+                sees_rules=pending_sandbox.sees_rules,
+                make=pending_sandbox.make,
             )
-        ports = () if _is_withheld(container) else await self.publish_ports(container, networks)
+        ports = (
+            ()
+            if _should_withhold_traffic(container)
+            else await self.publish_ports(container, networks)
+        )
         if self.service.needs_link_rules:
             await self._allow_links(replace(container, networks=networks))
         for attachment in networks.values():
             if attachment.endpoint is not None:
-                self.tell("connect", container, attachment)
-        return Connected(sandbox, sandbox, networks, ports)
+                self.publish_event("connect", container, attachment)
+        return RunNetwork(sandbox, sandbox, networks, ports)
 
     async def _allow_links(self, container: Container) -> None:
         """Open the firewall for the links from and to the container."""
@@ -134,46 +153,46 @@ class Networking(ContainerVerb, kw_only=True):
             for other in self.registry.list_all()
             if other.state.pid and other.id != container.id
         ]
-        known = {other.id: other for other in [*running, container]}
+        by_id = {other.id: other for other in [*running, container]}
         rules: dict[tuple[str, str], list[LinkRule]] = {}
-        for source in known.values():
+        for source in by_id.values():
             for link in source.links:
-                target = known.get(link.container_id)
+                target = by_id.get(link.container_id)
                 owner = target and find_network_owner(target, self.registry.find)
                 if target and owner and container.id in {source.id, owner.id}:
                     link_rules = rules.setdefault((source.id, owner.id), [])
                     link_rules += make_link_rules(source, target, owner)
-        for (source_id, owner_id), opened in rules.items():
-            await self.service.allow_link(source_id, owner_id, opened)
+        for (source_id, owner_id), pair_rules in rules.items():
+            await self.service.allow_link(source_id, owner_id, pair_rules)
 
     async def _join(
         self,
         container: Container,
         name: str,
         attachment: NetworkMembership,
-        unmade: NewSandbox | None,
+        pending_sandbox: NewSandbox | None,
     ) -> NetworkMembership:
         """Join a network by id, or by name if it was recreated. Raises NoSuchNetwork.
 
         On an engine without a default bridge, the bridge membership gets no endpoint.
         """
-        asked = make_endpoint_request(name, attachment.asked, container.config, container.host)
+        request = make_endpoint_request(name, attachment.asked, container.config, container.host)
         if container.own_config is None:  # created by the first release
-            asked = replace(asked, may_share_mac=True)
-        own_name = container.known_name  # a successor gets its predecessor's address by name
-        if _is_withheld(container):
-            own_name = container.name
-            asked = replace(asked, aliases=(), hostname="")
-        join = partial(self.service.join, container.id, own_name, sandbox=unmade)
+            request = replace(request, may_share_mac=True)
+        endpoint_name = container.display_name  # a successor gets its predecessor's address by name
+        if _should_withhold_traffic(container):
+            endpoint_name = container.name
+            request = replace(request, aliases=(), hostname="")
+        join = partial(self.service.join, container.id, endpoint_name, sandbox=pending_sandbox)
         try:
-            endpoint = await join(replace(asked, network_id=attachment.network_id or name))
+            endpoint = await join(replace(request, network_id=attachment.network_id or name))
         except NoSuchNetwork:  # the network may have been recreated under the same name
             network = await find_network(self.service, name)
             if network is None and name == BRIDGE:
                 return replace(attachment, network_id="", endpoint=None)
             if network is None:
                 raise NoSuchNetwork(name) from None
-            endpoint = await join(replace(asked, network_id=network.id))
+            endpoint = await join(replace(request, network_id=network.id))
         return replace(attachment, network_id=endpoint.network_id, endpoint=endpoint)
 
     async def publish_ports(
@@ -183,19 +202,22 @@ class Networking(ContainerVerb, kw_only=True):
 
         Publishes nothing if there is no such endpoint. Errors are raised with dockerd's wording.
         """
-        wanted = list_all_requests(self.features, container)
-        endpoint = _find_outward(networks)
-        if not wanted or endpoint is None:
+        requests = list_all_port_requests(self.features, container)
+        endpoint = _find_port_endpoint(networks)
+        if not requests or endpoint is None:
             return ()
         try:
-            return await self.service.publish(container.id, wanted)
+            return await self.service.publish(container.id, requests)
         except SampanError as error:
             message = (
                 "failed to set up container networking: driver failed programming external "
                 f"connectivity on endpoint {container.name} ({endpoint.id}): {error.message}"
             )
-            kind = next((kind for kind in KINDS if isinstance(error, kind)), errors.Internal)
-            raise kind(message, hint=error.hint) from error
+            error_class = next(
+                (error_class for error_class in ERROR_CLASSES if isinstance(error, error_class)),
+                errors.Internal,
+            )
+            raise error_class(message, hint=error.hint) from error
 
     # --- exit -------------------------------------------------------------------------------------
 
@@ -209,7 +231,7 @@ class Networking(ContainerVerb, kw_only=True):
         await self.service.destroy_sandbox(container.id)
         for attachment in container.networks.values():
             if attachment.endpoint is not None:
-                self.tell("disconnect", container, attachment)
+                self.publish_event("disconnect", container, attachment)
 
     async def finish_restore(self) -> None:
         """Reopen the running containers' links, and remove the leftovers of all others."""
@@ -230,38 +252,43 @@ class Networking(ContainerVerb, kw_only=True):
             endpoints,  # may be empty; the container can still join others
             container.ports,
             dns=tuple(container.host.Dns or ()),
-            sees_rules=_can_change_rules(container.host),
+            sees_rules=_can_change_firewall(container.host),
         )
 
-    def tell(self, action: str, container: Container, attachment: NetworkMembership) -> None:
+    def publish_event(
+        self, action: str, container: Container, attachment: NetworkMembership
+    ) -> None:
         """Publish the `network` event of a container's connection or disconnection."""
         name = attachment.endpoint.network_name if attachment.endpoint else ""
-        kind = {HOST: HOST, NONE: NULL_DRIVER}.get(name)
-        if kind is None:
-            kind = attachment.endpoint.driver if attachment.endpoint else BRIDGE
-        attributes = {"container": container.id, "name": name, "type": kind}
+        driver = {HOST: HOST, NONE: NULL_DRIVER}.get(name)
+        if driver is None:
+            driver = attachment.endpoint.driver if attachment.endpoint else BRIDGE
+        attributes = {"container": container.id, "name": name, "type": driver}
         self.events.publish("network", action, attachment.network_id, attributes)
         log.debug(fields(f"network.{action}", container=container.id, network=name))
 
 
-def _is_withheld(container: Container) -> bool:
+def _should_withhold_traffic(container: Container) -> bool:
     """Return whether the container's counterpart in an update has its aliases and ports."""
-    return container.succession is not None and container.succession.role in {BESIDE, RETIRED}
+    return container.succession is not None and container.succession.role in {
+        ROLE_START_FIRST,
+        ROLE_RETIRED,
+    }
 
 
-def _can_change_rules(host: HostSettings) -> bool:
+def _can_change_firewall(host: HostSettings) -> bool:
     """Return whether processes in the container can list and change its firewall rules."""
     added = {name.upper().removeprefix("CAP_") for name in host.CapAdd or ()}
     return host.Privileged or bool(added & {"ALL", "NET_ADMIN"})
 
 
-def _find_outward(networks: Mapping[str, NetworkMembership]) -> SandboxEndpoint | None:
-    return find_outward_endpoint(
+def _find_port_endpoint(networks: Mapping[str, NetworkMembership]) -> SandboxEndpoint | None:
+    return select_port_endpoint(
         [network.endpoint for network in networks.values() if network.endpoint]
     )
 
 
-def find_outward_endpoint(endpoints: list[SandboxEndpoint]) -> SandboxEndpoint | None:
+def select_port_endpoint(endpoints: list[SandboxEndpoint]) -> SandboxEndpoint | None:
     """Return the endpoint for published ports: the one with the gateway, else an overlay's."""
     overlay = next((endpoint for endpoint in endpoints if endpoint.driver == OVERLAY), None)
     return find_gateway_endpoint(endpoints) or overlay

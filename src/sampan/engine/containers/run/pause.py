@@ -11,21 +11,21 @@ from functools import partial
 from sampan.engine.containers import record
 from sampan.engine.containers.live import NotRunning
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
 from sampan.linux.privileges import Privileged, read_privileges
 from sampan.runtime.monitor_control import MonitorGone
 
 
-class Pauser(ContainerVerb):
-    async def pause(self, text: str) -> None:
+class Pauser(ContainerOperation):
+    async def pause(self, name_or_id: str) -> None:
         """Wait for data claims on the container, freeze it and publish `pause`.
 
         Raises NoSuchContainer and Conflict (not running, restarting, paused already).
         """
-        settled = await self.live.starts.wait_settled(self.registry, text)
-        async with self._lock_unheld(settled.id) as container:
+        settled = await self.live.starts.get_after_start(self.registry, name_or_id)
+        async with self._lock_when_unclaimed(settled.id) as container:
             if not container.state.running:
                 raise NotRunning(container.id)
             if container.state.restarting:
@@ -35,7 +35,7 @@ class Pauser(ContainerVerb):
             if container.state.paused:
                 raise Conflict(f"container {container.id} is already paused")
             read_privileges().require(Privileged.PAUSE)
-            task = self.live.task(container.id)
+            task = self.live.get_task(container.id)
             await self.registry.update(container.id, partial(record.set_paused, value=True))
             try:
                 await task.pause()
@@ -46,26 +46,26 @@ class Pauser(ContainerVerb):
                 raise
         self.publish(container, "pause")
 
-    async def unpause(self, text: str) -> None:
+    async def unpause(self, name_or_id: str) -> None:
         """Wait for data claims, thaw the container, and publish `unpause` and its health status.
 
         Raises NoSuchContainer, and Conflict if it is not paused.
         """
-        async with self._lock_unheld(self.registry.get(text).id) as container:
+        async with self._lock_when_unclaimed(self.registry.get(name_or_id).id) as container:
             if not container.state.paused:
                 raise Conflict(f"container {container.id} is not paused")
-            await self.live.task(container.id).resume()
+            await self.live.get_task(container.id).resume()
             await self.registry.update(container.id, partial(record.set_paused, value=False))
         self.publish(container, "unpause")
         if health := container.state.health:  # as with dockerd: Traefik ignores `unpause`
             self.publish(container, f"health_status: {health.status}")
 
     @asynccontextmanager
-    async def _lock_unheld(self, identifier: ContainerId) -> AsyncIterator[Container]:
+    async def _lock_when_unclaimed(self, identifier: ContainerId) -> AsyncIterator[Container]:
         """Hold the lifecycle lock once no data claim blocks the container; yield its record."""
         while True:
             await self.claims.admit(self.registry.get(identifier))
-            async with self.registry.lock_in_time(identifier):
-                if not self.claims.is_barred(container := self.registry.get(identifier)):
+            async with self.registry.lock_with_timeout(identifier):
+                if not self.claims.is_blocked(container := self.registry.get(identifier)):
                     yield container
                     return

@@ -22,9 +22,13 @@ from sampan.engine.causes import caused_by
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import HEALTH_STARTING, Container, NetworkShare
 from sampan.engine.containers.registry import NoSuchContainer
-from sampan.engine.containers.run.dependencies import change_owner, name_owner, needs
+from sampan.engine.containers.run.dependencies import (
+    depends_on,
+    get_namespace_owner,
+    replace_namespace_owner,
+)
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotModified, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
@@ -33,33 +37,33 @@ from sampan.lib.units import NANOS
 
 log = logging.getLogger(__name__)
 
-SETTLE_NS = NANOS  # time for a client to restart the sharers itself
-VERDICT_NS = 60 * NANOS  # the owner's health may depend on its sharers
-LOOK_AGAIN_S = 0.2
-NAMES_KEPT = 8
+OWNER_SETTLE_NS = NANOS  # time for a client to restart the sharers itself
+OWNER_HEALTH_TIMEOUT_NS = 60 * NANOS  # the owner's health may depend on its sharers
+POLL_INTERVAL_S = 0.2
+MAX_OWNER_NAMES = 8
 
 
-class Reconnector(ContainerVerb, kw_only=True):
+class Reconnector(ContainerOperation, kw_only=True):
     stopper: Stopper
-    _due: set[ContainerId] = field(default_factory=set)
+    _pending: set[ContainerId] = field(default_factory=set)
     _active: set[ContainerId] = field(default_factory=set)
 
     def wake(self) -> None:
         """Check all sharers in the background, each in its own task."""
         for container in self.registry.list_all():
-            if name_owner(container.host):
-                self._due.add(container.id)
+            if get_namespace_owner(container.host):
+                self._pending.add(container.id)
                 if container.id not in self._active:
                     self._active.add(container.id)
                     self.background.spawn(
-                        self._attend(container.id), what=f"reconnect {container.id}"
+                        self._reconcile_loop(container.id), what=f"reconnect {container.id}"
                     )
 
-    async def _attend(self, identifier: ContainerId) -> None:
+    async def _reconcile_loop(self, identifier: ContainerId) -> None:
         """Reconcile one sharer until no check is pending, logging failures."""
         try:
-            while identifier in self._due:
-                self._due.discard(identifier)
+            while identifier in self._pending:
+                self._pending.discard(identifier)
                 try:
                     with caused_by("the restart of its namespace's owner"):
                         await self._reconcile(self.registry.get(identifier))
@@ -75,22 +79,22 @@ class Reconnector(ContainerVerb, kw_only=True):
         owner = self._find_owner(sharer)
         if owner is None or sharer.state.removing:
             return
-        sharer = await self.registry.update(sharer.id, partial(self._note_owner, owner=owner))
+        sharer = await self.registry.update(sharer.id, partial(self._with_owner, owner=owner))
         if not (sharer.share and sharer.share.reconnecting and owner.state.pid):
             return
-        is_busy = sharer.id in self.live.starts or self.stopper.restarts.is_held(sharer.id)
-        if is_busy or self.stopper.is_outgoing(owner) or not _is_ready(owner):
-            await asyncio.sleep(LOOK_AGAIN_S)
-            self._due.add(sharer.id)
+        is_busy = sharer.id in self.live.starts or self.stopper.restarts.is_suspended(sharer.id)
+        if is_busy or self.stopper.is_being_replaced(owner) or not _is_ready(owner):
+            await asyncio.sleep(POLL_INTERVAL_S)
+            self._pending.add(sharer.id)
         elif not sharer.state.paused:
             await self._restart(sharer, owner)
 
     def _find_owner(self, sharer: Container) -> Container | None:
         """Return the owner of the sharer's namespace, or the replacement of a removed owner."""
-        owner = self.registry.find(name_owner(sharer.host))
+        owner = self.registry.find(get_namespace_owner(sharer.host))
         if owner is not None or sharer.share is None:
             return owner
-        heirs = (
+        candidates = (
             container
             for name in sharer.share.owner_names
             for container in self.registry.list_all()
@@ -101,46 +105,50 @@ class Reconnector(ContainerVerb, kw_only=True):
         return next(
             (
                 container
-                for container in heirs
-                if not needs(container, sharer.id, self.registry.find)
+                for container in candidates
+                if not depends_on(container, sharer.id, self.registry.find)
             ),
             None,
         )
 
-    def _note_owner(self, sharer: Container, owner: Container) -> Container:
+    def _with_owner(self, sharer: Container, owner: Container) -> Container:
         """Return the sharer's record with the owner's id and names, and the decision to restart."""
         share = sharer.share or NetworkShare()
         host = sharer.host
         state = sharer.state
-        is_heir = self.registry.find(name_owner(host)) is None
-        if is_heir:
-            host = change_owner(host, owner.id)
-        names = dict.fromkeys([*list_names(owner), *(() if is_heir else share.owner_names)])
-        is_due = share.reconnecting
+        is_replacement = self.registry.find(get_namespace_owner(host)) is None
+        if is_replacement:
+            host = replace_namespace_owner(host, owner.id)
+        names = dict.fromkeys([*list_names(owner), *(() if is_replacement else share.owner_names)])
+        needs_restart = share.reconnecting
         if state.manually_stopped or (sharer.auto_remove and sharer.config.AttachStdout):
-            is_due = False  # a restart would take a foreground `run --rm` from its client
-        elif state.pid and (is_due or is_heir or owner.state.started_ns > state.started_ns):
-            is_kept = is_due and self.stopper.is_outgoing(owner)
-            is_due = is_kept or not _have_same_namespace(sharer, owner)
-        return replace(sharer, host=host, share=NetworkShare(tuple(names)[:NAMES_KEPT], is_due))
+            needs_restart = False  # a restart would take a foreground `run --rm` from its client
+        elif state.pid and (
+            needs_restart or is_replacement or owner.state.started_ns > state.started_ns
+        ):
+            is_still_pending = needs_restart and self.stopper.is_being_replaced(owner)
+            needs_restart = is_still_pending or not _have_same_namespace(sharer, owner)
+        return replace(
+            sharer, host=host, share=NetworkShare(tuple(names)[:MAX_OWNER_NAMES], needs_restart)
+        )
 
     async def _restart(self, sharer: Container, owner: Container) -> None:
         """Stop and start the sharer. Skip the start if a user stopped it or the owner exited."""
         log.info(fields("container.reconnecting", id=sharer.id, owner=owner.id))
-        await self.stopper.interrupt(sharer)
-        present = self.registry.find(owner.id)
+        await self.stopper.stop_for_restart(sharer)
+        current_owner = self.registry.find(owner.id)
         if self.registry.get(sharer.id).state.manually_stopped or not (
-            present and present.state.pid
+            current_owner and current_owner.state.pid
         ):
-            self._due.add(sharer.id)
+            self._pending.add(sharer.id)
             return
         try:
             with suppress(NotModified):
                 await self.stopper.starter.start(sharer.id)
         except SampanError:
-            await self.registry.update(sharer.id, _end_reconnecting)
+            await self.registry.update(sharer.id, _clear_reconnecting)
             raise
-        self.publish(await self.registry.update(sharer.id, _end_reconnecting), "restart")
+        self.publish(await self.registry.update(sharer.id, _clear_reconnecting), "restart")
 
 
 def list_names(container: Container) -> Sequence[str]:
@@ -148,7 +156,7 @@ def list_names(container: Container) -> Sequence[str]:
     return [container.name, container.service] if container.project else [container.name]
 
 
-def _end_reconnecting(sharer: Container) -> Container:
+def _clear_reconnecting(sharer: Container) -> Container:
     return replace(sharer, share=sharer.share and replace(sharer.share, reconnecting=False))
 
 
@@ -158,7 +166,9 @@ def _is_ready(owner: Container) -> bool:
     That is `OWNER_SETTLE_NS`, or `OWNER_HEALTH_TIMEOUT_NS` while its health is `starting`.
     """
     health = owner.state.health
-    wait_ns = VERDICT_NS if health and health.status == HEALTH_STARTING else SETTLE_NS
+    wait_ns = (
+        OWNER_HEALTH_TIMEOUT_NS if health and health.status == HEALTH_STARTING else OWNER_SETTLE_NS
+    )
     return not 0 <= gotime.now_ns() - owner.state.started_ns < wait_ns
 
 

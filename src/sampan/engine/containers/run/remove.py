@@ -15,19 +15,19 @@ from msgspec.structs import replace
 from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import NoSuchContainer
-from sampan.engine.containers.run.deletion import Eraser
+from sampan.engine.containers.run.deletion import ContainerDeleter
 from sampan.engine.containers.run.dependencies import is_reconnecting
-from sampan.engine.containers.run.run_resources import together
+from sampan.engine.containers.run.run_resources import gather_all
 from sampan.engine.containers.run.stop import Stopper
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.wire.filters import Filters, InvalidFilter
 
-ATTEMPTS = 5  # for a forced removal that races with repeated starts
-PRUNED_AT_ONCE = 8  # their commits share disk syncs
+MAX_FORCE_ATTEMPTS = 5  # for a forced removal that races with repeated starts
+MAX_CONCURRENT_PRUNES = 8  # their commits share disk syncs
 PRUNE_FILTERS = ("label", "label!", "until")
 
 
@@ -44,18 +44,18 @@ class CannotRemove(Conflict):
 
 
 class RemovalInProgress(Conflict):
-    def __init__(self, text: str) -> None:
-        super().__init__(f"removal of container {text} is already in progress")
+    def __init__(self, name_or_id: str) -> None:
+        super().__init__(f"removal of container {name_or_id} is already in progress")
 
 
-class Remover(ContainerVerb, kw_only=True):
+class Remover(ContainerOperation, kw_only=True):
     stopper: Stopper
-    eraser: Eraser
+    deleter: ContainerDeleter
     sparing_rules: list[Callable[[Container], bool]] = field(default_factory=list)
-    _pruning: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _prune_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def remove(
-        self, text: str, *, force: bool = False, volumes: bool = False, link: bool = False
+        self, name_or_id: str, *, force: bool = False, volumes: bool = False, link: bool = False
     ) -> None:
         """Remove a container, killing it first with `force`; with `link`, only that link.
 
@@ -64,27 +64,27 @@ class Remover(ContainerVerb, kw_only=True):
         Also removes its hidden counterpart in an update and, with `volumes`, its anonymous volumes.
         """
         if link:
-            await self._remove_link(text)
+            await self._remove_link(name_or_id)
             return
-        container = await self.stopper.wait_settled(text)
+        container = await self.stopper.get_after_start(name_or_id)
         if container.state.removing:
-            raise RemovalInProgress(text)
-        for _ in range(ATTEMPTS if force else 1):
+            raise RemovalInProgress(name_or_id)
+        for _ in range(MAX_FORCE_ATTEMPTS if force else 1):
             if container.state.running:
                 if not force:
                     break
                 await self._kill(container)
             async with self.registry.lock(container.id):
-                present = self.registry.find(container.id)
-                if present is None:  # AutoRemove has already removed it
+                current = self.registry.find(container.id)
+                if current is None:  # AutoRemove has already removed it
                     return
-                if not present.state.running:
+                if not current.state.running:
                     await pass_point(StoppingPoint.REMOVING)
-                    await self.eraser.erase(present, volumes=volumes)
-            if not present.state.running:
-                await self._remove_hidden(present.id, volumes=volumes)
+                    await self.deleter.delete(current, volumes=volumes)
+            if not current.state.running:
+                await self._remove_hidden(current.id, volumes=volumes)
                 return
-            container = present  # it was started again
+            container = current  # it was started again
         raise CannotRemove(container)
 
     async def _remove_hidden(self, identifier: ContainerId, *, volumes: bool) -> None:
@@ -95,36 +95,36 @@ class Remover(ContainerVerb, kw_only=True):
 
     async def _kill(self, container: Container) -> None:
         """Cancel a pending restart, record a stop request, kill the container and wait."""
-        self.stopper.restarts.call_off(container.id)
-        with self.registry.leaving(container.id):
+        self.stopper.restarts.cancel(container.id)
+        with self.registry.skip_fsync(container.id):
             try:
                 await self.registry.update(container.id, record.mark_stop_requested)
             except NoSuchContainer:
                 return
-            await self.stopper.end_by_force(container.id)
+            await self.stopper.force_kill(container.id)
 
-    async def _remove_link(self, text: str) -> None:
+    async def _remove_link(self, link_path: str) -> None:
         """Remove the link at `link_path`, /parent/alias. Raises Conflict or NotFound."""
-        parent_name, slash, alias = text.strip("/").partition("/")
+        parent_name, slash, alias = link_path.strip("/").partition("/")
         if not slash:
             raise Conflict("Conflict, cannot remove the default link name of the container")
         parent = self.registry.get(parent_name)
-        kept = tuple(link for link in parent.links if link.alias != alias)
-        if len(kept) == len(parent.links):
-            raise NotFound(f"Cannot get parent /{parent_name} for link {text}")
-        await self.registry.update(parent.id, partial(replace, links=kept))
+        remaining = tuple(link for link in parent.links if link.alias != alias)
+        if len(remaining) == len(parent.links):
+            raise NotFound(f"Cannot get parent /{parent_name} for link {link_path}")
+        await self.registry.update(parent.id, partial(replace, links=remaining))
 
     def list_prunable(self, filters: Filters) -> list[Container]:
         """Return the matching stopped containers that no update or exclusion rule protects."""
         filters.check_keys(PRUNE_FILTERS)
         before_ns = _parse_until_ns(filters)
-        updated = {half.part.other for half in self.registry.list_halves()}
+        updating = {hidden.replacement_state.other for hidden in self.registry.list_hidden()}
         return [
             container
             for container in self.registry.list()
-            if container.id not in updated
+            if container.id not in updating
             and _is_prunable(container, filters, before_ns)
-            and not any(is_spared(container) for is_spared in self.sparing_rules)
+            and not any(is_excluded(container) for is_excluded in self.sparing_rules)
         ]
 
     async def prune(self, filters: Filters) -> tuple[Sequence[str], int]:
@@ -132,26 +132,28 @@ class Remover(ContainerVerb, kw_only=True):
 
         Publishes `prune`. Raises Conflict if another prune is running.
         """
-        chosen = [container.id for container in self.list_prunable(filters)]
-        if self._pruning.locked():
+        candidates = [container.id for container in self.list_prunable(filters)]
+        if self._prune_lock.locked():
             raise Conflict("a prune operation is already running")
-        async with self._pruning:
-            room = asyncio.Semaphore(PRUNED_AT_ONCE)
-            sizes = await together(*(self._prune(identifier, room) for identifier in chosen))
+        async with self._prune_lock:
+            slots = asyncio.Semaphore(MAX_CONCURRENT_PRUNES)
+            sizes = await gather_all(*(self._prune(identifier, slots) for identifier in candidates))
         removed = [
-            identifier for identifier, size in zip(chosen, sizes, strict=True) if size is not None
+            identifier
+            for identifier, size in zip(candidates, sizes, strict=True)
+            if size is not None
         ]
         reclaimed = sum(filter(None, sizes))
         self.events.publish("container", "prune", "", {"reclaimed": str(reclaimed)})
         return removed, reclaimed
 
-    async def _prune(self, identifier: ContainerId, room: asyncio.Semaphore) -> int | None:
+    async def _prune(self, identifier: ContainerId, slots: asyncio.Semaphore) -> int | None:
         """Remove one container and return its size; None if it was started or removed meanwhile."""
-        async with room:
+        async with slots:
             if identifier in self.live.starts:  # its start may hang, on a dead file server
                 return None
             try:
-                size = await self.workers.run(self.eraser.rootfs.size_bytes, identifier)
+                size = await self.workers.run(self.deleter.rootfs.measure_size_bytes, identifier)
                 await self.remove(identifier)
             except (Conflict, NotFound):
                 return None

@@ -13,11 +13,11 @@ from sampan.runtime import restart
 from sampan.runtime.restart import RestartDecision
 
 
-class Restarts:
+class RestartManager:
     def __init__(self) -> None:
         self._delays_s: dict[ContainerId, float] = {}
-        self._waits: dict[ContainerId, asyncio.Event] = {}
-        self._held: dict[ContainerId, bool] = {}  # whether a start follows
+        self._cancel_events: dict[ContainerId, asyncio.Event] = {}
+        self._suspended: dict[ContainerId, bool] = {}  # whether a start follows
 
     def decide(self, container: Container, *, exit_code: int, now_ns: int) -> RestartDecision:
         """Decide whether and when to restart a container, and update its backoff delay.
@@ -30,7 +30,7 @@ class Restarts:
             run_s=(now_ns - container.state.started_ns) / NANOS,
             restart_count=container.restart_count,
             last_delay_s=self._delays_s.get(container.id, 0.0),
-            stopped_by_user=container.state.manually_stopped or container.id in self._held,
+            stopped_by_user=container.state.manually_stopped or container.id in self._suspended,
         )
         if decision.restart:
             self._delays_s[container.id] = decision.delay_s
@@ -38,39 +38,39 @@ class Restarts:
             self._delays_s.pop(container.id, None)
         return decision
 
-    async def pause(self, identifier: ContainerId, delay_s: float) -> bool:
+    async def wait_for_backoff(self, identifier: ContainerId, delay_s: float) -> bool:
         """Wait before a restart; return False if the restart was cancelled."""
-        wait = self._waits[identifier] = asyncio.Event()
+        cancelled = self._cancel_events[identifier] = asyncio.Event()
         try:
             async with asyncio.timeout(delay_s):
-                await wait.wait()
+                await cancelled.wait()
         except TimeoutError:
             return True
         finally:
-            if self._waits.get(identifier) is wait:
-                del self._waits[identifier]
+            if self._cancel_events.get(identifier) is cancelled:
+                del self._cancel_events[identifier]
         return False
 
-    def call_off(self, identifier: ContainerId) -> None:
+    def cancel(self, identifier: ContainerId) -> None:
         """Cancel a pending restart and reset the container's delay. Idempotent."""
         self._delays_s.pop(identifier, None)
-        if (wait := self._waits.get(identifier)) is not None:
-            wait.set()
+        if (cancelled := self._cancel_events.get(identifier)) is not None:
+            cancelled.set()
 
     # `docker restart` ends a run that neither a policy nor AutoRemove may act upon.
 
-    def hold(self, identifier: ContainerId, *, starts_again: bool = False) -> None:
+    def suspend(self, identifier: ContainerId, *, will_restart: bool = False) -> None:
         """Suspend the container's restart policy and AutoRemove until `resume`."""
-        self._held[identifier] = starts_again
+        self._suspended[identifier] = will_restart
 
-    def is_held(self, identifier: ContainerId) -> bool:
+    def is_suspended(self, identifier: ContainerId) -> bool:
         """Return whether the container's restart policy and AutoRemove are suspended."""
-        return identifier in self._held
+        return identifier in self._suspended
 
-    def starts_again(self, identifier: ContainerId) -> bool:
+    def will_restart(self, identifier: ContainerId) -> bool:
         """Return whether the container is suspended for a restart."""
-        return self._held.get(identifier, False)
+        return self._suspended.get(identifier, False)
 
-    def let_go(self, identifier: ContainerId) -> None:
+    def resume(self, identifier: ContainerId) -> None:
         """Let the restart policy and AutoRemove act on the container again."""
-        self._held.pop(identifier, None)
+        self._suspended.pop(identifier, None)

@@ -25,7 +25,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.run.run_resources import RunResources
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.run.update import Updater
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
@@ -38,13 +38,13 @@ from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
 
-REBOOTED = 137  # no exit was recorded, so report SIGKILL
-REACHED_AT_ONCE = 32
+REBOOT_EXIT_CODE = 137  # no exit was recorded, so report SIGKILL
+MAX_CONCURRENT_ADOPTIONS = 32
 
-Reached = ContainerTask | ExitStatus | BaseException | None
+MonitorResult = ContainerTask | ExitStatus | BaseException | None
 
 
-class Restorer(ContainerVerb, kw_only=True):
+class Restorer(ContainerOperation, kw_only=True):
     starter: ContainerStarter
     resources: RunResources
     volumes: VolumeStore
@@ -58,15 +58,15 @@ class Restorer(ContainerVerb, kw_only=True):
         """
         running: set[ContainerId] = set()
         starts: list[tuple[Container, RestartDecision]] = []
-        trashed = await self.starter.eraser.keeper.settle()
-        await self.workers.run(self._remake_homes)
+        trashed = await self.starter.deleter.trash.recover()
+        await self.workers.run(self._recreate_homes)
         for container in self.registry.list_all():
             if self._update_paths(container) is not container:
-                await self.registry.update_unsaved(container.id, self._update_paths)
-        reached = await self._reach()
+                await self.registry.update_in_memory(container.id, self._update_paths)
+        monitors = await self._connect_to_monitors()
         for container in self.registry.list_all():
             try:
-                decision = await self._restore(container, reached.get(container.id), running)
+                decision = await self._restore(container, monitors.get(container.id), running)
             except Exception:  # one failure must not block the other containers
                 log.exception("container not restored id=%s", container.id)
                 if container.state.pid:  # it may still be running, so retain its resources
@@ -75,10 +75,10 @@ class Restorer(ContainerVerb, kw_only=True):
             if decision is not None and decision.restart and container.succession is None:
                 starts.append((container, decision))
         await self.resources.networking.finish_restore()
-        await self.workers.run(self._clean_files, running, trashed)
+        await self.workers.run(self._remove_orphans, running, trashed)
         await self._discard_tasks(running)
         for container, _ in starts:  # mark all first, so that each waits for its dependencies
-            await self.registry.update_unsaved(
+            await self.registry.update_in_memory(
                 container.id, partial(record.mark_restarting, at_boot=True)
             )
         for container, decision in starts:
@@ -100,28 +100,30 @@ class Restorer(ContainerVerb, kw_only=True):
         )
         return replace(container, mounts=mounts, log_path=log_path)
 
-    async def _reach(self) -> dict[ContainerId, Reached]:
+    async def _connect_to_monitors(self) -> dict[ContainerId, MonitorResult]:
         """Query the earlier daemon's monitors concurrently for their task or exit status.
 
         A failure is returned as that container's result, not raised.
         """
-        room = asyncio.Semaphore(REACHED_AT_ONCE)
+        slots = asyncio.Semaphore(MAX_CONCURRENT_ADOPTIONS)
 
-        async def reach(container: Container) -> ContainerTask | ExitStatus | None:
-            async with room:
+        async def adopt(container: Container) -> ContainerTask | ExitStatus | None:
+            async with slots:
                 return await self.resources.tasks.adopt(self.resources.task_files.spec(container))
 
-        folders = await self.workers.run(self._list_task_folders)
-        known = [container for container in self.registry.list_all() if container.id in folders]
-        monitors = await asyncio.gather(*map(reach, known), return_exceptions=True)
-        return dict(zip([container.id for container in known], monitors, strict=True))
+        directories = await self.workers.run(self._list_task_directories)
+        containers = [
+            container for container in self.registry.list_all() if container.id in directories
+        ]
+        monitors = await asyncio.gather(*map(adopt, containers), return_exceptions=True)
+        return dict(zip([container.id for container in containers], monitors, strict=True))
 
-    def _list_task_folders(self) -> set[str]:
-        folder = self.paths.task_dirs
-        return {entry.name for entry in folder.iterdir()} if folder.exists() else set()
+    def _list_task_directories(self) -> set[str]:
+        directory = self.paths.task_dirs
+        return {entry.name for entry in directory.iterdir()} if directory.exists() else set()
 
     async def _restore(
-        self, container: Container, monitor: Reached, running: set[ContainerId]
+        self, container: Container, monitor: MonitorResult, running: set[ContainerId]
     ) -> RestartDecision | None:
         """Adopt a container's run or handle its exit; return the restart decision, if any."""
         if isinstance(monitor, BaseException):
@@ -134,10 +136,10 @@ class Restorer(ContainerVerb, kw_only=True):
         if isinstance(monitor, ExitStatus):
             later_ns = monitor.exited_ns - container.state.finished_ns
             if later_ns > 0 or (later_ns and container.state.pid):  # the clock may have gone back
-                return await self._handle_end(container, monitor)
+                return await self._handle_exit(container, monitor)
         if container.state.pid:
-            status = ExitStatus(REBOOTED, gotime.now_ns())
-            return await self._handle_end(container, status, seen=False)
+            status = ExitStatus(REBOOT_EXIT_CODE, gotime.now_ns())
+            return await self._handle_exit(container, status, is_recorded=False)
         return await self._restore_stopped(container)
 
     # --- running ----------------------------------------------------------------------------------
@@ -161,17 +163,19 @@ class Restorer(ContainerVerb, kw_only=True):
         elif container.state.frozen:
             with suppress(SampanError):  # its monitor has usually done so
                 await task.resume()
-            await self.registry.update_anyway(container.id, partial(record.set_frozen, value=False))
+            await self.registry.update_best_effort(
+                container.id, partial(record.set_frozen, value=False)
+            )
         log.info(fields("container.adopted", id=container.id, pid=task.pid))
-        self.starter.follow(container, task)
+        self.starter.supervise(container, task)
         with suppress(SampanError):
             await self.updater.undo_unfinished(container)
         return True
 
     # --- exited -----------------------------------------------------------------------------------
 
-    async def _handle_end(
-        self, container: Container, status: ExitStatus, *, seen: bool = True
+    async def _handle_exit(
+        self, container: Container, status: ExitStatus, *, is_recorded: bool = True
     ) -> RestartDecision | None:
         """Handle an exit that happened without a daemon; `is_recorded` is False after a reboot."""
         spec = self.resources.task_files.spec(container)
@@ -180,24 +184,26 @@ class Restorer(ContainerVerb, kw_only=True):
             await self._remove_unstarted(container)
             await self.resources.tasks.discard(spec)
             return await self._restore_stopped(container)
-        decision = await self.starter.exits.handle(container.id, None, status, seen=seen)
+        decision = await self.starter.exits.handle(
+            container.id, None, status, is_recorded=is_recorded
+        )
         await self.resources.tasks.discard(spec)
-        if seen or container.id not in self.registry:
+        if is_recorded or container.id not in self.registry:
             return decision
-        present = self.registry.get(container.id)
-        return _decide_at_boot(present, was_running=True)
+        current = self.registry.get(container.id)
+        return _decide_at_boot(current, was_running=True)
 
     async def _remove_unstarted(self, container: Container) -> None:
         """Remove an AutoRemove container whose start was never committed."""
         if container.auto_remove:
-            await self.starter.eraser.erase(container, volumes=True)
+            await self.starter.deleter.delete(container, volumes=True)
 
     async def _restore_stopped(self, container: Container) -> RestartDecision | None:
         """Finish a stopped container's removal, or return its policy's decision at boot."""
         if container.id not in self.registry:  # removed along with its uncommitted start
             return None
         if container.state.removing or container.auto_remove:  # even if never started, like dockerd
-            await self.starter.eraser.erase(container, volumes=container.auto_remove)
+            await self.starter.deleter.delete(container, volumes=container.auto_remove)
             return None
         decision = _decide_at_boot(container, was_running=container.state.restarting)
         if container.state.restarting and not decision.restart:
@@ -206,21 +212,21 @@ class Restorer(ContainerVerb, kw_only=True):
 
     # --- leftovers --------------------------------------------------------------------------------
 
-    def _remake_homes(self) -> None:
+    def _recreate_homes(self) -> None:
         """Recreate container directories lost in a power failure; they are never synced."""
         self.paths.homes.mkdir(parents=True, exist_ok=True, mode=0o711)
-        present = {home.name for home in self.paths.homes.iterdir()}
+        existing = {home.name for home in self.paths.homes.iterdir()}
         for container in self.registry.list_all():
-            if container.id not in present:
+            if container.id not in existing:
                 with suppress(OSError):  # a full disk must not block the other containers
                     self.paths.home(container.id).mkdir(exist_ok=True, mode=0o710)
 
-    def _clean_files(self, running: set[ContainerId], trashed: set[str]) -> None:
+    def _remove_orphans(self, running: set[ContainerId], trashed: set[str]) -> None:
         """Remove mounts, snapshots, homes and anonymous volumes that nothing uses. Blocks."""
         resources = self.resources
         snapshots = self.resources.rootfs.snapshots
         for mounts in (resources.rootfs, resources.shm, resources.images):
-            mounts.clean(running)
+            mounts.remove_leftovers(running)
         for snapshot in list(snapshots.walk()):
             if snapshot.committed or snapshot.key in self.registry:
                 continue
@@ -230,13 +236,13 @@ class Restorer(ContainerVerb, kw_only=True):
             if home.name not in self.registry and home.name not in trashed:
                 shutil.rmtree(home, ignore_errors=True)
         owners = {container.id for container in self.registry.list_all()}
-        self.volumes.sweep(owners, self.registry.volumes_in_use())
+        self.volumes.sweep(owners, self.registry.map_volume_users())
 
     async def _discard_tasks(self, running: set[ContainerId]) -> None:
         """Remove the task directories that belong to no run, and their runtime state."""
-        for name in self._list_task_folders() - running:
+        for name in self._list_task_directories() - running:
             await self.resources.tasks.discard(
-                self.resources.task_files.bare_spec(ContainerId(name))
+                self.resources.task_files.make_cleanup_spec(ContainerId(name))
             )
 
 

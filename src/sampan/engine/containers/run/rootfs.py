@@ -21,7 +21,7 @@ from pathlib import Path
 from msgspec import field
 from msgspec.structs import replace
 
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.ids import ContainerId
@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 # Symlinks to the container directories. They are relative, because tools in containers see the
 # host's files under another path.
-_DOCKERS_FOLDERS = {
+_DOCKER_COMPAT_SYMLINKS = {
     "image/overlay2/layerdb/mounts": "../../../containers",
     "overlay2": "containers",
 }
@@ -48,11 +48,11 @@ def _remove_mount_point(target: Path) -> None:
     if not target.is_dir():  # the mount point of a single file
         target.unlink()
         return
-    for folder, _, _ in os.walk(target, topdown=False):
-        os.rmdir(folder)  # noqa: PTH106 - os.walk gives text
+    for directory, _, _ in os.walk(target, topdown=False):
+        os.rmdir(directory)  # noqa: PTH106 - os.walk gives text
 
 
-class RootFilesystems(ContainerVerb, kw_only=True):
+class RootFilesystems(ContainerOperation, kw_only=True):
     """Reference-counted root mounts by container.
 
     Operations run in worker threads, one at a time for each container.
@@ -69,7 +69,7 @@ class RootFilesystems(ContainerVerb, kw_only=True):
     def prepare(self, chains: Mapping[ContainerId, ChainId | None]) -> None:
         """Create the writable snapshots, all or none. Blocks."""
         self.snapshots.prepare_all(
-            {SnapshotKey(image_id): chain for image_id, chain in chains.items()}
+            {SnapshotKey(identifier): chain for identifier, chain in chains.items()}
         )
 
     async def acquire(self, identifier: ContainerId, *, volatile: bool = False) -> Path:
@@ -98,10 +98,10 @@ class RootFilesystems(ContainerVerb, kw_only=True):
 
     async def _release(self, identifier: ContainerId) -> None:
         """Drop a reference, and unmount the root after the last one. The lock must be held."""
-        left = self._users.get(identifier, 0) - 1
-        if left > 0:
-            self._users[identifier] = left
-        elif left == 0:
+        remaining = self._users.get(identifier, 0) - 1
+        if remaining > 0:
+            self._users[identifier] = remaining
+        elif remaining == 0:
             del self._users[identifier]
             await self.workers.run(self._unmount, identifier)
 
@@ -119,8 +119,8 @@ class RootFilesystems(ContainerVerb, kw_only=True):
             await self.release(identifier)
 
     @asynccontextmanager
-    async def viewed(
-        self, identifier: ContainerId, view: Callable[[Path], Path], *, writing: bool = True
+    async def open_view(
+        self, identifier: ContainerId, create_view: Callable[[Path], Path], *, writing: bool = True
     ) -> AsyncIterator[Path]:
         """Mount the root, call `create_view` on its path in a worker thread, and yield the result.
 
@@ -130,12 +130,12 @@ class RootFilesystems(ContainerVerb, kw_only=True):
         async with self._locks.hold(identifier):
             root = await self._acquire(identifier, volatile=False, writing=writing)
             try:
-                seen = await self.workers.run(self._view, identifier, view, root)
+                view_path = await self.workers.run(self._create_view, identifier, create_view, root)
             except BaseException:
                 await self._release(identifier)
                 raise
         try:
-            yield seen
+            yield view_path
         finally:
             await self.release(identifier)
 
@@ -145,13 +145,13 @@ class RootFilesystems(ContainerVerb, kw_only=True):
             mounted = self._users.pop(identifier, 0) > 0
             await self.workers.run(self._remove, identifier, mounted)
 
-    async def abandon(self, identifier: ContainerId) -> None:
+    async def force_unmount(self, identifier: ContainerId) -> None:
         """Unmount even if in use, but retain the writable layer."""
         async with self._locks.hold(identifier):
             if self._users.pop(identifier, 0) > 0:
                 await self.workers.run(self._unmount, identifier)
 
-    def clean(self, running: set[ContainerId]) -> None:
+    def remove_leftovers(self, running: set[ContainerId]) -> None:
         """Unmount the roots of stopped containers at daemon startup. Blocks.
 
         Also restricts access to the mount directory, and creates the Docker-compatible symlinks.
@@ -168,13 +168,13 @@ class RootFilesystems(ContainerVerb, kw_only=True):
                 except OSError as error:  # harmless, because ids are never reused
                     log.warning(fields("mount not removed", path=target, reason=error))
         for identifier in running:
-            self._link_as_docker(identifier)
-        for name, homes in _DOCKERS_FOLDERS.items():
+            self._create_docker_compat_files(identifier)
+        for name, link_target in _DOCKER_COMPAT_SYMLINKS.items():
             with suppress(OSError):  # it exists, or the disk is full
                 (self.paths.data_root / name).parent.mkdir(parents=True, exist_ok=True)
-                (self.paths.data_root / name).symlink_to(homes)
+                (self.paths.data_root / name).symlink_to(link_target)
 
-    def _link_as_docker(self, identifier: ContainerId) -> None:
+    def _create_docker_compat_files(self, identifier: ContainerId) -> None:
         """Create the `mount-id` and `diff` entries that cAdvisor needs; ignore failures."""
         home = self.paths.home(identifier)
         if not os.path.lexists(home / "diff"):
@@ -182,30 +182,32 @@ class RootFilesystems(ContainerVerb, kw_only=True):
                 (home / "mount-id").write_text(identifier)
                 (home / "diff").symlink_to(os.path.relpath(self.snapshots.upper(identifier), home))
 
-    def size_bytes(self, identifier: ContainerId) -> int:
+    def measure_size_bytes(self, identifier: ContainerId) -> int:
         """Return the size of the container's writable layer. Blocks."""
         return self.snapshots.usage(identifier).size_bytes
 
-    def _view(self, identifier: ContainerId, view: Callable[[Path], Path], root: Path) -> Path:
+    def _create_view(
+        self, identifier: ContainerId, create_view: Callable[[Path], Path], root: Path
+    ) -> Path:
         """Call `create_view` on the root; after EROFS, make the mount writable and retry."""
         try:
-            return view(root)
+            return create_view(root)
         except OSError as error:
             if error.errno != EROFS or identifier not in self._read_only:
                 raise
         self._make_writable(identifier)
-        return view(root)
+        return create_view(root)
 
     def _mount(self, identifier: ContainerId, volatile: bool, writing: bool) -> None:
         target = self.paths.rootfs(identifier)
-        wanted = self.snapshots.mounts(  # NotFound: it was removed
+        mounts = self.snapshots.mounts(  # NotFound: it was removed
             identifier, volatile=volatile, shifted=self.is_shifted(identifier)
         )
         if not writing:
-            wanted = [replace(mount, options=(*mount.options, "ro")) for mount in wanted]
+            mounts = [replace(mount, options=(*mount.options, "ro")) for mount in mounts]
         target.mkdir(parents=True, exist_ok=True, mode=0o755)
-        mount_all(wanted, target)
-        self._link_as_docker(identifier)
+        mount_all(mounts, target)
+        self._create_docker_compat_files(identifier)
         if not writing:
             self._read_only.add(identifier)
 

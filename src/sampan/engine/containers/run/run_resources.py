@@ -14,13 +14,13 @@ from typing import Any
 from msgspec import Struct, field
 
 from sampan.engine.containers.create.image_mounts import ImageMounts
-from sampan.engine.containers.features import Features, RunSetting
+from sampan.engine.containers.features import Features, RunEnvironment
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.run.networking import Connected, Networking
+from sampan.engine.containers.run.networking import Networking, RunNetwork
 from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.run.shm import SharedMemory, is_shareable
 from sampan.engine.containers.run.volume_mounts import VolumeMounts
-from sampan.engine.containers.spec.task import TaskFiles
+from sampan.engine.containers.spec.task import TaskSpecBuilder
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.spans import span
 from sampan.lib.structs import Collaborator
@@ -29,11 +29,11 @@ from sampan.runtime.task import ContainerTask
 from sampan.runtime.tasks import TaskService
 
 
-class Acquired(Struct, frozen=True):
+class AcquiredResources(Struct, frozen=True):
     """The resources of a start; the task's monitor may still be coming up (`await_ready`)."""
 
     rootfs: Path
-    connected: Connected
+    connected: RunNetwork
     task: ContainerTask
     mounts: tuple[MountPoint, ...]  # the record's mounts, as modified by the features
 
@@ -46,10 +46,10 @@ class RunResources(Collaborator, kw_only=True):
     shm: SharedMemory
     features: Features
     tasks: TaskService
-    task_files: TaskFiles
+    task_files: TaskSpecBuilder
     _hierarchies: HierarchyMounts = field(default_factory=HierarchyMounts)
 
-    async def acquire(self, container: Container, undo: AsyncExitStack) -> Acquired:
+    async def acquire(self, container: Container, undo: AsyncExitStack) -> AcquiredResources:
         """Acquire all resources of a run concurrently, and push their release on `undo`."""
         self._hierarchies.complete()
         for feature in self.features:
@@ -57,26 +57,28 @@ class RunResources(Collaborator, kw_only=True):
             feature.claim(container)
         root = self.rootfs.acquire(container.id, volatile=container.auto_remove)
         network = self.networking.connect(container)
-        works = [
-            self._get("root", undo, root, self._release_rootfs, container),
-            self._get("network", undo, network, self.networking.disconnect, container),
-            self._get_task(undo, container),
+        steps = [
+            self._acquire_with_undo("root", undo, root, self._release_rootfs, container),
+            self._acquire_with_undo(
+                "network", undo, network, self.networking.disconnect, container
+            ),
+            self._start_monitor(undo, container),
         ]
         if container.mounts:
             volumes = self.volumes.acquire(container)
             images = self.images.acquire(container)
-            works += [
-                self._get("volumes", undo, volumes, self.volumes.release, container),
-                self._get("images", undo, images, self.images.release, container),
+            steps += [
+                self._acquire_with_undo("volumes", undo, volumes, self.volumes.release, container),
+                self._acquire_with_undo("images", undo, images, self.images.release, container),
             ]
         if is_shareable(container):
             shm = self.shm.acquire(container)
-            works.append(self._get("shm", undo, shm, self.shm.release, container))
-        rootfs, connected, task, *_ = await together(*works)
-        run = RunSetting(container.mounts, connected.outward)
+            steps.append(self._acquire_with_undo("shm", undo, shm, self.shm.release, container))
+        rootfs, connected, task, *_ = await gather_all(*steps)
+        run = RunEnvironment(container.mounts, connected.outward)
         for feature in self.features:
             run = await feature.acquire(container, run)
-        return Acquired(rootfs, connected, task, run.mounts)
+        return AcquiredResources(rootfs, connected, task, run.mounts)
 
     async def disconnect(self, container: Container) -> None:
         """Free a run's addresses, names, ports and features, given its record before the exit."""
@@ -101,21 +103,21 @@ class RunResources(Collaborator, kw_only=True):
     async def _release_rootfs(self, container: Container) -> None:
         await self.rootfs.release(container.id)
 
-    async def _get(
+    async def _acquire_with_undo(
         self,
-        what: str,
+        label: str,
         undo: AsyncExitStack,
         work: Coroutine[Any, Any, Any],
-        give_back: Callable[[Container], Awaitable[object]],
+        release: Callable[[Container], Awaitable[object]],
         container: Container,
     ) -> Any:  # the type depends on the resource
         """Await `work`, which acquires a resource, and register `release` on `undo`."""
-        with span(f"start.{what}"):
-            got = await work
-        undo.push_async_callback(run_shielded, partial(give_back, container), what="undo a start")
-        return got
+        with span(f"start.{label}"):
+            resource = await work
+        undo.push_async_callback(run_shielded, partial(release, container), what="undo a start")
+        return resource
 
-    async def _get_task(self, undo: AsyncExitStack, container: Container) -> ContainerTask:
+    async def _start_monitor(self, undo: AsyncExitStack, container: Container) -> ContainerTask:
         """Start the container's monitor, and register its termination on `undo`."""
         with span("start.monitor"):
             task = await self.tasks.begin(self.task_files.spec(container))
@@ -123,9 +125,9 @@ class RunResources(Collaborator, kw_only=True):
         return task
 
 
-async def together(*works: Coroutine[Any, Any, Any]) -> list[Any]:
+async def gather_all(*steps: Coroutine[Any, Any, Any]) -> list[Any]:
     """Run concurrently and wait for all; return the results, or raise the first failure."""
-    results = await asyncio.gather(*works, return_exceptions=True)
+    results = await asyncio.gather(*steps, return_exceptions=True)
     for result in results:
         if isinstance(result, BaseException):
             raise result

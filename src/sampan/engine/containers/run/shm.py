@@ -9,7 +9,7 @@ from pathlib import Path
 
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.lib.ids import ContainerId
 from sampan.linux.mounts import KernelMount, mount_all, unmount
 
@@ -21,7 +21,7 @@ def is_shareable(container: Container) -> bool:
     return container.host.IpcMode == SHAREABLE
 
 
-class SharedMemory(ContainerVerb, kw_only=True):
+class SharedMemory(ContainerOperation, kw_only=True):
     remapping: Remapping = NO_REMAPPING
 
     async def acquire(self, container: Container) -> None:
@@ -32,7 +32,7 @@ class SharedMemory(ContainerVerb, kw_only=True):
         """Unmount the /dev/shm of a container with the IPC mode "shareable". Idempotent."""
         await self.workers.run(_unmount, self.paths.shm(container.id))
 
-    def clean(self, running: set[ContainerId]) -> None:
+    def remove_leftovers(self, running: set[ContainerId]) -> None:
         """Unmount the /dev/shm of containers that don't run. At daemon startup; blocks."""
         if self.paths.shm_mounts.exists():
             for target in self.paths.shm_mounts.iterdir():
@@ -42,8 +42,8 @@ class SharedMemory(ContainerVerb, kw_only=True):
     def _mount(self, container: Container) -> None:
         target = self.paths.shm(container.id)
         target.mkdir(parents=True, exist_ok=True, mode=0o700)
-        own = self.remapping.of(container.host)
-        uid, gid = own.ids.root if own else (0, 0)
+        userns = self.remapping.get_userns(container.host)
+        uid, gid = userns.ids.root if userns else (0, 0)
         size = f"size={container.host.ShmSize}"
         options = ("nosuid", "nodev", "noexec", "mode=1777", size, f"uid={uid}", f"gid={gid}")
         mount_all([KernelMount("tmpfs", "shm", options)], target)

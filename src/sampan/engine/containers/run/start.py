@@ -19,15 +19,15 @@ from sampan.engine.containers.claims.claims import DataNotRestored
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.run import dependencies
-from sampan.engine.containers.run.deletion import Eraser
+from sampan.engine.containers.run.deletion import ContainerDeleter
 from sampan.engine.containers.run.exits import ExitHandler
 from sampan.engine.containers.run.health import HealthChecks
-from sampan.engine.containers.run.restart_policy import Restarts
-from sampan.engine.containers.run.run_resources import Acquired, RunResources
+from sampan.engine.containers.run.restart_policy import RestartManager
+from sampan.engine.containers.run.run_resources import AcquiredResources, RunResources
 from sampan.engine.containers.run.starts import StillStarting
 from sampan.engine.containers.spec.bundle import BundleWriter
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import (
     Conflict,
     Internal,
@@ -48,26 +48,26 @@ from sampan.runtime.task_spec import LaunchFailed
 
 log = logging.getLogger(__name__)
 
-FAILED = 128  # for start failures that are not caused by the command
-MANAGER_COMES_S = 1.0  # between address requests to a swarm manager
+START_FAILED_EXIT_CODE = 128  # for start failures that are not caused by the command
+MANAGER_RETRY_DELAY_S = 1.0  # between address requests to a swarm manager
 RESTORE_POLL_S = 1.0  # between the attempts of a restart policy whose data is not restored yet
-OWNER_BEGINS_S = 1.0  # how long to wait for a dependency's start to be requested
+DEPENDENCY_START_TIMEOUT_S = 1.0  # how long to wait for a dependency's start to be requested
 
 
 class CommandNotStarted(InvalidArgument):
     """The command was not found (127) or can't be invoked (126)."""
 
 
-class ContainerStarter(ContainerVerb, kw_only=True):
+class ContainerStarter(ContainerOperation, kw_only=True):
     hub: AttachHub
     resources: RunResources
     bundles: BundleWriter
     exits: ExitHandler
-    eraser: Eraser
-    restarts: Restarts
+    deleter: ContainerDeleter
+    restarts: RestartManager
     probes: HealthChecks
 
-    async def start(self, text: str) -> None:
+    async def start(self, name_or_id: str) -> None:
         """Wait for data claims, start the container and publish `start`.
 
         Once begun, the start continues even if the caller is cancelled. A failed launch is saved in
@@ -76,41 +76,43 @@ class ContainerStarter(ContainerVerb, kw_only=True):
         Raises NoSuchContainer, NotModified (running or being updated), Conflict (paused, being
         removed or data not restored), CommandNotStarted, and mount and network errors.
         """
-        container = self.registry.get(text)
-        if self.claims.is_barred(container):
+        container = self.registry.get(name_or_id)
+        if self.claims.is_blocked(container):
             _check_startable(container)  # fail now instead of waiting for the claim
         # `_start` marks it too, to outlast a cancellation.
-        async with self.claims.starting(container):
-            self.restarts.call_off(container.id)
-            await self.background.finish(self._start(container.id), what="start")
+        async with self.claims.admit_start(container):
+            self.restarts.cancel(container.id)
+            await self.background.run_to_completion(self._start(container.id), what="start")
 
     async def _start(self, identifier: ContainerId) -> None:
-        with self.live.starts.underway(identifier):
+        with self.live.starts.track(identifier):
             async with self.registry.lock(identifier):
                 container = self.registry.get(identifier)
                 _check_startable(container)
                 if self.claims.is_superseded(container):
                     raise NotModified(f"container {identifier} is being updated")
-                await self._await_owners(container)
+                await self._wait_for_dependencies(container)
                 await self._launch(record.mark_start_requested(container), by_user=True)
 
-    async def _await_owners(self, container: Container) -> None:
+    async def _wait_for_dependencies(self, container: Container) -> None:
         """Wait briefly for the containers that this one needs: clients start them in any order."""
         starts = self.live.starts
-        for owner in self._list_missing_owners(container):
-            await starts.until(partial(self._is_coming_up, owner.id), OWNER_BEGINS_S)
+        for dependency in self._list_stopped_dependencies(container):
+            await starts.wait_until(
+                partial(self._is_starting_or_running, dependency.id), DEPENDENCY_START_TIMEOUT_S
+            )
             with suppress(StillStarting):
-                await starts.settle(owner.id)
+                await starts.wait_for_start(dependency.id)
 
-    def _is_coming_up(self, identifier: ContainerId) -> bool:
+    def _is_starting_or_running(self, identifier: ContainerId) -> bool:
         """Return whether the container is being started or has a process already."""
         container = self.registry.find(identifier)
         return identifier in self.live.starts or bool(container and container.state.pid)
 
-    def _list_missing_owners(self, container: Container) -> Collection[Container]:
+    def _list_stopped_dependencies(self, container: Container) -> Collection[Container]:
         """List the stopped containers that this container must wait for before it starts."""
         try:
-            return dependencies.list_missing_owners(container, self.registry.find)
+            return dependencies.list_stopped_dependencies(container, self.registry.find)
         except InvalidArgument:  # an ambiguous ID, which the start will report
             return ()
 
@@ -119,10 +121,10 @@ class ContainerStarter(ContainerVerb, kw_only=True):
 
         Do nothing if a user stopped or started it meanwhile: then it isn't restarting any more.
         """
-        waiting = self.registry.find(identifier)
-        if waiting is None or not waiting.state.restarting:
+        candidate = self.registry.find(identifier)
+        if candidate is None or not candidate.state.restarting:
             return None
-        async with self.claims.starting(waiting), self.registry.lock(identifier):
+        async with self.claims.admit_start(candidate), self.registry.lock(identifier):
             container = self.registry.find(identifier)
             if container is None or not container.state.restarting or container.state.pid:
                 return None
@@ -134,24 +136,24 @@ class ContainerStarter(ContainerVerb, kw_only=True):
                 return await self._plan_retry(container, error)
         return None
 
-    async def _plan_retry(self, before: Container, error: SampanError) -> RestartDecision:
+    async def _plan_retry(self, previous: Container, error: SampanError) -> RestartDecision:
         """Decide whether to retry a failed start, log it, and mark the container as restarting.
 
         It counts as an immediate exit, unless it only waits for a dependency or a swarm manager.
         """
-        identifier = before.id
+        identifier = previous.id
         attempts = 0
         container = self.registry.get(identifier)
-        if self._awaits_owners(identifier):  # a dependency has just exited again
+        if self._has_pending_dependencies(identifier):  # a dependency has just exited again
             decision = RestartDecision(True, 0.0, "awaits another container")
         elif isinstance(error, NoPlace):
-            decision = RestartDecision(True, MANAGER_COMES_S, "awaits a manager of the swarm")
+            decision = RestartDecision(True, MANAGER_RETRY_DELAY_S, "awaits a manager of the swarm")
         else:
             attempts = 1
             decision = self.restarts.decide(
                 container, exit_code=container.state.exit_code, now_ns=container.state.started_ns
             )
-        is_new = before.state.error != error.message
+        is_new = previous.state.error != error.message
         log.log(
             logging.WARNING if is_new else logging.DEBUG,
             fields(
@@ -162,7 +164,7 @@ class ContainerStarter(ContainerVerb, kw_only=True):
             ),
         )
         if decision.restart:
-            await self.registry.update_unsaved(
+            await self.registry.update_in_memory(
                 identifier, partial(record.mark_restarting, attempts=attempts)
             )
         return decision
@@ -179,13 +181,15 @@ class ContainerStarter(ContainerVerb, kw_only=True):
                 started = await self._run(container, acquired, by_user=by_user)
                 undo.pop_all()
         except Exception as error:
-            raise await self._keep_failure(container, error, by_user=by_user) from error
+            raise await self._record_failure(container, error, by_user=by_user) from error
         log.info(fields("container.started", id=started.id, pid=started.state.pid))
         self.publish(started, "start")
-        self.follow(started, acquired.task)
-        await self.bundles.refresh_parents(started)
+        self.supervise(started, acquired.task)
+        await self.bundles.refresh_linking_hosts(started)
 
-    async def _run(self, container: Container, acquired: Acquired, *, by_user: bool) -> Container:
+    async def _run(
+        self, container: Container, acquired: AcquiredResources, *, by_user: bool
+    ) -> Container:
         """Write the bundle, attach waiting clients, launch the process and record it."""
         with span("start.bundle"):
             run = await self.bundles.write(container, acquired)
@@ -211,41 +215,47 @@ class ContainerStarter(ContainerVerb, kw_only=True):
         with span("start.commit"):
             return await self.registry.update(container.id, change)
 
-    async def _keep_failure(
+    async def _record_failure(
         self, container: Container, error: Exception, *, by_user: bool
     ) -> Exception:
         """Record a failed start, apply AutoRemove, and return the error for the client."""
-        told, code = _explain(error)
-        text = told.message if isinstance(told, SampanError) else str(told)
+        client_error, code = _convert_start_error(error)
+        message = (
+            client_error.message if isinstance(client_error, SampanError) else str(client_error)
+        )
         diagnosis = await self.live.diagnose(
             container, Symptom(SymptomKind.START_FAILED, code, error)
         )
-        change = partial(record.mark_start_failed, error=text, exit_code=code)
-        after, _ = await self.registry.update_anyway(container.id, change)
-        is_postponed = self._awaits_owners(container.id) or isinstance(error, NoPlace)
+        change = partial(record.mark_start_failed, error=message, exit_code=code)
+        updated, _ = await self.registry.update_best_effort(container.id, change)
+        is_postponed = self._has_pending_dependencies(container.id) or isinstance(error, NoPlace)
         if by_user or not is_postponed:
-            hint = told.hint if isinstance(told, SampanError) else ""
-            self.events.note_failure(after, "start_failed", diagnosis, reason=text, hint=hint)
-        if diagnosis and isinstance(told, SampanError):
-            told.hint = diagnosis.hint
+            hint = client_error.hint if isinstance(client_error, SampanError) else ""
+            self.events.record_failure(
+                updated, "start_failed", diagnosis, reason=message, hint=hint
+            )
+        if diagnosis and isinstance(client_error, SampanError):
+            client_error.hint = diagnosis.hint
         if container.auto_remove:
-            await self.eraser.erase(after, volumes=True)
-        return told
+            await self.deleter.delete(updated, volumes=True)
+        return client_error
 
     # --- the run ----------------------------------------------------------------------------------
 
-    def follow(self, container: Container, task: ContainerTask) -> None:
+    def supervise(self, container: Container, task: ContainerTask) -> None:
         """Register the task, start health checks, and handle exit and restart in the background."""
         task.on_oom = lambda: self.publish(self.registry.find(container.id), "oom")
         self.live.tasks[container.id] = task
         self.probes.watch(container)
-        self.background.spawn(self._follow(container.id, task), what=f"run {container.id}")
+        self.background.spawn(
+            self._wait_and_restart(container.id, task), what=f"run {container.id}"
+        )
 
-    async def _follow(self, identifier: ContainerId, task: ContainerTask) -> None:
+    async def _wait_and_restart(self, identifier: ContainerId, task: ContainerTask) -> None:
         """Wait for the task's exit, handle it, and restart the container if its policy says."""
         status = await task.wait()
         handling = self.exits.handle(identifier, task, status)
-        decision = await self.background.finish(handling, what=f"end of {identifier}")
+        decision = await self.background.run_to_completion(handling, what=f"end of {identifier}")
         if decision.restart:
             await self.restart_after(identifier, decision.delay_s)
 
@@ -256,15 +266,22 @@ class ContainerStarter(ContainerVerb, kw_only=True):
         """
         decision: RestartDecision | None = RestartDecision(True, delay_s, "")
         while decision and decision.restart:
-            if not await self.restarts.pause(identifier, decision.delay_s):
+            if not await self.restarts.wait_for_backoff(identifier, decision.delay_s):
                 return
-            await self.live.starts.until(
-                lambda: not (self._is_restarting(identifier) and self._awaits_owners(identifier))
+            await self.live.starts.wait_until(
+                lambda: (
+                    not (
+                        self._is_restarting(identifier)
+                        and self._has_pending_dependencies(identifier)
+                    )
+                )
             )
             with caused_by(RESTART_POLICY):
                 work = self._restart_by_policy(identifier)
                 try:
-                    decision = await self.background.finish(work, what=f"restart {identifier}")
+                    decision = await self.background.run_to_completion(
+                        work, what=f"restart {identifier}"
+                    )
                 except DataNotRestored:
                     decision = RestartDecision(True, RESTORE_POLL_S, "awaits a restore")
 
@@ -272,12 +289,12 @@ class ContainerStarter(ContainerVerb, kw_only=True):
         container = self.registry.find(identifier)
         return container is not None and container.state.restarting
 
-    def _awaits_owners(self, identifier: ContainerId) -> bool:
+    def _has_pending_dependencies(self, identifier: ContainerId) -> bool:
         """Return whether a container that this one needs is still about to be started."""
         container = self.registry.find(identifier)
         return container is not None and any(
-            owner.state.restarting or owner.id in self.live.starts
-            for owner in self._list_missing_owners(container)
+            dependency.state.restarting or dependency.id in self.live.starts
+            for dependency in self._list_stopped_dependencies(container)
         )
 
 
@@ -292,12 +309,12 @@ def _check_startable(container: Container) -> None:
         raise Conflict("container is marked for removal and cannot be started")
 
 
-def _explain(error: Exception) -> tuple[Exception, int]:
+def _convert_start_error(error: Exception) -> tuple[Exception, int]:
     """Return the client's error for a failed start, and the exit code that inspect shows."""
     if isinstance(error, OSError):
-        return SystemFailed(error), FAILED
+        return SystemFailed(error), START_FAILED_EXIT_CODE
     if not isinstance(error, LaunchFailed):
-        return error, FAILED
+        return error, START_FAILED_EXIT_CODE
     message = f"failed to create task for container: {error.message}"
-    kind = CommandNotStarted if error.exit_code in {126, 127} else Internal
-    return kind(message, hint=error.hint), error.exit_code
+    error_class = CommandNotStarted if error.exit_code in {126, 127} else Internal
+    return error_class(message, hint=error.hint), error.exit_code

@@ -14,11 +14,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.registry import PATIENCE_S, ContainerRegistry
+from sampan.engine.containers.registry import LOCK_TIMEOUT_S, ContainerRegistry
 from sampan.errors import Unavailable
 from sampan.lib.ids import ContainerId
 
-LOOK_AGAIN_S = 1.0  # poll interval for conditions that change without a wake-up
+POLL_INTERVAL_S = 1.0  # poll interval for conditions that change without a wake-up
 
 
 class StillStarting(Unavailable):
@@ -29,61 +29,63 @@ class StillStarting(Unavailable):
         )
 
 
-class Starts:
+class StartTracker:
     """The starts in progress. `timeout_s` limits how long `wait_for_start` waits."""
 
-    def __init__(self, *, patience_s: float = PATIENCE_S) -> None:
-        self._patience_s = patience_s
-        self._underway: Counter[ContainerId] = Counter()
-        self._news = asyncio.Event()
+    def __init__(self, *, timeout_s: float = LOCK_TIMEOUT_S) -> None:
+        self._timeout_s = timeout_s
+        self._in_progress: Counter[ContainerId] = Counter()
+        self._changed = asyncio.Event()
 
     def __contains__(self, identifier: ContainerId) -> bool:
-        return identifier in self._underway
+        return identifier in self._in_progress
 
     @contextmanager
-    def underway(self, identifier: ContainerId) -> Iterator[None]:
+    def track(self, identifier: ContainerId) -> Iterator[None]:
         """Mark a container as being started for the block. May be nested."""
-        self._underway[identifier] += 1
+        self._in_progress[identifier] += 1
         self.wake_waiters()
         try:
             yield
         finally:
-            self._underway[identifier] -= 1
-            if not self._underway[identifier]:
-                del self._underway[identifier]
+            self._in_progress[identifier] -= 1
+            if not self._in_progress[identifier]:
+                del self._in_progress[identifier]
             self.wake_waiters()
 
-    async def settle(self, identifier: ContainerId) -> None:
+    async def wait_for_start(self, identifier: ContainerId) -> None:
         """Wait until the container isn't being started. Raises StillStarting."""
-        if identifier not in self._underway:
+        if identifier not in self._in_progress:
             return
-        if not await self.until(lambda: identifier not in self._underway, self._patience_s):
+        if not await self.wait_until(lambda: identifier not in self._in_progress, self._timeout_s):
             raise StillStarting(identifier)
 
-    async def wait_settled(self, registry: ContainerRegistry, text: str) -> Container:
+    async def get_after_start(self, registry: ContainerRegistry, name_or_id: str) -> Container:
         """Return a container's record, after waiting for its start if one is underway.
 
         Raises NoSuchContainer, StillStarting.
         """
-        container = registry.get(text)
-        if container.state.running or container.id not in self._underway:
+        container = registry.get(name_or_id)
+        if container.state.running or container.id not in self._in_progress:
             return container
-        await self.settle(container.id)
+        await self.wait_for_start(container.id)
         return registry.get(container.id)
 
-    async def until(self, condition: Callable[[], bool], limit_s: float | None = None) -> bool:
+    async def wait_until(
+        self, condition: Callable[[], bool], timeout_s: float | None = None
+    ) -> bool:
         """Wait up to `timeout_s` for `condition`, and return its final value.
 
-        The condition is checked at each `wake_waiters`, and at least every LOOK_AGAIN_S.
+        The condition is checked at each `wake_waiters`, and at least every POLL_INTERVAL_S.
         """
         with suppress(TimeoutError):
-            async with asyncio.timeout(limit_s):
+            async with asyncio.timeout(timeout_s):
                 while not condition():
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(LOOK_AGAIN_S):
-                            await self._news.wait()
+                        async with asyncio.timeout(POLL_INTERVAL_S):
+                            await self._changed.wait()
         return condition()
 
     def wake_waiters(self) -> None:
-        self._news.set()
-        self._news = asyncio.Event()
+        self._changed.set()
+        self._changed = asyncio.Event()

@@ -17,17 +17,17 @@ from sampan.engine.causes import SHUTDOWN, caused_by
 from sampan.engine.containers import record
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container, NetworkShare
-from sampan.engine.containers.registry import PATIENCE_S, NoSuchContainer
+from sampan.engine.containers.registry import LOCK_TIMEOUT_S, NoSuchContainer
 from sampan.engine.containers.run.dependencies import (
-    group_to_stop,
+    get_namespace_owner,
+    group_in_stop_order,
     is_reconnecting,
     map_dependencies,
-    name_owner,
 )
-from sampan.engine.containers.run.restart_policy import Restarts
+from sampan.engine.containers.run.restart_policy import RestartManager
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.symptoms import Symptom, SymptomKind
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, Internal, NotModified, Unavailable
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
@@ -40,71 +40,71 @@ KILL_TIMEOUT_S = 30.0  # a process that survives this long is stuck in the kerne
 
 
 class CannotKill(Conflict):
-    def __init__(self, text: str, reason: str) -> None:
-        super().__init__(f"cannot kill container: {text}: {reason}")
+    def __init__(self, name_or_id: str, reason: str) -> None:
+        super().__init__(f"cannot kill container: {name_or_id}: {reason}")
 
 
-class Stopper(ContainerVerb, kw_only=True):
+class Stopper(ContainerOperation, kw_only=True):
     """Stops containers. `timeout_s` is the default grace period before SIGKILL."""
 
-    restarts: Restarts
+    restarts: RestartManager
     starter: ContainerStarter
     timeout_s: int = 10
 
     async def stop(
-        self, text: str, timeout_s: int | None = None, signal_name: str | None = None
+        self, name_or_id: str, timeout_s: int | None = None, signal_name: str | None = None
     ) -> None:
         """Send the stop signal, and SIGKILL after the timeout (negative: never); wait for exit.
 
         Marks the container as manually stopped, and publishes `stop`. Raises NoSuchContainer,
         NotModified if it is not running, and Internal if it survives SIGKILL.
         """
-        container = await self.wait_settled(text)
+        container = await self.get_after_start(name_or_id)
         if not container.state.running:
             raise NotModified(f"container {container.id} is already stopped")
-        number = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
+        signum = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
         await self.registry.update(container.id, record.mark_stop_requested)
-        await self._interrupt_sharers(container)
-        await self._end(container.id, number, self._choose_timeout_s(container, timeout_s))
+        await self._stop_pid_sharers(container)
+        await self._terminate(container.id, signum, self._choose_timeout_s(container, timeout_s))
         self._publish(container.id, "stop")
 
-    async def kill(self, text: str, signal_name: str = "") -> None:
+    async def kill(self, name_or_id: str, signal_name: str = "") -> None:
         """Send a signal, by default SIGKILL. Only SIGKILL waits for the exit.
 
         SIGKILL, SIGTERM and the stop signal mark the container as manually stopped. Raises
         NoSuchContainer, CannotKill if it is not running, and InvalidSignal.
         """
-        number = parse_signal(signal_name) if signal_name else int(signal.SIGKILL)
-        container = await self.wait_settled(text)
+        signum = parse_signal(signal_name) if signal_name else int(signal.SIGKILL)
+        container = await self.get_after_start(name_or_id)
         if not container.state.running:
-            raise CannotKill(text, f"container {container.id} is not running")
-        if is_ending(container, number):
+            raise CannotKill(name_or_id, f"container {container.id} is not running")
+        if is_stop_signal(container, signum):
             await self.registry.update(container.id, record.mark_stop_requested)
-            await self._interrupt_sharers(container)
-        if number == signal.SIGKILL:
-            await self.end_by_force(container.id)
+            await self._stop_pid_sharers(container)
+        if signum == signal.SIGKILL:
+            await self.force_kill(container.id)
             return
         if container.state.restarting:
-            await self._call_off(container.id)
-        if is_ending(container, number):
-            await self.live.announce_stop(container.id)
-        await self._send(container, number)  # its next run may already have started
+            await self._cancel_restart(container.id)
+        if is_stop_signal(container, signum):
+            await self.live.notify_stopping(container.id)
+        await self._send_signal(container, signum)  # its next run may already have started
 
     async def restart(
-        self, text: str, timeout_s: int | None = None, signal_name: str | None = None
+        self, name_or_id: str, timeout_s: int | None = None, signal_name: str | None = None
     ) -> None:
         """Stop the container if it is running, start it, and publish `restart`.
 
         AutoRemove and the restart policy do not act in between. Raises the errors of a stop or a
         start.
         """
-        container = await self.wait_settled(text)
-        await self.interrupt(container, timeout_s, signal_name)
+        container = await self.get_after_start(name_or_id)
+        await self.stop_for_restart(container, timeout_s, signal_name)
         with suppress(NotModified):  # another client has started it
             await self.starter.start(container.id)
         self._publish(container.id, "restart")
 
-    async def interrupt(
+    async def stop_for_restart(
         self, container: Container, timeout_s: int | None = None, signal_name: str | None = None
     ) -> None:
         """Stop a container that will be started again, and publish `stop` if it was running.
@@ -112,24 +112,26 @@ class Stopper(ContainerVerb, kw_only=True):
         AutoRemove and the restart policy do not act, and the container is not marked as manually
         stopped.
         """
-        number = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
-        self.restarts.hold(container.id, starts_again=True)
+        signum = parse_signal(signal_name) if signal_name else choose_stop_signal(container)
+        self.restarts.suspend(container.id, will_restart=True)
         try:
             if container.state.running:
-                await self._interrupt_sharers(container)
-                await self._end(container.id, number, self._choose_timeout_s(container, timeout_s))
+                await self._stop_pid_sharers(container)
+                await self._terminate(
+                    container.id, signum, self._choose_timeout_s(container, timeout_s)
+                )
                 self._publish(container.id, "stop")
         finally:
-            self.restarts.let_go(container.id)
+            self.restarts.resume(container.id)
 
-    async def end_by_force(self, identifier: ContainerId) -> None:
+    async def force_kill(self, identifier: ContainerId) -> None:
         """Send SIGKILL and wait until the exit is handled; cancel a pending restart.
 
         Does nothing for a stopped container. Does not mark the container as manually stopped.
         """
-        await self._end(identifier, int(signal.SIGKILL), None)
+        await self._terminate(identifier, int(signal.SIGKILL), None)
 
-    async def stop_all(self, endless_s: float) -> None:
+    async def stop_all(self, fallback_timeout_s: float) -> None:
         """Stop all containers for shutdown, each after the containers that depend on it.
 
         `fallback_timeout_s` replaces an unlimited stop timeout. Extends systemd's timeout to cover
@@ -137,48 +139,54 @@ class Stopper(ContainerVerb, kw_only=True):
         """
         running = [container for container in self.registry.list_all() if container.state.running]
         for container in running:
-            self.restarts.hold(container.id)
-        uses = map_dependencies(running, self.registry.find)
-        ends: dict[ContainerId, asyncio.Task[None]] = {}
+            self.restarts.suspend(container.id)
+        graph = map_dependencies(running, self.registry.find)
+        stops: dict[ContainerId, asyncio.Task[None]] = {}
 
-        async def end_after(
-            users: list[asyncio.Task[None]], container: Container, limit_s: float
+        async def stop_after(
+            dependents: list[asyncio.Task[None]], container: Container, timeout_s: float
         ) -> None:
-            if users:
-                await asyncio.wait(users)
+            if dependents:
+                await asyncio.wait(dependents)
             with caused_by(SHUTDOWN):
-                await self._end(container.id, choose_stop_signal(container), limit_s)
+                await self._terminate(container.id, choose_stop_signal(container), timeout_s)
 
-        longest_s = 0.0
-        for group in group_to_stop(running, self.registry.find):
-            limits = [self._choose_timeout_s(container, None) for container in group]
-            limits_s = [endless_s if limit is None else limit for limit in limits]
-            longest_s += max(limits_s) + KILL_TIMEOUT_S
-            earlier = dict(ends)
-            for member, limit_s in zip(group, limits_s, strict=True):
-                users = [end for user, end in earlier.items() if member.id in uses[user]]
-                ends[member.id] = asyncio.create_task(end_after(users, member, limit_s))
-        if ends:
-            notify(f"EXTEND_TIMEOUT_USEC={int(longest_s * 1_000_000)}")
-        for result in await asyncio.gather(*ends.values(), return_exceptions=True):
+        total_s = 0.0
+        for group in group_in_stop_order(running, self.registry.find):
+            timeouts = [self._choose_timeout_s(container, None) for container in group]
+            timeouts_s = [
+                fallback_timeout_s if timeout is None else timeout for timeout in timeouts
+            ]
+            total_s += max(timeouts_s) + KILL_TIMEOUT_S
+            earlier = dict(stops)
+            for member, timeout_s in zip(group, timeouts_s, strict=True):
+                dependents = [
+                    task for dependent, task in earlier.items() if member.id in graph[dependent]
+                ]
+                stops[member.id] = asyncio.create_task(stop_after(dependents, member, timeout_s))
+        if stops:
+            notify(f"EXTEND_TIMEOUT_USEC={int(total_s * 1_000_000)}")
+        for result in await asyncio.gather(*stops.values(), return_exceptions=True):
             if isinstance(result, Exception):
                 log.error("container not stopped", exc_info=result)
 
-    async def wait_settled(self, text: str) -> Container:
+    async def get_after_start(self, name_or_id: str) -> Container:
         """Return a container's record once no start or restart of it is underway.
 
         Raises NoSuchContainer and StillStarting.
         """
-        container = self.registry.get(text)
-        if not container.state.running and self.restarts.is_held(container.id):
-            await self.live.starts.until(
-                lambda: not self.restarts.is_held(container.id), PATIENCE_S
+        container = self.registry.get(name_or_id)
+        if not container.state.running and self.restarts.is_suspended(container.id):
+            await self.live.starts.wait_until(
+                lambda: not self.restarts.is_suspended(container.id), LOCK_TIMEOUT_S
             )
-        return await self.live.starts.wait_settled(self.registry, container.id)
+        return await self.live.starts.get_after_start(self.registry, container.id)
 
     # --- internals --------------------------------------------------------------------------------
 
-    async def _end(self, identifier: ContainerId, number: int, timeout_s: float | None) -> None:
+    async def _terminate(
+        self, identifier: ContainerId, signum: int, timeout_s: float | None
+    ) -> None:
         """Send `signum`, then SIGKILL after `timeout_s`, and wait for the exit.
 
         Cancels a pending restart, and thaws a paused container. Raises Internal if the process
@@ -186,89 +194,94 @@ class Stopper(ContainerVerb, kw_only=True):
         """
         container = self.registry.find(identifier)
         if container is not None and container.state.restarting:
-            await self._call_off(identifier)
+            await self._cancel_restart(identifier)
         container = self.registry.find(identifier)
         if container is None or not container.state.pid:
             return
-        ended = self.live.wait_for_exit(identifier)
+        exited = self.live.wait_for_exit(identifier)
         try:
             await self.claims.admit_stop(
-                container, ended, is_kill=timeout_s is None and number == signal.SIGKILL
+                container, exited, is_kill=timeout_s is None and signum == signal.SIGKILL
             )
-            await self.live.announce_stop(identifier)
-            await self._send(container, number)
+            await self.live.notify_stopping(identifier)
+            await self._send_signal(container, signum)
             if container.state.paused:
-                await self._thaw(container)
-            if number != signal.SIGKILL and not await _ends_within(ended, timeout_s):
+                await self._unpause(container)
+            if signum != signal.SIGKILL and not await _exits_within(exited, timeout_s):
                 log.info(fields("container.stop_timed_out", id=identifier, timeout_s=timeout_s))
                 if timeout_s:
-                    await self._note_timeout(container, number, timeout_s)
-                await self._send(container, int(signal.SIGKILL))
-            if not await _ends_within(ended, KILL_TIMEOUT_S):
+                    await self._record_timeout(container, signum, timeout_s)
+                await self._send_signal(container, int(signal.SIGKILL))
+            if not await _exits_within(exited, KILL_TIMEOUT_S):
                 raise Internal(
                     f"cannot stop container: {identifier}: "
                     "tried to kill container, but did not receive an exit event"
                 )
         finally:
-            ended.cancel()
+            exited.cancel()
 
-    async def _note_timeout(self, container: Container, number: int, timeout_s: float) -> None:
+    async def _record_timeout(self, container: Container, signum: int, timeout_s: float) -> None:
         """Diagnose the stop timeout and report it to the recorder."""
-        symptom = Symptom(SymptomKind.STOP_TIMED_OUT, stop_signal=number)
+        symptom = Symptom(SymptomKind.STOP_TIMED_OUT, stop_signal=signum)
         diagnosis = await self.live.diagnose(container, symptom)
-        self.events.note_failure(container, "stop_timed_out", diagnosis, seconds=f"{timeout_s:g}")
+        self.events.record_failure(container, "stop_timed_out", diagnosis, seconds=f"{timeout_s:g}")
 
-    def is_outgoing(self, container: Container) -> bool:
+    def is_being_replaced(self, container: Container) -> bool:
         """Return whether an update, its revert or a reconnection is going to stop the container."""
         if container.succession or is_reconnecting(container):
             return True
-        roles = {half.part.role for half in self.registry.list_counterparts(container.id)}
-        is_stop_unfinished = record.UNDONE in roles and container.state.manually_stopped
-        return record.AFTER in roles or is_stop_unfinished
+        roles = {
+            hidden.replacement_state.role
+            for hidden in self.registry.list_counterparts(container.id)
+        }
+        is_stop_unfinished = record.ROLE_REVERTED in roles and container.state.manually_stopped
+        return record.ROLE_STOP_FIRST in roles or is_stop_unfinished
 
-    async def _interrupt_sharers(self, owner: Container) -> None:
+    async def _stop_pid_sharers(self, owner: Container) -> None:
         """Stop the containers that share the PID namespace of an owner that is being replaced.
 
         Otherwise the kernel would kill them. The reconnector starts them again after the update.
         """
-        if not self.is_outgoing(owner):
+        if not self.is_being_replaced(owner):
             return
         for sharer in self.registry.list():
-            is_inside = sharer.host.PidMode == f"container:{owner.id}"
-            is_follower = name_owner(sharer.host) == owner.id and not sharer.auto_remove
-            if is_inside and is_follower and sharer.state.pid:
+            shares_pid = sharer.host.PidMode == f"container:{owner.id}"
+            will_reconnect = get_namespace_owner(sharer.host) == owner.id and not sharer.auto_remove
+            if shares_pid and will_reconnect and sharer.state.pid:
                 with suppress(NoSuchContainer):  # the owner must stop regardless
-                    await self.interrupt(await self.registry.update(sharer.id, _mark_reconnecting))
+                    await self.stop_for_restart(
+                        await self.registry.update(sharer.id, _mark_reconnecting)
+                    )
 
-    async def _call_off(self, identifier: ContainerId) -> None:
+    async def _cancel_restart(self, identifier: ContainerId) -> None:
         """Cancel the pending restart of a container that is between two runs."""
-        self.restarts.call_off(identifier)
-        await self.live.starts.settle(identifier)
+        self.restarts.cancel(identifier)
+        await self.live.starts.wait_for_start(identifier)
         async with self.registry.lock(identifier):
             container = self.registry.get(identifier)
             if container.state.restarting:
                 await self.registry.update(identifier, record.cancel_restart)
 
-    async def _send(self, container: Container, number: int) -> None:
+    async def _send_signal(self, container: Container, signum: int) -> None:
         """Send a signal and publish `kill`; ignore a process that has just exited."""
         try:
-            await self.live.task(container.id).kill(number)
+            await self.live.get_task(container.id).kill(signum)
         except (Conflict, Unavailable):
             return
-        self._publish(container.id, "kill", signal=str(number))
+        self._publish(container.id, "kill", signal=str(signum))
 
-    async def _thaw(self, container: Container) -> None:
+    async def _unpause(self, container: Container) -> None:
         """Unpause the container, since a frozen process gets no signals."""
         try:
-            await self.live.task(container.id).resume()
+            await self.live.get_task(container.id).resume()
         except (Conflict, Unavailable):
             return
-        await self.registry.update_unsaved(container.id, partial(record.set_paused, value=False))
+        await self.registry.update_in_memory(container.id, partial(record.set_paused, value=False))
         self._publish(container.id, "unpause")
 
-    def _choose_timeout_s(self, container: Container, asked: int | None) -> float | None:
+    def _choose_timeout_s(self, container: Container, requested: int | None) -> float | None:
         """Return the grace period before SIGKILL; None means no limit."""
-        choices = (asked, container.config.StopTimeout, self.timeout_s)
+        choices = (requested, container.config.StopTimeout, self.timeout_s)
         timeout = next(choice for choice in choices if choice is not None)
         return None if timeout < 0 else float(timeout)
 
@@ -276,9 +289,9 @@ class Stopper(ContainerVerb, kw_only=True):
         self.publish(self.registry.find(identifier), action, **extra)
 
 
-def is_ending(container: Container, number: int) -> bool:
+def is_stop_signal(container: Container, signum: int) -> bool:
     """Return whether a user who sends this signal wants the container to stay stopped."""
-    return number in {signal.SIGKILL, signal.SIGTERM, choose_stop_signal(container)}
+    return signum in {signal.SIGKILL, signal.SIGTERM, choose_stop_signal(container)}
 
 
 def choose_stop_signal(container: Container) -> int:
@@ -293,7 +306,7 @@ def _mark_reconnecting(sharer: Container) -> Container:
     return replace(sharer, share=replace(sharer.share or NetworkShare(), reconnecting=True))
 
 
-async def _ends_within(ended: asyncio.Future[WaitOutcome], timeout_s: float | None) -> bool:
-    """Wait for `ended`; return whether it came within the timeout."""
-    done, _ = await asyncio.wait({ended}, timeout=timeout_s)
+async def _exits_within(exited: asyncio.Future[WaitOutcome], timeout_s: float | None) -> bool:
+    """Wait for `exited`; return whether it came within the timeout."""
+    done, _ = await asyncio.wait({exited}, timeout=timeout_s)
     return bool(done)

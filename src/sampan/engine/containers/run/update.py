@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, SampanError
 from sampan.linux.cgroups import CgroupLayout, CgroupLimits, DeviceLimit
 from sampan.runtime import restart
@@ -28,12 +28,12 @@ from sampan.wire.container_views import UpdateRequest
 from sampan.wire.containers import HostSettings, Resources
 
 # The limits that dockerd updates. It ignores the others silently; we add a warning.
-_FIELDS = (
+_UPDATABLE_FIELDS = (
     *("Memory", "MemorySwap", "MemoryReservation", "PidsLimit"),
     *("CpuShares", "NanoCpus", "CpuPeriod", "CpuQuota", "CpuRealtimePeriod", "CpuRealtimeRuntime"),
     *("CpusetCpus", "CpusetMems", "BlkioWeight", *BLOCK_IO_FIELDS.values()),
 )
-_KINDS = {  # maps OCI device lists to `DeviceLimit` kinds
+_DEVICE_LIMIT_KINDS = {  # maps OCI device lists to `DeviceLimit` kinds
     "throttleReadBpsDevice": "rbps",
     "throttleWriteBpsDevice": "wbps",
     "throttleReadIOPSDevice": "riops",
@@ -47,87 +47,91 @@ class CannotUpdate(Conflict):
         super().__init__(f"Cannot update container {container.id}: {reason}")
 
 
-class Updater(ContainerVerb, kw_only=True):
+class Updater(ContainerOperation, kw_only=True):
     layout: CgroupLayout
-    facts: HostLimits
+    host_limits: HostLimits
 
-    async def update(self, text: str, request: UpdateRequest) -> Sequence[str]:
+    async def update(self, name_or_id: str, request: UpdateRequest) -> Sequence[str]:
         """Change a container's limits and restart policy, publish `update`, and return warnings.
 
         Raises NoSuchContainer, InvalidArgument and CannotUpdate.
         """
-        identifier = self.registry.get(text).id
-        async with self.registry.lock_in_time(identifier):
+        identifier = self.registry.get(name_or_id).id
+        async with self.registry.lock_with_timeout(identifier):
             container = self.registry.get(identifier)
-            host, warnings = self._change(container, request)
+            host, warnings = self._plan_update(container, request)
             if container.state.pid:
-                after = await self._update_running(container, host)
+                updated = await self._update_running(container, host)
             else:
-                after = await self.registry.update(identifier, partial(replace, host=host))
-        self.publish(after, "update")
+                updated = await self.registry.update(identifier, partial(replace, host=host))
+        self.publish(updated, "update")
         return warnings
 
     async def _update_running(self, container: Container, host: HostSettings) -> Container:
         """Apply new limits to a running container and save them; roll back on failure."""
-        note = self._locate_note(container)
-        note.write_bytes(msgspec.json.encode(host))
+        intent_path = self._get_intent_path(container)
+        intent_path.write_bytes(msgspec.json.encode(host))
         try:
-            await self._apply(container, container.host, host)
+            await self._apply_limits(container, container.host, host)
             return await self.registry.update(container.id, partial(replace, host=host))
         except BaseException:
             with suppress(SampanError):
-                await self._apply(container, host, container.host)
+                await self._apply_limits(container, host, container.host)
             raise
         finally:
-            note.unlink(missing_ok=True)
+            intent_path.unlink(missing_ok=True)
 
     async def undo_unfinished(self, container: Container) -> None:
         """Revert cgroup limits that a crashed daemon applied but did not commit."""
-        note = self._locate_note(container)
+        intent_path = self._get_intent_path(container)
         try:
-            tried = msgspec.json.decode(note.read_bytes(), type=HostSettings)
+            attempted = msgspec.json.decode(intent_path.read_bytes(), type=HostSettings)
         except (FileNotFoundError, msgspec.DecodeError):  # no limits were applied yet
             return
-        await self._apply(container, tried, container.host)
-        note.unlink(missing_ok=True)
+        await self._apply_limits(container, attempted, container.host)
+        intent_path.unlink(missing_ok=True)
 
-    def _locate_note(self, container: Container) -> Path:
+    def _get_intent_path(self, container: Container) -> Path:
         """Return the path of the file that holds the settings of an unfinished update."""
         return self.paths.task_dir(container.id) / "updating.json"
 
-    def _change(
+    def _plan_update(
         self, container: Container, request: UpdateRequest
     ) -> tuple[HostSettings, Sequence[str]]:
         """Validate an update; return the merged host settings and the warnings."""
         if container.state.removing or container.state.dead:
             raise CannotUpdate(container, 'container is marked for removal and cannot be "update"')
-        warnings = limits.check_resources(_drop_lone_swap(request), self.facts)
+        warnings = limits.check_resources(_drop_swap_without_memory(request), self.host_limits)
         warnings += [f"{name} can't be updated. Discarded." for name in _list_unchangeable(request)]
         restart.check(request.RestartPolicy, auto_remove=False)
-        request, _ = discard(request, self.facts.unsupported)
-        host = merge(container, request)
-        limits.check_resources(host, self.facts)
+        request, _ = discard(request, self.host_limits.unsupported)
+        host = merge_update(container, request)
+        limits.check_resources(host, self.host_limits)
         return host, warnings
 
-    async def _apply(self, container: Container, before: HostSettings, after: HostSettings) -> None:
+    async def _apply_limits(
+        self, container: Container, before: HostSettings, after: HostSettings
+    ) -> None:
         """Write the limits that differ to the container's cgroup. Raises CannotUpdate."""
-        wanted = diff_limits(before, after)
-        if wanted == CgroupLimits():
+        changed_limits = diff_limits(before, after)
+        if changed_limits == CgroupLimits():
             return
-        group = self.live.task(container.id).spec.cgroup_path
+        cgroup = self.live.get_task(container.id).spec.cgroup_path
         try:
-            await self.workers.run(tell_systemd, group, wanted)
-            await self.workers.run(self.layout.update, group, wanted)
+            await self.workers.run(tell_systemd, cgroup, changed_limits)
+            await self.workers.run(self.layout.update, cgroup, changed_limits)
         except (OSError, SampanError) as error:
             raise CannotUpdate(container, str(error)) from error
 
 
-def merge(container: Container, request: UpdateRequest) -> HostSettings:
+def merge_update(container: Container, request: UpdateRequest) -> HostSettings:
     """Return the container's settings with the request's changes. Raises CannotUpdate."""
     for reason in _list_conflicts(container, request):
         raise CannotUpdate(container, reason)
     changes: dict[str, Any] = {
-        name: value for name in _FIELDS if (value := getattr(request, name)) not in _ABSENT
+        name: value
+        for name in _UPDATABLE_FIELDS
+        if (value := getattr(request, name)) not in _UNSET_VALUES
     }
     changes |= {name: [] for name in BLOCK_IO_FIELDS.values() if getattr(request, name) == []}
     if request.PidsLimit is not None:  # 0 or less removes the limit
@@ -137,13 +141,13 @@ def merge(container: Container, request: UpdateRequest) -> HostSettings:
     return msgspec.structs.replace(container.host, **changes)
 
 
-_ABSENT: tuple[object, ...] = (None, 0, "", [])
+_UNSET_VALUES: tuple[object, ...] = (None, 0, "", [])
 
 
 def _list_unchangeable(request: UpdateRequest) -> Iterator[str]:
     """Yield the names of the request's set fields that can't be updated."""
     for name in Resources.__struct_fields__:
-        if name not in _FIELDS and getattr(request, name) not in _ABSENT:
+        if name not in _UPDATABLE_FIELDS and getattr(request, name) not in _UNSET_VALUES:
             yield name
 
 
@@ -165,7 +169,7 @@ def _list_conflicts(container: Container, request: UpdateRequest) -> Iterator[st
         )
 
 
-def _drop_lone_swap(request: UpdateRequest) -> UpdateRequest:
+def _drop_swap_without_memory(request: UpdateRequest) -> UpdateRequest:
     """Drop a swap limit that comes without a memory limit, for checking the request alone."""
     return msgspec.structs.replace(request, MemorySwap=0) if not request.Memory else request
 
@@ -173,28 +177,28 @@ def _drop_lone_swap(request: UpdateRequest) -> UpdateRequest:
 def diff_limits(before: Resources, after: Resources) -> CgroupLimits:
     """Return the changed cgroup limits, with both values of a pair; -1 removes a limit."""
 
-    def changed(*names: str) -> bool:
+    def is_changed(*names: str) -> bool:
         return any(getattr(after, name) != getattr(before, name) for name in names)
 
-    def if_changed(name: str) -> Any:
-        return getattr(after, name) if changed(name) else None
+    def get_if_changed(name: str) -> Any:
+        return getattr(after, name) if is_changed(name) else None
 
-    is_cpu_changed = changed("NanoCpus", "CpuQuota", "CpuPeriod")
+    is_cpu_changed = is_changed("NanoCpus", "CpuQuota", "CpuPeriod")
     cpu = limits.compute_cpu_quota(after) if is_cpu_changed else (None, None)
-    memory = changed("Memory", "MemorySwap")
+    is_memory_changed = is_changed("Memory", "MemorySwap")
     return CgroupLimits(
-        memory_bytes=(after.Memory or None) if memory else None,
-        memory_swap_bytes=(after.MemorySwap or None) if memory else None,
-        memory_reservation_bytes=if_changed("MemoryReservation"),
-        cpu_shares=if_changed("CpuShares"),
+        memory_bytes=(after.Memory or None) if is_memory_changed else None,
+        memory_swap_bytes=(after.MemorySwap or None) if is_memory_changed else None,
+        memory_reservation_bytes=get_if_changed("MemoryReservation"),
+        cpu_shares=get_if_changed("CpuShares"),
         cpu_quota_us=cpu[0],
         cpu_period_us=cpu[1],
-        cpu_realtime_period_us=if_changed("CpuRealtimePeriod"),
-        cpu_realtime_runtime_us=if_changed("CpuRealtimeRuntime"),
-        cpuset_cpus=if_changed("CpusetCpus"),
-        cpuset_mems=if_changed("CpusetMems"),
-        pids=(after.PidsLimit or -1) if changed("PidsLimit") else None,
-        blkio_weight=if_changed("BlkioWeight"),
+        cpu_realtime_period_us=get_if_changed("CpuRealtimePeriod"),
+        cpu_realtime_runtime_us=get_if_changed("CpuRealtimeRuntime"),
+        cpuset_cpus=get_if_changed("CpusetCpus"),
+        cpuset_mems=get_if_changed("CpusetMems"),
+        pids=(after.PidsLimit or -1) if is_changed("PidsLimit") else None,
+        blkio_weight=get_if_changed("BlkioWeight"),
         devices=tuple(_list_changed_devices(before, after)),
     )
 
@@ -209,10 +213,12 @@ def _list_changed_devices(before: Resources, after: Resources) -> Iterator[Devic
     }
     for name, devices in build_block_io_limits(Resources(**emptied)).items():
         for device in devices:
-            yield DeviceLimit(_KINDS[name], device["major"], device["minor"], 0)
-    known = build_block_io_limits(before) if build_block_io_limits(after) else {}
+            yield DeviceLimit(_DEVICE_LIMIT_KINDS[name], device["major"], device["minor"], 0)
+    previous = build_block_io_limits(before) if build_block_io_limits(after) else {}
     for name, devices in build_block_io_limits(after).items():
         for device in devices:
-            if device not in known.get(name, ()):
+            if device not in previous.get(name, ()):
                 value = device.get("rate", device.get("weight", 0))
-                yield DeviceLimit(_KINDS[name], device["major"], device["minor"], value)
+                yield DeviceLimit(
+                    _DEVICE_LIMIT_KINDS[name], device["major"], device["minor"], value
+                )

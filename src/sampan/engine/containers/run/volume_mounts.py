@@ -8,11 +8,11 @@ from collections.abc import Collection, Iterator
 from contextlib import ExitStack
 
 from sampan.engine.containers.record import Container, MountPoint
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.volumes.store import VolumeStore
 
 
-class VolumeMounts(ContainerVerb, kw_only=True):
+class VolumeMounts(ContainerOperation, kw_only=True):
     store: VolumeStore
 
     async def acquire(self, container: Container) -> None:
@@ -36,13 +36,13 @@ class VolumeMounts(ContainerVerb, kw_only=True):
         points = list(_list_volumes(container))
         if not points:
             return
-        busy = {
+        in_use = {
             point.name
             for other in self.registry.list_all()
             if other.id != container.id and other.state.pid
             for point in _list_volumes(other)
         }
-        await self.workers.run(self._release_all, container, points, busy)
+        await self.workers.run(self._release_all, container, points, in_use)
         for point in points:
             attributes = {"container": container.id, "driver": point.driver}
             self.events.publish("volume", "unmount", point.name, attributes)
@@ -56,11 +56,11 @@ class VolumeMounts(ContainerVerb, kw_only=True):
             undo.pop_all()
 
     def _release_all(
-        self, container: Container, points: list[MountPoint], busy: Collection[str]
+        self, container: Container, points: list[MountPoint], in_use: Collection[str]
     ) -> None:
         for point in points:
             if volume := self.store.find(point.name):
-                self.store.mounter.release(volume, container.id, is_used=point.name in busy)
+                self.store.mounter.release(volume, container.id, is_used=point.name in in_use)
 
 
 def _list_volumes(container: Container) -> Iterator[MountPoint]:

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from sampan.engine.containers.live import WaitOutcome
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import InvalidArgument
 from sampan.lib.ids import ContainerId
 
@@ -43,33 +43,35 @@ class WaitHandle(Struct, frozen=True):
         self._future.cancel()
 
 
-class Waiter(ContainerVerb):
-    def register(self, text: str, condition: str = "") -> WaitHandle:
+class Waiter(ContainerOperation):
+    def register(self, name_or_id: str, condition: str = "") -> WaitHandle:
         """Register a wait that sees every later exit. Raises InvalidCondition, NoSuchContainer."""
         if condition not in {"", *CONDITIONS}:
             raise InvalidCondition(condition)
-        container = self.registry.get(text)
-        return WaitHandle(self._begin(container, condition), partial(self._note_awaited, container))
+        container = self.registry.get(name_or_id)
+        return WaitHandle(
+            self._make_future(container, condition), partial(self._record_wait, container)
+        )
 
-    def _note_awaited(self, container: Container) -> None:
+    def _record_wait(self, container: Container) -> None:
         """Record that a client received the exit status, which never happens with `run -d`."""
         if not container.auto_remove:
-            self.note(container, "wait")  # awaited, then removed: not a problem
+            self.record_note(container, "wait")  # awaited, then removed: not a problem
 
-    def _begin(self, container: Container, condition: str) -> asyncio.Future[WaitOutcome]:
+    def _make_future(self, container: Container, condition: str) -> asyncio.Future[WaitOutcome]:
         if condition == REMOVED:
             return self.live.wait_for_removal(container.id)
         if condition == NEXT_EXIT or container.state.running:
             return self.live.wait_for_exit(container.id)
         if container.id in self.live.starts:
             return asyncio.ensure_future(self._wait_through_start(container.id))
-        done: asyncio.Future[WaitOutcome] = asyncio.get_running_loop().create_future()
-        done.set_result(WaitOutcome(container.state.exit_code))
-        return done
+        future: asyncio.Future[WaitOutcome] = asyncio.get_running_loop().create_future()
+        future.set_result(WaitOutcome(container.state.exit_code))
+        return future
 
     async def _wait_through_start(self, identifier: ContainerId) -> WaitOutcome:
         """Wait for a start underway; return the outcome of its run or of its failure."""
-        container = await self.live.starts.wait_settled(self.registry, identifier)
+        container = await self.live.starts.get_after_start(self.registry, identifier)
         if container.state.running:
             return await self.live.wait_for_exit(identifier)
         return WaitOutcome(container.state.exit_code)

@@ -20,17 +20,17 @@ from sampan.engine.containers.record import Container, Health
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.health_rules import make_probe
 from sampan.engine.containers.run.networking import Networking
-from sampan.engine.containers.run.run_resources import Acquired
+from sampan.engine.containers.run.run_resources import AcquiredResources
 from sampan.engine.containers.spec import environment, etc_files
 from sampan.engine.containers.spec import mounts as spec_mounts
-from sampan.engine.containers.spec.etc_files import EtcFacts, EtcFiles, find_etc_paths
-from sampan.engine.containers.spec.flat_binds import with_mounts_below
+from sampan.engine.containers.spec.etc_files import EtcFiles, EtcFilesInput, find_etc_paths
+from sampan.engine.containers.spec.flat_binds import add_submount_binds
 from sampan.engine.containers.spec.mount_destinations import resolve_destinations
-from sampan.engine.containers.spec.namespaces import Namespaces, RunNamespaces
-from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
-from sampan.engine.containers.spec.shifted_volumes import ShiftedVolumes
+from sampan.engine.containers.spec.namespaces import NamespaceResolver, RunNamespaces
+from sampan.engine.containers.spec.seccomp_choice import SeccompResolver
+from sampan.engine.containers.spec.shifted_volumes import IdMappedVolumes
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, NotFound
 from sampan.linux.file_owner import act_as
 from sampan.network.model import BRIDGE
@@ -53,28 +53,28 @@ class WrittenBundle(Struct, frozen=True):
     mounted_files: tuple[str, ...]
 
 
-class LinkFacts(Struct, frozen=True):
+class ResolvedLinks(Struct, frozen=True):
     hosts: tuple[tuple[str, str], ...] = ()  # (names, address)
     env: tuple[str, ...] = ()
 
 
-class BundleWriter(ContainerVerb, kw_only=True):
+class BundleWriter(ContainerOperation, kw_only=True):
     """`init_path` is the host's tini; `default_ulimits` are the daemon's defaults."""
 
     networking: Networking
     files: EtcFiles
-    facts: HostLimits
-    seccomp: SeccompChoice
-    volumes: ShiftedVolumes
+    host_limits: HostLimits
+    seccomp: SeccompResolver
+    volumes: IdMappedVolumes
     additions: SpecAdditions
     init_path: str
     default_ulimits: tuple[Ulimit, ...]
     remapping: Remapping = NO_REMAPPING
 
-    async def write(self, container: Container, acquired: Acquired) -> WrittenBundle:
+    async def write(self, container: Container, acquired: AcquiredResources) -> WrittenBundle:
         """Write the /etc files and config.json of a run, and create missing bind sources.
 
-        The caller closes the result's `held` after the launch. Raises UnknownUser, NoSuchDevice,
+        The caller closes the result's `stack` after the launch. Raises UnknownUser, NoSuchDevice,
         Conflict (a dependency is not running), and mount and namespace errors.
         """
         config = self._resolve_config(container)
@@ -83,31 +83,37 @@ class BundleWriter(ContainerVerb, kw_only=True):
             files = await self.workers.run(spec_mounts.list_mounted_files, container)
         networks = acquired.connected.networks
         container = replace(container, config=config, networks=networks, mounts=acquired.mounts)
-        link_facts = self._resolve_links(container)
-        resolver = Namespaces(registry=self.registry, paths=self.paths, remapping=self.remapping)
+        resolved_links = self._resolve_links(container)
+        resolver = NamespaceResolver(
+            registry=self.registry, paths=self.paths, remapping=self.remapping
+        )
         namespaces = resolver.resolve(container, acquired.connected.netns)
-        with ExitStack() as held:
-            await self.workers.run(self._write, container, acquired, link_facts, namespaces, held)
+        with ExitStack() as stack:
+            await self.workers.run(
+                self._write, container, acquired, resolved_links, namespaces, stack
+            )
             probe = make_probe(config.Healthcheck, config.Shell)
-            return WrittenBundle(config, Health() if probe else None, held.pop_all(), files)
+            return WrittenBundle(config, Health() if probe else None, stack.pop_all(), files)
 
     def _resolve_config(self, container: Container) -> ContainerConfig:
         """Return the container's config, with the hostname of its network's owner."""
         owner = find_network_owner(container, self.registry.find)
         if owner is None:
             return container.config
-        theirs = owner.config
-        return replace(container.config, Hostname=theirs.Hostname, Domainname=theirs.Domainname)
+        owner_config = owner.config
+        return replace(
+            container.config, Hostname=owner_config.Hostname, Domainname=owner_config.Domainname
+        )
 
     # --- links ------------------------------------------------------------------------------------
 
-    def _resolve_links(self, container: Container) -> LinkFacts:
+    def _resolve_links(self, container: Container) -> ResolvedLinks:
         """Collect the hosts entries and environment variables of default bridge links.
 
         Raises Conflict if a linked container is not running or has no bridge address.
         """
         if BRIDGE not in container.networks:
-            return LinkFacts()
+            return ResolvedLinks()
         hosts = []
         env = []
         for link in container.links:
@@ -115,34 +121,36 @@ class BundleWriter(ContainerVerb, kw_only=True):
             owner = find_network_owner(target, self.registry.find)
             address = links.find_bridge_address(owner) if owner else ""
             if not target.state.pid or not address:
-                named = f"/{target.name} AS /{container.name}/{link.alias}"
-                raise Conflict(f"Cannot link to a non running container: {named}")
+                description = f"/{target.name} AS /{container.name}/{link.alias}"
+                raise Conflict(f"Cannot link to a non running container: {description}")
             hosts.append((links.format_hosts_entry(target, link.alias), address))
             env += links.make_link_environment(container, target, link.alias, address)
-        return LinkFacts(tuple(hosts), tuple(env))
+        return ResolvedLinks(tuple(hosts), tuple(env))
 
     async def refresh_hosts(self, container: Container) -> None:
         """Rewrite a running container's /etc/hosts, unless a link target is stopped or removed."""
         try:
-            link_facts = self._resolve_links(container)
+            resolved_links = self._resolve_links(container)
         except (Conflict, NotFound):  # keep the old entries
             return
-        facts = self._gather_etc_facts(container, link_facts)
-        await self.workers.run(self.files.write_hosts, container, facts)
+        etc_input = self._collect_etc_input(container, resolved_links)
+        await self.workers.run(self.files.write_hosts, container, etc_input)
 
-    async def refresh_parents(self, started: Container) -> None:
+    async def refresh_linking_hosts(self, started: Container) -> None:
         """Rewrite /etc/hosts of the running containers that link to `started`."""
-        for parent in self.registry.linking():
+        for parent in self.registry.list_with_links():
             if parent.state.pid and any(link.container_id == started.id for link in parent.links):
                 await self.refresh_hosts(parent)
 
-    def _gather_etc_facts(self, container: Container, link_facts: LinkFacts) -> EtcFacts:
+    def _collect_etc_input(
+        self, container: Container, resolved_links: ResolvedLinks
+    ) -> EtcFilesInput:
         endpoints = [
             network.endpoint for network in container.networks.values() if network.endpoint
         ]
-        return EtcFacts(
-            addresses=etc_files.addresses(container),
-            links=link_facts.hosts,
+        return EtcFilesInput(
+            addresses=etc_files.list_addresses(container),
+            links=resolved_links.hosts,
             embedded=etc_files.has_embedded_dns(container),
             host_gateways=self.networking.service.host_gateways()
             or tuple(endpoint.gateway for endpoint in endpoints if endpoint.gateway)[:1],
@@ -153,54 +161,58 @@ class BundleWriter(ContainerVerb, kw_only=True):
     def _write(
         self,
         container: Container,
-        acquired: Acquired,
-        link_facts: LinkFacts,
+        acquired: AcquiredResources,
+        resolved_links: ResolvedLinks,
         namespaces: RunNamespaces,
-        held: ExitStack,
+        stack: ExitStack,
     ) -> None:
         """Write a container's /etc files, prepare its mounts, and write its config.json."""
-        root = namespaces.ids.root if namespaces.ids else None
+        root_ids = namespaces.ids.root if namespaces.ids else None
         if parse_container_mode(container.host.NetworkMode) is None:
-            self.files.write(container, self._gather_etc_facts(container, link_facts))
-            self.files.give(container, root or (0, 0))
+            self.files.write(container, self._collect_etc_input(container, resolved_links))
+            self.files.chown(container, root_ids or (0, 0))
         rootfs = acquired.rootfs
-        pins = self.paths.rootfs_mounts
+        pin_dir = self.paths.rootfs_mounts
         spec_mounts.check_mounted_files(container)
-        with act_as(root):
-            spec_mounts.make_sources(container.mounts)
+        with act_as(root_ids):
+            spec_mounts.create_bind_sources(container.mounts)
             create_placeholders(rootfs)
             workdir.ensure(rootfs, container.config.WorkingDir or "/")
         etc = find_etc_paths(container, self.registry, self.paths)
-        userns = self.remapping.of(container.host)
-        shown = partial(self.volumes.show, userns, held) if userns else lambda mount: mount
-        mounts = spec_mounts.build(self._locate_images(container), etc, pins, held, show=shown)
-        with act_as(root):
-            mounts = spec_mounts.with_modes(mounts, rootfs)
+        userns = self.remapping.get_userns(container.host)
+        map_mount = (
+            partial(self.volumes.map_mount, userns, stack) if userns else lambda mount: mount
+        )
+        mounts = spec_mounts.build(
+            self._update_image_paths(container), etc, pin_dir, stack, map_mount=map_mount
+        )
+        with act_as(root_ids):
+            mounts = spec_mounts.add_tmpfs_modes(mounts, rootfs)
         if namespaces.ids and container.host.Runtime in self.remapping.flat_binds:
-            mounts = with_mounts_below(mounts, self.paths.exec_root, namespaces.ids.root)
-        if namespaces.ids or self.facts.privileges.ids:
-            mounts = spec_mounts.with_locked_options(mounts)
-        spec = self._build_spec(container, acquired.rootfs, link_facts, namespaces, mounts)
+            mounts = add_submount_binds(mounts, self.paths.exec_root, namespaces.ids.root)
+        if namespaces.ids or self.host_limits.privileges.ids:
+            mounts = spec_mounts.add_locked_options(mounts)
+        spec = self._build_spec(container, acquired.rootfs, resolved_links, namespaces, mounts)
         self.additions.apply(spec, container.host, {mount.destination for mount in mounts})
         resolve_destinations(spec)
         bundle = self.paths.bundle(container.id)
         bundle.mkdir(parents=True, exist_ok=True, mode=0o700)
         smallfiles.write(f"{bundle}/config.json", msgspec.json.encode(spec))
 
-    def _locate_images(self, container: Container) -> Container:
+    def _update_image_paths(self, container: Container) -> Container:
         """Give image mounts their current paths; the record has the exec root of its creation."""
         points = list(container.mounts)
-        for number, point in enumerate(points):
+        for index, point in enumerate(points):
             if point.type == "image":
-                source = self.paths.image_mount(container.id, number)
-                points[number] = replace(point, source=str(source))
+                source = self.paths.image_mount(container.id, index)
+                points[index] = replace(point, source=str(source))
         return replace(container, mounts=tuple(points))
 
     def _build_spec(
         self,
         container: Container,
         rootfs: Path,
-        link_facts: LinkFacts,
+        resolved_links: ResolvedLinks,
         namespaces: RunNamespaces,
         mounts: tuple[SpecMount, ...],
     ) -> dict[str, Any]:
@@ -208,15 +220,17 @@ class BundleWriter(ContainerVerb, kw_only=True):
         host = container.host
         user = resolve_user(rootfs, config.User, host.GroupAdd or [])
         rows, columns = host.ConsoleSize or (0, 0)
-        profile, annotations = self.seccomp.of(host, list_capabilities(host, self.facts))
-        hosts = devices.list_host_devices() if host.Privileged else ()
+        profile, annotations = self.seccomp.resolve_profile(
+            host, list_capabilities(host, self.host_limits)
+        )
+        host_devices = devices.list_host_devices() if host.Privileged else ()
         return build_spec(
             SpecInput(
                 host=host,
                 args=container.argv,
-                env=environment.build(config, links=link_facts.env, home=user.home),
+                env=environment.build(config, links=resolved_links.env, home=user.home),
                 rootfs=str(rootfs),
-                facts=self.facts,
+                facts=self.host_limits,
                 cgroup_path=self.paths.cgroup(container.id, host.CgroupParent),
                 cwd=config.WorkingDir or "/",
                 uid=user.uid,
@@ -233,10 +247,10 @@ class BundleWriter(ContainerVerb, kw_only=True):
                 apparmor=apparmor.apply(
                     security_options.find(host.SecurityOpt, "apparmor"),
                     privileged=host.Privileged,
-                    supported=self.facts.apparmor,
+                    supported=self.host_limits.apparmor,
                 ),
                 seccomp=profile,
-                devices=(*hosts, *devices.list_mapped_devices(host.Devices or ())),
+                devices=(*host_devices, *devices.list_mapped_devices(host.Devices or ())),
                 block_io=devices.build_block_io_limits(host),
                 default_ulimits=self.default_ulimits,
                 annotations=annotations,

@@ -22,9 +22,9 @@ from sampan.network.dns import files
 from sampan.network.dns.host_resolver import HOST_RESOLV_CONF, read_host_resolv_conf
 from sampan.network.model import HOST, NameSettings
 
-HOST_HOSTS = Path("/etc/hosts")
+HOST_HOSTS_FILE = Path("/etc/hosts")
 _KERNEL_IPV6 = Path("/proc/sys/net/ipv6")
-NO_NAMES = NameSettings()
+DEFAULT_DNS_SETTINGS = NameSettings()
 _MAX_BYTES = 1 << 20  # read limit, because the container can write these files
 
 
@@ -40,7 +40,7 @@ def find_etc_paths(
     return [(path, f"/etc/{path.name}") for path in etc_paths]
 
 
-class EtcFacts(Struct, frozen=True):
+class EtcFilesInput(Struct, frozen=True):
     """Input for the /etc files.
 
     `links` are (names, address) pairs. `embedded` means that the embedded DNS server is used.
@@ -55,41 +55,48 @@ class EtcFacts(Struct, frozen=True):
 class EtcFiles:
     """Writes the three files; blocks. `names` are the daemon's DNS settings."""
 
-    def __init__(self, *, paths: ContainerPaths, names: NameSettings = NO_NAMES) -> None:
+    def __init__(
+        self, *, paths: ContainerPaths, names: NameSettings = DEFAULT_DNS_SETTINGS
+    ) -> None:
         self._paths = paths
-        self._names = names
+        self._dns = names
 
-    def write(self, container: Container, facts: EtcFacts) -> None:
+    def write(self, container: Container, etc_input: EtcFilesInput) -> None:
         """Write hostname, hosts and resolv.conf."""
         hostname = files.render_hostname(container.config.Hostname)
         _rewrite(self._paths.hostname(container.id), hostname)
-        self.write_hosts(container, facts)
-        _rewrite(self._paths.resolv_conf(container.id), self._render_resolv_conf(container, facts))
+        self.write_hosts(container, etc_input)
+        _rewrite(
+            self._paths.resolv_conf(container.id), self._render_resolv_conf(container, etc_input)
+        )
 
-    def give(self, container: Container, owner: tuple[int, int]) -> None:
+    def chown(self, container: Container, owner: tuple[int, int]) -> None:
         """Change the owner of the three files to `owner`, the container's root."""
         paths = self._paths
         for path in (paths.hostname, paths.hosts, paths.resolv_conf):
             os.chown(path(container.id), *owner)
 
-    def write_hosts(self, container: Container, facts: EtcFacts) -> None:
-        wanted = container.host.ExtraHosts or ()
-        extra = [*resolve_extra_hosts(wanted, lambda: facts.host_gateways), *facts.links]
+    def write_hosts(self, container: Container, etc_input: EtcFilesInput) -> None:
+        extra_hosts = container.host.ExtraHosts or ()
+        extra = [
+            *resolve_extra_hosts(extra_hosts, lambda: etc_input.host_gateways),
+            *etc_input.links,
+        ]
         if container.host.NetworkMode == HOST:
-            text = _read_or_empty(HOST_HOSTS) + "".join(
+            text = _read_or_empty(HOST_HOSTS_FILE) + "".join(
                 f"{address}\t{names}\n" for names, address in extra
             )
         else:
             text = files.render_hosts(
                 hostname=container.config.Hostname,
                 domainname=container.config.Domainname,
-                addresses=facts.addresses,
+                addresses=etc_input.addresses,
                 extra_hosts=extra,
                 ipv6=_KERNEL_IPV6.exists() and not is_ipv6_disabled(container.host.Sysctls or {}),
             )
         _rewrite(self._paths.hosts(container.id), text)
 
-    def networks_changed(self, before: Container, after: Container) -> None:
+    def handle_network_change(self, before: Container, after: Container) -> None:
         """Update the container's own hosts entries, and switch to embedded DNS if it gained it."""
         hosts = _read_bounded(self._paths.hosts(after.id))
         if hosts is not None:
@@ -107,18 +114,18 @@ class EtcFiles:
     def _use_embedded_server(self, before: Container) -> None:
         """Point resolv.conf at our DNS server, unless the container has changed its servers."""
         path = self._paths.resolv_conf(before.id)
-        present = _read_bounded(path)
-        usual = files.list_nameservers(self._render_resolv_conf(before, EtcFacts()))
-        if present is not None and files.list_nameservers(present) == usual:
-            _rewrite(path, files.render_resolv_conf(present, embedded=True))
+        current = _read_bounded(path)
+        default_servers = files.list_nameservers(self._render_resolv_conf(before, EtcFilesInput()))
+        if current is not None and files.list_nameservers(current) == default_servers:
+            _rewrite(path, files.render_resolv_conf(current, embedded=True))
 
-    def _render_resolv_conf(self, container: Container, facts: EtcFacts) -> str:
+    def _render_resolv_conf(self, container: Container, etc_input: EtcFilesInput) -> str:
         """Return the text of resolv.conf; in the host's network it keeps loopback servers."""
         host = container.host
-        names = self._names
-        servers = tuple(host.Dns or names.servers)
-        search = tuple(host.DnsSearch or names.search)
-        options = tuple(host.DnsOptions or names.options)
+        dns = self._dns
+        servers = tuple(host.Dns or dns.servers)
+        search = tuple(host.DnsSearch or dns.search)
+        options = tuple(host.DnsOptions or dns.options)
         shares_host = host.NetworkMode == HOST
         host_text = _read_or_empty(HOST_RESOLV_CONF) if shares_host else read_host_resolv_conf()
         if shares_host and not (servers or search or options):
@@ -128,7 +135,7 @@ class EtcFiles:
             servers=servers or (files.list_nameservers(host_text) if shares_host else ()),
             search=search,
             options=options,
-            embedded=facts.embedded,
+            embedded=etc_input.embedded,
         )
 
 
@@ -142,13 +149,13 @@ def has_embedded_dns(container: Container) -> bool:
 def _render_own_lines(container: Container) -> list[str]:
     """Return the /etc/hosts lines for the container's own name and addresses."""
     config = container.config
-    return files.render_own_hosts(config.Hostname, config.Domainname, addresses(container))
+    return files.render_own_hosts(config.Hostname, config.Domainname, list_addresses(container))
 
 
-def addresses(container: Container) -> list[str]:
+def list_addresses(container: Container) -> list[str]:
     """Return the container's own addresses, in the order of its networks."""
     endpoints = [network.endpoint for network in container.networks.values() if network.endpoint]
-    return [text for end in endpoints for text in (end.ipv4, end.ipv6) if text]
+    return [text for endpoint in endpoints for text in (endpoint.ipv4, endpoint.ipv6) if text]
 
 
 def _read_or_empty(path: Path) -> str:
@@ -171,10 +178,10 @@ def _read_bounded(path: Path) -> str | None:
 def _rewrite(path: Path, text: str) -> None:
     """Overwrite a file in place without emptying it: programs read it at any time."""
     body = text.encode(errors="surrogateescape")
-    held = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
     try:
-        os.fchmod(held, 0o644)
-        write_all(held, body, 0)
-        os.ftruncate(held, len(body))
+        os.fchmod(fd, 0o644)
+        write_all(fd, body, 0)
+        os.ftruncate(fd, len(body))
     finally:
-        os.close(held)
+        os.close(fd)

@@ -17,7 +17,7 @@ from typing import Any
 from sampan.errors import InvalidArgument
 from sampan.linux.beneath import follow_links
 
-Parts = tuple[str, ...]
+PathParts = tuple[str, ...]
 
 # The files that lxcfs and similar programs replace. Nothing else in /proc may be covered.
 _REPLACEABLE_IN_PROC = frozenset(
@@ -61,32 +61,34 @@ class MountDestinations:
     """A model of `rootfs` with the mounts added so far."""
 
     def __init__(self, rootfs: Path) -> None:
-        self._sources: dict[Parts, str | None] = {(): str(rootfs)}
+        self._sources: dict[PathParts, str | None] = {(): str(rootfs)}
 
     def add(self, destination: str, source: str | None) -> str:
         """Add a mount, and return its resolved path in the container.
 
         A `source` of None means an empty file system.
         """
-        place = tuple(
+        parts = tuple(
             follow_links(destination, lambda path: _read_link(self._sources, tuple(path)))
         )
-        covered = [earlier for earlier in self._sources if earlier[: len(place)] == place]
+        covered = [earlier for earlier in self._sources if earlier[: len(parts)] == parts]
         for earlier in covered:
             del self._sources[earlier]
-        self._sources[place] = source
-        return "/" + "/".join(place)
+        self._sources[parts] = source
+        return "/" + "/".join(parts)
 
 
-def _read_link(sources: Mapping[Parts, str | None], place: Parts) -> str | None:
+def _read_link(sources: Mapping[PathParts, str | None], parts: PathParts) -> str | None:
     """Return the target of the symlink at `parts`; None for other files and mount points."""
-    if place in sources:
+    if parts in sources:
         return None
-    covered = next(length for length in range(len(place), -1, -1) if place[:length] in sources)
-    source = sources[place[:covered]]
+    prefix_length = next(
+        length for length in range(len(parts), -1, -1) if parts[:length] in sources
+    )
+    source = sources[parts[:prefix_length]]
     if source is None:
         return None
     try:
-        return os.readlink("/".join([source, *place[covered:]]))  # noqa: PTH115 - no Path needed
+        return os.readlink("/".join([source, *parts[prefix_length:]]))  # noqa: PTH115 - no Path needed
     except OSError:  # not a symlink, or missing
         return None

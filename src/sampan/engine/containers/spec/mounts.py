@@ -27,63 +27,69 @@ from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import bind, list_locked_options, unmount
 from sampan.runtime.spec.spec_builder import SpecMount
 
-_FOR_EVERYBODY = 0o1777
+_DEFAULT_TMPFS_MODE = 0o1777
 
 
 def build(
     container: Container,
     etc: EtcPaths,
-    pins: Path,
-    held: ExitStack,
+    pin_dir: Path,
+    stack: ExitStack,
     *,
-    show: Callable[[MountPoint], MountPoint] = lambda point: point,
+    map_mount: Callable[[MountPoint], MountPoint] = lambda point: point,
 ) -> tuple[SpecMount, ...]:
     """Return the container's mounts for config.json, parents first. Blocks.
 
     Subpaths of volumes are mounted below `pin_dir` until `stack` is closed. `map_mount` may replace
     each mount's source (see shifted_volumes.py).
     """
-    mounts = [_mount(show(_pinned(point, pins, held))) for point in container.mounts]
+    mounts = [
+        _to_spec_mount(map_mount(_pin_subpath(point, pin_dir, stack))) for point in container.mounts
+    ]
     mounts += [
         SpecMount("tmpfs", "tmpfs", path, parse_tmpfs_options(options))
         for path, options in (container.host.Tmpfs or {}).items()
     ]
     mounts.sort(key=lambda mount: mount.destination.count("/"))
-    taken = {mount.destination for mount in mounts}
+    destinations = {mount.destination for mount in mounts}
     access = "ro" if container.host.ReadonlyRootfs else "rw"
     files = [
         SpecMount("bind", str(source), destination, ("rbind", "rprivate", access))
         for source, destination in etc
-        if destination not in taken
+        if destination not in destinations
     ]
-    below_etc = [mount for mount in mounts if mount.destination == "/etc"]
-    rest = [mount for mount in mounts if mount.destination != "/etc"]
-    return (*below_etc, *files, *rest)
+    etc_mounts = [mount for mount in mounts if mount.destination == "/etc"]
+    other_mounts = [mount for mount in mounts if mount.destination != "/etc"]
+    return (*etc_mounts, *files, *other_mounts)
 
 
-def with_modes(mounts: Sequence[SpecMount], rootfs: Path) -> tuple[SpecMount, ...]:
+def add_tmpfs_modes(mounts: Sequence[SpecMount], rootfs: Path) -> tuple[SpecMount, ...]:
     """Give each tmpfs without a mode the mode of the directory that it covers.
 
     Creates that directory if it is missing. runc copies the mode and crun doesn't; sshd and others
     refuse a world-writable /root or /run.
     """
-    places = {f"{mount.destination}/" for mount in mounts}
+    destinations = {f"{mount.destination}/" for mount in mounts}
     adjusted = []
     for mount in mounts:
-        chosen = any(word.startswith("mode=") for word in mount.options)
-        if mount.type == "tmpfs" and not chosen and _is_on_rootfs(mount.destination, places):
-            mode = f"mode={_read_covered_mode(rootfs, mount.destination):o}"
+        has_mode = any(option.startswith("mode=") for option in mount.options)
+        if (
+            mount.type == "tmpfs"
+            and not has_mode
+            and _is_on_rootfs(mount.destination, destinations)
+        ):
+            mode = f"mode={_ensure_covered_directory(rootfs, mount.destination):o}"
             mount = replace(mount, options=(*mount.options, mode))
         adjusted.append(mount)
     return tuple(adjusted)
 
 
-def _is_on_rootfs(destination: str, places: Collection[str]) -> bool:
+def _is_on_rootfs(destination: str, destinations: Collection[str]) -> bool:
     """Return whether a destination lies below none of the mounts in `destinations`."""
-    return not any(f"{parent}/" in places for parent in PurePath(destination).parents)
+    return not any(f"{parent}/" in destinations for parent in PurePath(destination).parents)
 
 
-def with_locked_options(mounts: Sequence[SpecMount]) -> tuple[SpecMount, ...]:
+def add_locked_options(mounts: Sequence[SpecMount]) -> tuple[SpecMount, ...]:
     """Add the options that a user namespace can't drop to each bind; runc fails without."""
     return tuple(
         replace(mount, options=(*mount.options, *list_locked_options(mount.source)))
@@ -93,16 +99,16 @@ def with_locked_options(mounts: Sequence[SpecMount]) -> tuple[SpecMount, ...]:
     )
 
 
-def _read_covered_mode(rootfs: Path, place: str) -> int:
+def _ensure_covered_directory(rootfs: Path, destination: str) -> int:
     """Return the mode of a directory in the root, creating it with mode 1777 if it is missing."""
-    covered = resolve_beneath(rootfs, place)
+    covered = resolve_beneath(rootfs, destination)
     if not covered.exists():
-        make_dirs_beneath(rootfs, place)
-        covered.chmod(_FOR_EVERYBODY)
+        make_dirs_beneath(rootfs, destination)
+        covered.chmod(_DEFAULT_TMPFS_MODE)
     return stat.S_IMODE(covered.stat().st_mode)
 
 
-def _mount(point: MountPoint) -> SpecMount:
+def _to_spec_mount(point: MountPoint) -> SpecMount:
     """Convert a container's mount point to a mount of the OCI runtime spec.
 
     Raises InvalidArgument if the host mount does not support the requested propagation.
@@ -120,13 +126,13 @@ def _mount(point: MountPoint) -> SpecMount:
         )
     # A volume or a file has no submounts. crun makes a volume recursively read-only only after
     # creating its own mounts in it, and cannot do so for a file.
-    all_the_way = point.type == "bind" and point.read_only_below and Path(source).is_dir()
-    if access == "ro" and all_the_way and has_recursive_attributes():
+    is_recursive_ro = point.type == "bind" and point.read_only_below and Path(source).is_dir()
+    if access == "ro" and is_recursive_ro and has_recursive_attributes():
         access = "rro"
     return SpecMount("bind", source, point.destination, ("rbind", propagation, access))
 
 
-def _pinned(point: MountPoint, pins: Path, held: ExitStack) -> MountPoint:
+def _pin_subpath(point: MountPoint, pin_dir: Path, stack: ExitStack) -> MountPoint:
     """Bind a subpath to a private mount point, so that it cannot be swapped for a symlink.
 
     The mount lasts until `stack` closes. Raises NotFound if the subpath is inaccessible or resolves
@@ -137,12 +143,12 @@ def _pinned(point: MountPoint, pins: Path, held: ExitStack) -> MountPoint:
     try:
         descriptor = open_beneath(Path(point.source), point.subpath, os.O_PATH, refuse_exits=True)
     except OSError as error:
-        leads_out = error.errno == errno.EXDEV
-        reason = "it resolves outside the mount" if leads_out else (error.strerror or "").lower()
+        escapes = error.errno == errno.EXDEV
+        reason = "it resolves outside the mount" if escapes else (error.strerror or "").lower()
         raise NotFound(f"cannot access path {point.source}/{point.subpath}: {reason}") from error
     try:
-        pin = make_pin(pins, directory=stat.S_ISDIR(os.fstat(descriptor).st_mode))
-        held.callback(drop_pin, pin)
+        pin = create_pin(pin_dir, is_directory=stat.S_ISDIR(os.fstat(descriptor).st_mode))
+        stack.callback(remove_pin, pin)
         bind(
             Path(f"/proc/self/fd/{descriptor}"),
             pin,
@@ -156,12 +162,12 @@ def _pinned(point: MountPoint, pins: Path, held: ExitStack) -> MountPoint:
 
 def _check_propagation(source: str, propagation: str) -> None:
     """Refuse shared or slave propagation from a source that isn't mounted so on the host."""
-    wanted = propagation.removeprefix("r")
-    if wanted == "private":
+    mode = propagation.removeprefix("r")
+    if mode == "private":
         return
     mount = find_mount(Path(source))
-    if not (mount.shared or (wanted == "slave" and mount.slave)):
-        kind = "shared" if wanted == "shared" else "shared or slave"
+    if not (mount.shared or (mode == "slave" and mount.slave)):
+        kind = "shared" if mode == "shared" else "shared or slave"
         raise InvalidArgument(
             f"path {source} is mounted on {mount.point} but it is not a {kind} mount"
         )
@@ -179,15 +185,15 @@ def check_mounted_files(container: Container) -> None:
     `-v` would create a directory there, which fails the start and obstructs restoring the file.
     """
     files = {point.source for point in container.mounts}.intersection(container.mounted_files)
-    if lost := [path for path in sorted(files) if not Path(path).exists()]:
+    if missing := [path for path in sorted(files) if not Path(path).exists()]:
         raise InvalidArgument(
-            f"can't start: the host no longer has {', '.join(lost)}, "
-            f"which {container.known_name} mounts",
+            f"can't start: the host no longer has {', '.join(missing)}, "
+            f"which {container.display_name} mounts",
             hint="restore the files, or recreate the container without them",
         )
 
 
-def make_sources(points: Iterable[MountPoint]) -> None:
+def create_bind_sources(points: Iterable[MountPoint]) -> None:
     """Create the missing host directories of `-v`; raise NoBindSource for others. Blocks."""
     for point in points:
         if point.type != "bind":
@@ -205,16 +211,16 @@ def make_sources(points: Iterable[MountPoint]) -> None:
             ) from error
 
 
-def make_pin(folder: Path, *, directory: bool) -> Path:
+def create_pin(parent: Path, *, is_directory: bool) -> Path:
     """Create a temporary mount point in `parent`; daemon startup removes leftovers."""
-    if directory:
-        return Path(tempfile.mkdtemp(prefix="pin-", dir=folder))
-    descriptor, path = tempfile.mkstemp(prefix="pin-", dir=folder)
+    if is_directory:
+        return Path(tempfile.mkdtemp(prefix="pin-", dir=parent))
+    descriptor, path = tempfile.mkstemp(prefix="pin-", dir=parent)
     os.close(descriptor)
     return Path(path)
 
 
-def drop_pin(pin: Path) -> None:
+def remove_pin(pin: Path) -> None:
     """Unmount and remove a temporary mount point, without touching the mounted files."""
     unmount(pin, lazy=True)
     if pin.is_dir():

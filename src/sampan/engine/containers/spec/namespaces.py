@@ -29,8 +29,8 @@ NO_SHM = "none"
 class CannotJoin(Internal):
     """Another container's namespace can't be joined; a 500 with dockerd's message."""
 
-    def __init__(self, kind: str, why: str) -> None:
-        super().__init__(f"failed to join {kind} namespace: {why}")
+    def __init__(self, kind: str, reason: str) -> None:
+        super().__init__(f"failed to join {kind} namespace: {reason}")
 
 
 class OtherUserNamespace(Conflict):
@@ -51,7 +51,7 @@ class RunNamespaces(Struct, frozen=True):
     ids: IdMap | None = None
 
 
-class Namespaces(Collaborator, kw_only=True):
+class NamespaceResolver(Collaborator, kw_only=True):
     registry: ContainerRegistry
     paths: ContainerPaths
     remapping: Remapping = NO_REMAPPING
@@ -63,7 +63,7 @@ class Namespaces(Collaborator, kw_only=True):
         """
         host = container.host
         ipc, shm_path = self._resolve_ipc(container)
-        userns = self.remapping.of(host)
+        userns = self.remapping.get_userns(host)
         return RunNamespaces(
             SpecNamespaces(
                 network=netns or HOST,
@@ -87,7 +87,7 @@ class Namespaces(Collaborator, kw_only=True):
             name = parse_container_mode(mode)
             target = self.registry.find(name) if name else None
             if target is not None and target.state.pid:
-                if self.remapping.ids(target) != userns.ids:
+                if self.remapping.get_id_map(target) != userns.ids:
                     raise OtherUserNamespace(target)
                 path = f"/proc/{target.state.pid}/ns/user"
         return path

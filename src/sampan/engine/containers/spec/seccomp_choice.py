@@ -25,14 +25,14 @@ UNCONFINED = "unconfined"
 BUILTIN = "builtin"
 
 
-class SeccompChoice:
-    def __init__(self, *, facts: HostLimits, programs: SeccompPrograms) -> None:
-        self._facts = facts
+class SeccompResolver:
+    def __init__(self, *, host_limits: HostLimits, programs: SeccompPrograms) -> None:
+        self._host_limits = host_limits
         self._programs = programs
-        self._computing = Lock()
-        self._compute_once = lru_cache(KEPT_PROFILES)(self._compute)
+        self._lock = Lock()
+        self._compute_cached = lru_cache(KEPT_PROFILES)(self._compute)
 
-    def of(
+    def resolve_profile(
         self, host: HostSettings, capabilities: Sequence[str]
     ) -> tuple[dict[str, Any] | None, Mapping[str, str]]:
         """Return the OCI seccomp profile, and annotations with its compiled form for crun.
@@ -43,8 +43,8 @@ class SeccompChoice:
         text = text or (UNCONFINED if host.Privileged else BUILTIN)
         if text == UNCONFINED:
             return None, {}
-        with self._computing:
-            return self._compute_once(text, tuple(capabilities))
+        with self._lock:
+            return self._compute_cached(text, tuple(capabilities))
 
     def _compute(
         self, text: str, capabilities: tuple[str, ...]
@@ -52,8 +52,8 @@ class SeccompChoice:
         """Resolve a seccomp profile for the capabilities; return it with its annotations."""
         profile = resolve(
             load_default_profile() if text == BUILTIN else parse_profile(text),
-            machine=self._facts.machine,
+            machine=self._host_limits.machine,
             capabilities=capabilities,
-            kernel=self._facts.kernel,
+            kernel=self._host_limits.kernel,
         )
         return profile, self._programs.annotations(profile)

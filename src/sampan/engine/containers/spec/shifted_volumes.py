@@ -12,19 +12,19 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import MountPoint
-from sampan.engine.containers.spec.mounts import drop_pin, make_pin
+from sampan.engine.containers.spec.mounts import create_pin, remove_pin
 from sampan.linux.userns import NoShiftedOwners, UserNamespace
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.store import VolumeStore
 
 
-class ShiftedVolumes(Struct, frozen=True):
+class IdMappedVolumes(Struct, frozen=True):
     """`pins` is the directory for the temporary mount points."""
 
     store: VolumeStore
     pins: Path
 
-    def show(self, userns: UserNamespace, held: ExitStack, point: MountPoint) -> MountPoint:
+    def map_mount(self, userns: UserNamespace, stack: ExitStack, point: MountPoint) -> MountPoint:
         """Give a volume mount an ID-mapped source until `stack` closes.
 
         Returns other mounts unchanged. If the file system does not support ID-mapped mounts, a
@@ -33,8 +33,8 @@ class ShiftedVolumes(Struct, frozen=True):
         volume = self.store.find(point.name) if point.type == "volume" else None
         if volume is None or is_host_bind(volume.options):
             return point
-        pin = make_pin(self.pins, directory=Path(point.source).is_dir())  # may be a file
-        held.callback(drop_pin, pin)
+        pin = create_pin(self.pins, is_directory=Path(point.source).is_dir())  # may be a file
+        stack.callback(remove_pin, pin)
         try:
             userns.show(Path(point.source), pin)
         except NoShiftedOwners:

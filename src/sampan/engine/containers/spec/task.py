@@ -16,7 +16,7 @@ from sampan.runtime.runtimes import Runtimes
 from sampan.runtime.task_spec import ContainerTaskSpec, LogTarget, RemoteLog
 
 
-class TaskFiles:
+class TaskSpecBuilder:
     def __init__(self, *, paths: ContainerPaths, runtimes: Runtimes) -> None:
         self._paths = paths
         self._runtimes = runtimes
@@ -27,17 +27,19 @@ class TaskFiles:
         host = container.host
         rows, columns = host.ConsoleSize or (0, 0)
         return replace(
-            self.bare_spec(container.id, host.Runtime),
+            self.make_cleanup_spec(container.id, host.Runtime),
             terminal=config.Tty,
             open_stdin=config.OpenStdin,
             stdin_once=config.StdinOnce,
             console_size=(rows, columns),
-            log=log_target(container),
+            log=make_log_target(container),
             cgroup_path=self._paths.cgroup(container.id, host.CgroupParent),
             spool_dir=self._paths.home(container.id),
         )
 
-    def bare_spec(self, identifier: ContainerId, runtime_name: str = "") -> ContainerTaskSpec:
+    def make_cleanup_spec(
+        self, identifier: ContainerId, runtime_name: str = ""
+    ) -> ContainerTaskSpec:
         """Return a task spec that suffices to clean up after a container without a record."""
         runtime = self._runtimes.get(runtime_name)
         return ContainerTaskSpec(
@@ -49,7 +51,7 @@ class TaskFiles:
         )
 
 
-def log_target(container: Container) -> LogTarget | RemoteLog | None:
+def make_log_target(container: Container) -> LogTarget | RemoteLog | None:
     """Return where the monitor sends the container's log: file, remote driver or None."""
     settings = container.host.LogConfig
     options = settings.Config or {}
@@ -59,7 +61,7 @@ def log_target(container: Container) -> LogTarget | RemoteLog | None:
     buffering = drivers.parse_buffering(options)
     return RemoteLog(
         driver=settings.Type,
-        settings=REMOTES[settings.Type].settings(options, _collect_tag_facts(container)),
+        settings=REMOTES[settings.Type].settings(options, _make_log_tag_input(container)),
         buffer_bytes=buffering.size_bytes,
         drops=buffering.drops,
         cache=file,
@@ -76,11 +78,11 @@ def _make_file_target(container: Container, options: Mapping[str, str]) -> LogTa
         max_size_bytes=rotation.max_size_bytes,
         max_files=rotation.max_files,
         compress=rotation.compress,
-        attrs=tags.build_attributes(options, _collect_tag_facts(container)) if options else {},
+        attrs=tags.build_attributes(options, _make_log_tag_input(container)) if options else {},
     )
 
 
-def _collect_tag_facts(container: Container) -> tags.LogTagFacts:
+def _make_log_tag_input(container: Container) -> tags.LogTagFacts:
     return tags.LogTagFacts(
         id=container.id,
         name=container.name,

@@ -36,23 +36,23 @@ class Remapping(Struct, frozen=True):
     userns: UserNamespace | None = None
     flat_binds: frozenset[str] = frozenset()
 
-    def of(self, host: HostSettings) -> UserNamespace | None:
+    def get_userns(self, host: HostSettings) -> UserNamespace | None:
         """Return the user namespace that a container with these settings gets at its next start."""
         if self.userns is None or host.UsernsMode == HOST or find_conflict(host):
             return None
         return self.userns
 
-    def ids(self, container: Container) -> IdMap | None:
+    def get_id_map(self, container: Container) -> IdMap | None:
         """Return the ID map of the container's current run, or else of its next run."""
         if container.state.pid and not read_privileges().ids:  # else it has the engine's ID map
             try:
                 return idmap.read(container.state.pid)
             except OSError:  # the process has just exited
                 pass
-        own = self.of(container.host)
-        return own.ids if own else None
+        userns = self.get_userns(container.host)
+        return userns.ids if userns else None
 
-    def find_unfit(self, containers: Iterable[Container]) -> list[Container]:
+    def list_incompatible(self, containers: Iterable[Container]) -> list[Container]:
         """Return the containers without `--userns=host` that cannot be remapped."""
         if self.userns is None:
             return []

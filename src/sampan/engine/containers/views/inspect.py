@@ -5,13 +5,17 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from sampan.engine.containers.create import ports
-from sampan.engine.containers.create.links import describe_link
-from sampan.engine.containers.features import Features, hide_own_ports
+from sampan.engine.containers.create.links import format_link
+from sampan.engine.containers.features import Features, hide_feature_ports
 from sampan.engine.containers.record import Container, RunState
 from sampan.engine.containers.run.dependencies import find_network_owner
 from sampan.engine.containers.run.rootfs import RootFilesystems
-from sampan.engine.containers.verb import ContainerVerb
-from sampan.engine.containers.views.parts import health_view, mount_views, network_views
+from sampan.engine.containers.verb import ContainerOperation
+from sampan.engine.containers.views.parts import (
+    make_health_view,
+    make_mount_views,
+    make_network_views,
+)
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import NotFound
 from sampan.lib.go import gotime
@@ -28,10 +32,10 @@ from sampan.wire.container_views import (
 )
 from sampan.wire.containers import EndpointSettings
 
-START_S = 2.0  # how long `inspect` waits for a start
+START_TIMEOUT_S = 2.0  # how long `inspect` waits for a start
 
 
-class Inspector(ContainerVerb, kw_only=True):
+class Inspector(ContainerOperation, kw_only=True):
     """`exec_ids` gives the running execs of a container."""
 
     rootfs: RootFilesystems
@@ -40,38 +44,38 @@ class Inspector(ContainerVerb, kw_only=True):
     apparmor_supported: bool = False
     features: Features = ()
 
-    async def inspect(self, text: str, *, size: bool = False) -> ContainerInspect:
+    async def inspect(self, name_or_id: str, *, size: bool = False) -> ContainerInspect:
         """Describe a container, briefly waiting for a start in progress.
 
         `size` also measures its disk usage. Raises NoSuchContainer.
         """
-        container = self.registry.get(text)
+        container = self.registry.get(name_or_id)
         starts = self.live.starts
         if container.id in starts and not container.state.running:
             # Like dockerd: cAdvisor inspects when a cgroup appears, and retries after a minute.
-            await starts.until(lambda: container.id not in starts, START_S)
-            container = self.registry.get(text)
-        view = self._describe(hide_own_ports(self.features, container))
-        return await self.workers.run(self._add_stored, view, container, size)
+            await starts.wait_until(lambda: container.id not in starts, START_TIMEOUT_S)
+            container = self.registry.get(name_or_id)
+        view = self._describe(hide_feature_ports(self.features, container))
+        return await self.workers.run(self._add_disk_fields, view, container, size)
 
-    def sizes(self, container: Container) -> tuple[int, int]:
+    def measure_sizes(self, container: Container) -> tuple[int, int]:
         """Return the size in bytes of the writable layer, and the total with the image. Blocks.
 
         A removed container or image counts as 0.
         """
         try:
-            own = self.rootfs.size_bytes(container.id)
+            layer_bytes = self.rootfs.measure_size_bytes(container.id)
         except NotFound:  # removed meanwhile
             return 0, 0
         try:
-            image = self.images.get(container.image_id).size_bytes
+            image_bytes = self.images.get(container.image_id).size_bytes
         except NotFound:  # the image was removed by force
-            image = 0
-        return own, own + image
+            image_bytes = 0
+        return layer_bytes, layer_bytes + image_bytes
 
     def _describe(self, container: Container) -> ContainerInspect:
         path, *arguments = container.argv
-        files_of = (find_network_owner(container, self.registry.find) or container).id
+        owner_id = (find_network_owner(container, self.registry.find) or container).id
         log_driver = container.host.LogConfig.Type
         has_files = bool(container.state.started_ns or container.sandbox or container.state.error)
         return ContainerInspect(
@@ -79,11 +83,11 @@ class Inspector(ContainerVerb, kw_only=True):
             Created=gotime.format_ns(container.created_ns),
             Path=path,
             Args=arguments,
-            State=state_view(container.state),
+            State=make_state_view(container.state),
             Image=container.image_id,
-            ResolvConfPath=str(self.paths.resolv_conf(files_of)) if has_files else "",
-            HostnamePath=str(self.paths.hostname(files_of)) if has_files else "",
-            HostsPath=str(self.paths.hosts(files_of)) if has_files else "",
+            ResolvConfPath=str(self.paths.resolv_conf(owner_id)) if has_files else "",
+            HostnamePath=str(self.paths.hostname(owner_id)) if has_files else "",
+            HostsPath=str(self.paths.hosts(owner_id)) if has_files else "",
             LogPath=container.log_path if has_files and is_file_shown(log_driver) else "",
             Name=f"/{container.name}",
             RestartCount=container.restart_count,
@@ -97,9 +101,9 @@ class Inspector(ContainerVerb, kw_only=True):
             ExecIDs=self.exec_ids(container.id) or None,
             HostConfig=replace(container.host, Links=self._describe_links(container)),
             GraphDriver=GraphDriverView(Data=None, Name=container.driver),
-            Mounts=mount_views(container.mounts),
+            Mounts=make_mount_views(container.mounts),
             Config=container.config,
-            NetworkSettings=network_settings(container),
+            NetworkSettings=make_network_settings(container),
         )
 
     def _describe_links(self, container: Container) -> list[str] | None:
@@ -107,16 +111,16 @@ class Inspector(ContainerVerb, kw_only=True):
         for link in container.links:
             target = self.registry.find(link.container_id)
             if target is not None:
-                links.append(describe_link(container, target, link.alias))
+                links.append(format_link(container, target, link.alias))
         return links or None
 
-    def _add_stored(
+    def _add_disk_fields(
         self, view: ContainerInspect, container: Container, size: bool
     ) -> ContainerInspect:
         """Add the fields that require disk access. Blocks."""
         if size:
-            own, whole = self.sizes(container)
-            view = replace(view, SizeRw=own, SizeRootFs=whole)
+            layer_bytes, total_bytes = self.measure_sizes(container)
+            view = replace(view, SizeRw=layer_bytes, SizeRootFs=total_bytes)
         manifest = find_manifest(self.images, container.image_id)
         return replace(
             view, GraphDriver=self._describe_layers(container), ImageManifestDescriptor=manifest
@@ -141,7 +145,7 @@ class Inspector(ContainerVerb, kw_only=True):
         )
 
 
-def state_view(state: RunState) -> StateView:
+def make_state_view(state: RunState) -> StateView:
     return StateView(
         Status=state.status,
         Running=state.running,
@@ -154,21 +158,21 @@ def state_view(state: RunState) -> StateView:
         Error=state.error,
         StartedAt=gotime.format_ns(state.started_ns),
         FinishedAt=gotime.format_ns(state.finished_ns),
-        Health=health_view(state.health),
+        Health=make_health_view(state.health),
     )
 
 
-def network_settings(container: Container) -> NetworkSettingsView:
-    networks = network_views(container)
+def make_network_settings(container: Container) -> NetworkSettingsView:
+    networks = make_network_views(container)
     bridge = networks.get(BRIDGE, EndpointSettings())
     connected = any(
         network.endpoint and network.endpoint.interface for network in container.networks.values()
     )
-    declared = ports.list_exposed(container.config, container.host) if connected else []
+    exposed = ports.list_exposed(container.config, container.host) if connected else []
     return NetworkSettingsView(
         SandboxID=container.id if container.sandbox else "",
         SandboxKey=container.sandbox,
-        Ports=ports.describe_bindings(container.ports, declared),
+        Ports=ports.describe_bindings(container.ports, exposed),
         EndpointID=bridge.EndpointID,
         Gateway=bridge.Gateway,
         GlobalIPv6Address=bridge.GlobalIPv6Address,

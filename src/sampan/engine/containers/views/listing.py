@@ -11,10 +11,10 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.create import ports
-from sampan.engine.containers.features import Features, hide_own_ports
+from sampan.engine.containers.features import Features, hide_feature_ports
 from sampan.engine.containers.kinds import TASK
-from sampan.engine.containers.record import AFTER, HEALTH_NONE, Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.record import HEALTH_NONE, ROLE_STOP_FIRST, Container
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.containers.views.parts import format_status
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.images.platforms import find_manifest
@@ -27,13 +27,13 @@ from sampan.wire.container_views import ContainerSummary
 from sampan.wire.filters import Filters, InvalidFilter
 from sampan.wire.images import OciDescriptor
 
-_CHOICES = {
+_FILTER_CHOICES = {
     "status": ("created", "running", "paused", "restarting", "removing", "exited", "dead"),
     "health": ("none", "starting", "healthy", "unhealthy"),
     "is-task": ("true", "false", "1", "0"),
 }
 # A container passes one of these filters if any of its values equals a filter value.
-_FACTS: dict[str, Callable[[Container], Iterable[object]]] = {
+_FILTER_VALUES: dict[str, Callable[[Container], Iterable[object]]] = {
     "status": lambda container: [container.state.status],
     "health": lambda container: [
         container.state.health.status if container.state.health else HEALTH_NONE
@@ -51,15 +51,25 @@ _FACTS: dict[str, Callable[[Container], Iterable[object]]] = {
         for text in (point.name, point.destination, point.source, point.asked_source)
     ],
 }
-FILTERS = (*_FACTS, "ancestor", "annotation", "before", "id", "label", "name", "network", "since")
+FILTERS = (
+    *_FILTER_VALUES,
+    "ancestor",
+    "annotation",
+    "before",
+    "id",
+    "label",
+    "name",
+    "network",
+    "since",
+)
 
-Test = Callable[[Container], bool]
+ContainerPredicate = Callable[[Container], bool]
 LinkNames = dict[str, list[str]]  # by container id
 Rows = list[ContainerRow]  # the lister has a method named list
 Summaries = list[ContainerSummary]
 
 
-class Lister(ContainerVerb, kw_only=True):
+class Lister(ContainerOperation, kw_only=True):
     """`sizes` returns a container's (writable layer, total) bytes; it blocks."""
 
     images: ImageStore
@@ -67,26 +77,33 @@ class Lister(ContainerVerb, kw_only=True):
     features: Features = ()
     _manifests: dict[Digest, OciDescriptor | None] = field(default_factory=dict)
 
-    async def list(self, filters: Filters, *, everything: bool = False) -> Summaries:
+    async def list(self, filters: Filters, *, include_stopped: bool = False) -> Summaries:
         """Return the summaries of the matching containers, newest first."""
-        return [summarise_row(row) for row in await self.rows(filters, everything=everything)]
+        return [
+            summarise_row(row)
+            for row in await self.list_rows(filters, include_stopped=include_stopped)
+        ]
 
-    async def rows(
-        self, filters: Filters, *, everything: bool = False, limit: int = 0, size: bool = False
+    async def list_rows(
+        self, filters: Filters, *, include_stopped: bool = False, limit: int = 0, size: bool = False
     ) -> Rows:
         """Return the rows of the matching containers, newest first.
 
         Raises InvalidFilter, and NoSuchContainer for `before` and `since`.
         """
         filters.check_keys(FILTERS)
-        tests = [await self._compile(key, filters) for key in filters.values]
-        stopped = everything or limit > 0 or "status" in filters or "exited" in filters
+        predicates = [await self._compile_filter(key, filters) for key in filters.values]
+        shows_stopped = include_stopped or limit > 0 or "status" in filters or "exited" in filters
         containers: list[Container] = []
-        for stored in reversed(_show_updates(self.registry.list(), self.registry.list_halves())):
+        for stored in reversed(
+            _apply_update_states(self.registry.list(), self.registry.list_hidden())
+        ):
             if limit > 0 and len(containers) == limit:
                 break
-            container = hide_own_ports(self.features, stored)
-            if (stopped or container.state.running) and all(test(container) for test in tests):
+            container = hide_feature_ports(self.features, stored)
+            if (shows_stopped or container.state.running) and all(
+                predicate(container) for predicate in predicates
+            ):
                 containers.append(container)
         sizes = (
             await self.workers.run(
@@ -119,15 +136,15 @@ class Lister(ContainerVerb, kw_only=True):
             image_id: self._manifests.get(image_id) or find_manifest(self.images, image_id)
             for image_id in {container.image_id for container in containers}
         }
-        means: dict[str, set[Digest]] = {}
+        ids_by_name: dict[str, set[Digest]] = {}
         for name in {container.image_name for container in containers}:
             try:
-                means[name] = self.images.all_meant(name)
+                ids_by_name[name] = self.images.all_meant(name)
             except (NotFound, InvalidArgument):
-                means[name] = set()
+                ids_by_name[name] = set()
         return [
             container.image_name
-            if container.image_id in means[container.image_name]
+            if container.image_id in ids_by_name[container.image_name]
             else container.image_id
             for container in containers
         ]
@@ -135,21 +152,21 @@ class Lister(ContainerVerb, kw_only=True):
     def _collect_links(self) -> LinkNames:
         """Collect the `/PARENT/ALIAS` names that links give to containers."""
         names: LinkNames = {}
-        for parent in self.registry.linking():
+        for parent in self.registry.list_with_links():
             for link in parent.links:
                 names.setdefault(link.container_id, []).append(f"/{parent.name}/{link.alias}")
         return names
 
     # --- filters ----------------------------------------------------------------------------------
 
-    async def _compile(self, key: str, filters: Filters) -> Test:
+    async def _compile_filter(self, key: str, filters: Filters) -> ContainerPredicate:
         """Return one filter's predicate; any value may match, but all labels must match."""
         values = filters.get(key)
         if key == "label":  # Compose would remove a container whose image names its project
-            own = {text.partition("=")[0] for text in values if text.startswith(COMPOSE)}
+            compose_keys = {text.partition("=")[0] for text in values if text.startswith(COMPOSE)}
             return lambda container: (
                 filters.match_labels(container.labels)
-                and (not own or own <= container.given_labels.keys())
+                and (not compose_keys or compose_keys <= container.explicit_labels.keys())
             )
         if key == "annotation":
             return lambda container: filters.match_labels(container.host.Annotations or {}, key=key)
@@ -157,10 +174,10 @@ class Lister(ContainerVerb, kw_only=True):
             images = await self.workers.run(self._find_descendants, values)
             return lambda container: container.image_id in images
         if key in {"before", "since"}:
-            moments = [self.registry.get(text).created_ns for text in values]
+            timestamps_ns = [self.registry.get(text).created_ns for text in values]
             is_within = lt if key == "before" else gt
             return lambda container: all(
-                is_within(container.created_ns, moment) for moment in moments
+                is_within(container.created_ns, timestamp_ns) for timestamp_ns in timestamps_ns
             )
         if key == "name":
             links = self._collect_links()
@@ -176,8 +193,8 @@ class Lister(ContainerVerb, kw_only=True):
                 for value in values
                 for name, attachment in container.networks.items()
             )
-        wanted = {parsed for value in values for parsed in _parse_value(key, value)}
-        return lambda container: not wanted.isdisjoint(_FACTS[key](container))
+        accepted = {parsed for value in values for parsed in _parse_value(key, value)}
+        return lambda container: not accepted.isdisjoint(_FILTER_VALUES[key](container))
 
     def _find_descendants(self, values: Iterable[str]) -> set[Digest]:
         """Return the ids of the named images and of all that were built from them. Blocks."""
@@ -203,8 +220,8 @@ def _list_names(container: Container, links: LinkNames) -> list[str]:
 
 def _parse_value(key: str, value: str) -> Iterable[object]:
     """Expand a value of the filter `key` to the values it matches. Raises InvalidFilter."""
-    if key in _CHOICES and value not in _CHOICES[key]:
-        raise InvalidFilter(key, value, choices=_CHOICES[key])
+    if key in _FILTER_CHOICES and value not in _FILTER_CHOICES[key]:
+        raise InvalidFilter(key, value, choices=_FILTER_CHOICES[key])
     try:
         if key in {"publish", "expose"}:
             first, last, proto = ports.parse_port(value)
@@ -229,12 +246,14 @@ def _matches(patterns: Iterable[str], text: str) -> bool:
     return False
 
 
-def _show_updates(containers: Sequence[Container], halves: Sequence[Container]) -> list[Container]:
+def _apply_update_states(
+    containers: Sequence[Container], hidden: Sequence[Container]
+) -> list[Container]:
     """Show the old container of a stop-first update as restarting, or paused if the new one is."""
-    shown = {container.id: container for container in containers}
-    for new in halves:
-        old = shown.get(new.part.other)
-        if old and new.part.role == AFTER and not old.state.pid:
+    by_id = {container.id: container for container in containers}
+    for new in hidden:
+        old = by_id.get(new.replacement_state.other)
+        if old and new.replacement_state.role == ROLE_STOP_FIRST and not old.state.pid:
             state = new.state if new.state.paused else replace(old.state, restarting=True)
-            shown[old.id] = replace(old, state=state)
-    return list(shown.values())
+            by_id[old.id] = replace(old, state=state)
+    return list(by_id.values())

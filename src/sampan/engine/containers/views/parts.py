@@ -21,27 +21,27 @@ from sampan.wire.containers import EndpointSettings
 def format_status(state: RunState, now_ns: int) -> str:
     """Return the status column of `ps`: "Up 3 minutes (healthy)", "Exited (0) 2 hours ago"."""
     if state.status in {"running", "paused"}:
-        note = " (Paused)" if state.paused else _format_health_suffix(state.health)
-        return f"Up {_format_age(state.started_ns, now_ns)}{note}"
+        suffix = " (Paused)" if state.paused else _format_health_suffix(state.health)
+        return f"Up {_format_age(state.started_ns, now_ns)}{suffix}"
     if state.status in {"restarting", "exited"}:
-        why = f" ({state.error.partition(':')[0]})" if state.restarting and state.error else ""
+        reason = f" ({state.error.partition(':')[0]})" if state.restarting and state.error else ""
         age = _format_age(state.finished_ns, now_ns)
-        return f"{state.status.title()} ({state.exit_code}) {age} ago{why}"
+        return f"{state.status.title()} ({state.exit_code}) {age} ago{reason}"
     return "Removal In Progress" if state.status == "removing" else state.status.title()
 
 
-def _format_age(moment_ns: int, now_ns: int) -> str:
-    return human_duration((now_ns - moment_ns) / NANOS)
+def _format_age(since_ns: int, now_ns: int) -> str:
+    return human_duration((now_ns - since_ns) / NANOS)
 
 
 def _format_health_suffix(health: Health | None) -> str:
     if health is None:
         return ""
-    word = "health: starting" if health.status == HEALTH_STARTING else health.status
-    return f" ({word})"
+    status = "health: starting" if health.status == HEALTH_STARTING else health.status
+    return f" ({status})"
 
 
-def health_view(health: Health | None) -> HealthView | None:
+def make_health_view(health: Health | None) -> HealthView | None:
     if health is None:
         return None
     return HealthView(
@@ -59,7 +59,7 @@ def health_view(health: Health | None) -> HealthView | None:
     )
 
 
-def mount_view(point: MountPoint) -> MountView:
+def make_mount_view(point: MountPoint) -> MountView:
     return MountView(
         Type=point.type,
         Name=point.name,
@@ -72,13 +72,13 @@ def mount_view(point: MountPoint) -> MountView:
     )
 
 
-def mount_views(points: Iterable[MountPoint]) -> list[MountView]:
-    return [mount_view(point) for point in points]
+def make_mount_views(points: Iterable[MountPoint]) -> list[MountView]:
+    return [make_mount_view(point) for point in points]
 
 
-def endpoint_view(attachment: NetworkMembership) -> EndpointSettings:
+def make_endpoint_view(attachment: NetworkMembership) -> EndpointSettings:
     """Return a network's requested settings, with the endpoint's addresses while it runs."""
-    asked = attachment.asked
+    requested = attachment.asked
     endpoint = attachment.endpoint
     changes: dict[str, object] = {"NetworkID": attachment.network_id}
     if endpoint is not None:
@@ -93,14 +93,14 @@ def endpoint_view(attachment: NetworkMembership) -> EndpointSettings:
             GlobalIPv6PrefixLen=endpoint.prefix6,
             DNSNames=list(endpoint.dns_names) or None,
         )
-    return msgspec.structs.replace(asked, **changes)
+    return msgspec.structs.replace(requested, **changes)
 
 
-def network_views(container: Container) -> dict[str, EndpointSettings]:
-    return {name: endpoint_view(membership) for name, membership in container.networks.items()}
+def make_network_views(container: Container) -> dict[str, EndpointSettings]:
+    return {name: make_endpoint_view(membership) for name, membership in container.networks.items()}
 
 
 def format_command(argv: Iterable[str]) -> str:
     """Join a command as `ps` shows it: arguments with spaces are single-quoted."""
     first, *rest = argv
-    return " ".join([first, *(f"'{word}'" if " " in word else word for word in rest)])
+    return " ".join([first, *(f"'{arg}'" if " " in arg else arg for arg in rest)])

@@ -46,14 +46,14 @@ def summarise_row(row: ContainerRow) -> ContainerSummary:
         HostConfig=SummaryHostConfig(
             NetworkMode=container.host.NetworkMode, Annotations=container.host.Annotations
         ),
-        NetworkSettings=SummaryNetworks(Networks=views.network_views(container)),
-        Mounts=views.mount_views(container.mounts),
+        NetworkSettings=SummaryNetworks(Networks=views.make_network_views(container)),
+        Mounts=views.make_mount_views(container.mounts),
         Health=_summarise_health(container),
     )
 
 
 def _summarise_health(container: Container) -> HealthSummary:
-    health = views.health_view(container.state.health) if container.state.running else None
+    health = views.make_health_view(container.state.health) if container.state.running else None
     if health is None:
         return HealthSummary()
     return HealthSummary(Status=health.Status, FailingStreak=health.FailingStreak)
@@ -62,8 +62,8 @@ def _summarise_health(container: Container) -> HealthSummary:
 def _list_ports(container: Container) -> list[Port]:
     if not container.sandbox:
         return []
-    shown = container.ports
-    published = {(port.container_port, port.proto) for port in shown}
+    bindings = container.ports
+    published = {(port.container_port, port.proto) for port in bindings}
     port_rows = [
         Port(
             IP=port.host_ip,
@@ -71,12 +71,12 @@ def _list_ports(container: Container) -> list[Port]:
             PublicPort=port.host_port,
             Type=port.proto,
         )
-        for port in shown
+        for port in bindings
     ]
-    declared = ports.list_exposed(container.config, container.host) if container.networks else []
+    exposed = ports.list_exposed(container.config, container.host) if container.networks else []
     port_rows += [
         Port(PrivatePort=number, Type=proto)
-        for number, proto in declared
+        for number, proto in exposed
         if (number, proto) not in published
     ]
     return port_rows

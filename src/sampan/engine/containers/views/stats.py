@@ -13,7 +13,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import Container
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
@@ -22,58 +22,58 @@ from sampan.linux.cgroups import CgroupLayout
 from sampan.wire import stats
 from sampan.wire.stats import BlkioEntry, ContainerStats, CpuStats, NetworkStats
 
-PERIOD_S = 1.0
-SHARED_S = 0.5  # all followers of a container share a sample for this long
+SAMPLE_INTERVAL_S = 1.0
+SAMPLE_CACHE_TTL_S = 0.5  # all followers of a container share a sample for this long
 
 _COUNTERS = ("bytes", "packets", "errors", "dropped")  # the first columns of /proc/net/dev
-_NOTHING = ContainerStats(read=gotime.format_ns(0), preread="")
+_EMPTY_STATS = ContainerStats(read=gotime.format_ns(0), preread="")
 
 
-class Stats(ContainerVerb, kw_only=True):
+class Stats(ContainerOperation, kw_only=True):
     layout: CgroupLayout
     _recent: dict[str, ContainerStats] = field(default_factory=dict)
-    _sampling: KeyedLocks = field(default_factory=KeyedLocks)
+    _sample_locks: KeyedLocks = field(default_factory=KeyedLocks)
 
     def stream(
-        self, text: str, *, follow: bool, one_shot: bool = False
+        self, name_or_id: str, *, follow: bool, one_shot: bool = False
     ) -> AsyncIterator[ContainerStats]:
         """Return one sample (after a second, unless `one_shot`), or with `follow` one a second.
 
         Raises NoSuchContainer at once.
         """
-        container = self.registry.get(text)
+        container = self.registry.get(name_or_id)
         return self._stream_samples(container, follow=follow, one_shot=one_shot)
 
     async def _stream_samples(
         self, container: Container, *, follow: bool, one_shot: bool
     ) -> AsyncIterator[ContainerStats]:
         """Yield the container's stats once, or every second if `follow` is set."""
-        before = _NOTHING
+        previous = _EMPTY_STATS
         if not one_shot and not follow and container.state.running:
-            before = await self.workers.run(self._take_sample, container)
-            await asyncio.sleep(PERIOD_S)
+            previous = await self.workers.run(self._take_sample, container)
+            await asyncio.sleep(SAMPLE_INTERVAL_S)
         while True:
             current = self.registry.find(container.id)
             if current is None:
                 return
             if follow:
-                sample = await self._share_sample(current)
+                sample = await self._get_cached_sample(current)
             else:
                 sample = await self.workers.run(self._take_sample, current)
-            earlier = {"preread": before.read, "precpu_stats": before.cpu_stats}
-            yield replace(sample, name=f"/{current.name}", id=current.id, **earlier)
+            previous_fields = {"preread": previous.read, "precpu_stats": previous.cpu_stats}
+            yield replace(sample, name=f"/{current.name}", id=current.id, **previous_fields)
             if not follow:
                 return
-            before = sample
-            await asyncio.sleep(PERIOD_S)
+            previous = sample
+            await asyncio.sleep(SAMPLE_INTERVAL_S)
 
-    async def _share_sample(self, container: Container) -> ContainerStats:
+    async def _get_cached_sample(self, container: Container) -> ContainerStats:
         """Return a recent sample of this run, so that many followers don't exhaust the workers."""
         key = f"{container.id} {container.state.pid}"
-        async with self._sampling.hold(key):
+        async with self._sample_locks.hold(key):
             if key not in self._recent:
                 self._recent[key] = await self.workers.run(self._take_sample, container)
-                asyncio.get_running_loop().call_later(SHARED_S, self._recent.pop, key)
+                asyncio.get_running_loop().call_later(SAMPLE_CACHE_TTL_S, self._recent.pop, key)
             return self._recent[key]
 
     def _take_sample(self, container: Container) -> ContainerStats:
@@ -81,46 +81,46 @@ class Stats(ContainerVerb, kw_only=True):
         now = gotime.now_ns()
         task = self.live.tasks.get(container.id)
         if task is None or not container.state.pid:
-            return _NOTHING
+            return _EMPTY_STATS
         try:
-            used = read_stats(self.layout, task.spec.cgroup_path)
+            usage = read_stats(self.layout, task.spec.cgroup_path)
             networks = read_interface_counters(container.state.pid)
         except OSError:  # the container is exiting
-            return _NOTHING
+            return _EMPTY_STATS
         return ContainerStats(
             read=gotime.format_ns(now),
             preread="",
-            cpu_stats=_describe_cpu(used),
-            pids_stats=stats.PidsStats(current=used.pids, limit=used.pids_limit),
+            cpu_stats=_describe_cpu(usage),
+            pids_stats=stats.PidsStats(current=usage.pids, limit=usage.pids_limit),
             blkio_stats=stats.BlkioStats(
-                io_service_bytes_recursive=_describe_io(used.io_bytes),
-                io_serviced_recursive=_describe_io(used.io_operations),
+                io_service_bytes_recursive=_describe_io(usage.io_bytes),
+                io_serviced_recursive=_describe_io(usage.io_operations),
             ),
             memory_stats=stats.MemoryStats(
-                usage=used.memory.usage_bytes,
-                max_usage=used.memory.max_usage_bytes,
-                stats=used.memory.details,
-                failcnt=used.memory.failures,
-                limit=_cap_memory_bytes(used.memory.limit_bytes),
+                usage=usage.memory.usage_bytes,
+                max_usage=usage.memory.max_usage_bytes,
+                stats=usage.memory.details,
+                failcnt=usage.memory.failures,
+                limit=_cap_memory_bytes(usage.memory.limit_bytes),
             ),
             networks=networks,
         )
 
 
-def _describe_cpu(used: GroupStats) -> CpuStats:
+def _describe_cpu(usage: GroupStats) -> CpuStats:
     return CpuStats(
         cpu_usage=stats.CpuUsage(
-            total_usage=used.cpu.total_ns,
-            percpu_usage=list(used.cpu.per_cpu_ns) or None,
-            usage_in_kernelmode=used.cpu.kernel_ns,
-            usage_in_usermode=used.cpu.user_ns,
+            total_usage=usage.cpu.total_ns,
+            percpu_usage=list(usage.cpu.per_cpu_ns) or None,
+            usage_in_kernelmode=usage.cpu.kernel_ns,
+            usage_in_usermode=usage.cpu.user_ns,
         ),
         system_cpu_usage=_read_machine_cpu_ns(),
         online_cpus=os.cpu_count() or 1,
         throttling_data=stats.ThrottlingData(
-            periods=used.cpu.periods,
-            throttled_periods=used.cpu.throttled_periods,
-            throttled_time=used.cpu.throttled_ns,
+            periods=usage.cpu.periods,
+            throttled_periods=usage.cpu.throttled_periods,
+            throttled_time=usage.cpu.throttled_ns,
         ),
     )
 
@@ -152,9 +152,9 @@ def read_interface_counters(pid: int) -> dict[str, NetworkStats]:
         return counters
     for line in Path(f"/proc/{pid}/net/dev").read_text().splitlines()[2:]:
         name, _, columns = line.partition(":")
-        numbers = [int(word) for word in columns.split()]
+        numbers = [int(column) for column in columns.split()]
         if name.strip() != "lo":
-            received = {f"rx_{what}": numbers[at] for at, what in enumerate(_COUNTERS)}
-            sent = {f"tx_{what}": numbers[8 + at] for at, what in enumerate(_COUNTERS)}
+            received = {f"rx_{counter}": numbers[index] for index, counter in enumerate(_COUNTERS)}
+            sent = {f"tx_{counter}": numbers[8 + index] for index, counter in enumerate(_COUNTERS)}
             counters[name.strip()] = NetworkStats(**received, **sent)
     return counters

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from sampan.engine.containers.verb import ContainerVerb
+from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, Internal, InvalidArgument, Unavailable
 from sampan.lib.needs import PS
 from sampan.linux.cgroups import CgroupLayout
 
-LIMIT_S = 10
+PS_TIMEOUT_S = 10
 
 
 class ProcessTable(Struct, frozen=True):
@@ -31,36 +31,36 @@ def list_processes(arguments: str, pids: Collection[int]) -> ProcessTable:
     Retries without `-q` if the options conflict with it ("aux"). Raises Internal if `ps` is
     missing, and Unavailable if it times out.
     """
-    words = arguments.split() or ["-ef"]
+    args = arguments.split() or ["-ef"]
     if "\0" in arguments:
         raise InvalidArgument("ps: arguments can't contain null characters")
     try:
-        done = _run_ps("-q" + ",".join(map(str, pids)), *words)
-        if done.returncode:
-            done = _run_ps(*words)
+        process = _run_ps("-q" + ",".join(map(str, pids)), *args)
+        if process.returncode:
+            process = _run_ps(*args)
     except FileNotFoundError as error:
         raise Internal("top needs the program ps on the host", hint=PS.hint()) from error
     except subprocess.TimeoutExpired as error:
-        raise Unavailable(f"ps didn't answer within {LIMIT_S} s") from error
-    if done.returncode:
-        why = done.stderr.strip().partition("\n")[0]  # the usage follows
-        raise InvalidArgument(f"ps: {why or done.returncode}")
-    return select_rows(done.stdout, pids)
+        raise Unavailable(f"ps didn't answer within {PS_TIMEOUT_S} s") from error
+    if process.returncode:
+        reason = process.stderr.strip().partition("\n")[0]  # the usage follows
+        raise InvalidArgument(f"ps: {reason or process.returncode}")
+    return select_rows(process.stdout, pids)
 
 
-def list_namespace_members(first: int) -> list[int]:
+def list_namespace_members(init_pid: int) -> list[int]:
     """Return the PIDs in the mount namespace of `init_pid`, for an engine without cgroups."""
     pids = []
     for entry in Path("/proc").iterdir():
         with suppress(OSError):
-            if entry.name.isdecimal() and (entry / "ns/mnt").samefile(f"/proc/{first}/ns/mnt"):
+            if entry.name.isdecimal() and (entry / "ns/mnt").samefile(f"/proc/{init_pid}/ns/mnt"):
                 pids.append(int(entry.name))
     return pids
 
 
-def _run_ps(*words: str) -> subprocess.CompletedProcess[str]:
+def _run_ps(*args: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        ["ps", *words], capture_output=True, text=True, timeout=LIMIT_S, check=False
+        ["ps", *args], capture_output=True, text=True, timeout=PS_TIMEOUT_S, check=False
     )
 
 
@@ -82,19 +82,19 @@ def select_rows(output: str, pids: Collection[int]) -> ProcessTable:
     return ProcessTable(titles, tuple(rows))
 
 
-class Top(ContainerVerb, kw_only=True):
+class Top(ContainerOperation, kw_only=True):
     layout: CgroupLayout
 
-    async def top(self, text: str, arguments: str) -> ProcessTable:
+    async def top(self, reference: str, arguments: str) -> ProcessTable:
         """List a container's processes with the host's `ps`, and publish a `top` event.
 
         Raises Conflict if the container is not running, and the errors of `list_processes`.
         """
-        container = await self.live.starts.wait_settled(self.registry, text)
+        container = await self.live.starts.get_after_start(self.registry, reference)
         if not container.state.pid:
             raise Conflict(f"Container {container.id} is not running")
-        group = self.live.task(container.id).spec.cgroup_path
-        pids = await self.workers.run(self.layout.processes, group)
+        cgroup_path = self.live.get_task(container.id).spec.cgroup_path
+        pids = await self.workers.run(self.layout.processes, cgroup_path)
         pids = pids or await self.workers.run(list_namespace_members, container.state.pid)
         table = await self.workers.run(list_processes, arguments, frozenset(pids))
         self.publish(container, "top")

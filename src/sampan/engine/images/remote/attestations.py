@@ -19,7 +19,7 @@ from sampan.store.leases import Lease
 MAX_STATEMENT_BYTES = 64 << 20
 
 
-async def fetch_attached(
+async def fetch_attestations(
     resolved: ResolvedManifest, content: ContentStore, lease: Lease, workers: Workers
 ) -> None:
     """Fetch the missing attestations of the pulled platform; ignore failures."""
@@ -27,8 +27,8 @@ async def fetch_attached(
     async def store(data: bytes, descriptor: Descriptor) -> None:
         await workers.run(content.put, data, descriptor.digest)
 
-    top = resolved.top
-    document = parse_manifest(top.data, top.descriptor.mediaType, skip_foreign=True)
+    root = resolved.top
+    document = parse_manifest(root.data, root.descriptor.mediaType, skip_foreign=True)
     entries = list_attestation_entries(document, resolved.manifest_blob.descriptor.digest)
 
     async def fetch(entry: Descriptor) -> None:

@@ -19,7 +19,7 @@ from enum import StrEnum
 
 from msgspec import Struct, field
 
-from sampan.engine.images.new_layer import layer_ingest
+from sampan.engine.images.new_layer import open_layer_ingest
 from sampan.engine.images.progress import StorageFailed
 from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.oci.descriptor import Descriptor
@@ -72,29 +72,31 @@ class LayerFetcher(StoreUser, kw_only=True):
         stack: AsyncExitStack,
         repository: Repository,
         layer: Descriptor,
-        watch: Callable[[LayerState], None],
+        on_state: Callable[[LayerState], None],
     ) -> FetchedLayer:
         """Download and extract a layer, or join its download; keep it until `stack` is closed.
 
         Raises ErrorAnswer, Unreachable, BlobCorrupt, StorageFailed and BadLayer.
         """
 
-        async def work(publish: Callable[[LayerState], None], held: AsyncExitStack) -> FetchedLayer:
-            return await self._work(repository, layer, publish, held)
+        async def work(
+            publish: Callable[[LayerState], None], resources: AsyncExitStack
+        ) -> FetchedLayer:
+            return await self._run_transfer(repository, layer, publish, resources)
 
         key = f"{repository.endpoint.base} {layer.digest}"
-        transfer = await stack.enter_async_context(self._transfers.join(key, work, watch))
+        transfer = await stack.enter_async_context(self._transfers.join(key, work, on_state))
         return await transfer.result()
 
-    async def _work(
+    async def _run_transfer(
         self,
         repository: Repository,
         layer: Descriptor,
         publish: Callable[[LayerState], None],
-        held: AsyncExitStack,
+        resources: AsyncExitStack,
     ) -> FetchedLayer:
         """Download a layer once a slot is free, unless it is stored; publish the progress."""
-        lease = held.enter_context(self.leases.hold())
+        lease = resources.enter_context(self.leases.hold())
         lease.add_content(layer.digest)
         if repository.download_slots.locked():
             publish(LayerState(DownloadPhase.WAITING))
@@ -103,7 +105,7 @@ class LayerFetcher(StoreUser, kw_only=True):
                 publish(LayerState(DownloadPhase.COMPLETE, layer.size))
                 return FetchedLayer(None)
             fetched = FetchedLayer(await self._download(repository, layer, publish, lease))
-        held.push_async_callback(self._drop_unclaimed, fetched)
+        resources.push_async_callback(self._drop_unclaimed, fetched)
         publish(LayerState(DownloadPhase.COMPLETE, layer.size))
         return fetched
 
@@ -119,7 +121,7 @@ class LayerFetcher(StoreUser, kw_only=True):
 
         async def ingest() -> IngestedLayer:
             nonlocal is_resumed
-            async with layer_ingest(self, lease, (layer.digest, layer.size)) as target:
+            async with open_layer_ingest(self, lease, (layer.digest, layer.size)) as target:
                 done_bytes = target.kept_bytes
                 is_resumed = done_bytes > 0
                 async with aclosing(stream_blob(repository, layer, start=done_bytes)) as chunks:
@@ -145,7 +147,7 @@ class LayerFetcher(StoreUser, kw_only=True):
         except BlobCorrupt:
             raise
         except (InvalidArgument, DataLoss) as error:  # extraction failed before the digest check
-            await verify(repository, layer)
+            await verify_remote_blob(repository, layer)
             raise BadLayer(error=error) from error
 
     async def _drop_unclaimed(self, fetched: FetchedLayer) -> None:
@@ -161,7 +163,7 @@ class BadLayer(InvalidArgument):
         super().__init__(f"failed to register layer: {error.message}")
 
 
-async def verify(repository: Repository, layer: Descriptor) -> None:
+async def verify_remote_blob(repository: Repository, layer: Descriptor) -> None:
     """Download the blob again and raise BlobCorrupt if its digest is wrong.
 
     This distinguishes corruption in transit from an invalid archive.

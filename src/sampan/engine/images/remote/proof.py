@@ -8,7 +8,7 @@ same bytes. Later pulls of the same name@digest skip the download.
 
 import hashlib
 
-from sampan.engine.images.progress import Report, StorageFailed, status
+from sampan.engine.images.progress import ProgressReporter, StorageFailed, make_status
 from sampan.errors import DataLoss
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
 from sampan.lib.ids import short
@@ -30,28 +30,30 @@ class DiffIdsMismatch(DataLoss):
         super().__init__("layers from manifest don't match image configuration")
 
 
-class Prover(StoreUser, kw_only=True):
-    async def prove(self, resolved: ResolvedManifest, lease: Lease, report: Report) -> None:
+class ImageSourceVerifier(StoreUser, kw_only=True):
+    async def verify(
+        self, resolved: ResolvedManifest, lease: Lease, report: ProgressReporter
+    ) -> None:
         """Download all layers and check them against the config's diff IDs.
 
         Does nothing if the image is known to come from this repository. `lease` protects the blobs.
         Raises ErrorAnswer, Unreachable, DataLoss, StorageFailed.
         """
-        if await self.workers.run(self._is_known, resolved):
+        if await self.workers.run(self._is_from_repository, resolved):
             return
         repository = resolved.repository
         manifest = resolved.manifest
         check_depth(len(manifest.layers))
         spec = image_config.decode(await fetch_small(repository, manifest.config))
-        proven = []
+        diff_ids = []
         for layer in manifest.layers:
-            report(status("Verifying", short(layer.digest)))
+            report(make_status("Verifying", short(layer.digest)))
             lease.add_content(layer.digest)
-            proven.append(await self._fetch(resolved, layer))
-        if tuple(proven) != tuple(spec.rootfs.diff_ids):
+            diff_ids.append(await self._fetch(resolved, layer))
+        if tuple(diff_ids) != tuple(spec.rootfs.diff_ids):
             raise DiffIdsMismatch
 
-    def _is_known(self, resolved: ResolvedManifest) -> bool:
+    def _is_from_repository(self, resolved: ResolvedManifest) -> bool:
         """Return whether this exact image was pulled from that repository or pushed to it."""
         name = resolved.reference.without_tag().with_digest(resolved.top.descriptor.digest)
         named_image = self.images.find_named(name)
@@ -63,19 +65,19 @@ class Prover(StoreUser, kw_only=True):
     async def _fetch(self, resolved: ResolvedManifest, layer: Descriptor) -> Digest:
         """Download a layer's blob into the content store, and return its diff id."""
 
-        def take(source: BlockingSource) -> Digest:
+        def store(source: BlockingSource) -> Digest:
             with self.content.writer() as writer:
-                diff_id = _copy(source, writer)
+                diff_id = _copy_and_hash(source, writer)
                 writer.commit(layer.digest, layer.size)
             return diff_id
 
         try:
-            return await stream_to_thread(stream_blob(resolved.repository, layer), take)
+            return await stream_to_thread(stream_blob(resolved.repository, layer), store)
         except OSError as error:
             raise StorageFailed(what="failed to register layer", error=error) from error
 
 
-class _Copied:
+class _TeeReader:
     """A stream that writes to `out` all that is read from it."""
 
     def __init__(self, source: BlockingSource, out: BlobWriter) -> None:
@@ -88,13 +90,13 @@ class _Copied:
         return data
 
 
-def _copy(source: BlockingSource, out: BlobWriter) -> Digest:
+def _copy_and_hash(source: BlockingSource, out: BlobWriter) -> Digest:
     """Copy a blob to `out`, and return the digest of its decompressed bytes."""
-    copied = _Copied(source, out)
+    tee = _TeeReader(source, out)
     hasher = hashlib.sha256()
-    _, plain = open_decompressed(copied)
-    while piece := plain.read(CHUNK):
-        hasher.update(piece)
-    while copied.read(CHUNK):  # copy any bytes after the compressed data
+    _, plain = open_decompressed(tee)
+    while chunk := plain.read(CHUNK):
+        hasher.update(chunk)
+    while tee.read(CHUNK):  # copy any bytes after the compressed data
         pass
     return Digest(PREFIX + hasher.hexdigest())

@@ -20,16 +20,16 @@ from contextlib import AsyncExitStack
 from msgspec import Struct, field
 
 from sampan.engine.images.events import ImageEvents
-from sampan.engine.images.layers import LayersHere
+from sampan.engine.images.layers import LocalLayerFinder
 from sampan.engine.images.progress import (
+    ProgressReporter,
     ProgressThrottle,
-    Report,
     StorageFailed,
-    heading,
+    make_heading,
+    make_status,
     read_progress,
-    status,
 )
-from sampan.engine.images.remote.attestations import fetch_attached
+from sampan.engine.images.remote.attestations import fetch_attestations
 from sampan.engine.images.remote.fetch_layers import (
     DownloadPhase,
     FetchedLayer,
@@ -37,7 +37,7 @@ from sampan.engine.images.remote.fetch_layers import (
     LayerState,
 )
 from sampan.engine.images.remote.layer_tasks import run_concurrently
-from sampan.engine.images.remote.proof import DiffIdsMismatch, Prover
+from sampan.engine.images.remote.proof import DiffIdsMismatch, ImageSourceVerifier
 from sampan.errors import Denied, SampanError, Unsupported
 from sampan.lib.ids import short
 from sampan.oci import image_config
@@ -64,13 +64,13 @@ from sampan.store.storage import StoreUser
 from sampan.wire.progress import Progress
 
 SCRATCH = "scratch"
-ATTEMPTS = 3
-_SUGGESTED_TAGS = 5
+MAX_ATTEMPTS = 3
+_MAX_SUGGESTED_TAGS = 5
 _TAG_LIST_TIMEOUT_S = 5.0
 _TAG = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 
 
-class Pulled(Struct, frozen=True):
+class ImagePullResult(Struct, frozen=True):
     """A pulled image; `is_new` unless the name already referred to it, for any platform."""
 
     image: Image
@@ -90,7 +90,7 @@ class Puller(StoreUser, kw_only=True):
         tag: str = "",
         platform: Platform | None = None,
         credentials: Credentials,
-        proven: bool = False,
+        verify_source: bool = False,
     ) -> AsyncIterator[Progress]:
         """Pull an image, or all tags if none is named, yielding progress; closing stops it.
 
@@ -99,7 +99,7 @@ class Puller(StoreUser, kw_only=True):
         """
         reference = _parse_pull_name(name, tag)
         return self.pull_reference(
-            reference, platform=platform, credentials=credentials, proven=proven
+            reference, platform=platform, credentials=credentials, verify_source=verify_source
         )
 
     def pull_reference(
@@ -108,31 +108,31 @@ class Puller(StoreUser, kw_only=True):
         *,
         platform: Platform | None,
         credentials: Credentials,
-        proven: bool = False,
+        verify_source: bool = False,
         resolver: ManifestResolver | None = None,
     ) -> AsyncGenerator[Progress, None]:
         """Pull a parsed name, as `pull` does; `resolver` may replace the registries."""
 
-        async def work(report: Report) -> None:
+        async def work(report: ProgressReporter) -> None:
             pulled = [
                 await self._pull_one(
                     tagged_reference,
                     resolver or self.resolver,
                     platform=platform,
                     credentials=credentials,
-                    proven=proven,
+                    verify_source=verify_source,
                     report=report,
                 )
-                for tagged_reference in await self._expand(reference, credentials)
+                for tagged_reference in await self._expand_tags(reference, credentials)
             ]
             is_new = any(result.is_new for result in pulled)
-            word = "Downloaded newer image" if is_new else "Image is up to date"
-            report(status(f"Status: {word} for {reference.familiar}"))
-            self.events.transferred("pull", reference, pulled[0].image if pulled else None)
+            outcome = "Downloaded newer image" if is_new else "Image is up to date"
+            report(make_status(f"Status: {outcome} for {reference.familiar}"))
+            self.events.publish_transfer("pull", reference, pulled[0].image if pulled else None)
 
         return read_progress(work)
 
-    async def _expand(self, reference: Reference, credentials: Credentials) -> list[Reference]:
+    async def _expand_tags(self, reference: Reference, credentials: Credentials) -> list[Reference]:
         """Return the reference itself, or one for each tag of the repository if it has none."""
         if reference.tag is not None or reference.digest is not None:
             return [reference]
@@ -146,9 +146,9 @@ class Puller(StoreUser, kw_only=True):
         *,
         platform: Platform | None,
         credentials: Credentials,
-        proven: bool,
-        report: Report,
-    ) -> Pulled:
+        verify_source: bool,
+        report: ProgressReporter,
+    ) -> ImagePullResult:
         """Pull one tag or digest, moving on to the next endpoint when a mirror fails."""
         failed: list[str] = []  # mirrors
         # Swarm nodes do not support HEAD requests.
@@ -168,13 +168,13 @@ class Puller(StoreUser, kw_only=True):
                 raise
             if not failed:
                 row = reference.digest or reference.tag or ""
-                report(heading(f"Pulling from {reference.path}", row))
+                report(make_heading(f"Pulling from {reference.path}", row))
             try:
                 with self.leases.hold() as lease:
-                    if proven:
-                        await Prover(**self.stores).prove(resolved, lease, report)
+                    if verify_source:
+                        await ImageSourceVerifier(**self.stores).verify(resolved, lease, report)
                     pulled = await self._fetch_and_name(resolved, lease, report)
-                report(status(f"Digest: {resolved.top.descriptor.digest}"))
+                report(make_status(f"Digest: {resolved.top.descriptor.digest}"))
                 return pulled
             except MIRROR_FAILURES:
                 if not resolved.repository.endpoint.mirror:
@@ -185,16 +185,16 @@ class Puller(StoreUser, kw_only=True):
         """Return a hint with some tags of a repository, or an empty string if none are known."""
         try:
             async with asyncio.timeout(_TAG_LIST_TIMEOUT_S):
-                listed = await self.resolver.tags(reference, credentials=credentials)
+                all_tags = await self.resolver.tags(reference, credentials=credentials)
         except (SampanError, TimeoutError):
             return ""
         # Tags that begin with "sha256-" are signatures and attestations, not images.
-        tags = [tag for tag in listed if _TAG.fullmatch(tag) and not tag.startswith("sha256-")]
+        tags = [tag for tag in all_tags if _TAG.fullmatch(tag) and not tag.startswith("sha256-")]
         if not tags or "latest" in tags:
             return ""
-        more = f" and {len(tags) - _SUGGESTED_TAGS} more" if tags[_SUGGESTED_TAGS:] else ""
-        shown = ", ".join(tags[-_SUGGESTED_TAGS:])
-        return f"the repository has no latest tag; specify one of its tags: {shown}{more}"
+        more = f" and {len(tags) - _MAX_SUGGESTED_TAGS} more" if tags[_MAX_SUGGESTED_TAGS:] else ""
+        examples = ", ".join(tags[-_MAX_SUGGESTED_TAGS:])
+        return f"the repository has no latest tag; specify one of its tags: {examples}{more}"
 
     async def _find_manifest(self, digest: Digest) -> ManifestBlob | None:
         """Return a manifest or index from the store; None if it isn't stored locally."""
@@ -210,46 +210,50 @@ class Puller(StoreUser, kw_only=True):
             return None
 
     async def _fetch_and_name(
-        self, resolved: ResolvedManifest, lease: Lease, report: Report
-    ) -> Pulled:
+        self, resolved: ResolvedManifest, lease: Lease, report: ProgressReporter
+    ) -> ImagePullResult:
         """Fetch the image, if missing, and its attestations, then name the image.
 
         Retries if the image is removed concurrently.
         """
-        for attempt in range(ATTEMPTS):
+        for attempt in range(MAX_ATTEMPTS):
             async with AsyncExitStack() as stack:
-                attached = asyncio.ensure_future(
-                    fetch_attached(resolved, self.content, lease, self.workers)
+                attestations = asyncio.ensure_future(
+                    fetch_attestations(resolved, self.content, lease, self.workers)
                 )
-                stack.push_async_callback(_cancel, attached)
+                stack.push_async_callback(_cancel, attestations)
                 image = await self._ensure_image(resolved, report, stack)
-                await attached
+                await attestations
                 try:
-                    return await self.workers.run(self._give_names, resolved, image, lease)
+                    return await self.workers.run(self._store_names, resolved, image, lease)
                 except NoSuchImage:  # an unnamed local image was removed concurrently
-                    if attempt == ATTEMPTS - 1:
+                    if attempt == MAX_ATTEMPTS - 1:
                         raise
         raise AssertionError("no attempt was made")
 
-    def _give_names(self, resolved: ResolvedManifest, image: Image, lease: Lease) -> Pulled:
+    def _store_names(
+        self, resolved: ResolvedManifest, image: Image, lease: Lease
+    ) -> ImagePullResult:
         """Store the registry's manifest and index, and give the image its names."""
         reference = resolved.reference
-        top = resolved.top.descriptor.digest
+        root_digest = resolved.top.descriptor.digest
         for blob in (resolved.manifest_blob, resolved.top):
             lease.add_content(blob.descriptor.digest)
             self.content.put(blob.data, blob.descriptor.digest)
-        before = self.images.find_named(reference)
-        here = [] if before is None else [before.image, *self.images.companions(before)]
+        previous = self.images.find_named(reference)
+        previous_images = (
+            [] if previous is None else [previous.image, *self.images.companions(previous)]
+        )
         self.images.publish(
-            top,
+            root_digest,
             {resolved.manifest_blob.descriptor.digest: image.id},
             tags=[reference] if reference.digest is None else [],
             known_as=[reference.name],
         )
-        return Pulled(image, all(known.id != image.id for known in here))
+        return ImagePullResult(image, all(old.id != image.id for old in previous_images))
 
     async def _ensure_image(
-        self, resolved: ResolvedManifest, report: Report, stack: AsyncExitStack
+        self, resolved: ResolvedManifest, report: ProgressReporter, stack: AsyncExitStack
     ) -> Image:
         """Return the image, fetching it if missing; `stack` holds the download's lease."""
         try:
@@ -257,56 +261,62 @@ class Puller(StoreUser, kw_only=True):
         except NoSuchImage:
             pass
 
-        async def work(publish: Report, held: AsyncExitStack) -> Image:
+        async def work(publish: ProgressReporter, resources: AsyncExitStack) -> Image:
             return await self._fetch_image(
-                resolved, publish, held.enter_context(self.leases.hold())
+                resolved, publish, resources.enter_context(self.leases.hold())
             )
 
         key = f"{resolved.repository.endpoint.base} {resolved.manifest_blob.descriptor.digest}"
         transfer = await stack.enter_async_context(self._pulls.join(key, work, report))
         return await transfer.result()
 
-    async def _fetch_image(self, resolved: ResolvedManifest, report: Report, lease: Lease) -> Image:
+    async def _fetch_image(
+        self, resolved: ResolvedManifest, report: ProgressReporter, lease: Lease
+    ) -> Image:
         config = await fetch_small(resolved.repository, resolved.manifest.config)
         spec = image_config.decode(config)
         _check_config(spec, resolved.manifest.layers)
         try:
-            return await self._store(resolved, config, spec, report, lease)
+            return await self._store_image(resolved, config, spec, report, lease)
         except (OSError, sqlite3.Error) as error:
             raise StorageFailed(what="failed to store image", error=error) from error
 
-    async def _store(
+    async def _store_image(
         self,
         resolved: ResolvedManifest,
         config: bytes,
         spec: ImageSpec,
-        report: Report,
+        report: ProgressReporter,
         lease: Lease,
     ) -> Image:
         """Download and unpack the missing layers, then add the image to the store."""
-        wanted = resolved.manifest.layers
+        remote_layers = resolved.manifest.layers
         diff_ids = spec.rootfs.diff_ids
-        present = await self.workers.run(LayersHere(**self.stores).find, spec, wanted, lease)
-        layers = tuple(here or layer for here, layer in zip(present, wanted, strict=True))
+        local_blobs = await self.workers.run(
+            LocalLayerFinder(**self.stores).find, spec, remote_layers, lease
+        )
+        layers = tuple(
+            local or layer for local, layer in zip(local_blobs, remote_layers, strict=True)
+        )
         async with AsyncExitStack() as stack:
-            fetched = await self._fetch_layers(resolved, present, report, stack)
+            fetched = await self._fetch_layers(resolved, local_blobs, report, stack)
             staged = {
                 diff_id: claimed
                 for diff_id, layer in zip(diff_ids, fetched, strict=True)
                 if layer is not None and (claimed := layer.claim(diff_id)) is not None
             }
-            stack.push_async_callback(self._drop, staged)  # drops only uncommitted stages
+            stack.push_async_callback(self._drop_stages, staged)  # drops only uncommitted stages
             usage = await self.workers.run(
                 self.unpacker.ensure_unpacked, diff_ids, layers, lease=lease, staged=staged
             )
             for layer, descriptor in zip(fetched, layers, strict=True):
                 if layer is not None:
-                    report(status("Pull complete", short(descriptor.digest)))
+                    report(make_status("Pull complete", short(descriptor.digest)))
             return await self.workers.run(
                 self._commit, resolved, config, layers, usage.size_bytes, lease
             )
 
-    async def _drop(self, staged: dict[Digest, IngestedLayer]) -> None:
+    async def _drop_stages(self, staged: dict[Digest, IngestedLayer]) -> None:
         """Delete the unpacked files of the layers that weren't committed."""
         for layer in staged.values():
             await self.workers.run(self.snapshots.drop_stage, layer.stage)
@@ -329,14 +339,16 @@ class Puller(StoreUser, kw_only=True):
     async def _fetch_layers(
         self,
         resolved: ResolvedManifest,
-        present: Sequence[Descriptor | None],
-        report: Report,
+        local_blobs: Sequence[Descriptor | None],
+        report: ProgressReporter,
         stack: AsyncExitStack,
     ) -> list[FetchedLayer | None]:
         """Download the missing layers concurrently; the result has None for local layers."""
         layers = resolved.manifest.layers
-        for layer, here in zip(layers, present, strict=True):
-            report(status("Already exists" if here else "Pulling fs layer", short(layer.digest)))
+        for layer, local in zip(layers, local_blobs, strict=True):
+            report(
+                make_status("Already exists" if local else "Pulling fs layer", short(layer.digest))
+            )
         fetched: list[FetchedLayer | None] = [None] * len(layers)
 
         async def fetch(index: int) -> None:
@@ -344,11 +356,13 @@ class Puller(StoreUser, kw_only=True):
             watch = _make_watcher(layer, report)
             fetched[index] = await self.fetcher.fetch(stack, resolved.repository, layer, watch)
 
-        await run_concurrently([index for index, here in enumerate(present) if not here], fetch)
+        await run_concurrently(
+            [index for index, local in enumerate(local_blobs) if not local], fetch
+        )
         return fetched
 
 
-def _make_watcher(layer: Descriptor, report: Report) -> Callable[[LayerState], None]:
+def _make_watcher(layer: Descriptor, report: ProgressReporter) -> Callable[[LayerState], None]:
     """Return a callback that shows a layer's states in its progress row."""
     bars = ProgressThrottle(report)
     row = short(layer.digest)
@@ -357,7 +371,7 @@ def _make_watcher(layer: Descriptor, report: Report) -> Callable[[LayerState], N
         if state.phase is DownloadPhase.DOWNLOADING:
             bars.show(state.phase, row, state.done_bytes, layer.size)
             return
-        report(status(state.phase, row))
+        report(make_status(state.phase, row))
         if state.phase is DownloadPhase.COMPLETE:  # the layer was extracted while downloading
             bars.show("Extracting", row, layer.size, layer.size)
 

@@ -13,9 +13,15 @@ import msgspec
 from msgspec.structs import asdict
 
 from sampan.engine.images.events import ImageEvents
-from sampan.engine.images.progress import Report, StorageFailed, aux, read_progress, status
+from sampan.engine.images.progress import (
+    ProgressReporter,
+    StorageFailed,
+    make_aux,
+    make_status,
+    read_progress,
+)
 from sampan.engine.images.remote.push_new import NewPusher
-from sampan.engine.images.remote.push_published import BlobUnavailable, Origins, PublishedPusher
+from sampan.engine.images.remote.push_published import BlobOrigins, BlobUnavailable, PublishedPusher
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.errors import InvalidArgument, NotFound
 from sampan.oci.descriptor import Descriptor, Platform
@@ -44,7 +50,7 @@ class NoSuchTag(NotFound):
         super().__init__(f"tag does not exist: {reference.familiar}")
 
 
-def advise_on_refusal(
+def suggest_push_fix(
     error: ErrorAnswer | NoBasicCredentials, reference: Reference, credentials: Credentials
 ) -> str:
     """Return a hint for a push that the registry has refused, or an empty string."""
@@ -85,7 +91,10 @@ class Pusher(StoreUser, kw_only=True):
         if tag:
             reference = reference.with_tag(tag)
         return self._push(
-            reference, lambda: self._find(reference, platform), self.registries, credentials
+            reference,
+            lambda: self._list_tags_to_push(reference, platform),
+            self.registries,
+            credentials,
         )
 
     async def push_image(
@@ -95,7 +104,7 @@ class Pusher(StoreUser, kw_only=True):
         *,
         credentials: Credentials,
         insecure: bool = False,
-        remembers: bool = True,
+        record_digest: bool = True,
     ) -> AsyncIterator[Progress]:
         """Push an image under a name that need not exist locally; without a tag, push by digest.
 
@@ -107,7 +116,7 @@ class Pusher(StoreUser, kw_only=True):
                 lambda: [(reference, named_image)],
                 registries,
                 credentials,
-                remembers=remembers,
+                record_digest=record_digest,
             ):
                 yield item
 
@@ -118,12 +127,12 @@ class Pusher(StoreUser, kw_only=True):
         registries: Registries,
         credentials: Credentials,
         *,
-        remembers: bool = True,
+        record_digest: bool = True,
     ) -> AsyncIterator[Progress]:
         """Push the images that `find` returns, all to one repository."""
 
-        async def work(report: Report) -> None:
-            report(status(f"The push refers to repository [{reference.name}]"))
+        async def work(report: ProgressReporter) -> None:
+            report(make_status(f"The push refers to repository [{reference.name}]"))
             try:
                 tagged = await self.workers.run(find)
                 repository = await registries.repository(reference, credentials, actions=PUSH)
@@ -139,11 +148,11 @@ class Pusher(StoreUser, kw_only=True):
                             report=report,
                         )
                         await self._push_one(
-                            pusher, named_image, registries, credentials, remembers
+                            pusher, named_image, registries, credentials, record_digest
                         )
-                    self.events.transferred("push", tag, named_image.image)
+                    self.events.publish_transfer("push", tag, named_image.image)
             except (ErrorAnswer, NoBasicCredentials) as error:
-                error.hint = error.hint or advise_on_refusal(error, reference, credentials)
+                error.hint = error.hint or suggest_push_fix(error, reference, credentials)
                 raise
             except OSError as error:
                 raise StorageFailed(what="failed to push image", error=error) from error
@@ -152,55 +161,55 @@ class Pusher(StoreUser, kw_only=True):
 
     async def _push_one(
         self,
-        new: NewPusher,
+        new_pusher: NewPusher,
         named_image: NamedImage,
         registries: Registries,
         credentials: Credentials,
-        remembers: bool,
+        record_digest: bool,
     ) -> None:
         """Push the image as it was published, or with a new manifest if it never was.
 
         Records and reports the pushed digest. A new manifest is recorded even without
         `record_digest`.
         """
-        reference = new.reference
-        tops = self.images.tops
-        top = None
+        reference = new_pusher.reference
+        roots = self.images.tops
+        root = None
         if named_image.top is not None:
-            new.lease.add_content(named_image.top)
-            top = await self.workers.run(tops.descriptor, named_image.top)
-        if top is None:
-            top = await new.run(named_image.image)
+            new_pusher.lease.add_content(named_image.top)
+            root = await self.workers.run(roots.descriptor, named_image.top)
+        if root is None:
+            root = await new_pusher.run(named_image.image)
         else:
-            known = await self.workers.run(tops.repositories, top.digest)
-            origins = Origins(registries, known, reference, credentials)
-            pusher = PublishedPusher(**asdict(new), origins=origins)
-            top = await self._push_published(pusher, named_image, top)
-            if remembers:
+            repositories = await self.workers.run(roots.repositories, root.digest)
+            origins = BlobOrigins(registries, repositories, reference, credentials)
+            pusher = PublishedPusher(**asdict(new_pusher), origins=origins)
+            root = await self._push_published(pusher, named_image, root)
+            if record_digest:
                 await self.workers.run(
-                    self.images.record_digest, reference.name, top.digest, named_image.image.id
+                    self.images.record_digest, reference.name, root.digest, named_image.image.id
                 )
         tag = reference.tag or ""
-        new.report(status(f"{tag}: digest: {top.digest} size: {top.size}"))
-        new.report(aux({"Tag": tag, "Digest": top.digest, "Size": top.size}))
+        new_pusher.report(make_status(f"{tag}: digest: {root.digest} size: {root.size}"))
+        new_pusher.report(make_aux({"Tag": tag, "Digest": root.digest, "Size": root.size}))
 
     async def _push_published(
-        self, pusher: PublishedPusher, named_image: NamedImage, top: Descriptor
+        self, pusher: PublishedPusher, named_image: NamedImage, root: Descriptor
     ) -> Descriptor:
         """Push the index, or the image's own manifest if other parts are missing; return it."""
         try:
-            await pusher.push(top)
+            await pusher.push(root)
         except BlobUnavailable:
             digest = await self.workers.run(self.images.tops.manifest_of, named_image)
-            own = await self.workers.run(self.images.tops.descriptor, digest or top.digest)
-            if own is None or own.digest == top.digest:
+            manifest = await self.workers.run(self.images.tops.descriptor, digest or root.digest)
+            if manifest is None or manifest.digest == root.digest:
                 raise
-            await pusher.push(own)
-            pusher.report(aux(_describe_substitution(top, own)))
-            return own
-        return top
+            await pusher.push(manifest)
+            pusher.report(make_aux(_describe_substitution(root, manifest)))
+            return manifest
+        return root
 
-    def _find(
+    def _list_tags_to_push(
         self, reference: Reference, platform: Platform | None
     ) -> list[tuple[Reference, NamedImage]]:
         """Return the tags to push, with their images. Raises NothingToPush, NoSuchTag."""
@@ -212,10 +221,10 @@ class Pusher(StoreUser, kw_only=True):
         ]
         if not references:
             raise NothingToPush(reference)
-        wanted = [other for other in references if reference.tag in {None, other.tag}]
-        if not wanted:
+        matching = [other for other in references if reference.tag in {None, other.tag}]
+        if not matching:
             raise NoSuchTag(reference)
-        return [(tag, self._select_platform(tag, platform)) for tag in sorted(wanted, key=str)]
+        return [(tag, self._select_platform(tag, platform)) for tag in sorted(matching, key=str)]
 
     def _select_platform(self, reference: Reference, platform: Platform | None) -> NamedImage:
         """Resolve the image to push, narrowed to one platform's manifest if one is given."""
@@ -225,10 +234,10 @@ class Pusher(StoreUser, kw_only=True):
         return NamedImage(named_image.image, self.images.tops.manifest_of(named_image))
 
 
-def _describe_substitution(top: Descriptor, manifest: Descriptor) -> dict[str, object]:
+def _describe_substitution(root: Descriptor, manifest: Descriptor) -> dict[str, object]:
     """Return the notice that a manifest was pushed instead of its index."""
     return {
         "manifestPushedInsteadOfIndex": True,
-        "originalIndex": msgspec.to_builtins(top),
+        "originalIndex": msgspec.to_builtins(root),
         "selectedManifest": msgspec.to_builtins(manifest),
     }

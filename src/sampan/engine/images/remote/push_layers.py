@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
 
-from sampan.engine.images.progress import ProgressThrottle, Report, status
+from sampan.engine.images.progress import ProgressReporter, ProgressThrottle, make_status
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.lib.concurrency.thread_streams import BlockingSink, stream_from_thread
@@ -32,7 +32,7 @@ class LayerPusher(StoreUser, kw_only=True):
     pushed: PushedBlobs
     lease: Lease
     limit: asyncio.Semaphore
-    report: Report
+    report: ProgressReporter
 
     async def push_layers(self, layers: Sequence[LocalLayer]) -> dict[str, Descriptor]:
         """Push each distinct layer once, concurrently; return the blobs by diff id."""
@@ -41,9 +41,9 @@ class LayerPusher(StoreUser, kw_only=True):
 
         async def push(layer: LocalLayer) -> None:
             row = short(layer.diff_id)
-            async with self.take_slot(row):
+            async with self.get_upload_semaphore(row):
                 sent[layer.diff_id], text = await self._push_layer(layer, row)
-            self.report(status(text, row))
+            self.report(make_status(text, row))
 
         await run_concurrently(distinct, push)
         return sent
@@ -57,49 +57,51 @@ class LayerPusher(StoreUser, kw_only=True):
             )
         return Descriptor(mediaType=media_type, digest=digest, size=size)
 
-    def take_slot(self, row: str) -> asyncio.Semaphore:
+    def get_upload_semaphore(self, row: str) -> asyncio.Semaphore:
         """Return the upload semaphore without acquiring it; report "Waiting" if it is locked."""
         if self.limit.locked():
-            self.report(status("Waiting", row))
+            self.report(make_status("Waiting", row))
         return self.limit
 
-    def watch(self, row: str, total: int) -> Progress:
+    def make_progress_callback(self, row: str, total: int) -> Progress:
         """Return a callback that shows the bytes sent as a progress bar."""
         bars = ProgressThrottle(self.report)
         return lambda sent: bars.show("Pushing", row, sent, total)
 
     async def upload(self, blob: Descriptor, row: str) -> None:
         source = partial(self.content.open, blob.digest)
-        await self.pusher.upload(blob.digest, blob.size, source, self.watch(row, blob.size))
+        await self.pusher.upload(
+            blob.digest, blob.size, source, self.make_progress_callback(row, blob.size)
+        )
 
     async def _push_layer(self, layer: LocalLayer, row: str) -> tuple[Descriptor, str]:
         """Find, mount or upload a layer; return its blob in the registry and the status text."""
         if layer.blob.urls:
             return layer.blob, "Skipped foreign layer"
-        own = await self.workers.run(describe_compressed, self.content, layer.blob)
-        known = await self.workers.run(self.pushed.known, layer.diff_id)
-        for form in [*([own] if own else []), *(entry.blob for entry in known)]:
-            if await self.pusher.has_blob(form.digest):
-                return form, "Layer already exists"
-        for entry in known:
-            for source in entry.mountable(self.reference):
+        compressed = await self.workers.run(describe_compressed, self.content, layer.blob)
+        known_blobs = await self.workers.run(self.pushed.list_known, layer.diff_id)
+        for blob in [*([compressed] if compressed else []), *(entry.blob for entry in known_blobs)]:
+            if await self.pusher.has_blob(blob.digest):
+                return blob, "Layer already exists"
+        for entry in known_blobs:
+            for source in entry.list_mountable(self.reference):
                 if await self.pusher.mount(entry.blob.digest, source):
                     return entry.blob, f"Mounted from {source}"
-        if own is None:
+        if compressed is None:
             return await self._compress_and_send(layer.blob, row), "Pushed"
-        await self.upload(own, row)
-        return own, "Pushed"
+        await self.upload(compressed, row)
+        return compressed, "Pushed"
 
-    async def _compress_and_send(self, plain: Descriptor, row: str) -> Descriptor:
+    async def _compress_and_send(self, uncompressed: Descriptor, row: str) -> Descriptor:
         """Send a layer while it is compressed; return the new blob."""
-        packing = Repacking(self.content, plain, self.lease, Form(is_oci=False))
+        packing = Repacking(self.content, uncompressed, self.lease, Form(is_oci=False))
 
         def write(out: BlockingSink) -> None:
-            with closing(packing.write()) as pieces:
-                for piece in pieces:
-                    out.write(piece)
+            with closing(packing.write()) as chunks:
+                for chunk in chunks:
+                    out.write(chunk)
 
-        show = self.watch(row, plain.size)
+        show = self.make_progress_callback(row, uncompressed.size)
         await self.pusher.upload_stream(
             lambda: packing.result.digest,
             None,

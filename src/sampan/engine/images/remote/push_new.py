@@ -10,7 +10,7 @@ compressed for the push replace the uncompressed blobs.
 
 import msgspec
 
-from sampan.engine.images.progress import status
+from sampan.engine.images.progress import make_status
 from sampan.engine.images.remote.layer_tasks import open_transfers
 from sampan.engine.images.remote.push_layers import LayerPusher
 from sampan.lib.ids import short
@@ -37,20 +37,20 @@ class NewPusher(LayerPusher):
             for diff_id, blob in zip(image.spec.rootfs.diff_ids, image.layers, strict=True)
         ]
         for layer in reversed(local):
-            self.report(status("Preparing", short(layer.diff_id)))
+            self.report(make_status("Preparing", short(layer.diff_id)))
         async with open_transfers() as group:
-            sending = group.create_task(self.push_config(image.id, mediatypes.DOCKER_CONFIG))
+            config_task = group.create_task(self.push_config(image.id, mediatypes.DOCKER_CONFIG))
             blobs = await self.push_layers(local[::-1])
         sent = [blobs[layer.diff_id] for layer in local]
-        config = sending.result()
+        config = config_task.result()
         media_type, data = await self.workers.run(self._make_manifest, image, config, sent)
         await self.pusher.put_manifest(self.reference.tag or "latest", data, media_type)
         pairs = [(layer.diff_id, blob) for layer, blob in zip(local, sent, strict=True)]
-        await self.workers.run(self.pushed.remember, pairs, self.reference.name)
-        await self.workers.run(self._keep, image, data, local, sent)
+        await self.workers.run(self.pushed.record, pairs, self.reference.name)
+        await self.workers.run(self._store_published_form, image, data, local, sent)
         return Descriptor(mediaType=media_type, digest=sha256_of(data), size=len(data))
 
-    def _keep(
+    def _store_published_form(
         self, image: Image, data: bytes, local: list[LocalLayer], sent: list[Descriptor]
     ) -> None:
         """Store the pushed manifest and compressed layers as the image's published form."""
@@ -73,11 +73,11 @@ class NewPusher(LayerPusher):
     ) -> tuple[str, bytes]:
         """Return media type and bytes of the manifest: the original one if it still fits."""
         original = image.manifest
-        known = find_manifest(self.content, image)
-        if original is not None and known is not None and _has_same_blobs(known, config, layers):
+        parsed = find_manifest(self.content, image)
+        if original is not None and parsed is not None and _has_same_blobs(parsed, config, layers):
             return original.mediaType, self.content.read(original.digest)
-        annotations = msgspec.UNSET if known is None else known.annotations
-        is_oci = (known is not None and known.mediaType == mediatypes.OCI_MANIFEST) or any(
+        annotations = msgspec.UNSET if parsed is None else parsed.annotations
+        is_oci = (parsed is not None and parsed.mediaType == mediatypes.OCI_MANIFEST) or any(
             layer.mediaType.startswith("application/vnd.oci.") for layer in layers
         )
         if is_oci:

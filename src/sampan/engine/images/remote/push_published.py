@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
-from sampan.engine.images.progress import status
+from sampan.engine.images.progress import make_status
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.push_layers import LayerPusher
 from sampan.errors import NotFound, SampanError
@@ -36,7 +36,7 @@ class BlobUnavailable(NotFound):
         )
 
 
-class Origins(Struct, frozen=True):
+class BlobOrigins(Struct, frozen=True):
     """The repositories that can supply an image's missing parts.
 
     Credentials are sent only to the registry of `target`.
@@ -48,38 +48,36 @@ class Origins(Struct, frozen=True):
     credentials: Credentials
 
     @property
-    def _neighbours(self) -> list[Reference]:
+    def _same_registry(self) -> list[Reference]:
         return [origin for origin in self.known if origin.domain == self.target.domain]
 
     @property
-    def mountable(self) -> list[str]:
+    def mountable_paths(self) -> list[str]:
         """Paths of the other repositories at the registry of the target."""
-        return [
-            neighbour.path for neighbour in self._neighbours if neighbour.name != self.target.name
-        ]
+        return [origin.path for origin in self._same_registry if origin.name != self.target.name]
 
-    async def manifest(self, entry: Descriptor) -> bytes:
+    async def fetch_manifest(self, entry: Descriptor) -> bytes:
         """Fetch a manifest from a repository at the target's registry. Raises BlobUnavailable."""
-        async for repository in self._open(self._neighbours, self.credentials):
+        async for repository in self._open(self._same_registry, self.credentials):
             with suppress(SampanError):
                 return (await fetch_manifest(repository, entry.digest, expected=entry)).data
         raise BlobUnavailable(entry.digest)
 
-    async def blob(self, digest: Digest) -> Repository:
+    async def get_blob_source(self, digest: Digest) -> Repository:
         """Return a repository that has the blob. Raises BlobUnavailable."""
         others = [origin for origin in self.known if origin.domain != self.target.domain]
-        for known, credentials in ((self._neighbours, self.credentials), (others, ANONYMOUS)):
-            async for repository in self._open(known, credentials):
+        for origins, credentials in ((self._same_registry, self.credentials), (others, ANONYMOUS)):
+            async for repository in self._open(origins, credentials):
                 with suppress(SampanError):
                     async with repository.request("HEAD", f"blobs/{digest}"):
                         return repository
         raise BlobUnavailable(digest)
 
     async def _open(
-        self, known: Iterable[Reference], credentials: Credentials
+        self, origins: Iterable[Reference], credentials: Credentials
     ) -> AsyncIterator[Repository]:
         """Yield each of the known repositories that can be opened for pulling."""
-        for origin in known:
+        for origin in origins:
             with suppress(SampanError):
                 yield await self.registries.repository(origin, credentials, actions=PULL)
 
@@ -87,11 +85,11 @@ class Origins(Struct, frozen=True):
 class PublishedPusher(LayerPusher, kw_only=True):
     """Pushes one published image to one name."""
 
-    origins: Origins
+    origins: BlobOrigins
 
-    async def push(self, top: Descriptor) -> None:
+    async def push(self, root: Descriptor) -> None:
         """Push `root` and all it references. Raises BlobUnavailable if a part can't be found."""
-        await self._send(top, self.reference.tag or top.digest)
+        await self._send(root, self.reference.tag or root.digest)
 
     async def _send(self, entry: Descriptor, target: str) -> None:
         """Push a manifest or index, after all it refers to, as the tag or digest `target`."""
@@ -111,26 +109,28 @@ class PublishedPusher(LayerPusher, kw_only=True):
         try:
             return await self.workers.run(self.content.read, entry.digest)
         except NotFound:
-            return await self.origins.manifest(entry)
+            return await self.origins.fetch_manifest(entry)
 
     async def _send_blobs(self, document: Manifest) -> None:
         """Push a manifest's layers, each once, then its config; record the pushed layers."""
-        known = await self.workers.run(self._map_local_layers, document)
+        local = await self.workers.run(self._map_local_layers, document)
         layers = list({layer.digest: layer for layer in document.layers}.values())
         for layer in layers:
-            self.report(status("Preparing", short(layer.digest)))
+            self.report(make_status("Preparing", short(layer.digest)))
 
         async def push(layer: Descriptor) -> None:
             row = short(layer.digest)
-            async with self.take_slot(row):
-                self.report(status(await self._offer(layer, known.get(layer.digest)), row))
+            async with self.get_upload_semaphore(row):
+                self.report(
+                    make_status(await self._ensure_layer(layer, local.get(layer.digest)), row)
+                )
 
         await run_concurrently(layers, push)
         if not await self.pusher.has_blob(document.config.digest):
             await self._supply_blob(document.config, None)
-        pairs = [(known[layer.digest].diff_id, layer) for layer in layers if layer.digest in known]
+        pairs = [(local[layer.digest].diff_id, layer) for layer in layers if layer.digest in local]
         if pairs:
-            await self.workers.run(self.pushed.remember, pairs, self.reference.name)
+            await self.workers.run(self.pushed.record, pairs, self.reference.name)
 
     def _map_local_layers(self, document: Manifest) -> dict[Digest, LocalLayer]:
         """Map a manifest's layer digests to the local layers; empty if the image isn't local."""
@@ -143,40 +143,40 @@ class PublishedPusher(LayerPusher, kw_only=True):
         local = zip(document.layers, image.spec.rootfs.diff_ids, image.layers, strict=False)
         return {layer.digest: LocalLayer(diff_id, blob) for layer, diff_id, blob in local}
 
-    async def _offer(self, layer: Descriptor, known: LocalLayer | None) -> str:
+    async def _ensure_layer(self, layer: Descriptor, local: LocalLayer | None) -> str:
         """Supply a layer unless the repository has it; return the progress text."""
         if layer.urls:
             return "Skipped foreign layer"
         if await self.pusher.has_blob(layer.digest):
             return "Layer already exists"
-        return await self._supply_blob(layer, known)
+        return await self._supply_blob(layer, local)
 
-    async def _supply_blob(self, blob: Descriptor, known: LocalLayer | None) -> str:
+    async def _supply_blob(self, blob: Descriptor, local: LocalLayer | None) -> str:
         """Mount, upload or relay a missing blob; return the status text. Raises BlobUnavailable."""
-        for source in await self.workers.run(lambda: list(self._list_mount_sources(blob, known))):
+        for source in await self.workers.run(lambda: list(self._list_mount_sources(blob, local))):
             if await self.pusher.mount(blob.digest, source):
                 return f"Mounted from {source}"
         if not await self.workers.run(self.content.has, blob.digest):
-            if known is None:  # the blob belongs to another platform
+            if local is None:  # the blob belongs to another platform
                 raise BlobUnavailable(blob.digest)
-            made = await self.workers.run(compress, self.content, known.blob, self.lease)
-            if made.digest != blob.digest:
-                await self._pass_on(blob)
+            compressed = await self.workers.run(compress, self.content, local.blob, self.lease)
+            if compressed.digest != blob.digest:
+                await self._relay_blob(blob)
                 return "Pushed"
         await self.upload(blob, short(blob.digest))
         return "Pushed"
 
-    def _list_mount_sources(self, blob: Descriptor, known: LocalLayer | None) -> Iterator[str]:
+    def _list_mount_sources(self, blob: Descriptor, local: LocalLayer | None) -> Iterator[str]:
         """Yield the repositories from which the registry might mount the blob."""
-        yield from self.origins.mountable
-        for entry in self.pushed.known(known.diff_id) if known is not None else ():
+        yield from self.origins.mountable_paths
+        for entry in self.pushed.list_known(local.diff_id) if local is not None else ():
             if entry.blob.digest == blob.digest:
-                yield from entry.mountable(self.reference)
+                yield from entry.list_mountable(self.reference)
 
-    async def _pass_on(self, blob: Descriptor) -> None:
+    async def _relay_blob(self, blob: Descriptor) -> None:
         """Stream a blob from another repository to the target, without storing it."""
-        source = await self.origins.blob(blob.digest)
-        show = self.watch(short(blob.digest), blob.size)
+        source = await self.origins.get_blob_source(blob.digest)
+        show = self.make_progress_callback(short(blob.digest), blob.size)
         await self.pusher.upload_stream(
             blob.digest, blob.size, lambda: stream_blob(source, blob), show
         )

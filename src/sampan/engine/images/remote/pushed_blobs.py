@@ -25,7 +25,7 @@ class KnownBlob(msgspec.Struct, frozen=True, kw_only=True):
     blob: Descriptor
     repositories: tuple[str, ...] = ()
 
-    def mountable(self, reference: Reference) -> Iterable[str]:
+    def list_mountable(self, reference: Reference) -> Iterable[str]:
         """Yield the paths of other repositories at `reference`'s registry that had the blob."""
         prefix = f"{reference.domain}/"
         for name in self.repositories:
@@ -39,14 +39,14 @@ class PushedBlobs:
     def __init__(self, documents: Documents) -> None:
         self._documents = documents
 
-    def known(self, diff_id: Digest) -> list[KnownBlob]:
+    def list_known(self, diff_id: Digest) -> list[KnownBlob]:
         """Return the blobs as which a layer was pushed, newest first."""
         try:
             return msgspec.json.decode(self._documents.get(diff_id), type=list[KnownBlob])
         except (NotFound, msgspec.MsgspecError):
             return []
 
-    def remember(self, blobs: Sequence[tuple[Digest, Descriptor]], repository: str) -> None:
+    def record(self, blobs: Sequence[tuple[Digest, Descriptor]], repository: str) -> None:
         """Record that these layers, by diff id, are in `repository` (a canonical name) now."""
         self._documents.put_many(
             {
@@ -57,8 +57,8 @@ class PushedBlobs:
 
     def _prepend(self, diff_id: Digest, blob: Descriptor, repository: str) -> list[KnownBlob]:
         """Return the layer's known blobs with this blob and repository first, capped."""
-        before = self.known(diff_id)
-        old = next((entry for entry in before if entry.blob.digest == blob.digest), None)
+        previous = self.list_known(diff_id)
+        old = next((entry for entry in previous if entry.blob.digest == blob.digest), None)
         names = [name for name in (old.repositories if old else ()) if name != repository]
-        fresh = KnownBlob(blob=blob, repositories=(repository, *names)[:MAX_REPOSITORIES])
-        return [fresh, *(entry for entry in before if entry is not old)][:MAX_BLOBS]
+        newest = KnownBlob(blob=blob, repositories=(repository, *names)[:MAX_REPOSITORIES])
+        return [newest, *(entry for entry in previous if entry is not old)][:MAX_BLOBS]

@@ -16,7 +16,7 @@ from sampan.wire.images import SearchResult
 
 DEFAULT_LIMIT = 25
 MAX_LIMIT = 100
-_ANSWER_BYTES = 4 << 20
+_MAX_RESPONSE_BYTES = 4 << 20
 FILTERS = ("is-automated", "is-official", "stars")
 
 
@@ -25,7 +25,7 @@ class SearchUnsupported(Unsupported):
         super().__init__(f"registry {registry} can't search: it has no v1 search interface")
 
 
-class _Answer(msgspec.Struct, frozen=True):
+class _SearchResponse(msgspec.Struct, frozen=True):
     results: list[dict[str, object]] | None = None
 
 
@@ -44,24 +44,26 @@ class ImageSearch:
         """Search a registry. Raises InvalidArgument, SearchUnsupported, Unreachable."""
         filters = filters or Filters()
         filters.check_keys(FILTERS)
-        least_stars = max(map(_parse_stars, filters.get("stars")), default=0)
+        min_stars = max(map(_parse_stars, filters.get("stars")), default=0)
         limit = limit or DEFAULT_LIMIT
         if not 1 <= limit <= MAX_LIMIT:
             raise InvalidArgument(f"limit {limit} is outside the range of [1, {MAX_LIMIT}]")
         domain, query = _split_term(term)
-        words = urlencode({"q": query, "n": limit})
+        query_string = urlencode({"q": query, "n": limit})
         failure: Unreachable | None = None
-        waiting = self._list_endpoints(domain)
-        while waiting:
-            endpoint = waiting.pop(0)
+        endpoints = self._list_endpoints(domain)
+        while endpoints:
+            endpoint = endpoints.pop(0)
             try:
-                body = await self._ask(domain, f"{endpoint.base}/v1/search?{words}", credentials)
+                body = await self._fetch_results(
+                    domain, f"{endpoint.base}/v1/search?{query_string}", credentials
+                )
             except Unreachable as error:
                 failure = error
-                waiting[:0] = await self._registries.reconsider(endpoint)
+                endpoints[:0] = await self._registries.reconsider(endpoint)
                 continue
-            results = _parse(body, endpoint.host)
-            return [result for result in results if _is_wanted(result, filters, least_stars)]
+            results = _parse_results(body, endpoint.host)
+            return [result for result in results if _matches_filters(result, filters, min_stars)]
         raise failure or Internal("no index to search in")
 
     def _list_endpoints(self, domain: str) -> list[RegistryEndpoint]:
@@ -73,7 +75,7 @@ class ImageSearch:
     def _is_docker_hub(self, domain: str) -> bool:
         return domain == HUB_DOMAIN and not self._registries.settings.default
 
-    async def _ask(self, domain: str, url: str, credentials: Credentials) -> bytes:
+    async def _fetch_results(self, domain: str, url: str, credentials: Credentials) -> bytes:
         """Fetch a search result; send a password only where the transport allows it."""
         headers = {"X-Docker-Token": "true"}
         transport = self._registries.transport
@@ -86,7 +88,7 @@ class ImageSearch:
                 raise SearchUnsupported(registry=urlsplit(url).netloc)
             if response.status != 200:
                 raise await read_error(response)
-            return await read_capped(response, _ANSWER_BYTES)
+            return await read_capped(response, _MAX_RESPONSE_BYTES)
 
 
 def _split_term(term: str) -> tuple[str, str]:
@@ -99,21 +101,21 @@ def _split_term(term: str) -> tuple[str, str]:
     return HUB_DOMAIN, term.removeprefix("library/")
 
 
-def _parse(body: bytes, domain: str) -> list[SearchResult]:
+def _parse_results(body: bytes, domain: str) -> list[SearchResult]:
     """Parse a search response. Raises SearchUnsupported if it is not in the v1 format."""
     try:
-        rows = msgspec.json.decode(body, type=_Answer).results or []
+        rows = msgspec.json.decode(body, type=_SearchResponse).results or []
         return [msgspec.convert(row, SearchResult) for row in rows]
     except msgspec.MsgspecError as error:
         raise SearchUnsupported(registry=domain) from error
 
 
-def _is_wanted(result: SearchResult, filters: Filters, least_stars: int) -> bool:
+def _matches_filters(result: SearchResult, filters: Filters, min_stars: int) -> bool:
     if "is-official" in filters and result.is_official != filters.boolean("is-official"):
         return False
     if "is-automated" in filters and result.is_automated != filters.boolean("is-automated"):
         return False
-    return result.star_count >= least_stars
+    return result.star_count >= min_stars
 
 
 def _parse_stars(text: str) -> int:

@@ -20,8 +20,8 @@ from sampan.lib.web.download import open_url
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.url_secrets import hide_credentials
 
-_SAID_BYTES = 1024  # included in the error message
-_NOT_IN_HOSTS = re.compile(r"[%\s/\\]")
+_MAX_ERROR_BODY_BYTES = 1024  # included in the error message
+_INVALID_HOST_CHARS = re.compile(r"[%\s/\\]")
 
 
 class ArchiveFetchLimits(Struct, frozen=True):
@@ -75,7 +75,7 @@ class RemoteArchive(Struct, frozen=True):
     chunks: AsyncIterator[bytes]
 
 
-def complete_url(source: str) -> str:
+def normalize_url(source: str) -> str:
     """Check a URL, adding http:// if it has no scheme. Raises InvalidArgument."""
     url = source if "://" in source else f"http://{source}"
     if not url.startswith(("http://", "https://")):
@@ -84,7 +84,7 @@ def complete_url(source: str) -> str:
         host = URL(url).host or ""
     except ValueError:
         host = ""
-    if not host or _NOT_IN_HOSTS.search(host):
+    if not host or _INVALID_HOST_CHARS.search(host):
         raise InvalidSource(url)
     return url
 
@@ -105,7 +105,7 @@ class RemoteArchives:
             total=limits.total_s, sock_connect=limits.connect_s, sock_read=limits.silence_s
         )
         async with AsyncExitStack() as stack:
-            with _reporting_failures(url):
+            with _translating_errors(url):
                 response = await stack.enter_async_context(open_url(url, timeout))
                 await _check_status(url, response)
             size_bytes = 0 if is_gzipped(response) else response.content_length or 0
@@ -117,21 +117,21 @@ class RemoteArchives:
         self, url: str, response: aiohttp.ClientResponse
     ) -> AsyncIterator[bytes]:
         """Yield the response's body in chunks; raise TooLarge beyond the size limit."""
-        count = 0
-        pieces = read_chunks(response)
+        total_bytes = 0
+        chunks = read_chunks(response)
         while True:
-            with _reporting_failures(url):
-                chunk = await anext(pieces, b"")
+            with _translating_errors(url):
+                chunk = await anext(chunks, b"")
             if not chunk:
                 return
-            count += len(chunk)
-            if count > self._limits.max_bytes:
+            total_bytes += len(chunk)
+            if total_bytes > self._limits.max_bytes:
                 raise TooLarge(url, self._limits.max_bytes)
             yield chunk
 
 
 @contextmanager
-def _reporting_failures(url: str) -> Iterator[None]:
+def _translating_errors(url: str) -> Iterator[None]:
     """Turn network errors and time-outs into FetchFailed."""
     try:
         yield
@@ -144,9 +144,9 @@ def _reporting_failures(url: str) -> Iterator[None]:
 async def _check_status(url: str, response: aiohttp.ClientResponse) -> None:
     """Raise ArchiveMissing for HTTP 404, and FetchRefused for any other error status."""
     if response.status >= 400:
-        said = (await read_up_to(response, _SAID_BYTES)).decode(errors="replace").strip()
+        body = (await read_up_to(response, _MAX_ERROR_BODY_BYTES)).decode(errors="replace").strip()
         text = (
             f"failed to GET {hide_credentials(url)} with status {response.status} {response.reason}"
         )
-        kind = ArchiveMissing if response.status == 404 else FetchRefused
-        raise kind(f"{text}: {said}" if said else text)
+        error_class = ArchiveMissing if response.status == 404 else FetchRefused
+        raise error_class(f"{text}: {body}" if body else text)

@@ -66,7 +66,7 @@ class DeployRouter(Collaborator, kw_only=True):
     async def _deploy(self, call: EngineCall) -> web.StreamResponse:
         request = await call.body(DeployRequest)
         if request.Driver is ChangeDriver.NONE:
-            await self.service.record(call.subject, request)
+            await self.service.record_change(call.subject, request)
             return call.reply({"Result": "done"})
         return await self._begin(call, self.service.deploy(call.subject, request))
 
@@ -149,7 +149,7 @@ class DeployRouter(Collaborator, kw_only=True):
             await run.await_success()
             change = run.intent.entry.Id
         if not call.gone.done():
-            await service.journal.note_delivered(key, change)
+            await service.journal.record_delivered(key, change)
         running = next(iter(service.journal.list_members(key)), container)
         return {"Id": running.id, "Image": running.image_name}
 

@@ -22,7 +22,7 @@ from msgspec import field
 
 from sampan.engine.containers.record import Container
 from sampan.engine.updates.data_rollback import DataRollback
-from sampan.engine.updates.preview import forecast_update
+from sampan.engine.updates.preview import preview_update
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict
 from sampan.lib.structs import Collaborator
@@ -81,12 +81,12 @@ class UpdateRouter(Collaborator, kw_only=True):
         histories = self.replacer.histories
         containers = asked.Containers or ()
         if asked.Error:
-            await histories.note_error(call.subject, asked.Error)
+            await histories.record_error(call.subject, asked.Error)
         else:
             self.check_idle(call.subject)
         if asked.Command == "rollback":
             self.rollback.check_no_update(call.subject)
-        await histories.note_change(call.subject, asked.Command, containers, asked.Snapshot or ())
+        await histories.record_change(call.subject, asked.Command, containers, asked.Snapshot or ())
         return call.empty()
 
     async def return_data(self, call: EngineCall, asked: DataRollbackRequest) -> object:
@@ -98,12 +98,12 @@ class UpdateRouter(Collaborator, kw_only=True):
         """Return why a stop-first update would take no snapshot, by volume or bind mount."""
         container = self.replacer.registry.get(call.subject)
         setting = call.text("snapshot") or "auto"
-        places = await self.rollback.data.plan(container, setting, own=[container.id])
+        places = await self.rollback.data.plan(container, setting, own_ids=[container.id])
         return {place.name: why for place, why in places.items() if why}
 
     async def forecast(self, call: EngineCall, asked: CreateRequest) -> UpdateForecast:
         old = self.replacer.registry.get(call.subject)
-        return await forecast_update(self.replacer, old, adapt_request(asked, call.answers))
+        return await preview_update(self.replacer, old, adapt_request(asked, call.answers))
 
     async def replace(self, call: EngineCall) -> web.StreamResponse:
         asked = await call.body(ReplaceRequest)
@@ -112,7 +112,7 @@ class UpdateRouter(Collaborator, kw_only=True):
     async def await_ready(self, call: EngineCall) -> web.StreamResponse:
         """Wait until the container is ready; with `progress`, stream the wait as stages."""
         if not call.flag("progress"):
-            await self.replacer.check_first(call.subject)
+            await self.replacer.await_first_ready(call.subject)
             return call.empty()
         container = self.replacer.registry.get(call.subject)
         return await streams.send_bytes(call, self._report_readiness(container), JSON)
@@ -126,7 +126,7 @@ class UpdateRouter(Collaborator, kw_only=True):
 
         async def run() -> None:
             try:
-                await self.replacer.check_first(container.id, report)
+                await self.replacer.await_first_ready(container.id, report)
                 news.put_nowait({"Stage": "done", "Id": container.id})
             except Exception as error:  # noqa: BLE001 - the status is sent already
                 failure = describe_failure(error, what="wait for a container")

@@ -28,7 +28,7 @@ def run(monkeypatch):
         build = build_of(RunningBuild(SolveRequest(Ref="a")))
         for attributes in requests:
             await bridge.run_frontend(build, "dockerfile.v0", attributes, {})
-            build = build.for_frontend({})
+            build = build.create_child({})
         return asked
 
     monkeypatch.setattr("sampan.engine.builds.buildkit.bridge.build_dockerfile", build_dockerfile)
@@ -41,13 +41,13 @@ def test_a_frontend_stays_in_the_cache_space_of_its_build(run):
         return client
 
     solved = run(place, {f"build-arg:{NAMESPACE_ARGUMENT}": "bob"})
-    assert solved.attributes[f"build-arg:{NAMESPACE_ARGUMENT}"] == solved.call.space == "alice"
+    assert solved.attributes[f"build-arg:{NAMESPACE_ARGUMENT}"] == solved.make_call.space == "alice"
 
 
 def test_a_frontend_gets_the_hosts_network_only_if_its_client_has_it(run):
     wish = {"force-network-mode": "host"}
     with pytest.raises(NotEntitled, match=r"network\.host is not allowed"):
-        run(lambda client: client.for_frontend({}), wish)
+        run(lambda client: client.create_child({}), wish)
     with pytest.raises(NotEntitled):
         run(lambda client: client, {}, wish)
     assert run(lambda client: client, wish, wish, wish).attributes["force-network-mode"] == "host"
@@ -58,4 +58,4 @@ def test_a_frontend_stays_within_the_limits_of_its_client(run):
     solved = run(lambda build: build, client, {"memory": "0", "cpuquota": "5"}, {"memory": "9"})
     assert (solved.attributes["memory"], solved.attributes["cgroup-parent"]) == ("100", "mine")
     assert solved.attributes["cpuquota"] == ""
-    assert solved.call.host.Memory == 100  # of its own definitions
+    assert solved.make_call.host.Memory == 100  # of its own definitions

@@ -2,26 +2,26 @@
 
 from sampan.builder.progress import Changed, Reason
 from sampan.engine.builds.buildkit.frontends.lint import make_rule_url
-from sampan.engine.builds.buildkit.vertices import explain_miss
+from sampan.engine.builds.buildkit.vertices import format_cache_miss
 
 
 def test_reasons_name_their_inputs():
-    assert explain_miss((Reason(Changed.FILE_CHANGED, "app/x.py"),)) == "file app/x.py changed"
-    assert explain_miss((Reason(Changed.NEVER_CACHED),)) == "never cached before"
+    assert format_cache_miss((Reason(Changed.FILE_CHANGED, "app/x.py"),)) == "file app/x.py changed"
+    assert format_cache_miss((Reason(Changed.NEVER_CACHED),)) == "never cached before"
     digests = ("sha256:" + "a" * 64, "sha256:" + "b" * 64)
-    told = explain_miss((Reason(Changed.BASE, "busybox", *digests), Reason(Changed.NO_CACHE)))
+    told = format_cache_miss((Reason(Changed.BASE, "busybox", *digests), Reason(Changed.NO_CACHE)))
     assert told == (
         "base image busybox changed (sha256:aaaaaaaaaaaa -> sha256:bbbbbbbbbbbb), "
         "the cache is not used"
     )
-    assert explain_miss((Reason(Changed.ARGUMENT, "V", "", "2"),)) == (
+    assert format_cache_miss((Reason(Changed.ARGUMENT, "V", "", "2"),)) == (
         "build argument V changed (unset -> 2)"
     )
 
 
 def test_many_reasons_are_counted():
     many = tuple(Reason(Changed.FILE_ADDED, str(number)) for number in range(8))
-    assert explain_miss(many).endswith("file 4 added, and 3 more")
+    assert format_cache_miss(many).endswith("file 4 added, and 3 more")
 
 
 def test_rules_have_pages():

@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.engine.builds.buildkit import history as module
-from sampan.engine.builds.buildkit.history import BuildHistory, EndedBuild, NoRecord
+from sampan.engine.builds.buildkit.history import BuildHistory, BuildRecordNotFound, FinishedBuild
 from sampan.lib.concurrency.workers import Workers
 from sampan.wire.buildkit.common import Code, Status, Timestamp
 from sampan.wire.buildkit.control import StatusResponse, VertexLog, VertexRecord
@@ -19,14 +19,14 @@ UPDATES = [
 @pytest.fixture
 def history(tmp_path):
     history = BuildHistory(tmp_path / "history", Workers())
-    history.clean()
+    history.remove_incomplete()
     return history
 
 
 async def build(history, reference, **how):
     record = HistoryRecord(Ref=reference, FrontendAttrs={"filename": "x"})
-    history.begin(record)
-    await history.end(EndedBuild(record=record, updates=UPDATES, **how))
+    history.record_start(record)
+    await history.record_finish(FinishedBuild(record=record, updates=UPDATES, **how))
 
 
 async def listed(history, **how):
@@ -40,15 +40,15 @@ async def test_a_build_and_its_log_are_found_again(history):
     steps = (record.numTotalSteps, record.numCompletedSteps, record.numCachedSteps)
     assert steps == (2, 1, 1)
     assert record.error.message == "broken"
-    assert await history.updates("a") == UPDATES
-    assert history.blob(record.logs.digest).stat().st_size == record.logs.size
-    assert history.blob("../../x") is None
+    assert await history.read_log("a") == UPDATES
+    assert history.find_blob(record.logs.digest).stat().st_size == record.logs.size
+    assert history.find_blob("../../x") is None
 
 
 async def test_running_builds_come_first(history):
     await build(history, "old")
     await build(history, "new")
-    history.begin(HistoryRecord(Ref="running"))
+    history.record_start(HistoryRecord(Ref="running"))
     complete = HistoryEventType.COMPLETE
     running = (HistoryEventType.STARTED, "running")
     assert await listed(history) == [running, (complete, "new"), (complete, "old")]
@@ -57,22 +57,22 @@ async def test_running_builds_come_first(history):
 
 
 async def test_old_records_go_unless_they_are_pinned(history, monkeypatch):
-    monkeypatch.setattr(module, "KEPT", 2)
+    monkeypatch.setattr(module, "MAX_RECORDS", 2)
     await build(history, "pinned")
     await history.pin("pinned", pinned=True)
     for name in ("a", "b", "c"):
         await build(history, name)
     assert [name for _, name in await listed(history)] == ["c", "b", "pinned"]
     await history.remove("c")
-    with pytest.raises(NoRecord):
+    with pytest.raises(BuildRecordNotFound):
         await history.remove("c")
-    with pytest.raises(NoRecord):
-        await history.updates("a")
+    with pytest.raises(BuildRecordNotFound):
+        await history.read_log("a")
 
 
 async def test_a_password_in_the_address_of_a_context_is_not_kept(history):
     record = HistoryRecord(Ref="a", FrontendAttrs={"context": "https://ann:pw@host/x.git"})
-    history.begin(record)
-    await history.end(EndedBuild(record=record, updates=[]))
+    history.record_start(record)
+    await history.record_finish(FinishedBuild(record=record, updates=[]))
     [event] = [event async for event in history.listen()]
     assert event.record.FrontendAttrs == {"context": "https://xxxxx:xxxxx@host/x.git"}

@@ -26,11 +26,11 @@ async def test_sources_that_are_being_fetched_go_away_with_the_build(tmp_path):
     solves = Solves(bridge=bridge, exporter=None, history=BuildHistory(tmp_path, Workers()))
     solving = asyncio.create_task(solves.solve(SolveRequest(Ref="a")))
     build = await bridge.running.get("a")
-    fetching = asyncio.create_task(build.within(fetch, build))
+    fetching = asyncio.create_task(build.run_task(fetch, build))
     await begun.wait()
     solving.cancel()
     await asyncio.wait([solving])
-    for late in (fetching, build.within(fetch, build)):
+    for late in (fetching, build.run_task(fetch, build)):
         with pytest.raises(CallFailed, match="the build has ended"):
             await late
     assert held == []

@@ -17,7 +17,7 @@ def told(*events):
     vertices = Vertices(log, "ref")
     for event in events:
         (vertices.fail if isinstance(event, str) else vertices)(event)
-    for update in log.kept:
+    for update in log.updates:
         updates += [
             (vertex.name, vertex.cached, vertex.completed is not None, vertex.error)
             for vertex in update.vertexes
@@ -87,19 +87,19 @@ async def test_a_log_is_read_from_its_start_by_everybody():
     log = StatusLog()
     early = asyncio.ensure_future(collect())
     await asyncio.sleep(0)
-    Vertices(log, "r").begin("a").done()
-    log.end()
+    Vertices(log, "r").start_vertex("a").complete()
+    log.close()
     assert len(await early) == len(await collect()) == 2
 
 
 async def test_writers_wait_for_a_slow_watcher_and_nothing_of_it_is_lost():
     log = StatusLog()
-    vertex = Vertices(log, "r").begin("a")
+    vertex = Vertices(log, "r").start_vertex("a")
     watching = log.watch()
     await anext(watching)
     for _ in range(20):
         vertex.output(b"x" * (64 << 10))
-    waiting = asyncio.ensure_future(log.ready())
+    waiting = asyncio.ensure_future(log.wait_for_readers())
     await asyncio.sleep(0)
     assert not waiting.done()
     seen = 0
@@ -112,40 +112,40 @@ async def test_writers_wait_for_a_slow_watcher_and_nothing_of_it_is_lost():
 
 async def test_without_a_watcher_the_oldest_output_goes():
     log = StatusLog()
-    vertex = Vertices(log, "r").begin("a")
+    vertex = Vertices(log, "r").start_vertex("a")
     for number in range(200):
         vertex.output(bytes([number]) * (64 << 10))
-    await log.ready()
-    log.end()
+    await log.wait_for_readers()
+    log.close()
     kept = [update.logs[0].msg[0] async for update in log.watch()]
     assert kept == list(range(200 - len(kept), 200))
     assert 10 < len(kept) < 100
 
 
 async def test_a_watcher_that_has_stalled_holds_no_program_up(monkeypatch):
-    monkeypatch.setattr(backpressure, "PATIENCE_S", 0)
+    monkeypatch.setattr(backpressure, "STALL_TIMEOUT_S", 0)
     log = StatusLog()
-    vertex = Vertices(log, "r").begin("a")
+    vertex = Vertices(log, "r").start_vertex("a")
     watching = log.watch()
     await anext(watching)
     for number in range(200):
         vertex.output(bytes([number]) * (64 << 10))
-        await log.ready()
-    log.end()
+        await log.wait_for_readers()
+    log.close()
     assert [update.logs[0].msg[0] async for update in watching][-1] == 199
 
 
 def test_a_warning_names_the_page_of_its_rule():
     log = StatusLog()
     Vertices(log, "r")(progress.LintFound("FromAsCasing", "text", "", SourceRange(2, 2)))
-    assert log.kept[0].warnings[0].url.endswith("/from-as-casing/")
+    assert log.updates[0].warnings[0].url.endswith("/from-as-casing/")
 
 
 def test_a_vertex_that_has_ended_is_sent_again_after_its_warning():
     log = StatusLog()
     vertices = Vertices(log, "r")
-    vertices.begin("a").done()
+    vertices.start_vertex("a").complete()
     vertices.warn("late")
-    warned, again = log.kept[-2:]
+    warned, again = log.updates[-2:]
     assert warned.warnings[0].vertex == again.vertexes[0].digest
     assert again.vertexes[0].completed

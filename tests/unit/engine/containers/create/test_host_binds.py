@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.create import host_binds
 from sampan.engine.containers.create.host_binds import HostBinds
 from sampan.engine.containers.create.mounts import NoBindSource, parse_bind
-from sampan.engine.containers.views.parts import mount_view
+from sampan.engine.containers.views.parts import make_mount_view
 from sampan.errors import InvalidArgument
 
 
@@ -26,14 +26,14 @@ def test_who_asks_for_dockers_socket_gets_this_engines(binds, tmp_path, monkeypa
     missing = str(tmp_path / "docker.sock")
     monkeypatch.setattr(host_binds, "DOCKER_SOCKETS", {missing})
     asked = parse_bind(f"{missing}:/var/run/docker.sock:ro")
-    point, warning = binds.settle(asked)
+    point, warning = binds.resolve(asked)
     assert (point.source, point.rw, point.create_source) == (str(binds.socket), False, False)
     assert str(binds.socket) in warning
-    assert mount_view(point).Source == missing
+    assert make_mount_view(point).Source == missing
     with pytest.raises(NoBindSource):
         replace(binds, socket=None).settle(asked)
     (tmp_path / "docker.sock").touch()
-    assert binds.settle(asked) == (replace(asked, propagation="rprivate"), "")
+    assert binds.resolve(asked) == (replace(asked, propagation="rprivate"), "")
 
 
 def test_who_asks_for_dockers_logs_and_volumes_gets_this_engines(binds, tmp_path, monkeypatch):
@@ -41,7 +41,7 @@ def test_who_asks_for_dockers_logs_and_volumes_gets_this_engines(binds, tmp_path
     (tmp_path / "data/containers").mkdir()
 
     def settled(path):
-        return binds.settle(parse_bind(f"{tmp_path}/docker/{path}:/x"))
+        return binds.resolve(parse_bind(f"{tmp_path}/docker/{path}:/x"))
 
     point, warning = settled("containers")
     assert (point.source, point.create_source) == (f"{tmp_path}/data/containers", False)
@@ -60,7 +60,7 @@ def test_the_end_of_the_engines_mounts_reaches_who_sees_them(binds, tmp_path, mo
     subprocess.run(["mount", "--make-shared", tmp_path], check=True)
 
     def settled(text):
-        return binds.settle(parse_bind(text))[0].propagation
+        return binds.resolve(parse_bind(text))[0].propagation
 
     assert settled(f"{tmp_path}:/host") == "rslave"
     assert settled(f"{tmp_path}/data/volumes:/v") == "rslave"

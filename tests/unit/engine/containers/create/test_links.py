@@ -53,7 +53,7 @@ def test_an_alias_that_is_the_name_prints_once():
 
 
 def test_inspect_shows_the_long_form():
-    assert links.describe_link(container(name="web"), container(name="db1"), "db") == "/db1:/web/db"
+    assert links.format_link(container(name="web"), container(name="db1"), "db") == "/db1:/web/db"
 
 
 def on_bridge(record, address):

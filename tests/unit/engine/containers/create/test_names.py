@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.engine.containers.create.names import InvalidName, check_name, random_name
+from sampan.engine.containers.create.names import InvalidName, check_name, generate_name
 
 
 @pytest.mark.parametrize("name", ["ab", "a_b.c-d", "/ab", "9x"])
@@ -15,11 +15,11 @@ def test_others_are_refused(name):
 
 
 def test_random_names_are_an_adjective_and_a_surname():
-    first, _, second = random_name(lambda _: False).partition("_")
+    first, _, second = generate_name(lambda _: False).partition("_")
     assert first.isalpha()
     assert second.isalpha()
 
 
 def test_a_free_name_is_found_even_when_all_are_taken():
     tried = []
-    assert random_name(lambda name: tried.append(name) or True) not in tried
+    assert generate_name(lambda name: tried.append(name) or True) not in tried

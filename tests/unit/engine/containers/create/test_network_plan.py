@@ -19,7 +19,7 @@ class Known:
                 return LocalNetwork(f"{name}-id", name, "bridge", 0)
         raise NoSuchNetwork(text)
 
-    async def check(self, request):
+    async def check_request(self, request):
         pass
 
 

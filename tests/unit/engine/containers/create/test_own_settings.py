@@ -2,8 +2,8 @@ import itertools
 
 import msgspec
 
-from sampan.engine.containers.create.own_settings import read_own_settings, subtract_image
-from sampan.engine.containers.create.resolve import argv, merge_config
+from sampan.engine.containers.create.own_settings import extract_explicit_settings, subtract_image
+from sampan.engine.containers.create.resolve import build_argv, merge_config
 from sampan.oci.image_config import HealthSpec, ImageRunConfig
 from sampan.wire.containers import ContainerConfig, CreateRequest, HealthConfig
 
@@ -26,12 +26,12 @@ def merge(own, image=IMAGE):
 
 def test_a_copy_of_inspect_loses_what_the_image_gave():
     own = ContainerConfig(Env=["A=1"], Labels={"a": "b"}, Healthcheck=HealthConfig(Retries=9))
-    assert read_own_settings(merge(own), IMAGE) == own
+    assert extract_explicit_settings(merge(own), IMAGE) == own
 
 
 def test_settings_that_a_creator_repeats_are_its_own():
     own = ContainerConfig(Env=["VERSION=1"], Cmd=["run-1"], Labels={"org.sampan.trash": "false"})
-    assert read_own_settings(own, IMAGE) == own
+    assert extract_explicit_settings(own, IMAGE) == own
 
 
 def test_the_same_program_runs_after_a_subtraction():
@@ -40,6 +40,8 @@ def test_the_same_program_runs_after_a_subtraction():
         image = ImageRunConfig(Entrypoint=inherited[0], Cmd=inherited[1] or ["c"])
         if entrypoint != [""] or command:
             merged = merge(ContainerConfig(Entrypoint=entrypoint, Cmd=command), image)
-            assert argv(merge(subtract_image(merged, image), image)) == argv(merged)
+            assert build_argv(merge(subtract_image(merged, image), image)) == build_argv(merged)
             partial = ContainerConfig(Hostname="0123456789ab", Entrypoint=entrypoint, Cmd=command)
-            assert argv(merge(read_own_settings(partial, image), image)) == argv(merged)
+            assert build_argv(
+                merge(extract_explicit_settings(partial, image), image)
+            ) == build_argv(merged)

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.engine.containers.create import resolve
-from sampan.engine.containers.create.resolve import Defaults, complete_host, merge_config
+from sampan.engine.containers.create.resolve import Defaults, apply_host_defaults, merge_config
 from sampan.errors import InvalidArgument
 from sampan.oci.image_config import HealthSpec, ImageRunConfig
 from sampan.wire.containers import CreateRequest, HealthConfig, HostSettings, LogSettings
@@ -28,13 +28,13 @@ def merged(**asked):
     ("text", "path"), [("/tmp/", "/tmp"), ("//a/./b", "/a/b"), ("/", "/"), ("", "")]
 )
 def test_a_working_directory_is_tidied(text, path):
-    assert resolve.tidy_path(text) == path
+    assert resolve.clean_path(text) == path
 
 
 def test_what_is_not_asked_comes_from_the_image():
     config = merged()
     assert (config.User, config.WorkingDir, config.StopSignal) == ("app", "/srv", "SIGQUIT")
-    assert resolve.argv(config) == ("/entry", "serve")
+    assert resolve.build_argv(config) == ("/entry", "serve")
     assert config.Env == ["A=image", "B=image"]
     assert config.Hostname == "host"
     assert config.Healthcheck == HealthConfig(Test=["CMD", "probe"], Interval=5)
@@ -63,7 +63,7 @@ def test_ports_and_volumes_are_united():
     ],
 )
 def test_entrypoint_and_command_are_dockers(asked, argv):
-    assert resolve.argv(merged(**asked)) == argv
+    assert resolve.build_argv(merged(**asked)) == argv
 
 
 def test_nothing_to_run_is_refused():
@@ -82,7 +82,9 @@ def test_host_settings_are_completed():
     defaults = Defaults(
         runtime="crun", masked_paths=("/proc/kcore",), log_options={"max-file": "2"}
     )
-    host = complete_host(HostSettings(Memory=100, PidsLimit=-1, NetworkMode="default"), defaults)
+    host = apply_host_defaults(
+        HostSettings(Memory=100, PidsLimit=-1, NetworkMode="default"), defaults
+    )
     assert (host.NetworkMode, host.IpcMode, host.Runtime) == ("bridge", "private", "crun")
     assert (host.MemorySwap, host.PidsLimit, host.ShmSize) == (200, None, 64 << 20)
     assert host.LogConfig == LogSettings(Type="json-file", Config={"max-file": "2"})
@@ -93,10 +95,10 @@ def test_host_settings_are_completed():
 def test_privileged_containers_have_a_default_of_their_own():
     """With control groups version 1 they see the host's whatever the daemon's default is."""
     defaults = Defaults(cgroupns_mode="private", privileged_cgroupns_mode="host")
-    assert complete_host(HostSettings(), defaults).CgroupnsMode == "private"
-    assert complete_host(HostSettings(Privileged=True), defaults).CgroupnsMode == "host"
+    assert apply_host_defaults(HostSettings(), defaults).CgroupnsMode == "private"
+    assert apply_host_defaults(HostSettings(Privileged=True), defaults).CgroupnsMode == "host"
     asked = HostSettings(Privileged=True, CgroupnsMode="private")
-    assert complete_host(asked, defaults).CgroupnsMode == "private"
+    assert apply_host_defaults(asked, defaults).CgroupnsMode == "private"
 
 
 def test_unconfined_containers_have_no_masks():
@@ -105,7 +107,7 @@ def test_unconfined_containers_have_no_masks():
         HostSettings(Privileged=True),
         HostSettings(SecurityOpt=["systempaths=unconfined"]),
     ):
-        assert complete_host(host, defaults).MaskedPaths is None
+        assert apply_host_defaults(host, defaults).MaskedPaths is None
 
 
 def test_runtime_outside_of_host_config_counts_unless_there_is_one_within():

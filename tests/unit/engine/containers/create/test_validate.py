@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.engine.containers.create.validate import check_extra_host, check_request
+from sampan.engine.containers.create.validate import check_request, parse_extra_host
 from sampan.errors import InvalidArgument
 from sampan.wire.codec import convert
 from sampan.wire.containers import CreateRequest
@@ -98,7 +98,7 @@ def test_ordinary_requests_pass():
     ],
 )
 def test_extra_hosts_have_several_spellings(entry, pair):
-    assert check_extra_host(entry) == pair
+    assert parse_extra_host(entry) == pair
 
 
 def test_reaction_to_bad_health_is_one_that_there_is():

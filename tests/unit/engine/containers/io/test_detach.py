@@ -3,11 +3,15 @@ from itertools import product
 import pytest
 
 from sampan.engine.containers.io import session
-from sampan.engine.containers.io.session import DEFAULT, DetachScanner, parse_detach_keys
+from sampan.engine.containers.io.session import (
+    DEFAULT_DETACH_KEYS,
+    DetachScanner,
+    parse_detach_keys,
+)
 
 
 def test_parse_knows_control_letters_signs_and_plain_keys():
-    assert parse_detach_keys(DEFAULT) == b"\x10\x11"
+    assert parse_detach_keys(DEFAULT_DETACH_KEYS) == b"\x10\x11"
     assert parse_detach_keys("a,ctrl-[,ctrl-@,DEL") == b"a\x1b\x00\x7f"
 
 
@@ -18,13 +22,13 @@ def test_parse_refuses_what_no_terminal_sends(keys):
 
 
 def test_scanner_finds_the_sequence_across_reads():
-    scanner = DetachScanner(parse_detach_keys(DEFAULT))
+    scanner = DetachScanner(parse_detach_keys(DEFAULT_DETACH_KEYS))
     assert scanner.feed(b"ls\n\x10") == (b"ls\n", False)
     assert scanner.feed(b"\x11rest") == (b"", True)
 
 
 def test_scanner_gives_back_a_broken_off_sequence():
-    scanner = DetachScanner(parse_detach_keys(DEFAULT))
+    scanner = DetachScanner(parse_detach_keys(DEFAULT_DETACH_KEYS))
     assert scanner.feed(b"\x10") == (b"", False)
     assert scanner.feed(b"x") == (b"\x10x", False)
     assert scanner.feed(b"\x10\x10\x11") == (b"\x10", True)

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.engine.containers.io import execs as execs_module
-from sampan.engine.containers.io.exec_process import find_user, make_environment, with_home
+from sampan.engine.containers.io.exec_process import lookup_user, make_environment, with_home
 from sampan.engine.containers.io.execs import Execs, ProbeTimedOut
 from sampan.engine.containers.record import RunState
 from sampan.errors import Conflict, Internal, NotFound
@@ -47,7 +47,7 @@ def test_another_user_gets_its_own_home_unless_one_was_chosen():
 
 def test_a_number_that_is_now_a_process_of_the_host_has_no_users():
     with pytest.raises(Conflict, match="is not running"):
-        find_user(container(state=RunState(pid=os.getpid())), "root")
+        lookup_user(container(state=RunState(pid=os.getpid())), "root")
 
 
 class SlowTask:
@@ -92,7 +92,7 @@ def execs(target, task, registry, paths, shared):
     (paths.bundle(target.id) / "config.json").write_text('{"process": {}}')
     asyncio.run(registry.add(target))
     shared["live"].tasks[target.id] = task
-    return Execs(**shared, facts=None)
+    return Execs(**shared, host_limits=None)
 
 
 async def set_state(execs, target, state):
@@ -113,7 +113,7 @@ async def test_a_resize_waits_for_the_start_under_way(execs, target, task):
 
 async def test_an_exec_waits_for_the_start_of_its_container(execs, target, task):
     await set_state(execs, target, RunState())
-    with execs.live.starts.underway(target.id):
+    with execs.live.starts.track(target.id):
         making = asyncio.ensure_future(execs.create(target.id, ExecCreate(Cmd=["sh"])))
         await asyncio.sleep(0.01)
         await set_state(execs, target, RunState(pid=7))
@@ -121,7 +121,7 @@ async def test_an_exec_waits_for_the_start_of_its_container(execs, target, task)
 
 
 async def test_a_resize_of_an_exec_that_nobody_starts_fails_in_the_end(execs, target, monkeypatch):
-    monkeypatch.setattr(execs_module, "START_S", 0.01)
+    monkeypatch.setattr(execs_module, "RESIZE_TIMEOUT_S", 0.01)
     made = await execs.create(target.id, ExecCreate(Cmd=["sh"], Tty=True))
     with pytest.raises(Internal, match="timeout waiting for exec session ready"):
         await execs.resize(made, rows=25, columns=80)
@@ -150,7 +150,7 @@ async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
     task.killed = []
     task.go.set()
     with pytest.raises(ProbeTimedOut) as failure:
-        await execs.run(target, ("curl",), limit_s=0.05, keep_bytes=4096)
+        await execs.run_probe(target, ("curl",), timeout_s=0.05, max_output_bytes=4096)
     assert failure.value.output == b"a" + b"x" * 4095
     assert task.killed == [9]
 
@@ -158,7 +158,7 @@ async def test_a_probe_that_takes_too_long_leaves_the_beginning_of_what_it_said(
 async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(
     execs, target, task, monkeypatch
 ):
-    monkeypatch.setattr(execs_module, "PROBE_START_S", 0.05)
+    monkeypatch.setattr(execs_module, "PROBE_START_TIMEOUT_S", 0.05)
     ended = asyncio.get_running_loop().create_future()
 
     async def kill(number):
@@ -167,7 +167,7 @@ async def test_a_probe_whose_time_is_over_before_it_runs_is_ended_then(
     task.stream = Said()
     task.kill = kill
     with pytest.raises(ProbeTimedOut):
-        await execs.run(target, ("curl",), limit_s=0.05, keep_bytes=4096)
+        await execs.run_probe(target, ("curl",), timeout_s=0.05, max_output_bytes=4096)
     task.go.set()
     assert await asyncio.wait_for(ended, 10) == 9
 
@@ -178,7 +178,9 @@ async def test_a_probe_that_fails_as_its_run_ends_leaves_no_unread_error(execs, 
         raise Conflict("not running")
 
     with patch.object(Execs, "start", start):
-        probe = asyncio.create_task(execs.run(target, ("curl",), limit_s=1, keep_bytes=1))
+        probe = asyncio.create_task(
+            execs.run_probe(target, ("curl",), timeout_s=1, max_output_bytes=1)
+        )
         await asyncio.wait([probe])
     probe = None
     gc.collect()
@@ -228,7 +230,7 @@ async def test_the_time_of_a_probe_begins_when_its_process_runs(execs, target, t
     task.killed = []
     asyncio.get_running_loop().call_later(0.1, task.go.set)
     with pytest.raises(ProbeTimedOut) as failure:
-        await execs.run(target, ("curl",), limit_s=0.05, keep_bytes=1)
+        await execs.run_probe(target, ("curl",), timeout_s=0.05, max_output_bytes=1)
     assert failure.value.output == b"a"
 
 

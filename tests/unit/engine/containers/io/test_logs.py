@@ -15,7 +15,7 @@ def records(*lines, stream="stdout"):
 
 def test_each_record_is_a_frame_with_its_time_and_details():
     render = _Renderer(LogSelection(timestamps=True, details=True), tty=False)
-    rendered = render.batch([*records(b"one\n"), *records(b"two", stream="stderr")])
+    rendered = render.render_batch([*records(b"one\n"), *records(b"two", stream="stderr")])
     head = b"2026-01-02T03:04:05.500000000Z a=b "
     assert rendered == frame(Stream.STDOUT, head + b"one\n") + frame(Stream.STDERR, head + b"two")
 
@@ -24,12 +24,12 @@ def test_a_line_of_several_records_has_its_time_once():
     pieces = split_long(LONG)
     assert len(pieces) == 3
     render = _Renderer(LogSelection(timestamps=True), tty=True)
-    rendered = render.batch([*records(*pieces[:2]), *records(b"!\n", stream="stderr")])
-    rendered += render.batch(records(pieces[2], b"next\n"))
+    rendered = render.render_batch([*records(*pieces[:2]), *records(b"!\n", stream="stderr")])
+    rendered += render.render_batch(records(pieces[2], b"next\n"))
     lines = rendered.split(b"2026-01-02T03:04:05.500000000Z ")
     assert lines == [b"", b"".join(pieces[:2]), b"!\n" + pieces[2], b"next\n"]
 
 
 def test_without_a_newline_a_short_line_ends_all_the_same():
     render = _Renderer(LogSelection(timestamps=True), tty=True)
-    assert render.batch(records(b"end of one run", b"next\n")).count(TIME[:19].encode()) == 2
+    assert render.render_batch(records(b"end of one run", b"next\n")).count(TIME[:19].encode()) == 2

@@ -2,7 +2,12 @@ import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
-from sampan.engine.containers.io.session import ProcessSession, Ready, add_frame, make_unframer
+from sampan.engine.containers.io.session import (
+    ProcessSession,
+    ReadyStreamSource,
+    add_frame,
+    make_unframer,
+)
 
 
 class FakeStream:
@@ -40,7 +45,7 @@ async def _all(session):
 
 async def test_output_flows_to_its_end_and_input_to_the_process():
     stream = FakeStream(b"one", b"two")
-    session = ProcessSession(Ready(stream), tty=False, stdin=True)
+    session = ProcessSession(ReadyStreamSource(stream), tty=False, stdin=True)
     await session.write(b"in")
     await session.close_stdin()
     assert await _all(session) == b"onetwo"
@@ -51,7 +56,7 @@ async def test_output_flows_to_its_end_and_input_to_the_process():
 
 async def test_input_without_stdin_is_dropped():
     stream = FakeStream()
-    session = ProcessSession(Ready(stream), tty=False, stdin=False)
+    session = ProcessSession(ReadyStreamSource(stream), tty=False, stdin=False)
     await session.write(b"in")
     await session.close_stdin()
     assert (stream.written, stream.half_closed) == (b"", False)
@@ -61,7 +66,11 @@ async def test_detach_keys_end_the_reading_and_tell_once():
     stream = FakeStream(endless=True)
     told = []
     session = ProcessSession(
-        Ready(stream), tty=True, stdin=True, keys=b"\x10\x11", on_detach=lambda: told.append(1)
+        ReadyStreamSource(stream),
+        tty=True,
+        stdin=True,
+        keys=b"\x10\x11",
+        on_detach=lambda: told.append(1),
     )
     async with asyncio.TaskGroup() as group:
         group.create_task(_all(session))
@@ -73,7 +82,7 @@ async def test_detach_keys_end_the_reading_and_tell_once():
 
 async def test_keys_mean_nothing_without_a_terminal():
     stream = FakeStream()
-    session = ProcessSession(Ready(stream), tty=False, stdin=True, keys=b"\x10\x11")
+    session = ProcessSession(ReadyStreamSource(stream), tty=False, stdin=True, keys=b"\x10\x11")
     await session.write(b"\x10\x11")
     assert stream.written == b"\x10\x11"
 
@@ -100,16 +109,22 @@ async def test_stored_logs_come_first():
         yield b"old"
         yield b"er"
 
-    session = ProcessSession(Ready(FakeStream(b"new")), tty=False, stdin=False, replay=replay())
+    session = ProcessSession(
+        ReadyStreamSource(FakeStream(b"new")), tty=False, stdin=False, replay=replay()
+    )
     assert await _all(session) == b"oldernew"
 
 
 def test_a_terminals_output_can_be_framed():
-    session = ProcessSession(Ready(FakeStream(b"a\r\n")), tty=True, stdin=False, reshape=add_frame)
+    session = ProcessSession(
+        ReadyStreamSource(FakeStream(b"a\r\n")), tty=True, stdin=False, convert=add_frame
+    )
     assert asyncio.run(_all(session)) == b"\x01\0\0\0\0\0\0\x03a\r\n"
 
 
 def test_frames_can_be_taken_off_even_when_they_come_in_parts():
     stream = FakeStream(b"\x01\0\0\0\0", b"\0\0\x02ab\x02\0\0\0\0\0\0\x01", b"c")
-    session = ProcessSession(Ready(stream), tty=False, stdin=False, reshape=make_unframer())
+    session = ProcessSession(
+        ReadyStreamSource(stream), tty=False, stdin=False, convert=make_unframer()
+    )
     assert asyncio.run(_all(session)) == b"abc"

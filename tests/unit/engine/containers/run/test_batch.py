@@ -27,7 +27,7 @@ class Engine:
             raise NotFound(f"No such image: {request}")
         return name
 
-    async def make_all(self, planned):
+    async def create_all(self, planned):
         await asyncio.sleep(0)
         if set(self._unmakable) & set(planned):
             raise Conflict("no" if len(planned) == 1 else "no to all of them")
@@ -43,7 +43,7 @@ class Engine:
 
 async def bring_up(engine, *wanted):
     together = BatchStarter(registry=engine, creator=engine, starter=engine)
-    return [report async for happened in together.bring_up(wanted) for report in happened]
+    return [report async for happened in together.create_and_start(wanted) for report in happened]
 
 
 def wanted(name, *after):

@@ -2,7 +2,7 @@ from unittest.mock import AsyncMock
 
 from sampan.engine.containers.io.attach_hub import AttachHub
 from sampan.engine.containers.record import MountPoint
-from sampan.engine.containers.run.deletion import Eraser
+from sampan.engine.containers.run.deletion import ContainerDeleter
 from sampan.engine.trash.keeper import TrashKeeper
 from sampan.engine.volumes import Volumes
 from sampan.lib.concurrency.workers import Workers
@@ -18,14 +18,16 @@ async def test_a_volume_stays_for_a_container_that_is_just_being_made(
     store = VolumeStore(documents=Documents(database, "volume"), root=tmp_path / "volumes")
     volumes = Volumes(store=store, users=registry, events=events, workers=Workers())
     keeper = TrashKeeper(**shared, trash=None, volumes=volumes)
-    eraser = Eraser(**shared, hub=AttachHub(), rootfs=AsyncMock(), volumes=volumes, keeper=keeper)
+    eraser = ContainerDeleter(
+        **shared, hub=AttachHub(), rootfs=AsyncMock(), volumes=volumes, trash=keeper
+    )
     names = [(await volumes.ensure(None, owner="first")).name for _ in range(2)]
     points = tuple(MountPoint("volume", f"/{name}", name=name, own=True) for name in names)
     first = container(mounts=points)
     await registry.add(first)
-    with volumes.held(names[0]):  # `docker run --volumes-from first` isn't done yet
-        await eraser.erase(first, volumes=True)
+    with volumes.hold(names[0]):  # `docker run --volumes-from first` isn't done yet
+        await eraser.delete(first, volumes=True)
     store.sweep((), ())  # the next start of the daemon
     assert [volume.name for volume in store.list()] == [names[0]]
-    destroyed = [event.actor_id for event in events.history(0) if event.action == "destroy"]
+    destroyed = [event.actor_id for event in events.list_history(0) if event.action == "destroy"]
     assert destroyed[1:] == [names[1]]

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import ContainerLink, NetworkMembership, RunState
 from sampan.engine.containers.run import dependencies
-from sampan.engine.containers.run.dependencies import find_network_owner, list_missing_owners
+from sampan.engine.containers.run.dependencies import find_network_owner, list_stopped_dependencies
 from sampan.wire.containers import EndpointSettings, HostSettings
 from unit.engine.containers.samples import container
 
@@ -26,19 +26,21 @@ def test_owners_of_namespaces_and_targets_of_links_are_needed():
     db = container("db")
     app = sharing("app", NetworkMode="container:vpn", IpcMode=f"container:{shm.id}")
     find = found_in(vpn, shm, db, app)
-    assert list(dependencies.list_owners(app, find)) == [vpn, shm]
+    assert list(dependencies.list_dependencies(app, find)) == [vpn, shm]
     bridge = {"bridge": NetworkMembership("n", EndpointSettings())}
     linked = replace(container("web"), links=(ContainerLink(db.id, "mysql"),), networks=bridge)
-    assert list(dependencies.list_owners(linked, find)) == [db]
-    assert list(dependencies.list_owners(sharing("x", PidMode="container:nobody"), find)) == []
+    assert list(dependencies.list_dependencies(linked, find)) == [db]
+    assert (
+        list(dependencies.list_dependencies(sharing("x", PidMode="container:nobody"), find)) == []
+    )
 
 
 def test_who_runs_is_not_missing_and_each_is_missing_once():
     vpn = container("vpn")
     app = sharing("app", NetworkMode="container:vpn", PidMode="container:vpn")
-    assert list(list_missing_owners(app, found_in(vpn, app))) == [vpn]
+    assert list(list_stopped_dependencies(app, found_in(vpn, app))) == [vpn]
     running = replace(vpn, state=RunState(pid=7))
-    assert not list_missing_owners(app, found_in(running, app))
+    assert not list_stopped_dependencies(app, found_in(running, app))
 
 
 def test_nobody_waits_in_a_ring():
@@ -47,12 +49,12 @@ def test_nobody_waits_in_a_ring():
     three = sharing("three", IpcMode="container:one")
     outside = sharing("outside", NetworkMode="container:one")
     find = found_in(first, two, three, outside)
-    assert dependencies.needs(first, three.id, find)
-    assert not dependencies.needs(first, outside.id, find)
-    assert not any(list_missing_owners(member, find) for member in (first, two, three))
-    assert list(list_missing_owners(outside, find)) == [first]
+    assert dependencies.depends_on(first, three.id, find)
+    assert not dependencies.depends_on(first, outside.id, find)
+    assert not any(list_stopped_dependencies(member, find) for member in (first, two, three))
+    assert list(list_stopped_dependencies(outside, find)) == [first]
     own = sharing("own", NetworkMode="container:own")
-    assert not list_missing_owners(own, found_in(own))
+    assert not list_stopped_dependencies(own, found_in(own))
 
 
 def test_a_network_may_be_shared_by_several_steps():
@@ -67,7 +69,7 @@ def test_a_network_may_be_shared_by_several_steps():
 
 
 def names(*containers):
-    groups = dependencies.group_to_stop(containers, found_in(*containers))
+    groups = dependencies.group_in_stop_order(containers, found_in(*containers))
     return [{member.name for member in group} for group in groups]
 
 

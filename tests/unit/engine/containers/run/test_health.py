@@ -2,7 +2,7 @@ import asyncio
 from unittest.mock import Mock
 
 from sampan.engine.containers.claims.claims import make_claims
-from sampan.engine.containers.live import Background, LiveContainers
+from sampan.engine.containers.live import BackgroundTasks, LiveContainers
 from sampan.engine.containers.record import Health, RunState
 from sampan.engine.containers.run.health import HealthChecks
 from sampan.engine.events import EventLog
@@ -28,7 +28,7 @@ class Probes:
 
 
 async def test_probes_go_on_when_the_machine_is_short_of_something(registry, monkeypatch):
-    background = Background()
+    background = BackgroundTasks()
     every = HealthConfig(Test=["CMD", "true"], Interval=1_000_000)
     record = container(state=RunState(pid=7, started_ns=1, health=Health()), Healthcheck=every)
     await registry.add(record)
@@ -46,5 +46,5 @@ async def test_probes_go_on_when_the_machine_is_short_of_something(registry, mon
     assert health.status == "healthy"
     assert [result.exit_code for result in health.log[:2]] == [-1, 0]
     assert "Too many open files" in health.log[0].output
-    assert [event.action for event in events.history(0)] == ["health_status: healthy"]
+    assert [event.action for event in events.list_history(0)] == ["health_status: healthy"]
     await background.aclose()

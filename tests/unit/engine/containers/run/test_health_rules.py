@@ -2,7 +2,7 @@ import pytest
 
 from sampan.engine.containers.record import Health, HealthResult
 from sampan.engine.containers.run import health_rules
-from sampan.engine.containers.run.health_rules import apply_result, make_probe, pause_before_next_ns
+from sampan.engine.containers.run.health_rules import apply_result, choose_delay_ns, make_probe
 from sampan.wire.containers import HealthConfig
 
 SECOND = 10**9
@@ -48,9 +48,9 @@ def test_failures_inside_the_start_period_do_not_count():
 
 def test_start_interval_applies_only_while_starting():
     probe = _probe(StartPeriod=10 * SECOND, StartInterval=SECOND)
-    assert pause_before_next_ns(Health(), probe, age_ns=SECOND) == SECOND
+    assert choose_delay_ns(Health(), probe, age_ns=SECOND) == SECOND
     healthy = Health("healthy")
-    assert pause_before_next_ns(healthy, probe, age_ns=SECOND) == 30 * SECOND
+    assert choose_delay_ns(healthy, probe, age_ns=SECOND) == 30 * SECOND
 
 
 def test_only_five_results_are_kept():
@@ -67,8 +67,8 @@ def test_an_image_can_not_have_it_probed_without_a_pause():
 
 
 def test_the_beginning_of_what_a_probe_prints_is_kept():
-    assert health_rules.read_output(b"x" * 4097) == "x" * 4096 + "..."
-    assert health_rules.read_output(b"x" * 4096) == "x" * 4096
+    assert health_rules.decode_output(b"x" * 4097) == "x" * 4096 + "..."
+    assert health_rules.decode_output(b"x" * 4096) == "x" * 4096
 
 
 def test_a_timeout_says_its_limit_and_what_was_printed():
@@ -81,8 +81,8 @@ def test_a_timeout_says_its_limit_and_what_was_printed():
 
 def test_an_update_probes_early_and_backs_off_to_once_a_second():
     pauses_s = [
-        health_rules.choose_awaited_pause_ns(Health(), age_ns=age_s * SECOND) / SECOND
+        health_rules.choose_eager_delay_ns(Health(), age_ns=age_s * SECOND) / SECOND
         for age_s in (0, 1, 2, 60)
     ]
     assert pauses_s == [0.1, 0.5, 1, 1]
-    assert health_rules.choose_awaited_pause_ns(Health("healthy"), age_ns=0) == SECOND
+    assert health_rules.choose_eager_delay_ns(Health("healthy"), age_ns=0) == SECOND

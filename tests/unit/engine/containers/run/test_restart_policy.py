@@ -3,7 +3,7 @@ import asyncio
 from msgspec.structs import replace
 
 from sampan.engine.containers.record import RunState
-from sampan.engine.containers.run.restart_policy import Restarts
+from sampan.engine.containers.run.restart_policy import RestartManager
 from sampan.lib.units import NANOS
 from sampan.wire.containers import HostSettings, RestartSettings
 from unit.engine.containers.samples import container
@@ -17,7 +17,7 @@ def box(policy, **facts):
 
 
 def test_delays_double_and_begin_anew_after_a_good_run():
-    restarts = Restarts()
+    restarts = RestartManager()
     record = box("always")
     soon = 101 * NANOS
     late = 120 * NANOS
@@ -27,20 +27,20 @@ def test_delays_double_and_begin_anew_after_a_good_run():
 
 
 def test_a_users_stop_and_a_users_restart_are_respected():
-    restarts = Restarts()
+    restarts = RestartManager()
     assert not restarts.decide(box("always", manually_stopped=True), exit_code=0, now_ns=1).restart
     record = box("always")
-    restarts.hold(record.id)
+    restarts.suspend(record.id)
     assert not restarts.decide(record, exit_code=0, now_ns=1).restart
-    restarts.let_go(record.id)
+    restarts.resume(record.id)
     assert restarts.decide(record, exit_code=0, now_ns=1).restart
 
 
 async def test_a_pause_can_be_called_off():
-    restarts = Restarts()
+    restarts = RestartManager()
     record = box("always")
-    waiting = asyncio.ensure_future(restarts.pause(record.id, 60))
+    waiting = asyncio.ensure_future(restarts.wait_for_backoff(record.id, 60))
     await asyncio.sleep(0)
-    restarts.call_off(record.id)
+    restarts.cancel(record.id)
     assert await waiting is False
-    assert await restarts.pause(record.id, 0.01) is True
+    assert await restarts.wait_for_backoff(record.id, 0.01) is True

@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.engine.containers.run.update import CannotUpdate, diff_limits, merge
+from sampan.engine.containers.run.update import CannotUpdate, diff_limits, merge_update
 from sampan.linux.cgroups import CgroupLimits, DeviceLimit, render_v2_settings
 from sampan.wire.container_views import UpdateRequest
 from sampan.wire.containers import HostSettings, Resources, RestartSettings, ThrottleDevice
@@ -44,15 +44,17 @@ def test_devices_are_told_by_number_and_only_if_new():
 
 def test_an_empty_list_lifts_the_limits_of_devices():
     before = HostSettings(BlkioDeviceReadBps=[ThrottleDevice(Path=NULL, Rate=5)])
-    after = merge(container(host=before), UpdateRequest(BlkioDeviceReadBps=[]))
+    after = merge_update(container(host=before), UpdateRequest(BlkioDeviceReadBps=[]))
     assert after.BlkioDeviceReadBps == []
     assert diff_limits(before, after) == CgroupLimits(devices=(DeviceLimit("rbps", 1, 3, 0),))
-    assert merge(container(host=before), UpdateRequest(CpuShares=0)) == before
+    assert merge_update(container(host=before), UpdateRequest(CpuShares=0)) == before
 
 
 def test_a_request_changes_what_it_names_and_nothing_that_cannot_be_changed():
     box = container(host=HostSettings(Memory=100 * MB, MemorySwap=-1, CgroupParent="/a"))
-    merged = merge(box, UpdateRequest(CpuShares=5, PidsLimit=-2, CgroupParent="/b", CpuCount=3))
+    merged = merge_update(
+        box, UpdateRequest(CpuShares=5, PidsLimit=-2, CgroupParent="/b", CpuCount=3)
+    )
     assert merged == HostSettings(
         Memory=100 * MB, MemorySwap=-1, CgroupParent="/a", CpuShares=5, PidsLimit=0
     )
@@ -70,4 +72,4 @@ def test_a_request_changes_what_it_names_and_nothing_that_cannot_be_changed():
 )
 def test_contradictions_with_what_is_set_are_refused(host, request_, text):
     with pytest.raises(CannotUpdate, match=text):
-        merge(container(host=HostSettings(**host)), UpdateRequest(**request_))
+        merge_update(container(host=HostSettings(**host)), UpdateRequest(**request_))

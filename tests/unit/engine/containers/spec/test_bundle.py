@@ -18,4 +18,4 @@ async def test_a_start_survives_a_parent_whose_other_link_is_just_being_removed(
     )
     await registry.add(started)
     await registry.add(parent)
-    await bundles.refresh_parents(started)
+    await bundles.refresh_linking_hosts(started)

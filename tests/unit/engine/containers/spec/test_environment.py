@@ -1,4 +1,4 @@
-from sampan.engine.containers.spec.environment import PATH, build
+from sampan.engine.containers.spec.environment import DEFAULT_PATH, build
 from sampan.wire.containers import ContainerConfig
 
 
@@ -10,7 +10,7 @@ def test_defaults_come_first_and_give_way():
 
 def test_a_plain_container_has_dockers_three():
     environment = build(ContainerConfig(Hostname="h"), links=(), home="/root")
-    assert environment == (f"PATH={PATH}", "HOSTNAME=h", "HOME=/root")
+    assert environment == (f"PATH={DEFAULT_PATH}", "HOSTNAME=h", "HOME=/root")
 
 
 def test_an_own_home_stays_unless_it_is_empty():

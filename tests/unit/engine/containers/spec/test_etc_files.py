@@ -4,13 +4,13 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.validate import NoHostGateway
 from sampan.engine.containers.record import NetworkMembership
 from sampan.engine.containers.spec import etc_files
-from sampan.engine.containers.spec.etc_files import EtcFacts, EtcFiles
+from sampan.engine.containers.spec.etc_files import EtcFiles, EtcFilesInput
 from sampan.network.model import NameSettings, SandboxEndpoint
 from sampan.wire.containers import EndpointSettings, HostSettings
 from unit.engine.containers.samples import container
 
 RESOLV_CONF = "# as it is\nnameserver 127.0.0.53\nsearch a b\noptions edns0\n"
-NO_FACTS = EtcFacts()
+NO_FACTS = EtcFilesInput()
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ def test_the_daemons_name_servers_serve_who_has_none_of_its_own(written, monkeyp
 
 def test_host_gateway_stands_for_the_address_of_the_bridge(written):
     host = HostSettings(NetworkMode="bridge", ExtraHosts=["x:host-gateway", "y:10.0.0.9"])
-    _, hosts = written(host, EtcFacts(host_gateways=("10.0.0.1", "fd00::1")))
+    _, hosts = written(host, EtcFilesInput(host_gateways=("10.0.0.1", "fd00::1")))
     assert "10.0.0.1\tx\nfd00::1\tx\n10.0.0.9\ty\n" in hosts
     with pytest.raises(NoHostGateway):
         written(host)
@@ -76,18 +76,18 @@ def test_a_running_container_keeps_what_it_wrote_when_its_networks_change(paths,
     resolv_conf.write_text(resolv_conf.read_text() + "search x\n")
     first = connected(record, "a")
     both = connected(record, "a", "b")
-    etc.networks_changed(record, first)
-    etc.networks_changed(first, both)
+    etc.handle_network_change(record, first)
+    etc.handle_network_change(first, both)
     name = record.config.Hostname
     own = f"1.2.3.4 mine\n10.0.0.1\t{name}\n10.0.0.2\t{name}\n"
     assert hosts.read_text() == before + own
     assert resolv_conf.read_text() == "nameserver 127.0.0.11\nsearch x\noptions ndots:0\n"
-    etc.networks_changed(both, first)
-    etc.networks_changed(first, record)
+    etc.handle_network_change(both, first)
+    etc.handle_network_change(first, record)
     assert hosts.read_text() == before + "1.2.3.4 mine\n"
     assert hosts.stat().st_ino == inode
     hosts.write_bytes(b"x" * (2 << 20))  # filled by the container: left as it is
-    etc.networks_changed(record, first)
+    etc.handle_network_change(record, first)
     assert hosts.stat().st_size == 2 << 20
 
 
@@ -98,5 +98,5 @@ def test_servers_that_the_container_chose_stay(paths):
     etc = EtcFiles(paths=paths)
     etc.write(record, NO_FACTS)
     resolv_conf.write_text("nameserver 8.8.8.8\n")
-    etc.networks_changed(record, connected(record, "a"))
+    etc.handle_network_change(record, connected(record, "a"))
     assert resolv_conf.read_text() == "nameserver 8.8.8.8\n"

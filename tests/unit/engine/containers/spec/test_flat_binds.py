@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.engine.containers.spec.flat_binds import find_flat, with_mounts_below
+from sampan.engine.containers.spec.flat_binds import add_submount_binds, list_affected_runtimes
 from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.runtime.spec.spec_builder import SpecMount
 from support.programs import write_script
@@ -22,7 +22,7 @@ def nested(tmp_path, mount_tmpfs):
 )
 def test_what_lies_below_gets_a_bind_of_its_own(nested, access, here, below):
     mount = SpecMount("bind", str(nested), "/m", ("rbind", "rprivate", access))
-    assert with_mounts_below([mount], nested / "own", ROOT) == (
+    assert add_submount_binds([mount], nested / "own", ROOT) == (
         SpecMount("bind", str(nested), "/m", ("rbind", "rprivate", here)),
         SpecMount("bind", str(nested / "below"), "/m/below", ("bind", "rprivate", below)),
     )
@@ -31,12 +31,12 @@ def test_what_lies_below_gets_a_bind_of_its_own(nested, access, here, below):
 def test_what_the_containers_root_cannot_get_to_is_left_out(nested):
     nested.chmod(0o700)
     mount = SpecMount("bind", str(nested), "/m", ("rbind", "rprivate", "rw"))
-    assert with_mounts_below([mount], nested / "own", ROOT) == (mount,)
+    assert add_submount_binds([mount], nested / "own", ROOT) == (mount,)
 
 
 def test_binds_without_the_mounts_below_stay_as_they_are(nested):
     mount = SpecMount("bind", str(nested), "/m", ("bind", "private", "rw"))
-    assert with_mounts_below([mount], nested / "own", ROOT) == (mount,)
+    assert add_submount_binds([mount], nested / "own", ROOT) == (mount,)
 
 
 def test_only_old_versions_of_crun_need_it(tmp_path):
@@ -44,6 +44,6 @@ def test_only_old_versions_of_crun_need_it(tmp_path):
     for name, said in (("old", "1.8.1"), ("edge", "1.9"), ("new", "1.21")):
         program = write_script(tmp_path / name / "crun", f"echo crun version {said}")
         runtimes[name] = OciRuntime(name, str(program))
-    flat_runtimes = find_flat(Runtimes(runtimes, default="old"))
+    flat_runtimes = list_affected_runtimes(Runtimes(runtimes, default="old"))
     assert flat_runtimes & {"", *runtimes} == {"", "old"}
-    assert "" not in find_flat(Runtimes(runtimes, default="new"))
+    assert "" not in list_affected_runtimes(Runtimes(runtimes, default="new"))

@@ -5,7 +5,7 @@ import pytest
 from sampan.engine.containers.create.mounts import NoBindSource
 from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.spec import mounts
-from sampan.engine.containers.spec.mounts import _mount, make_sources
+from sampan.engine.containers.spec.mounts import _to_spec_mount, create_bind_sources
 from sampan.linux.mounts import list_locked_options
 from sampan.runtime.spec.spec_builder import SpecMount
 
@@ -15,22 +15,26 @@ def bind(source, **more):
 
 
 def test_binds_are_recursive_and_read_only_all_the_way_down(tmp_path):
-    assert _mount(bind(tmp_path)).options == ("rbind", "rprivate", "rw")
-    assert _mount(bind(tmp_path, rw=False)).options == ("rbind", "rprivate", "rro")
-    mount = _mount(bind(tmp_path, rw=False, read_only_below=False))
+    assert _to_spec_mount(bind(tmp_path)).options == ("rbind", "rprivate", "rw")
+    assert _to_spec_mount(bind(tmp_path, rw=False)).options == ("rbind", "rprivate", "rro")
+    mount = _to_spec_mount(bind(tmp_path, rw=False, read_only_below=False))
     assert mount.options == ("rbind", "rprivate", "ro")
 
 
 def test_non_recursive_binds_say_nothing_recursive(tmp_path):
-    assert _mount(bind(tmp_path, recursive=False)).options == ("bind", "private", "rw")
-    assert _mount(bind(tmp_path, recursive=False, rw=False)).options == ("bind", "private", "ro")
+    assert _to_spec_mount(bind(tmp_path, recursive=False)).options == ("bind", "private", "rw")
+    assert _to_spec_mount(bind(tmp_path, recursive=False, rw=False)).options == (
+        "bind",
+        "private",
+        "ro",
+    )
 
 
 def test_missing_sources_are_made_only_where_that_was_asked(tmp_path):
-    make_sources([bind(tmp_path / "a" / "b", create_source=True)])
+    create_bind_sources([bind(tmp_path / "a" / "b", create_source=True)])
     assert (tmp_path / "a" / "b").is_dir()
     with pytest.raises(NoBindSource) as caught:
-        make_sources([bind(tmp_path / "c")])
+        create_bind_sources([bind(tmp_path / "c")])
     assert "bind source path does not exist" in caught.value.message
     assert caught.value.hint
 
@@ -42,7 +46,7 @@ def test_a_tmpfs_has_the_mode_of_what_it_covers(tmp_path):
 
         def mode(place, *options, others=()):
             asked = [SpecMount("tmpfs", "tmpfs", place, options), *others]
-            return mounts.with_modes(asked, tmp_path)[0].options
+            return mounts.add_tmpfs_modes(asked, tmp_path)[0].options
 
         assert mode("/root", "nosuid") == ("nosuid", "mode=700")
         assert mode("/home") == ("mode=700",)
@@ -54,7 +58,7 @@ def test_a_tmpfs_has_the_mode_of_what_it_covers(tmp_path):
 def test_binds_for_a_user_namespace_keep_what_their_source_forbids(tmp_path, mount_tmpfs):
     mount_tmpfs(tmp_path, "-o", "nosuid,nodev,noexec")
     own = SpecMount("tmpfs", "t", "/t")
-    locked = mounts.with_locked_options((SpecMount("bind", str(tmp_path), "/x", ("rbind",)), own))
+    locked = mounts.add_locked_options((SpecMount("bind", str(tmp_path), "/x", ("rbind",)), own))
     assert {"rbind", "nosuid", "nodev", "noexec"} <= set(locked[0].options)
     assert locked[1] == own
 

@@ -5,7 +5,7 @@ import pytest
 
 from sampan.engine.containers.paths import ContainerPaths
 from sampan.engine.containers.record import RunState
-from sampan.engine.containers.spec.namespaces import CannotJoin, Namespaces
+from sampan.engine.containers.spec.namespaces import CannotJoin, NamespaceResolver
 from sampan.wire.containers import HostSettings
 from unit.engine.containers.samples import container
 
@@ -18,7 +18,7 @@ BY_NAME = {record.name: record for record in (OFF, PRIVATE, SHARED, SHARER)}
 
 def resolved(**host):
     paths = ContainerPaths(Path("/data"), Path("/exec"))
-    namespaces = Namespaces(registry=SimpleNamespace(find=BY_NAME.get), paths=paths)
+    namespaces = NamespaceResolver(registry=SimpleNamespace(find=BY_NAME.get), paths=paths)
     return namespaces.resolve(container(host=HostSettings(**host)), "")
 
 

@@ -4,7 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from sampan.engine.containers.spec.seccomp_choice import SeccompChoice
+from sampan.engine.containers.spec.seccomp_choice import SeccompResolver
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import KEPT_PROFILES, SeccompPrograms
 from sampan.wire.containers import HostSettings
@@ -27,9 +27,11 @@ OWN = json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [RULE]})
     ids=str,
 )
 def test_a_profile_that_was_asked_for_counts(option, privileged, default_action):
-    choice = SeccompChoice(facts=HostLimits(), programs=SeccompPrograms())
+    choice = SeccompResolver(host_limits=HostLimits(), programs=SeccompPrograms())
     options = None if option is None else [f"seccomp={option}"]
-    profile, _ = choice.of(HostSettings(SecurityOpt=options, Privileged=privileged), [])
+    profile, _ = choice.resolve_profile(
+        HostSettings(SecurityOpt=options, Privileged=privileged), []
+    )
     assert (profile and profile["defaultAction"]) == default_action
 
 
@@ -42,17 +44,19 @@ def test_those_that_ask_at_once_have_it_compiled_once(monkeypatch):
         return {}
 
     monkeypatch.setattr(SeccompPrograms, "annotations", compile_slowly)
-    choice = SeccompChoice(facts=HostLimits(), programs=SeccompPrograms())
+    choice = SeccompResolver(host_limits=HostLimits(), programs=SeccompPrograms())
     with ThreadPoolExecutor(8) as pool:
-        profiles = list(pool.map(lambda _: choice.of(HostSettings(), []), range(8)))
+        profiles = list(pool.map(lambda _: choice.resolve_profile(HostSettings(), []), range(8)))
     assert len(compiled) == 1
     assert all(profile == compiled[0] for profile, _ in profiles)
 
 
 def test_only_the_latest_profiles_of_clients_are_kept():
-    choice = SeccompChoice(facts=HostLimits(), programs=SeccompPrograms())
+    choice = SeccompResolver(host_limits=HostLimits(), programs=SeccompPrograms())
     for number in range(KEPT_PROFILES * 2):
         profile = {"defaultAction": "SCMP_ACT_ALLOW", "defaultErrnoRet": number}
-        compiled, _ = choice.of(HostSettings(SecurityOpt=[f"seccomp={json.dumps(profile)}"]), [])
+        compiled, _ = choice.resolve_profile(
+            HostSettings(SecurityOpt=[f"seccomp={json.dumps(profile)}"]), []
+        )
         assert compiled["defaultErrnoRet"] == number
-    assert choice._compute_once.cache_info().currsize == KEPT_PROFILES
+    assert choice._compute_cached.cache_info().currsize == KEPT_PROFILES

@@ -5,15 +5,15 @@ import pytest
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, NoUserNamespace, Remapping
 from sampan.wire.containers import HostSettings
 
-USERNS = SimpleNamespace(ids="ids")
+USERNS = SimpleNamespace(get_id_map="ids")
 FORBIDDEN = [{"Privileged": True}, {"NetworkMode": "host"}, {"PidMode": "host"}]
 
 
 def test_containers_have_it_unless_they_ask_for_the_hosts():
     remapping = Remapping(USERNS)
-    assert remapping.of(HostSettings()) is USERNS
-    assert remapping.of(HostSettings(UsernsMode="host")) is None
-    assert NO_REMAPPING.of(HostSettings()) is None
+    assert remapping.get_userns(HostSettings()) is USERNS
+    assert remapping.get_userns(HostSettings(UsernsMode="host")) is None
+    assert NO_REMAPPING.get_userns(HostSettings()) is None
 
 
 @pytest.mark.parametrize("settings", FORBIDDEN)
@@ -21,7 +21,7 @@ def test_what_needs_the_hosts_is_refused_and_runs_if_it_was_there_before(setting
     remapping = Remapping(USERNS)
     with pytest.raises(NoUserNamespace):
         remapping.check(HostSettings(**settings))
-    assert remapping.of(HostSettings(**settings)) is None
+    assert remapping.get_userns(HostSettings(**settings)) is None
     remapping.check(HostSettings(**settings, UsernsMode="host"))
     NO_REMAPPING.check(HostSettings(**settings))
 

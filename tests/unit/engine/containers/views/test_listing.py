@@ -37,7 +37,7 @@ class Images:
     def __init__(self, means):
         self._means = means
 
-    def all_meant(self, text):
+    def resolve_all_platforms(self, text):
         if text not in self._means:
             raise NotFound(text)
         return {self._means[text]}
@@ -55,7 +55,9 @@ def rows(registry, shared):
     def ask(filters=None, means=None, **options):
         lister = Lister(**shared, images=Images(means or {}), sizes=lambda _: (1, 2))
         wanted = {key: tuple(values) for key, values in (filters or {}).items()}
-        return [summarise_row(row) for row in asyncio.run(lister.rows(Filters(wanted), **options))]
+        return [
+            summarise_row(row) for row in asyncio.run(lister.list_rows(Filters(wanted), **options))
+        ]
 
     return ask
 

@@ -74,7 +74,10 @@ async def pulling(engine, registry):
 
     async def pull(name, *, proven):
         whole = f"{server.host}/{name}"
-        [item async for item in engine.puller.pull(whole, credentials=ANONYMOUS, proven=proven)]
+        [
+            item
+            async for item in engine.puller.pull(whole, credentials=ANONYMOUS, verify_source=proven)
+        ]
         return engine.images.find(parse_reference(whole)).id
 
     async with RegistryDouble(registry.answer) as server:

@@ -15,10 +15,10 @@ from sampan.errors import InvalidArgument
 from sampan.oci.platform import Platform
 from sampan.wire.buildkit.control import Exporter
 
-MANIFEST = "manifest"
-INDEX = "index"
-MANIFEST_ENTRY = "manifest-descriptor"
-INDEX_ENTRY = "index-descriptor"
+MANIFEST_LEVEL = "manifest"
+INDEX_LEVEL = "index"
+MANIFEST_DESCRIPTOR_LEVEL = "manifest-descriptor"
+INDEX_DESCRIPTOR_LEVEL = "index-descriptor"
 _ANNOTATION = re.compile(
     r"annotation(?:-(?P<level>(?:manifest|index)(?:-descriptor)?))?"
     r"(?:\[(?P<platform>[^]]*)\])?\.(?P<name>.+)",
@@ -26,7 +26,7 @@ _ANNOTATION = re.compile(
 )
 
 
-class NoIndex(InvalidArgument):
+class IndexAnnotationsUnsupported(InvalidArgument):
     def __init__(self) -> None:
         super().__init__("index annotations not supported for single platform export")
 
@@ -43,15 +43,20 @@ def select_annotations(
     annotations = {}
     for name, value in exporter.Attrs.items():
         match = _ANNOTATION.fullmatch(name)
-        if match is None or (match["level"] or MANIFEST) != level:
+        if match is None or (match["level"] or MANIFEST_LEVEL) != level:
             continue
         if platform is None or match["platform"] in {None, str(platform)}:
             annotations[match["name"]] = value
     return annotations
 
 
-def select_image_annotations(exporter: Exporter, level: str = MANIFEST) -> dict[str, str]:
-    """Return the annotations of an image without an index. Raises NoIndex if some need one."""
-    if select_annotations(exporter, INDEX) or select_annotations(exporter, INDEX_ENTRY):
-        raise NoIndex
+def select_image_annotations(exporter: Exporter, level: str = MANIFEST_LEVEL) -> dict[str, str]:
+    """Return the annotations of an image without an index.
+
+    Raises IndexAnnotationsUnsupported if some need one.
+    """
+    if select_annotations(exporter, INDEX_LEVEL) or select_annotations(
+        exporter, INDEX_DESCRIPTOR_LEVEL
+    ):
+        raise IndexAnnotationsUnsupported
     return select_annotations(exporter, level)

@@ -30,9 +30,9 @@ from sampan.store.images import Image
 _PROVENANCE_TYPE = "https://slsa.dev/provenance/"
 SBOM_TYPE = "https://spdx.dev/Document"
 _BUILD_TYPE = "https://github.com/moby/buildkit/blob/master/docs/attestations/slsa-definitions.md"
-_OLD_BUILD_TYPE = "https://mobyproject.org/buildkit@v1"  # in version 0.2
-_OPTIONS = frozenset({"mode", "builder-id", "filename", "version", "reproducible"})
-_SECRETIVE = ("build-arg:", "label:", "context:")  # attributes that mode=min leaves out
+_V02_BUILD_TYPE = "https://mobyproject.org/buildkit@v1"  # in version 0.2
+_PROVENANCE_OPTIONS = frozenset({"mode", "builder-id", "filename", "version", "reproducible"})
+_SENSITIVE_PREFIXES = ("build-arg:", "label:", "context:")  # attributes that mode=min leaves out
 
 
 class AttestationOptions(Struct, frozen=True):
@@ -62,7 +62,7 @@ class GeneratedSbom(Struct, frozen=True):
     predicate: object
 
 
-class BuildFacts(Struct, frozen=True, kw_only=True):
+class AttestationInputs(Struct, frozen=True, kw_only=True):
     """The details of one build that its attestations report.
 
     `bases` are its base images by name, `own_bases` those of each of several platforms;
@@ -78,37 +78,37 @@ class BuildFacts(Struct, frozen=True, kw_only=True):
     own_bases: Mapping[Platform, Mapping[str, Image]] = field(default_factory=dict)
     scans: Mapping[Digest, Sequence[GeneratedSbom]] = field(default_factory=dict)
 
-    def of_platform(self, platform: Platform) -> "BuildFacts":
+    def for_platform(self, platform: Platform) -> "AttestationInputs":
         """Return a copy with the base images of one platform."""
         return replace(self, bases=self.own_bases.get(platform, self.bases))
 
 
-def parse_attested(wanted: Mapping[str, str]) -> AttestationOptions:
+def parse_attestation_options(attributes: Mapping[str, str]) -> AttestationOptions:
     """Parse the `attest:` attributes, by type. Raises Unsupported, InvalidArgument."""
-    attested = AttestationOptions()
-    for kind, text in wanted.items():
+    result = AttestationOptions()
+    for kind, text in attributes.items():
         options = dict(part.partition("=")[::2] for part in text.split(",") if part)
         options.pop("type", "")
         if options.pop("disabled", "") == "true" or options.pop("inline-only", "") == "true":
             continue
         match kind:
             case "provenance":
-                attested = _add_provenance(attested, options)
+                result = _add_provenance(result, options)
             case "sbom":
                 generator = options.pop("generator", "")
                 if options and not generator:
                     name = next(iter(options))
                     text = f"{name} of SBOM attestations is not supported by the built-in scanner"
                     raise Unsupported(text)
-                attested = replace(attested, sbom=True, generator=generator, parameters=options)
+                result = replace(result, sbom=True, generator=generator, parameters=options)
             case _:
                 raise Unsupported(f"attestations of type {kind} are not supported by this engine")
-    return attested
+    return result
 
 
 def _add_provenance(attested: AttestationOptions, options: Mapping[str, str]) -> AttestationOptions:
     """Return `attested` with the checked options of a provenance attestation."""
-    for name in options.keys() - _OPTIONS:
+    for name in options.keys() - _PROVENANCE_OPTIONS:
         raise Unsupported(f"{name} of provenance attestations is not supported by this engine")
     mode = options.get("mode", "") or "min"
     if mode not in {"min", "max"}:
@@ -143,55 +143,55 @@ def make_statement(kind: str, predicate: object, subjects: Mapping[str, str]) ->
     return msgspec.json.encode(statement)
 
 
-def name_subjects(image: Image, manifest: Digest, names: Sequence[Reference]) -> dict[str, str]:
+def make_subjects(image: Image, manifest: Digest, names: Sequence[Reference]) -> dict[str, str]:
     """Return an image's package URLs with its manifest's digest, as subjects of statements."""
     platform = quote(str(image.spec.platform), safe="")
-    called = [f"{_format_purl(name)}?platform={platform}" for name in names] or ["_"]
-    return dict.fromkeys(called, encoded(manifest))
+    purls = [f"{_format_purl(name)}?platform={platform}" for name in names] or ["_"]
+    return dict.fromkeys(purls, encoded(manifest))
 
 
 def make_provenance(
-    facts: BuildFacts, *, reference: str, digests: Mapping[str, str]
+    inputs: AttestationInputs, *, reference: str, digests: Mapping[str, str]
 ) -> tuple[str, dict[str, object]]:
     """Return the type and the content of the SLSA provenance predicate.
 
     `digests` are those of the base images, by name, as registries know them.
     """
-    whole = facts.attested.provenance == "max"
+    is_max = inputs.attested.provenance == "max"
     args = {
         name: hide_credentials(value)
-        for name, value in facts.attributes.items()
-        if not name.startswith("attest:") and (whole or not name.startswith(_SECRETIVE))
+        for name, value in inputs.attributes.items()
+        if not name.startswith("attest:") and (is_max or not name.startswith(_SENSITIVE_PREFIXES))
     }
     metadata: dict[str, object] = {
         "invocationId": reference,
-        "startedOn": gotime.format_ns(facts.begun_ns),
+        "startedOn": gotime.format_ns(inputs.begun_ns),
         "finishedOn": gotime.format_ns(gotime.now_ns()),
-        "buildkit_completeness": {"request": whole, "resolvedDependencies": False},
+        "buildkit_completeness": {"request": is_max, "resolvedDependencies": False},
     }
-    if whole:
+    if is_max:
         source = {
-            "filename": facts.filename,
+            "filename": inputs.filename,
             "language": "Dockerfile",
-            "data": facts.text.encode("utf-8", "surrogateescape"),
+            "data": inputs.text.encode("utf-8", "surrogateescape"),
         }
         metadata["buildkit_metadata"] = {"source": {"infos": [source]}}
-    if facts.attested.is_reproducible:
+    if inputs.attested.is_reproducible:
         metadata["buildkit_reproducible"] = True
     locals_ = [{"name": name} for name in ("context", "dockerfile")]
     request = {"frontend": "dockerfile.v0", "args": args, "locals": locals_}
     dependencies = [
-        _describe_base(name, image, digests.get(name, "")) for name, image in facts.bases.items()
+        _describe_base(name, image, digests.get(name, "")) for name, image in inputs.bases.items()
     ]
-    builder = {"id": facts.attested.builder_id}
+    builder = {"id": inputs.attested.builder_id}
     platform = str(host_platform())
-    kind = f"{_PROVENANCE_TYPE}{facts.attested.version}"
-    if facts.attested.version == "v0.2":
+    kind = f"{_PROVENANCE_TYPE}{inputs.attested.version}"
+    if inputs.attested.version == "v0.2":
         return kind, {
             "builder": builder,
-            "buildType": _OLD_BUILD_TYPE,
+            "buildType": _V02_BUILD_TYPE,
             "invocation": {
-                "configSource": {"entryPoint": facts.filename},
+                "configSource": {"entryPoint": inputs.filename},
                 "parameters": request,
                 "environment": {"platform": platform},
             },
@@ -201,7 +201,7 @@ def make_provenance(
     return kind, {
         "buildDefinition": {
             "buildType": _BUILD_TYPE,
-            "externalParameters": {"configSource": {"path": facts.filename}, "request": request},
+            "externalParameters": {"configSource": {"path": inputs.filename}, "request": request},
             "internalParameters": {"builderPlatform": platform},
             "resolvedDependencies": dependencies,
         },
@@ -222,7 +222,7 @@ def _convert_to_v02(metadata: Mapping[str, Any]) -> dict[str, object]:
             "materials": complete["resolvedDependencies"],
         },
         "reproducible": metadata.get("buildkit_reproducible", False),
-        f"{_OLD_BUILD_TYPE}#metadata": metadata.get("buildkit_metadata", {}),
+        f"{_V02_BUILD_TYPE}#metadata": metadata.get("buildkit_metadata", {}),
     }
 
 
@@ -231,10 +231,10 @@ def _describe_base(name: str, image: Image, digest: str) -> dict[str, object]:
     platform = quote(str(image.spec.platform), safe="")
     base_digest = Digest(digest) if digest else image.id
     try:
-        called = _format_purl(parse_reference(name).with_default_tag())
+        purl = _format_purl(parse_reference(name).with_default_tag())
     except InvalidArgument:  # FROM named an image id
-        called = f"pkg:docker/{encoded(image.id)}"
-    return {"uri": f"{called}?platform={platform}", "digest": {"sha256": encoded(base_digest)}}
+        purl = f"pkg:docker/{encoded(image.id)}"
+    return {"uri": f"{purl}?platform={platform}", "digest": {"sha256": encoded(base_digest)}}
 
 
 def _format_purl(name: Reference) -> str:

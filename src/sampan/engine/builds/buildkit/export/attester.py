@@ -9,10 +9,10 @@ from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import BuildResult
 from sampan.engine.builds.buildkit.export.attestations import (
     SBOM_TYPE,
-    BuildFacts,
+    AttestationInputs,
     make_provenance,
     make_statement,
-    name_subjects,
+    make_subjects,
 )
 from sampan.engine.builds.builds import Builds
 from sampan.engine.builds.sbom.document import make_document
@@ -29,7 +29,7 @@ class Attester(Struct, frozen=True):
     """Makes the attestations of the build `reference`; `packages` are by image id."""
 
     images: ImageStore
-    facts: BuildFacts | None
+    facts: AttestationInputs | None
     reference: str
     packages: Mapping[Digest, ScannedPackages]
 
@@ -37,13 +37,13 @@ class Attester(Struct, frozen=True):
         self, image: Image, manifest: Digest, names: Sequence[Reference], platform: Platform
     ) -> tuple[Attestation, ...]:
         """Return the attestations for an image's manifest and the requested `platform`. Blocks."""
-        subjects = name_subjects(image, manifest, names)
+        subjects = make_subjects(image, manifest, names)
         return tuple(
             Attestation(kind, make_statement(kind, predicate, subjects))
             for _, kind, predicate in self._list_predicates(image, platform)
         )
 
-    def tell_of_files(
+    def attest_files(
         self, image: Image, platform: Platform, files: Callable[[], Mapping[str, str]]
     ) -> dict[str, bytes]:
         """Return the statements about exported files, by file name. Blocks.
@@ -59,31 +59,31 @@ class Attester(Struct, frozen=True):
 
     def _list_predicates(self, image: Image, platform: Platform) -> list[tuple[str, str, object]]:
         """Return file name, type and content of each predicate."""
-        told: list[tuple[str, str, object]] = []
+        predicates: list[tuple[str, str, object]] = []
         if self.facts is not None and self.facts.attested.provenance:
-            facts = self.facts.of_platform(platform)
+            inputs = self.facts.for_platform(platform)
             find_digest = self.images.tops.of_image  # the image's registry digest
-            digests = {name: find_digest(base.id) or "" for name, base in facts.bases.items()}
-            kind, predicate = make_provenance(facts, reference=self.reference, digests=digests)
-            told.append((facts.attested.filename, kind, predicate))
+            digests = {name: find_digest(base.id) or "" for name, base in inputs.bases.items()}
+            kind, predicate = make_provenance(inputs, reference=self.reference, digests=digests)
+            predicates.append((inputs.attested.filename, kind, predicate))
         if image.id in self.packages:
             document = make_document(image.id, self.packages[image.id])
-            told.append(("sbom.spdx.json", SBOM_TYPE, document))
+            predicates.append(("sbom.spdx.json", SBOM_TYPE, document))
         if self.facts is not None:
             scans = self.facts.scans.get(image.id, ())
-            told += [(scan.name, SBOM_TYPE, scan.predicate) for scan in scans]
-        return told
+            predicates += [(scan.name, SBOM_TYPE, scan.predicate) for scan in scans]
+        return predicates
 
 
 async def make_attester(result: BuildResult, builds: Builds) -> Attester:
     """Return the build's attester; scan the images first if the built-in SBOM is requested."""
-    facts = result.facts if result.attested else None
+    inputs = result.facts if result.attested else None
     packages = {}
-    if facts is not None and facts.attested.sbom and not facts.attested.generator:
+    if inputs is not None and inputs.attested.sbom and not inputs.attested.generator:
         for image in result.images.values():
-            async with builds.files_of(ImageState(image)) as tree:
+            async with builds.mount_readonly(ImageState(image)) as tree:
                 packages[image.id] = await read_packages(tree, builds.workers)
-    return Attester(builds.images, facts, result.reference, packages)
+    return Attester(builds.images, inputs, result.reference, packages)
 
 
 class ExportCall(Struct, frozen=True):

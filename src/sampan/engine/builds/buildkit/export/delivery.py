@@ -16,8 +16,8 @@ import msgspec
 from msgspec.structs import replace
 
 from sampan.engine.builds.buildkit.export.attester import ExportCall
-from sampan.engine.builds.buildkit.export.attributes import is_off, is_on
-from sampan.engine.builds.buildkit.export.file_send import NoOutput, send_bytes
+from sampan.engine.builds.buildkit.export.attributes import is_disabled, is_enabled
+from sampan.engine.builds.buildkit.export.file_send import OutputNotAccepted, send_bytes
 from sampan.engine.builds.buildkit.export.manifests import StoredResult
 from sampan.engine.builds.buildkit.export.names import list_names
 from sampan.engine.builds.buildkit.session.attachables import SessionCredentials
@@ -37,7 +37,7 @@ from sampan.store.storage import StoreUser
 from sampan.wire.buildkit.content import EXPORT_STORE, WRITE
 
 
-class Deliverer(StoreUser, kw_only=True):
+class ResultSender(StoreUser, kw_only=True):
     pusher: Pusher
     sessions: ClientSessions
 
@@ -49,44 +49,48 @@ class Deliverer(StoreUser, kw_only=True):
         vertex: VertexProgress,
     ) -> dict[str, str]:
         """Push the image under each name; return the exporter response of the last push."""
-        answer: dict[str, str] = {}
+        response: dict[str, str] = {}
         for name in names:
             digest = await self._push(named_image, name, call, vertex)
             if digest:
                 named_image = NamedImage(named_image.image, digest)
                 top = await self.workers.run(self.images.tops.descriptor, digest)
-                answer = make_answer(top) if top is not None else {"containerimage.digest": digest}
-        return answer
+                response = (
+                    make_exporter_response(top)
+                    if top is not None
+                    else {"containerimage.digest": digest}
+                )
+        return response
 
     async def _push(
         self, named_image: NamedImage, name: Reference, call: ExportCall, vertex: VertexProgress
     ) -> Digest | None:
         """Push the image under one name, and return its digest in the registry."""
         client = SessionCredentials(partial(self.sessions.get, call.session))
-        told: Mapping[str, Any] = {}
+        aux: Mapping[str, Any] = {}
         async for item in self.pusher.push_image(
             named_image,
             name,
             credentials=await client.for_domain(name.domain),
-            insecure=is_on(call.exporter, "registry.insecure"),
-            remembers=not is_off(call.exporter, "store"),
+            insecure=is_enabled(call.exporter, "registry.insecure"),
+            record_digest=not is_disabled(call.exporter, "store"),
         ):
-            told = item.get("aux") or told
-            _show_push(item, name, vertex)
-        vertex.status(f"pushing manifest for {name}", done=True)
-        return told.get("Digest")
+            aux = item.get("aux") or aux
+            _report_push_progress(item, name, vertex)
+        vertex.update_status(f"pushing manifest for {name}", done=True)
+        return aux.get("Digest")
 
     async def send(self, published: StoredResult, call: ExportCall) -> dict[str, str]:
         """Send the image to the client as an archive or blobs; return the exporter response.
 
-        Raises NoOutput if the client's session does not accept the output.
+        Raises OutputNotAccepted if the client's session does not accept the output.
         """
         caller = await self.sessions.get(call.session)
         names = list_names(call.exporter)
         copy = await self.workers.run(self._find_blobs, published, names)
-        if is_off(call.exporter, "tar"):
+        if is_disabled(call.exporter, "tar"):
             if not caller.supports(WRITE):
-                raise NoOutput
+                raise OutputNotAccepted
             store = ClientStore(caller, EXPORT_STORE)
             for digest in reversed(copy.blobs):  # referenced blobs before their manifests
                 size = await self.workers.run(self.content.size, digest)
@@ -95,8 +99,8 @@ class Deliverer(StoreUser, kw_only=True):
         else:
             write = partial(self._write_archive, copy)
             await send_bytes(caller, call.number, stream_from_thread(write))
-        named = {"image.name": ",".join(map(str, names))} if names else {}
-        return {**make_answer(published.top), **named}
+        name_entry = {"image.name": ",".join(map(str, names))} if names else {}
+        return {**make_exporter_response(published.top), **name_entry}
 
     def _find_blobs(self, published: StoredResult, names: Sequence[Reference]) -> PublishedCopy:
         """Collect the stored manifests and blobs of a build's result, for its export."""
@@ -108,7 +112,7 @@ class Deliverer(StoreUser, kw_only=True):
         ImageSaver(self.content).save([], out, [copy])
 
 
-def make_answer(top: Descriptor) -> dict[str, str]:
+def make_exporter_response(top: Descriptor) -> dict[str, str]:
     """Return the entries of the exporter's response that describe the top manifest."""
     return {
         "containerimage.digest": top.digest,
@@ -116,14 +120,14 @@ def make_answer(top: Descriptor) -> dict[str, str]:
     }
 
 
-def _show_push(item: Mapping[str, Any], name: Reference, vertex: VertexProgress) -> None:
+def _report_push_progress(item: Mapping[str, Any], name: Reference, vertex: VertexProgress) -> None:
     """Show one progress object of a push as a layer's status line."""
     detail = item.get("progressDetail") or {}
     layer = str(item.get("id", ""))
     text = str(item.get("status", ""))
     if not layer or text in {"Preparing", "Waiting"}:
         return
-    vertex.status(
+    vertex.update_status(
         f"pushing layer {layer}",
         current=int(detail.get("current") or 0),
         total=int(detail.get("total") or 0),

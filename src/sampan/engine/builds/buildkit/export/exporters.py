@@ -15,14 +15,14 @@ from sampan.engine.builds.buildkit.build_call import BuildResult
 from sampan.engine.builds.buildkit.export.annotations import select_image_annotations
 from sampan.engine.builds.buildkit.export.attester import ExportCall, make_attester
 from sampan.engine.builds.buildkit.export.attributes import (
-    FILES,
-    TO_STORE,
+    FILE_EXPORTERS,
+    IMAGE_EXPORTERS,
     check_attributes,
-    has_form,
-    is_off,
-    is_on,
+    has_format,
+    is_disabled,
+    is_enabled,
 )
-from sampan.engine.builds.buildkit.export.delivery import Deliverer, make_answer
+from sampan.engine.builds.buildkit.export.delivery import ResultSender, make_exporter_response
 from sampan.engine.builds.buildkit.export.files import FilesExporter
 from sampan.engine.builds.buildkit.export.manifests import ResultWriter
 from sampan.engine.builds.buildkit.export.names import plan_naming
@@ -33,7 +33,7 @@ from sampan.errors import Unsupported
 from sampan.store.images import Image, NamedImage
 from sampan.wire.buildkit.control import Exporter, SolveRequest
 
-_TITLES = {
+_VERTEX_TITLES = {
     "local": "exporting to client directory",
     "tar": "exporting to client tarball",
     "docker": "exporting to docker image format",
@@ -47,10 +47,10 @@ def list_exporters(request: SolveRequest) -> list[Exporter]:
     if not exporters and request.ExporterDeprecated:
         exporters = [Exporter(request.ExporterDeprecated, request.ExporterAttrsDeprecated)]
     for exporter in exporters:
-        if exporter.Type not in TO_STORE and exporter.Type not in _TITLES:
+        if exporter.Type not in IMAGE_EXPORTERS and exporter.Type not in _VERTEX_TITLES:
             raise Unsupported(f"exporter {exporter.Type!r} is not supported by this engine")
         check_attributes(exporter)
-        if exporter.Type in TO_STORE:
+        if exporter.Type in IMAGE_EXPORTERS:
             plan_naming(exporter)
     return exporters
 
@@ -61,7 +61,7 @@ class ResultExporter(ResultWriter, kw_only=True):
     tagger: Tagger
     builds: Builds
     files: FilesExporter
-    deliverer: Deliverer
+    deliverer: ResultSender
 
     async def export(
         self,
@@ -75,56 +75,58 @@ class ResultExporter(ResultWriter, kw_only=True):
 
         Raises the failures of the registry or the client.
         """
-        evidence = await make_attester(result, self.builds)
-        answer: dict[str, str] = {}
+        attester = await make_attester(result, self.builds)
+        response: dict[str, str] = {}
         if exporters and not result.is_index:
-            identifier = str(result.image.id)
-            answer = dict.fromkeys(
-                ("containerimage.digest", "containerimage.config.digest"), identifier
+            image_id = str(result.image.id)
+            response = dict.fromkeys(
+                ("containerimage.digest", "containerimage.config.digest"), image_id
             )
         for number, exporter in enumerate(exporters):
-            call = ExportCall(result, evidence, exporter, number, session)
-            with vertices.begin(_TITLES.get(exporter.Type, "exporting to image")) as vertex:
-                if exporter.Type in FILES:
+            call = ExportCall(result, attester, exporter, number, session)
+            with vertices.start_vertex(
+                _VERTEX_TITLES.get(exporter.Type, "exporting to image")
+            ) as vertex:
+                if exporter.Type in FILE_EXPORTERS:
                     await self.files.send(call)
-                elif exporter.Type in TO_STORE:
-                    answer |= await self._store(call, vertex)
+                elif exporter.Type in IMAGE_EXPORTERS:
+                    response |= await self._export_to_store(call, vertex)
                 else:  # an archive or a layout, which gets no name here
                     with self.leases.hold() as lease:
                         published = await self.workers.run(self.write, call, lease)
-                        answer |= await self.deliverer.send(published, call)
-        return answer
+                        response |= await self.deliverer.send(published, call)
+        return response
 
-    async def _store(self, call: ExportCall, vertex: VertexProgress) -> dict[str, str]:
+    async def _export_to_store(self, call: ExportCall, vertex: VertexProgress) -> dict[str, str]:
         """Tag the image, publish its events, push it if requested, and return the response."""
         result = call.result
         exporter = call.exporter
-        vertex.status("exporting layers", done=True)
+        vertex.update_status("exporting layers", done=True)
         naming = plan_naming(exporter)
-        answer = {}
+        response = {}
         for image in result.images.values():
-            self.builds.tell_of(image)
-            if not (naming.tags or is_off(exporter, "store")):
+            self.builds.publish_created(image)
+            if not (naming.tags or is_disabled(exporter, "store")):
                 await self.builds.keep_result(image.id)
         with self.leases.hold() as lease:
-            if result.is_index or naming.goes_by_digest or (naming.tags and has_form(exporter)):
+            if result.is_index or naming.needs_digest or (naming.tags and has_format(exporter)):
                 published = await self.workers.run(self.write, call, lease, naming)
                 kind = "manifest list" if result.is_index else "manifest"
-                vertex.status(f"exporting {kind} {published.top.digest}", done=True)
-                answer, named_image = make_answer(published.top), published.found
+                vertex.update_status(f"exporting {kind} {published.top.digest}", done=True)
+                response, named_image = make_exporter_response(published.top), published.found
             else:
-                vertex.status(f"writing image {result.image.id}", done=True)
-                named_image = NamedImage(await self._describe(result.image, exporter))
+                vertex.update_status(f"writing image {result.image.id}", done=True)
+                named_image = NamedImage(await self._annotate(result.image, exporter))
             for name in naming.tags:
                 if named_image.top is None:
-                    await self.tagger.give_name(named_image.image, name)
+                    await self.tagger.apply_tag(named_image.image, name)
                 else:
-                    self.builds.events.named("tag", named_image.image, name.familiar)
-                vertex.status(f"naming to {name}", done=True)
-            answer |= await self.deliverer.push(named_image, naming.pushes, call, vertex)
-        return answer | ({"image.name": naming.told} if naming.told else {})
+                    self.builds.events.publish_named("tag", named_image.image, name.familiar)
+                vertex.update_status(f"naming to {name}", done=True)
+            response |= await self.deliverer.push(named_image, naming.pushes, call, vertex)
+        return response | ({"image.name": naming.response_names} if naming.response_names else {})
 
-    async def _describe(self, image: Image, exporter: Exporter) -> Image:
+    async def _annotate(self, image: Image, exporter: Exporter) -> Image:
         """Give the image the exporter's annotations, and an OCI manifest if requested."""
-        describe = partial(self.describe, oci=is_on(exporter, "oci-mediatypes"))
-        return await self.workers.run(describe, image, select_image_annotations(exporter))
+        annotate = partial(self.annotate, oci=is_enabled(exporter, "oci-mediatypes"))
+        return await self.workers.run(annotate, image, select_image_annotations(exporter))

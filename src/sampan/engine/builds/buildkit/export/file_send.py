@@ -25,16 +25,16 @@ from sampan.wire.buildkit.session import EXPORTER_HEADER, FILES_OUT, WHOLE_HEADE
 CHUNK_BYTES = 1 << 20  # clients refuse messages of more than 4 MiB
 
 
-class NoOutput(Unsupported):
+class OutputNotAccepted(Unsupported):
     def __init__(self) -> None:
         super().__init__("the client's session doesn't accept files")
 
 
-async def send_bytes(caller: GrpcCaller, number: int, chunks: AsyncIterator[bytes]) -> None:
-    """Stream bytes to the client's exporter. Raises NoOutput, CallFailed, SessionLost."""
+async def send_bytes(caller: GrpcCaller, exporter_index: int, chunks: AsyncIterator[bytes]) -> None:
+    """Stream bytes to the client's exporter. Raises OutputNotAccepted, CallFailed, SessionLost."""
     if not caller.supports(FILES_OUT):
-        raise NoOutput
-    async with caller.call(FILES_OUT, [(EXPORTER_HEADER, str(number))]) as exchange:
+        raise OutputNotAccepted
+    async with caller.call(FILES_OUT, [(EXPORTER_HEADER, str(exporter_index))]) as exchange:
         async for chunk in chunks:
             for start in range(0, len(chunk), CHUNK_BYTES):
                 await exchange.send(encode(BytesMessage(chunk[start : start + CHUNK_BYTES])))
@@ -45,59 +45,62 @@ async def send_bytes(caller: GrpcCaller, number: int, chunks: AsyncIterator[byte
 
 async def send_files(
     caller: GrpcCaller,
-    number: int,
+    exporter_index: int,
     tree: FileTree,
     workers: Workers,
     *,
-    latest_ns: int | None = None,
-    is_whole: bool = False,
+    max_mtime_ns: int | None = None,
+    delete_others: bool = False,
 ) -> None:
     """Send a tree to the client's exporter, clamping mtimes to `max_mtime_ns`.
 
-    With `delete_others`, the client may delete other files in the destination. Raises NoOutput,
-    CallFailed, SessionLost or SenderFailed.
+    With `delete_others`, the client may delete other files in the destination. Raises
+    OutputNotAccepted, CallFailed, SessionLost or SenderFailed.
     """
     if not caller.supports(FILES_OUT):
-        raise NoOutput
+        raise OutputNotAccepted
 
-    async def piece(pieces: Iterator[bytes]) -> bytes:
-        return await workers.run(next, pieces, b"")
+    async def read_chunk(chunks: Iterator[bytes]) -> bytes:
+        return await workers.run(next, chunks, b"")
 
-    def content(entry: TarEntry) -> Iterator[bytes]:
+    def open_content(entry: TarEntry) -> Iterator[bytes]:
         return map(bytes, tree.data(entry))
 
-    entries = await workers.run(_list_entries, tree, latest_ns)
-    headers = [(EXPORTER_HEADER, str(number)), *([(WHOLE_HEADER, "1")] if is_whole else [])]
+    entries = await workers.run(_list_entries, tree, max_mtime_ns)
+    headers = [
+        (EXPORTER_HEADER, str(exporter_index)),
+        *([(WHOLE_HEADER, "1")] if delete_others else []),
+    ]
     async with caller.call(FILES_OUT, headers) as exchange:
-        await FileSender(exchange, entries, content, piece).run()
+        await FileSender(exchange, entries, open_content, read_chunk).run()
         await exchange.finish()
         while await exchange.receive() is not None:
             pass
 
 
-def write_tar(tree: FileTree, latest_ns: int | None, out: BlockingSink) -> None:
+def write_tar(tree: FileTree, max_mtime_ns: int | None, out: BlockingSink) -> None:
     """Write a tree as a tar; equal trees give equal bytes. Blocks."""
     writer = TarWriter(out)
-    for entry in _list_entries(tree, latest_ns):
-        in_seconds = entry.mtime_ns // NANOS * NANOS
+    for entry in _list_entries(tree, max_mtime_ns):
+        truncated_ns = entry.mtime_ns // NANOS * NANOS
         data = ChunkStreamReader(tree.data(entry)) if entry.kind is TarKind.REGULAR else None
-        writer.add(msgspec.structs.replace(entry, mtime_ns=in_seconds), data)
+        writer.add(msgspec.structs.replace(entry, mtime_ns=truncated_ns), data)
     writer.finish()
 
 
-def _list_entries(tree: FileTree, latest_ns: int | None) -> list[TarEntry]:
+def _list_entries(tree: FileTree, max_mtime_ns: int | None) -> list[TarEntry]:
     """Return the entries to send; further names of a file become hard links."""
     entries = []
-    firsts: dict[Hashable, str] = {}
+    first_names: dict[Hashable, str] = {}
     for entry in walk(tree, ""):
         if entry.kind not in SENDABLE:
             continue
         inode = tree.inode(entry) if entry.kind is TarKind.REGULAR else None
-        first = entry.name if inode is None else firsts.setdefault(inode, entry.name)
+        first = entry.name if inode is None else first_names.setdefault(inode, entry.name)
         changes: dict[str, object] = {}
         if first != entry.name:
             changes = {"kind": TarKind.HARD_LINK, "link": first}
-        if latest_ns is not None:
-            changes["mtime_ns"] = min(entry.mtime_ns, latest_ns)
+        if max_mtime_ns is not None:
+            changes["mtime_ns"] = min(entry.mtime_ns, max_mtime_ns)
         entries.append(msgspec.structs.replace(entry, **changes) if changes else entry)
     return entries

@@ -1,6 +1,6 @@
 """A build's result as files, without an image: `type=local`, `type=tar`.
 
-platform-split=true    a folder for each platform (linux_amd64), as for a multi-platform build;
+platform-split=true    a directory for each platform (linux_amd64), as for a multi-platform build;
                        false: one directory, in which two platforms must not have the same file
 attestation-prefix=P   prefixes the names of provenance.json and sbom.spdx.json
 mode=delete            local: other files in the client's destination are deleted
@@ -15,7 +15,7 @@ from sampan.builder.files.trees import FileTree, walk
 from sampan.builder.files.virtual_trees import FlatTree, JoinedTree, MergedTree
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.export.attester import ExportCall
-from sampan.engine.builds.buildkit.export.attributes import is_on
+from sampan.engine.builds.buildkit.export.attributes import is_enabled
 from sampan.engine.builds.buildkit.export.file_send import send_bytes, send_files, write_tar
 from sampan.engine.builds.buildkit.session.sessions import ClientSessions
 from sampan.engine.builds.builds import Builds
@@ -38,7 +38,7 @@ class FilesExporter(Collaborator, kw_only=True):
         caller = await self.sessions.get(call.session)
         epoch_ns = call.result.epoch_ns
         async with AsyncExitStack() as stack:
-            tree = await self._join(call, stack)
+            tree = await self._build_tree(call, stack)
             if call.exporter.Type == "tar":
                 if isinstance(tree, DirectoryTree):
                     write = partial(write_tree, tree.root, latest_ns=epoch_ns)
@@ -46,32 +46,41 @@ class FilesExporter(Collaborator, kw_only=True):
                     write = partial(write_tar, tree, epoch_ns)
                 await send_bytes(caller, call.number, stream_from_thread(write))
                 return
-            is_whole = call.exporter.Attrs.get("mode") == "delete"
+            delete_others = call.exporter.Attrs.get("mode") == "delete"
             await send_files(
-                caller, call.number, tree, self.workers, latest_ns=epoch_ns, is_whole=is_whole
+                caller,
+                call.number,
+                tree,
+                self.workers,
+                max_mtime_ns=epoch_ns,
+                delete_others=delete_others,
             )
 
-    async def _join(self, call: ExportCall, stack: AsyncExitStack) -> FileTree:
+    async def _build_tree(self, call: ExportCall, stack: AsyncExitStack) -> FileTree:
         """Return one tree with the files of all platforms, and their attestations."""
         result = call.result
         exporter = call.exporter
-        splits = result.by_platform
+        is_split = result.by_platform
         if "platform-split" in exporter.Attrs:
-            splits = is_on(exporter, "platform-split")
+            is_split = is_enabled(exporter, "platform-split")
         trees: dict[str, FileTree] = {}
         for platform, image in result.images.items():
-            folder = str(platform).replace("/", "_")
+            directory = str(platform).replace("/", "_")
             tree: FileTree = await stack.enter_async_context(
-                self.builds.files_of(ImageState(image))
+                self.builds.mount_readonly(ImageState(image))
             )
             if result.attested:
                 files = partial(_hash_files, tree)
-                told = await self.workers.run(call.evidence.tell_of_files, image, platform, files)
-                suffix = f".{folder}" if len(result.images) > 1 and not splits else ""
-                named = _lay_out(told, exporter, suffix)
-                tree = await self.workers.run(MergedTree, {folder: tree, "attestations": named})
-            trees[folder] = tree
-        if splits:
+                statements = await self.workers.run(
+                    call.evidence.attest_files, image, platform, files
+                )
+                suffix = f".{directory}" if len(result.images) > 1 and not is_split else ""
+                attestations = _make_attestation_tree(statements, exporter, suffix)
+                tree = await self.workers.run(
+                    MergedTree, {directory: tree, "attestations": attestations}
+                )
+            trees[directory] = tree
+        if is_split:
             return JoinedTree(trees)
         if len(trees) == 1:
             return next(iter(trees.values()))
@@ -84,13 +93,15 @@ def _hash_files(tree: FileTree) -> dict[str, str]:
     }
 
 
-def _lay_out(statements: Mapping[str, bytes], exporter: Exporter, suffix: str) -> FileTree:
+def _make_attestation_tree(
+    statements: Mapping[str, bytes], exporter: Exporter, suffix: str
+) -> FileTree:
     """Return attestations as files, with the exporter's prefix and `suffix` in their names."""
     prefix = exporter.Attrs.get("attestation-prefix", "")
     files = FlatTree()
     for name, text in statements.items():
-        stem, dot, ending = name.rpartition(".")
-        name = f"{prefix}{stem}{suffix}{dot}{ending}"
+        stem, dot, extension = name.rpartition(".")
+        name = f"{prefix}{stem}{suffix}{dot}{extension}"
         now_ns = gotime.now_ns()
         files.add(TarEntry(name=name, mode=0o600, size_bytes=len(text), mtime_ns=now_ns), text)
     return files

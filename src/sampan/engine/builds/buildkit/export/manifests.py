@@ -10,15 +10,15 @@ from msgspec import Struct
 
 from sampan.engine.builds.buildkit.build_call import BuildResult
 from sampan.engine.builds.buildkit.export.annotations import (
-    INDEX,
-    INDEX_ENTRY,
-    MANIFEST,
-    MANIFEST_ENTRY,
+    INDEX_DESCRIPTOR_LEVEL,
+    INDEX_LEVEL,
+    MANIFEST_DESCRIPTOR_LEVEL,
+    MANIFEST_LEVEL,
     select_annotations,
     select_image_annotations,
 )
 from sampan.engine.builds.buildkit.export.attester import ExportCall
-from sampan.engine.builds.buildkit.export.attributes import is_on, parse_exporter_form
+from sampan.engine.builds.buildkit.export.attributes import is_enabled, parse_exporter_format
 from sampan.engine.builds.buildkit.export.names import ImageNaming, list_names
 from sampan.errors import InvalidArgument
 from sampan.oci import manifest as manifests
@@ -34,9 +34,9 @@ from sampan.wire.buildkit.control import Exporter
 NO_NAMES = ImageNaming()
 
 
-class OnlyOci(InvalidArgument):
-    def __init__(self, what: str) -> None:
-        super().__init__(f'cannot export {what} with "oci-mediatypes=false"')
+class OciMediaTypesRequired(InvalidArgument):
+    def __init__(self, feature: str) -> None:
+        super().__init__(f'cannot export {feature} with "oci-mediatypes=false"')
 
 
 class StoredResult(Struct, frozen=True):
@@ -56,22 +56,22 @@ class ResultWriter(IndexWriter, kw_only=True):
     def write(self, call: ExportCall, lease: Lease, naming: ImageNaming = NO_NAMES) -> StoredResult:
         """Write the result's manifest or index, and give it its names: the commit point.
 
-        Raises OnlyOci.
+        Raises OciMediaTypesRequired.
         """
         result = call.result
         exporter = call.exporter
         if result.is_index:
             top, parts = self._write_index(call, lease)
-            told = select_annotations(exporter, INDEX_ENTRY)
+            annotations = select_annotations(exporter, INDEX_DESCRIPTOR_LEVEL)
         else:
             image = result.image
             top = self.write_manifest(
-                image, lease, select_image_annotations(exporter), parse_exporter_form(exporter)
+                image, lease, select_image_annotations(exporter), parse_exporter_format(exporter)
             )
             parts = [IndexPart(image, top)]
-            told = select_image_annotations(exporter, MANIFEST_ENTRY)
-        if told:
-            top = msgspec.structs.replace(top, annotations=told)
+            annotations = select_image_annotations(exporter, MANIFEST_DESCRIPTOR_LEVEL)
+        if annotations:
+            top = msgspec.structs.replace(top, annotations=annotations)
         named_image = self.publish(top, parts, tags=naming.tags, known_as=naming.known_as)
         return StoredResult(top, NamedImage(named_image, top.digest))
 
@@ -82,41 +82,41 @@ class ResultWriter(IndexWriter, kw_only=True):
         result = call.result
         exporter = call.exporter
         parts = []
-        form = parse_exporter_form(exporter)
-        if not form.is_oci:
+        image_format = parse_exporter_format(exporter)
+        if not image_format.is_oci:
             _check_docker_types(result, exporter)
         names = list_names(exporter)
         for platform, image in result.images.items():
-            annotations = select_annotations(exporter, MANIFEST, platform)
-            manifest = self.write_manifest(image, lease, annotations, form)
+            annotations = select_annotations(exporter, MANIFEST_LEVEL, platform)
+            manifest = self.write_manifest(image, lease, annotations, image_format)
             part = IndexPart(
                 image,
                 manifest,
                 call.evidence.attest(image, manifest.digest, names, platform),
                 platform=platform,
-                annotations=select_annotations(exporter, MANIFEST_ENTRY, platform),
+                annotations=select_annotations(exporter, MANIFEST_DESCRIPTOR_LEVEL, platform),
             )
             parts.append(part)
         top = self.write_index(
             parts,
             lease,
-            select_annotations(exporter, INDEX),
-            is_oci=form.is_oci,
-            as_artifacts=is_on(exporter, "oci-artifact"),
+            select_annotations(exporter, INDEX_LEVEL),
+            is_oci=image_format.is_oci,
+            as_artifacts=is_enabled(exporter, "oci-artifact"),
         )
         return top, parts
 
-    def describe(self, image: Image, annotations: dict[str, str], *, oci: bool = False) -> Image:
+    def annotate(self, image: Image, annotations: dict[str, str], *, oci: bool = False) -> Image:
         """Store and return the image with exactly these annotations, replacing earlier ones.
 
         With `oci`, the image gets an OCI manifest even without annotations; other images get a
         manifest when they are pushed.
         """
-        known = find_manifest(self.content, image)
-        if known is None or not image.built_here:
+        existing = find_manifest(self.content, image)
+        if existing is None or not image.built_here:
             if not annotations and not oci:
                 return image  # a pulled image keeps its manifest
-        elif known.annotations == (annotations or msgspec.UNSET):
+        elif existing.annotations == (annotations or msgspec.UNSET):
             return image
         config = self.content.read(image.id)
         document = Manifest(
@@ -140,8 +140,13 @@ class ResultWriter(IndexWriter, kw_only=True):
 
 
 def _check_docker_types(result: BuildResult, exporter: Exporter) -> None:
-    """Raise OnlyOci for attestations and annotations, which Docker's index can't hold."""
+    """Raise OciMediaTypesRequired for attestations and annotations, which Docker's index can't
+    hold.
+    """
     if result.attested:
-        raise OnlyOci("attestations")
-    if any(select_annotations(exporter, level) for level in (INDEX, INDEX_ENTRY, MANIFEST_ENTRY)):
-        raise OnlyOci("annotations")
+        raise OciMediaTypesRequired("attestations")
+    if any(
+        select_annotations(exporter, level)
+        for level in (INDEX_LEVEL, INDEX_DESCRIPTOR_LEVEL, MANIFEST_DESCRIPTOR_LEVEL)
+    ):
+        raise OciMediaTypesRequired("annotations")

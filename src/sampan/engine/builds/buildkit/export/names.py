@@ -12,7 +12,7 @@ store=false                     no local name
 
 from msgspec import Struct
 
-from sampan.engine.builds.buildkit.export.attributes import is_off, is_on
+from sampan.engine.builds.buildkit.export.attributes import is_disabled, is_enabled
 from sampan.errors import InvalidArgument
 from sampan.oci.reference import Reference, parse_reference
 from sampan.wire.buildkit.control import Exporter
@@ -30,12 +30,12 @@ class ImageNaming(Struct, frozen=True):
     pushes: tuple[Reference, ...] = ()
 
     @property
-    def goes_by_digest(self) -> bool:
+    def needs_digest(self) -> bool:
         """Return whether the manifest's digest is needed before the image gets its names."""
         return bool(self.known_as) or any(push not in self.tags for push in self.pushes)
 
     @property
-    def told(self) -> str:
+    def response_names(self) -> str:
         """The comma-separated names for the exporter response."""
         return ",".join(map(str, self.tags or self.pushes))
 
@@ -47,20 +47,20 @@ def list_names(exporter: Exporter) -> list[Reference]:
 
 def plan_naming(exporter: Exporter) -> ImageNaming:
     """Return the names that an image gets here and is pushed under. Raises InvalidArgument."""
-    given = _parse_names(exporter)
-    is_pushed = is_on(exporter, "push")
-    if is_pushed and not given:
+    requested = _parse_names(exporter)
+    is_pushed = is_enabled(exporter, "push")
+    if is_pushed and not requested:
         raise InvalidArgument("tag is needed when pushing to registry")
-    names = tuple(name.with_default_tag() for name in given)
-    tags = () if is_off(exporter, "store") else names
+    names = tuple(name.with_default_tag() for name in requested)
+    tags = () if is_disabled(exporter, "store") else names
     pushes = names if is_pushed else ()
-    if is_pushed and is_on(exporter, "push-by-digest"):
-        for name in given:
+    if is_pushed and is_enabled(exporter, "push-by-digest"):
+        for name in requested:
             if name != name.without_tag():
                 raise InvalidArgument(f"can't push tagged ref {name} by digest")
         tags = ()
-        pushes = tuple(given)
-    return ImageNaming(tags, tuple(_list_repositories(exporter, given)), pushes)
+        pushes = tuple(requested)
+    return ImageNaming(tags, tuple(_list_repositories(exporter, requested)), pushes)
 
 
 def _parse_names(exporter: Exporter) -> list[Reference]:
@@ -68,12 +68,14 @@ def _parse_names(exporter: Exporter) -> list[Reference]:
     return [parse_reference(name) for name in exporter.Attrs.get("name", "").split(",") if name]
 
 
-def _list_repositories(exporter: Exporter, given: list[Reference]) -> list[str]:
+def _list_repositories(exporter: Exporter, requested: list[Reference]) -> list[str]:
     """List the repositories in which the built image is also named by its digest."""
-    if is_off(exporter, "store"):
+    if is_disabled(exporter, "store"):
         return []
-    repositories = [name.name for name in given] if is_on(exporter, "name-canonical") else []
+    repositories = (
+        [name.name for name in requested] if is_enabled(exporter, "name-canonical") else []
+    )
     prefix = exporter.Attrs.get("dangling-name-prefix", "")
-    if prefix and not (given and is_on(exporter, "danging-name-empty-only")):
+    if prefix and not (requested and is_enabled(exporter, "danging-name-empty-only")):
         repositories.append(parse_reference(prefix).name)
     return list(dict.fromkeys(repositories))

@@ -41,9 +41,9 @@ from sampan.wire.containers import HostSettings
 
 _SOURCE = "/run/src/core/sbom"
 _DESTINATION = "/run/out"
-_CORE = "sbom"  # the name of the scan of the result itself
-_ENDING = ".spdx.json"
-_LIMIT_BYTES = 40 << 20  # BuildKit's
+_CORE_SCAN_NAME = "sbom"  # the name of the scan of the result itself
+_SCAN_SUFFIX = ".spdx.json"
+_MAX_SCAN_BYTES = 40 << 20  # BuildKit's
 _MOUNTS = (
     PlannedMount(RunMount(target=_SOURCE), source=1),
     PlannedMount(RunMount(target=_DESTINATION, readonly=False)),
@@ -64,7 +64,7 @@ class _Statement(msgspec.Struct):
 
 async def run_generator(
     jobs: BuildJobs,
-    attested: AttestationOptions,
+    options: AttestationOptions,
     images: Iterable[Image],
     call: BuildCall,
     host: HostSettings,
@@ -72,87 +72,90 @@ async def run_generator(
     """Run the generator on each image; return the scans by image id. Raises CallFailed."""
     documents = {}
     for image in images:
-        name = f"[{image.spec.platform}] generating sbom using {attested.generator}"
+        name = f"[{image.spec.platform}] generating sbom using {options.generator}"
         try:
-            with call.vertices.begin(name) as vertex:
+            with call.vertices.start_vertex(name) as vertex:
                 async with jobs.open(call) as job:
-                    generator = await job.resolve_image(attested.generator)
-                    parts, _ = await job.open_steps(host)
-                    documents[image.id] = await _run(parts, generator, image, attested, vertex)
+                    generator = await job.resolve_image(options.generator)
+                    tools, _ = await job.open_steps(host)
+                    documents[image.id] = await _scan_image(
+                        tools, generator, image, options, vertex
+                    )
         except SampanError as error:
             raise make_failure(error) from error
     return documents
 
 
-async def _run(
-    parts: StepTools,
+async def _scan_image(
+    tools: StepTools,
     generator: Image,
     image: Image,
-    attested: AttestationOptions,
+    options: AttestationOptions,
     vertex: VertexProgress,
 ) -> tuple[GeneratedSbom, ...]:
     """Run the generator with the image's files mounted, and return the scans that it wrote."""
     config = generator.spec.config
     argv = (*(config.Entrypoint or ()), *(config.Cmd or ()))
     if not argv:
-        raise BadScan(attested.generator, "it has no command")
+        raise BadScan(options.generator, "it has no command")
     inputs = (ImageState(generator), ImageState(image))
     async with (
-        parts.step_mounts.prepare(_MOUNTS, inputs) as ready,
-        parts.workspaces.writable(ImageState(generator), as_rootfs=True) as work,
+        tools.step_mounts.prepare(_MOUNTS, inputs) as prepared,
+        tools.workspaces.writable(ImageState(generator), as_rootfs=True) as workspace,
     ):
-        await parts.workers.run(make_mount_points, work, ready.mounts)
+        await tools.workers.run(make_mount_points, workspace, prepared.mounts)
         step = ExecStep(
             id=random_id(),
-            rootfs=work.path,
+            rootfs=workspace.path,
             argv=argv,
             env={
                 "PATH": DEFAULT_PATH,
                 **parse_environment(config),
                 "BUILDKIT_SCAN_DESTINATION": f"{_DESTINATION}/",
                 "BUILDKIT_SCAN_SOURCE": _SOURCE,
-                **{f"BUILDKIT_SCAN_{name}": value for name, value in attested.parameters.items()},
+                **{f"BUILDKIT_SCAN_{name}": value for name, value in options.parameters.items()},
             },
             cwd=config.WorkingDir or "/",
             user=config.User,
-            mounts=tuple(ready.mounts),
+            mounts=tuple(prepared.mounts),
         )
-        code = await parts.session.run(step, partial(_show_output, vertex))
+        code = await tools.session.run(step, partial(_show_output, vertex))
         if code:
             raise RunFailed(argv, code)
-        written = next(mount.source for mount in ready.mounts if mount.target == _DESTINATION)
-        assert written is not None
-        return await parts.workers.run(_read_scans, written, attested.generator)
+        output_dir = next(mount.source for mount in prepared.mounts if mount.target == _DESTINATION)
+        assert output_dir is not None
+        return await tools.workers.run(_read_scans, output_dir, options.generator)
 
 
 async def _show_output(vertex: VertexProgress, data: bytes, is_stderr: bool) -> None:
     vertex.output(data, is_stderr=is_stderr)
 
 
-def _read_scans(folder: Path, generator: str) -> tuple[GeneratedSbom, ...]:
+def _read_scans(directory: Path, generator: str) -> tuple[GeneratedSbom, ...]:
     """Read the scans in a directory, that of the build result first. Raises BadScan."""
-    names = [path.name for path in folder.iterdir()]
-    names.sort(key=lambda name: (name.partition(".")[0] != _CORE, name))
+    names = [path.name for path in directory.iterdir()]
+    names.sort(key=lambda name: (name.partition(".")[0] != _CORE_SCAN_NAME, name))
     if not names:
         raise BadScan(generator, "it wrote no scan result")
-    return tuple(_read_scan(folder, name, generator) for name in names)
+    return tuple(_read_scan(directory, name, generator) for name in names)
 
 
-def _read_scan(folder: Path, name: str, generator: str) -> GeneratedSbom:
+def _read_scan(directory: Path, name: str, generator: str) -> GeneratedSbom:
     """Read and validate an untrusted scan result. Raises BadScan.
 
-    Symlinks cannot escape `folder`.
+    Symlinks cannot escape `directory`.
     """
-    if not name.endswith(_ENDING):  # the name is used for an exported file, next to provenance.json
-        raise BadScan(generator, f"{name} doesn't end with {_ENDING}")
+    # The name is used for an exported file, next to provenance.json.
+    if not name.endswith(_SCAN_SUFFIX):
+        raise BadScan(generator, f"{name} doesn't end with {_SCAN_SUFFIX}")
     try:
-        held = open_regular_beneath(folder, name)
+        fd = open_regular_beneath(directory, name)
     except OSError as error:
         raise BadScan(generator, f"{name} is not a regular file") from error
-    with os.fdopen(held, "rb") as file:
-        text = file.read(_LIMIT_BYTES + 1)
-    if len(text) > _LIMIT_BYTES:
-        raise BadScan(generator, f"{name} exceeds {_LIMIT_BYTES} bytes")
+    with os.fdopen(fd, "rb") as file:
+        text = file.read(_MAX_SCAN_BYTES + 1)
+    if len(text) > _MAX_SCAN_BYTES:
+        raise BadScan(generator, f"{name} exceeds {_MAX_SCAN_BYTES} bytes")
     try:
         statement = msgspec.json.decode(text, type=_Statement)
         predicate = msgspec.json.decode(statement.predicate)

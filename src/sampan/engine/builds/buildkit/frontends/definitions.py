@@ -26,11 +26,11 @@ from sampan.builder.ops.source import BuildContext
 from sampan.builder.results import ImageState, require_state
 from sampan.builder.solver import solve_concurrently
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
-from sampan.engine.builds.buildkit.failures import list_source_details, make_failure, word_failure
+from sampan.engine.builds.buildkit.failures import format_failure, list_source_details, make_failure
 from sampan.engine.builds.buildkit.jobs import BuildJob, BuildJobs
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.buildkit.session.client_files import ClientFiles
-from sampan.engine.builds.buildkit.session.filesync import PathChoice
+from sampan.engine.builds.buildkit.session.filesync import PathSelection
 from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.lib.tar.reader import TarEntry
 from sampan.oci import image_config
@@ -40,10 +40,10 @@ from sampan.wire.buildkit.llb import LlbOp
 from sampan.wire.buildkit.protobuf import decode
 from sampan.wire.buildkit.session import UPLOAD_URL
 
-_IMAGE = "docker-image://"
-_LOCAL = "local://"
-_GIT = "git://"
-_SESSION = "local.session"
+_IMAGE_SCHEME = "docker-image://"
+_LOCAL_SCHEME = "local://"
+_GIT_SCHEME = "git://"
+_SESSION_ATTRIBUTE = "local.session"
 
 
 async def solve_definition(
@@ -54,15 +54,15 @@ async def solve_definition(
     try:
         async with jobs.open(call) as job:
             contexts = partial(_make_context, _make_files(job, definition))
-            parts, solver = await job.open_steps(call.host, await job.import_caches(call.imports))
+            tools, solver = await job.open_steps(call.host, await job.import_caches(call.imports))
             images = job.make_builder().base_images
-            lowering = LlbLowering(tools=parts, images=images, contexts=contexts)
-            last = lowering.lower(definition)
-            result = await solve_concurrently(solver, last, call.vertices, failed)
-            state = await parts.workers.run(lowering.ensure_image, require_state(result))
+            lowering = LlbLowering(tools=tools, images=images, contexts=contexts)
+            root_vertex = lowering.lower(definition)
+            result = await solve_concurrently(solver, root_vertex, call.vertices, failed)
+            state = await tools.workers.run(lowering.ensure_image, require_state(result))
             return FrontendResult(state, steps=tuple(solver.steps), is_llb=True)
     except SampanError as error:
-        call.vertices.fail(word_failure(error))
+        call.vertices.fail(format_failure(error))
         label = failed[0].label if failed else None
         details = list_source_details(definition, label.digest) if label is not None else []
         raise make_failure(error, details) from error
@@ -78,46 +78,46 @@ async def fetch_source(
     """
     ops = [decode(LlbOp, data) for data in definition.ops[:2]]
     source = ops[0].source
-    call = build.call({})
+    call = build.make_call({})
     if len(definition.ops) > len(ops) or source is None:
         return None
-    if source.identifier.startswith(_IMAGE):
+    if source.identifier.startswith(_IMAGE_SCHEME):
         return None
-    if build.is_frontend or source.identifier.startswith((_LOCAL, UPLOAD_URL)):
+    if build.is_frontend or source.identifier.startswith((_LOCAL_SCHEME, UPLOAD_URL)):
         job = await build.stack.enter_async_context(jobs.open(call))
-        return await _make_context(_make_files(job, definition), source).tree(whole=True)
+        return await _make_context(_make_files(job, definition), source).tree(include_all=True)
     address = _parse_address(source)
     job = await build.stack.enter_async_context(jobs.open(replace(call, policy="")))
     if isinstance(address, GitUrl):
         path = await job.downloader.clone(address, keep_git_dir=False, checksum="")
     else:
-        path = await job.downloader.context(address)
+        path = await job.downloader.fetch_context(address)
     return (await job.open_context(path))[0]
 
 
-def configure(images: ImageStore, state: ImageState, config: bytes) -> ImageState:
+def apply_image_config(images: ImageStore, state: ImageState, config: bytes) -> ImageState:
     """Store an image with the files of `state` and the client's configuration. Blocks."""
     image = state.image
     if image is None:
         raise InvalidArgument("an empty image has no configuration")
     spec = image_config.decode(config)
-    whole = msgspec.structs.replace(
+    merged = msgspec.structs.replace(
         spec,
         os=spec.os or image.spec.os,
         architecture=spec.architecture or image.spec.architecture,
         rootfs=image.spec.rootfs,
         history=image.spec.history,
     )
-    return store_child(images, state, image_config.encode(whole))
+    return store_child(images, state, image_config.encode(merged))
 
 
 def _make_files(job: BuildJob, definition: Definition) -> ClientFiles:
     """Return the client's files; a source may name another session than the build's."""
     sources = (decode(LlbOp, data).source for data in definition.ops)
     sessions = {
-        source.identifier.removeprefix(_LOCAL): source.attrs.get(_SESSION, "")
+        source.identifier.removeprefix(_LOCAL_SCHEME): source.attrs.get(_SESSION_ATTRIBUTE, "")
         for source in sources
-        if source is not None and source.identifier.startswith(_LOCAL)
+        if source is not None and source.identifier.startswith(_LOCAL_SCHEME)
     }
     return ClientFiles(job, sessions)
 
@@ -126,33 +126,33 @@ def _parse_address(source: SourceOp) -> GitUrl | str:
     """Return the repository or the URL of a source. Raises Unsupported, BadGitSource."""
     if source.identifier.startswith(("http://", "https://")):
         return source.identifier
-    if not source.identifier.startswith(_GIT):
+    if not source.identifier.startswith(_GIT_SCHEME):
         raise Unsupported("this LLB source is not supported")
     bare, _, fragment = source.identifier.partition("#")
-    remote = source.attrs.get("git.fullurl", "") or f"https://{bare.removeprefix(_GIT)}"
+    remote = source.attrs.get("git.fullurl", "") or f"https://{bare.removeprefix(_GIT_SCHEME)}"
     ref, _, subdir = fragment.partition(":")
     return check_git_url(GitUrl(remote, ref, subdir))
 
 
 def _make_context(files: ClientFiles, source: SourceOp) -> BuildContext:
     """Return the files of an LLB source: a client's directory, or a remote address."""
-    if source.identifier.startswith(_LOCAL):
-        return _Local(files, source)
-    return _Remote(_parse_address(source), source.attrs, files.job)
+    if source.identifier.startswith(_LOCAL_SCHEME):
+        return _LocalSource(files, source)
+    return _RemoteSource(_parse_address(source), source.attrs, files.job)
 
 
-class _Local(Struct, frozen=True):
+class _LocalSource(Struct, frozen=True):
     """A client's directory as a build context. See ops.source.BuildContext."""
 
     files: ClientFiles
     source: SourceOp
 
-    async def tree(self, *, whole: bool) -> FileTree:
+    async def tree(self, *, include_all: bool) -> FileTree:
         """Fetch the client's directory, narrowed by the LLB source's patterns."""
-        name = self.source.identifier.removeprefix(_LOCAL)
+        name = self.source.identifier.removeprefix(_LOCAL_SCHEME)
         lists = ("local.followpaths", "local.excludepatterns", "local.includepattern")
-        choice = PathChoice(*map(self._parse_list, lists))
-        return await self.files.directory(f"[internal] load {name}", name, choice)
+        selection = PathSelection(*map(self._parse_list, lists))
+        return await self.files.fetch_directory(f"[internal] load {name}", name, selection)
 
     def _parse_list(self, attribute: str) -> list[str]:
         """Decode a source attribute as a JSON list of strings; empty if it is absent."""
@@ -163,31 +163,31 @@ class _Local(Struct, frozen=True):
             raise InvalidArgument(f"invalid {attribute}: {error}") from error
 
 
-class _Remote(Struct, frozen=True):
+class _RemoteSource(Struct, frozen=True):
     """See ops.source.BuildContext. A repository, or one downloaded or uploaded file."""
 
     address: GitUrl | str
     attributes: Mapping[str, str]
     job: BuildJob
 
-    async def tree(self, *, whole: bool) -> FileTree:
+    async def tree(self, *, include_all: bool) -> FileTree:
         """Clone, download or receive the source, and return its files."""
         address = self.address
         job = self.job
         if isinstance(address, GitUrl):
-            keep = self.attributes.get("git.keepgitdir") == "true"
+            keep_git_dir = self.attributes.get("git.keepgitdir") == "true"
             checksum = self.attributes.get("git.checksum", "")
-            path = await job.downloader.clone(address, keep_git_dir=keep, checksum=checksum)
+            path = await job.downloader.clone(address, keep_git_dir=keep_git_dir, checksum=checksum)
             return DirectoryTree(path)
         if address.startswith(UPLOAD_URL) and job.call.uploads is not None:
-            path = await job.call.uploads.take(address)
+            path = await job.call.uploads.fetch(address)
             size_bytes = (await job.builds.workers.run(path.stat)).st_size
             return self._make_tree(Downloaded(path, "download", size_bytes, 0))
         download = await job.downloader.download(address)
-        if wanted := self.attributes.get("http.checksum", ""):
+        if expected := self.attributes.get("http.checksum", ""):
             digest = await job.builds.workers.run(digest_file, download.path)
-            if digest != wanted:
-                raise DownloadMismatch(address, expected=wanted, actual=digest)
+            if digest != expected:
+                raise DownloadMismatch(address, expected=expected, actual=digest)
         return self._make_tree(download)
 
     def _make_tree(self, file: Downloaded) -> FileTree:

@@ -23,12 +23,12 @@ from sampan.builder.lower.scope import list_unused_arguments
 from sampan.builder.lower.stage import parse_environment
 from sampan.builder.named_contexts import NamedContext, NamedFiles
 from sampan.builder.ops.source import BuildContext, LocalBuildContext
-from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult, OtherFrontend
-from sampan.engine.builds.buildkit.export.attestations import BuildFacts
-from sampan.engine.builds.buildkit.failures import make_failure, make_source_detail, word_failure
+from sampan.engine.builds.buildkit.build_call import BuildCall, CustomFrontend, FrontendResult
+from sampan.engine.builds.buildkit.export.attestations import AttestationInputs
+from sampan.engine.builds.buildkit.failures import format_failure, make_failure, make_source_detail
 from sampan.engine.builds.buildkit.frontends.images import is_built_in
 from sampan.engine.builds.buildkit.frontends.lint import describe_lint
-from sampan.engine.builds.buildkit.frontends.named_contexts import get_input, resolve_named
+from sampan.engine.builds.buildkit.frontends.named_contexts import get_input, resolve_named_contexts
 from sampan.engine.builds.buildkit.frontends.options import FrontendOptions, parse_options
 from sampan.engine.builds.buildkit.frontends.outline import (
     OUTLINE_REQUEST,
@@ -36,13 +36,13 @@ from sampan.engine.builds.buildkit.frontends.outline import (
     describe_outline,
     describe_targets,
 )
-from sampan.engine.builds.buildkit.frontends.platforms import FOR_PLATFORM, split_by_platform
+from sampan.engine.builds.buildkit.frontends.platforms import PLATFORM_SEPARATOR, split_by_platform
 from sampan.engine.builds.buildkit.jobs import BuildJob, BuildJobs
 from sampan.engine.builds.buildkit.session.client_files import (
     ClientFiles,
     DockerfileText,
     FetchedContext,
-    list_named_paths,
+    list_source_paths,
 )
 from sampan.engine.builds.buildkit.session.uploads import POSTED_URL, PostedUploads
 from sampan.engine.builds.buildkit.vertices import Vertices
@@ -55,7 +55,7 @@ from sampan.store.images import Image
 from sampan.wire.buildkit.common import SourceInfo
 from sampan.wire.buildkit.session import UPLOAD_URL
 
-_TOLD_SYNTAX = "cmdline"  # set by a frontend, which has read the `# syntax=` line already
+_CMDLINE_ATTRIBUTE = "cmdline"  # set by a frontend, which has read the `# syntax=` line already
 
 
 async def build_dockerfile(
@@ -79,29 +79,31 @@ async def build_dockerfile(
         ) as job:
             files = ClientFiles(job, options.sessions, options.shared_keys)
             run = job.builds.workers.run
-            named = await run(resolve_named, {} if options.question else options.named, files)
+            named_contexts = await run(
+                resolve_named_contexts, {} if options.question else options.named, files
+            )
             tree, source = await _read_dockerfile(files, options, posted)
-            syntax = None if _TOLD_SYNTAX in attributes else find_syntax(source.text)
+            syntax = None if _CMDLINE_ATTRIBUTE in attributes else find_syntax(source.text)
             if syntax is not None and not is_built_in(syntax[0]):
-                return FrontendResult(other=OtherFrontend(*syntax))
+                return FrontendResult(other=CustomFrontend(*syntax))
             ignore = source.ignore
             if ignore is None and tree is not None:
                 rules = await run(read_ignore_rules, tree, source.name)
             else:
                 if ignore is None:
-                    ignore = await files.ignore_rules(options.context_directory)
+                    ignore = await files.fetch_ignore_file(options.context_directory)
                 rules = IgnoreRules(ignore)
             if options.question:
-                return await run(_answer_question, job, options, source, rules)
+                return await run(_handle_subrequest, job, options, source, rules)
             dockerfile = await run(_parse, source, options.spec.target, call.vertices)
             if tree is None:
-                only = list_named_paths(dockerfile)
+                used_paths = list_source_paths(dockerfile)
                 context: BuildContext = FetchedContext(
-                    files, options.context_directory, ignore=ignore, only=only
+                    files, options.context_directory, ignore=ignore, only=used_paths
                 )
             else:
                 context = LocalBuildContext(tree.without(rules.is_excluded) if rules else tree)
-            spec = _make_spec(job, options, dockerfile, named, rules)
+            spec = _make_spec(job, options, dockerfile, named_contexts, rules)
             return await _build_platforms(job, options, source, spec, context)
     except SampanError as error:
         raise make_failure(error) from error
@@ -116,16 +118,16 @@ async def _read_dockerfile(
     if (path := await _fetch_context(job, options, posted)) is not None:
         tree, name = await job.open_context(path, options.spec.filename)
         inputs = job.call.inputs
-        is_apart = (
+        is_separate = (
             options.context_directory in inputs and options.dockerfile_directory not in inputs
         )
-        if not (options.has_own_dockerfile or is_apart):
+        if not (options.has_own_dockerfile or is_separate):
             text = await job.builds.workers.run(tree.read_text, name)
             return tree, DockerfileText(name, text, None)
     elif job.policy is not None:
         for directory in (options.dockerfile_directory, options.context_directory):
             await job.policy.check_directory(directory)
-    return tree, await files.dockerfile(options.dockerfile_directory, options.spec.filename)
+    return tree, await files.fetch_dockerfile(options.dockerfile_directory, options.spec.filename)
 
 
 async def _fetch_context(
@@ -135,17 +137,19 @@ async def _fetch_context(
     url = options.remote
     if options.context_directory in job.call.inputs:
         state = await job.builds.workers.run(get_input, job, options.context_directory)
-        return (await job.stack.enter_async_context(job.builds.files_of(state))).root
+        return (await job.stack.enter_async_context(job.builds.mount_readonly(state))).root
     if url.startswith(POSTED_URL):
-        await posted.take(url, job.scratch / "upload")
+        await posted.receive(url, job.scratch / "upload")
         return job.scratch / "upload"
     if url.startswith(UPLOAD_URL):
         assert job.call.uploads is not None
-        return await job.call.uploads.take(url)
-    return await job.downloader.context(url, keep_git_dir=options.keeps_git_dir) if url else None
+        return await job.call.uploads.fetch(url)
+    return (
+        await job.downloader.fetch_context(url, keep_git_dir=options.keeps_git_dir) if url else None
+    )
 
 
-def _answer_question(
+def _handle_subrequest(
     job: BuildJob, options: FrontendOptions, source: DockerfileText, rules: IgnoreRules
 ) -> FrontendResult:
     """Answer `--check` or `--call`. Only a check reports a broken file instead of raising."""
@@ -157,14 +161,20 @@ def _answer_question(
             return None
 
     text = source.text
-    given = options.spec.build_args
+    build_args = options.spec.build_args
     if options.question == TARGETS_REQUEST:
         description = describe_targets(parse_dockerfile(text), text)
     elif options.question == OUTLINE_REQUEST:
-        description = describe_outline(parse_dockerfile(text), text, given, options.spec.target)
+        description = describe_outline(
+            parse_dockerfile(text), text, build_args, options.spec.target
+        )
     else:
         description = describe_lint(
-            source.name, text, given, excluded=rules.lint_predicate, environment_of=find_environment
+            source.name,
+            text,
+            build_args,
+            excluded=rules.lint_predicate,
+            environment_of=find_environment,
         )
     return FrontendResult(metadata=description)
 
@@ -177,7 +187,7 @@ def _parse(source: DockerfileText, target: str, vertices: Vertices) -> Dockerfil
         dockerfile = parse_dockerfile(source.text)
         dockerfile.resolve_target(target)
     except SampanError as error:
-        raise _add_lines(error, source) from error
+        raise _add_source_lines(error, source) from error
     text = source.text.encode("utf-8", "surrogateescape")
     vertices.source = SourceInfo(source.name, text, "Dockerfile")
     return dockerfile
@@ -187,23 +197,23 @@ def _make_spec(
     job: BuildJob,
     options: FrontendOptions,
     dockerfile: Dockerfile,
-    named: Mapping[str, NamedContext],
+    named_contexts: Mapping[str, NamedContext],
     rules: IgnoreRules,
 ) -> BuildSpec:
     """Return the build's spec; narrow named directories to the paths that the file uses."""
-    for name, named_context in named.items():
+    for name, named_context in named_contexts.items():
         if isinstance(named_context, NamedFiles) and isinstance(
             named_context.context, FetchedContext
         ):
-            named_context.context.only = list_named_paths(
-                dockerfile, name.partition(FOR_PLATFORM)[0]
+            named_context.context.only = list_source_paths(
+                dockerfile, name.partition(PLATFORM_SEPARATOR)[0]
             )
     return replace(
         options.spec,
         dockerfile=dockerfile,
         host=options.host,
-        named=named,
-        lent=job.lent,
+        named=named_contexts,
+        lent=job.client_secrets,
         entitlements=job.call.entitlements,
         excluded=rules.lint_predicate,
         inline_cache=any(export.kind == INLINE for export in job.call.exports),
@@ -221,23 +231,23 @@ async def _build_platforms(
 ) -> FrontendResult:
     """Build an image for each platform, one after the other, then export the caches."""
     vertices = job.call.vertices
-    begun_ns = gotime.now_ns()
+    started_ns = gotime.now_ns()
     states = []
     bases: dict[str, Image] = {}  # of the platform that is being built
-    own_bases: dict[Platform, dict[str, Image]] = {}
+    platform_bases: dict[Platform, dict[str, Image]] = {}
     steps: list[SolvedStep] = []
     builder = job.make_builder(await job.import_caches(job.call.imports or options.imports), bases)
     build = partial(builder.build, downloader=job.downloader, emit=vertices, steps=steps)
     try:
-        for part, folder in split_by_platform(spec, options.platforms, job.scratch):
-            vertices.platform = str(part.platform) if options.platforms else ""
+        for platform_spec, directory in split_by_platform(spec, options.platforms, job.scratch):
+            vertices.platform = str(platform_spec.platform) if options.platforms else ""
             bases.clear()
-            states.append(await build(part, context, scratch=folder))
-            if part.platform is not None:
-                own_bases[part.platform] = dict(bases)
+            states.append(await build(platform_spec, context, scratch=directory))
+            if platform_spec.platform is not None:
+                platform_bases[platform_spec.platform] = dict(bases)
     except SampanError as error:
-        vertices.fail(word_failure(error))
-        raise _add_lines(error, source, vertices.where) from error
+        vertices.fail(format_failure(error))
+        raise _add_source_lines(error, source, vertices.where) from error
     if names := list_unused_arguments(spec.dockerfile, options.spec.build_args):
         vertices.warn(f"[Warning] One or more build-args [{' '.join(names)}] were not consumed")
     return FrontendResult(
@@ -245,19 +255,19 @@ async def _build_platforms(
         epoch_ns=parse_epoch_ns(options.spec.build_args),
         answers=await job.export_caches(steps, states),
         platforms=dict(zip(options.platforms, states, strict=False)),
-        facts=BuildFacts(
+        facts=AttestationInputs(
             attested=options.attested,
             bases=bases,
-            own_bases=own_bases,
+            own_bases=platform_bases,
             filename=source.name,
             text=source.text,
             attributes=options.attributes,
-            begun_ns=begun_ns,
+            begun_ns=started_ns,
         ),
     )
 
 
-def _add_lines(
+def _add_source_lines(
     error: SampanError, source: DockerfileText, where: SourceRange | None = None
 ) -> SampanError:
     """Return a gRPC failure that quotes the error's source lines, or else those of `where`."""

@@ -5,7 +5,7 @@ The frontend runs in a container and uses HTTP/2 over stdin and stdout. It calls
 result. Diagnostics go to stderr. `docker/dockerfile` is built in and never pulled, regardless of
 registry and version.
 
-A process that exits or violates the protocol without returning a result causes NoFrontend. A
+A process that exits or violates the protocol without returning a result causes InvalidFrontend. A
 process that is idle for too long with no call in progress is killed.
 """
 
@@ -21,7 +21,7 @@ from sampan.builder.executor import ExecStep
 from sampan.builder.lower.stage import DEFAULT_PATH, parse_environment
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import BuildCall, FrontendResult
-from sampan.engine.builds.buildkit.frontends.options import ATTEST
+from sampan.engine.builds.buildkit.frontends.options import ATTEST_PREFIX
 from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.lib.go.gobool import BOOLEANS
@@ -34,18 +34,18 @@ from sampan.store.images import Image
 from sampan.wire.buildkit.common import WorkerRecord
 from sampan.wire.containers import HostSettings
 
-BUILT_IN = "docker/dockerfile"
+BUILT_IN_FRONTEND = "docker/dockerfile"
 _DEFAULT_PROGRAM = "/run"
-_CAPABILITIES = "moby.buildkit.frontend.caps"
-_NO_NETWORK = "moby.buildkit.frontend.network.none"
-_INPUTS = "moby.buildkit.frontend.inputs"
-_IDLE_S = 300.0
-_MEMORY_BYTES = 2 << 30
-_GRACE_S = 10.0
-_SAID_LINES = 10
+_CAPABILITIES_LABEL = "moby.buildkit.frontend.caps"
+_NO_NETWORK_LABEL = "moby.buildkit.frontend.network.none"
+_INPUTS_CAPABILITY = "moby.buildkit.frontend.inputs"
+_IDLE_TIMEOUT_S = 300.0
+_MEMORY_LIMIT_BYTES = 2 << 30
+_EXIT_GRACE_S = 10.0
+_STDERR_TAIL_LINES = 10
 
 
-class NoFrontend(InvalidArgument):
+class InvalidFrontend(InvalidArgument):
     def __init__(self, name: str, reason: str) -> None:
         super().__init__(f"{name} is not a build frontend: {reason}")
 
@@ -56,35 +56,37 @@ def is_built_in(name: str) -> bool:
         reference = parse_reference(name)
     except InvalidArgument:
         return False
-    return reference.path in {BUILT_IN, f"{BUILT_IN}-upstream"}
+    return reference.path in {BUILT_IN_FRONTEND, f"{BUILT_IN_FRONTEND}-upstream"}
 
 
 async def run_frontend_image(
     job: BuildJob,
-    talking: "FrontendConnection",
+    connection: "FrontendConnection",
     attributes: Mapping[str, str],
     worker: WorkerRecord,
 ) -> None:
     """Run a frontend's image until it has returned a result or exits.
 
-    Raises NoFrontend, Unsupported, and what pulling the image raises.
+    Raises InvalidFrontend, Unsupported, and what pulling the image raises.
     """
-    attributes = {name: value for name, value in attributes.items() if not name.startswith(ATTEST)}
-    image = await job.resolve_image(talking.name)
-    _check_capabilities(talking.name, image, attributes, job.call)
-    parts, _ = await job.open_steps(HostSettings(Memory=_MEMORY_BYTES))
-    async with parts.workspaces.writable(ImageState(image), as_rootfs=True) as work:
+    attributes = {
+        name: value for name, value in attributes.items() if not name.startswith(ATTEST_PREFIX)
+    }
+    image = await job.resolve_image(connection.name)
+    _check_capabilities(connection.name, image, attributes, job.call)
+    tools, _ = await job.open_steps(HostSettings(Memory=_MEMORY_LIMIT_BYTES))
+    async with tools.workspaces.writable(ImageState(image), as_rootfs=True) as workspace:
         step = ExecStep(
             id=random_id(),
-            rootfs=work.path,
+            rootfs=workspace.path,
             argv=tuple(image.spec.config.Entrypoint or (_DEFAULT_PROGRAM,)),
             env=_make_environment(image, attributes, job.call.session, worker),
             cwd=image.spec.config.WorkingDir or "/",
             user="",
             network=_choose_network(image),
-            talk=talking.talk,
+            talk=connection.serve,
         )
-        await talking.run(parts.session.run(step, talking.note))
+        await connection.run(tools.session.run(step, connection.record_output))
 
 
 class FrontendConnection:
@@ -94,69 +96,69 @@ class FrontendConnection:
         self,
         name: str,
         methods: Mapping[str, Handler],
-        returned: asyncio.Future[FrontendResult | None],
+        result: asyncio.Future[FrontendResult | None],
     ) -> None:
         self.name = name
         self._methods = {path: self._count_calls(method) for path, method in methods.items()}
-        self._returned = returned
-        self._said: deque[str] = deque(maxlen=_SAID_LINES)
+        self._result = result
+        self._stderr_tail: deque[str] = deque(maxlen=_STDERR_TAIL_LINES)
         self._open_calls = 0
         self._calls = 0
-        self._hung_up = asyncio.Event()
+        self._disconnected = asyncio.Event()
 
-    async def note(self, data: bytes, _is_stderr: bool) -> None:
+    async def record_output(self, data: bytes, _is_stderr: bool) -> None:
         """Keep the last lines of standard error, to be shown if the program returns nothing."""
-        self._said += data.decode("utf-8", "replace").splitlines()
+        self._stderr_tail += data.decode("utf-8", "replace").splitlines()
 
-    async def talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve the frontend's gRPC calls until it disconnects."""
         pipes = Piped(reader, writer)
         connection = GrpcConnection(pipes, calls_out=False, methods=self._methods)
-        moving = asyncio.ensure_future(pipes.run())
+        pump = asyncio.ensure_future(pipes.run())
         try:
             await connection.run()
         finally:
-            self._hung_up.set()
-            moving.cancel()
-            await asyncio.wait([moving])
+            self._disconnected.set()
+            pump.cancel()
+            await asyncio.wait([pump])
 
     async def run(self, program: Coroutine[Any, Any, int]) -> None:
         """Run the frontend until it exits; cancel it if it disconnects or is idle too long.
 
-        Raises NoFrontend if it has not returned a result.
+        Raises InvalidFrontend if it has not returned a result.
         """
         running = asyncio.ensure_future(program)
-        watching = asyncio.ensure_future(self._watch())
+        watchdog = asyncio.ensure_future(self._wait_for_disconnect_or_idle())
         try:
-            await asyncio.wait([running, watching], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([running, watchdog], return_when=asyncio.FIRST_COMPLETED)
             if running.done():
-                reason = await self._explain_end(running)
+                reason = await self._explain_exit(running)
             else:
-                reason = watching.result()
+                reason = watchdog.result()
         finally:
-            for task in (running, watching):
+            for task in (running, watchdog):
                 task.cancel()
-            await asyncio.wait([running, watching])
-        if not self._returned.done():
-            raise NoFrontend(self.name, "; ".join([reason, *self._said]))
+            await asyncio.wait([running, watchdog])
+        if not self._result.done():
+            raise InvalidFrontend(self.name, "; ".join([reason, *self._stderr_tail]))
 
-    async def _explain_end(self, running: asyncio.Future[int]) -> str:
+    async def _explain_exit(self, running: asyncio.Future[int]) -> str:
         """Await the frontend's program, and return why it exited without a result."""
         try:
             return f"it exited with code {await running} without returning a result"
         except SampanError as error:  # it couldn't be started
             return error.message
 
-    async def _watch(self) -> str:
+    async def _wait_for_disconnect_or_idle(self) -> str:
         """Wait until the frontend disconnects or is idle too long, and return the reason."""
-        while not self._hung_up.is_set():
+        while not self._disconnected.is_set():
             calls = self._calls
             with suppress(TimeoutError):
-                async with asyncio.timeout(_IDLE_S):
-                    await self._hung_up.wait()
-            if not self._hung_up.is_set() and not self._open_calls and calls == self._calls:
-                return f"it has sent no request for {_IDLE_S:.0f} seconds"
-        await asyncio.sleep(_GRACE_S)
+                async with asyncio.timeout(_IDLE_TIMEOUT_S):
+                    await self._disconnected.wait()
+            if not self._disconnected.is_set() and not self._open_calls and calls == self._calls:
+                return f"it has sent no request for {_IDLE_TIMEOUT_S:.0f} seconds"
+        await asyncio.sleep(_EXIT_GRACE_S)
         return "it doesn't implement the frontend protocol"
 
     def _count_calls(self, method: Handler) -> Handler:
@@ -177,11 +179,11 @@ def _check_capabilities(
     name: str, image: Image, attributes: Mapping[str, str], call: BuildCall
 ) -> None:
     """Raise Unsupported if a required capability is missing from the image's label."""
-    wanted = _parse_capabilities(attributes.get("frontend.caps", ""))
+    required = _parse_capabilities(attributes.get("frontend.caps", ""))
     if call.inputs:
-        wanted.add(_INPUTS)
+        required.add(_INPUTS_CAPABILITY)
     labels = image.spec.config.Labels or {}
-    for missing in sorted(wanted - _parse_capabilities(labels.get(_CAPABILITIES, ""))):
+    for missing in sorted(required - _parse_capabilities(labels.get(_CAPABILITIES_LABEL, ""))):
         raise Unsupported(f"unsupported frontend capability {missing} of {name}")
 
 
@@ -192,8 +194,8 @@ def _parse_capabilities(text: str) -> set[str]:
 
 def _choose_network(image: Image) -> str:
     """Return "none" if a frontend image's label requests no network, else ""."""
-    wanted = (image.spec.config.Labels or {}).get(_NO_NETWORK, "")
-    return "none" if BOOLEANS.get(wanted) else ""
+    value = (image.spec.config.Labels or {}).get(_NO_NETWORK_LABEL, "")
+    return "none" if BOOLEANS.get(value) else ""
 
 
 def _make_environment(

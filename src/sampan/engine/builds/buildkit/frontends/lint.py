@@ -16,11 +16,11 @@ from sampan.builder.dockerfile.lint import LintFailed, LintResult, lint
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import parse_dockerfile
 from sampan.builder.dockerfile.undefined import EnvironmentOf
-from sampan.engine.builds.buildkit.failures import word_failure
+from sampan.engine.builds.buildkit.failures import format_failure
 from sampan.errors import SampanError
 
 LINT_REQUEST = "frontend.lint"
-VERSION = b"1.0.0"  # of the subrequest
+SUBREQUEST_VERSION = b"1.0.0"  # of the subrequest
 
 
 class LintPosition(msgspec.Struct, frozen=True):
@@ -36,7 +36,7 @@ class LintSpan(msgspec.Struct, frozen=True):
 def describe_lint(
     name: str,
     text: str,
-    given: Mapping[str, str | None],
+    build_args: Mapping[str, str | None],
     *,
     excluded: Callable[[str], bool] | None,
     environment_of: EnvironmentOf | None = None,
@@ -46,8 +46,8 @@ def describe_lint(
     failure = None
     try:
         file = parse_dockerfile(text)
-        linted = lint(file, given, excluded=excluded, environment_of=environment_of)
-        check_bases(file, given)
+        linted = lint(file, build_args, excluded=excluded, environment_of=environment_of)
+        check_bases(file, build_args)
         if linted.is_error and linted.warnings:
             raise LintFailed(linted)
     except SampanError as error:
@@ -57,38 +57,40 @@ def describe_lint(
     for warning in linted.warnings:
         rule = warning.rule
         url = make_rule_url(warning.rule.name)
-        about = {"ruleName": rule.name, "description": rule.description, "url": url}
-        warnings.append({**about, "detail": warning.message, "location": _locate(warning.where)})
-        marked = range(warning.where.first_line, warning.where.last_line + 1)
-        excerpt = render_excerpt(name, text.split("\n"), marked)
+        rule_info = {"ruleName": rule.name, "description": rule.description, "url": url}
+        warnings.append(
+            {**rule_info, "detail": warning.message, "location": _make_location(warning.where)}
+        )
+        line_range = range(warning.where.first_line, warning.where.last_line + 1)
+        excerpt = render_excerpt(name, text.split("\n"), line_range)
         lines += [f"WARNING: {rule.name} - {url}", warning.message, *excerpt, ""]
     data = text.encode("utf-8", "surrogateescape")  # becomes base64
     source = {"filename": name, "data": data, "language": "Dockerfile"}
     results: dict[str, object] = {"warnings": warnings, "sources": [source]}
     if failure is not None:
-        message = word_failure(failure)
+        message = format_failure(failure)
         where = getattr(failure, "where", None)
-        results["buildError"] = {"message": message, "location": _locate(where)}
+        results["buildError"] = {"message": message, "location": _make_location(where)}
         lines.append(f"ERROR: {message}")
-    shown = "\n".join(lines).rstrip("\n") + "\n" if lines else ""
+    report = "\n".join(lines).rstrip("\n") + "\n" if lines else ""
     return {
         "result.json": msgspec.json.encode(results),
-        "result.txt": shown.encode("utf-8", "replace"),
+        "result.txt": report.encode("utf-8", "replace"),
         "result.statuscode": b"1" if lines else b"0",
-        "version": VERSION,
+        "version": SUBREQUEST_VERSION,
     }
 
 
 def make_rule_url(rule: str) -> str:
     """Return the address of a rule's page in Docker's documentation."""
-    words = re.sub(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "-", rule)
-    return f"https://docs.docker.com/go/dockerfile/rule/{words.lower()}/"
+    slug = re.sub(r"(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])", "-", rule)
+    return f"https://docs.docker.com/go/dockerfile/rule/{slug.lower()}/"
 
 
 def make_span(where: SourceRange) -> LintSpan:
     return LintSpan(LintPosition(where.first_line), LintPosition(where.last_line))
 
 
-def _locate(where: SourceRange | None) -> dict[str, object]:
+def _make_location(where: SourceRange | None) -> dict[str, object]:
     """Convert a range of Dockerfile lines to a location in the lint result."""
     return {"sourceIndex": 0, "ranges": [] if where is None else [make_span(where)]}

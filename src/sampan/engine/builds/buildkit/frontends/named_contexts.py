@@ -28,45 +28,50 @@ from sampan.oci.digest import Digest, sha256_of
 from sampan.wire.buildkit.common import Definition, Op, OpInput, OpMetadata, SourceOp
 from sampan.wire.buildkit.protobuf import decode, encode
 
-_IMAGE = "docker-image://"
-_LOCAL = "local:"
-_INPUT = "input:"
+_IMAGE_SCHEME = "docker-image://"
+_LOCAL_PREFIX = "local:"
+_INPUT_PREFIX = "input:"
 
-_RESULT = f"{_IMAGE}{RESULT_IMAGE_PREFIX}"
-_FAILED = f"{_IMAGE}build-result.invalid/failed@"
+_RESULT_PREFIX = f"{_IMAGE_SCHEME}{RESULT_IMAGE_PREFIX}"
+_FAILED_PREFIX = f"{_IMAGE_SCHEME}build-result.invalid/failed@"
 
 
 def define_state(state: ImageState) -> Definition | None:
     """Return a definition that names a result by its image's id; None for the empty state."""
-    return None if state.image is None else _define(f"{_RESULT}{state.image.id}")
+    return None if state.image is None else _define_source(f"{_RESULT_PREFIX}{state.image.id}")
 
 
 def define_failure(name: str) -> Definition:
     """Return a definition that stands for the deferred failure `name`."""
-    return _define(f"{_FAILED}{name}")
+    return _define_source(f"{_FAILED_PREFIX}{name}")
 
 
-def _define(identifier: str) -> Definition:
+def _define_source(identifier: str) -> Definition:
     """Build an LLB definition that consists of the one source `identifier`."""
     source = encode(Op(source=SourceOp(identifier)))
     digest = sha256_of(source)
     return Definition([source, encode(Op(inputs=[OpInput(digest)]))], {digest: OpMetadata()})
 
 
-def find_failed(definition: Definition) -> str:
+def find_failure_name(definition: Definition) -> str:
     """Return the name of the failure that a definition stands for, or ""."""
     sources = [decode(Op, op).source for op in definition.ops]
-    named = (source.identifier for source in sources if source is not None)
-    return next((key.removeprefix(_FAILED) for key in named if key.startswith(_FAILED)), "")
+    identifiers = (source.identifier for source in sources if source is not None)
+    return next(
+        (key.removeprefix(_FAILED_PREFIX) for key in identifiers if key.startswith(_FAILED_PREFIX)),
+        "",
+    )
 
 
 def is_result(definition: Definition) -> bool:
     """Return whether the definition only names an image that was built here."""
     sources = [decode(Op, op).source for op in definition.ops[:2]]
-    named = [
-        source for source in sources if source is not None and source.identifier.startswith(_RESULT)
+    results = [
+        source
+        for source in sources
+        if source is not None and source.identifier.startswith(_RESULT_PREFIX)
     ]
-    return len(named) == 1 and len(definition.ops) == len(sources)
+    return len(results) == 1 and len(definition.ops) == len(sources)
 
 
 class RemoteContext(Collaborator):
@@ -77,31 +82,35 @@ class RemoteContext(Collaborator):
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     _tree: FileTree | None = None
 
-    async def tree(self, *, whole: bool) -> FileTree:
+    async def tree(self, *, include_all: bool) -> FileTree:
         """Fetch the context from its URL, only once, and return its files."""
         async with self._lock:
             if self._tree is None:
                 self._tree, _ = await self.job.open_context(
-                    await self.job.downloader.context(self.url)
+                    await self.job.downloader.fetch_context(self.url)
                 )
             return self._tree
 
 
-def resolve_named(named: Mapping[str, str], files: ClientFiles) -> dict[str, NamedContext]:
+def resolve_named_contexts(
+    attributes: Mapping[str, str], files: ClientFiles
+) -> dict[str, NamedContext]:
     """Resolve each `context:NAME` attribute. Blocks. Raises Unsupported, InvalidArgument."""
     contexts: dict[str, NamedContext] = {}
-    for name, value in named.items():
-        if value.startswith(_IMAGE):
-            contexts[name] = ContextImage(value.removeprefix(_IMAGE))
-        elif value.startswith(_LOCAL):
-            contexts[name] = NamedFiles(FetchedContext(files, value.removeprefix(_LOCAL)))
-        elif value.startswith(_INPUT):
-            contexts[name] = NamedState(get_input(files.job, value.removeprefix(_INPUT)))
+    for name, value in attributes.items():
+        if value.startswith(_IMAGE_SCHEME):
+            contexts[name] = ContextImage(value.removeprefix(_IMAGE_SCHEME))
+        elif value.startswith(_LOCAL_PREFIX):
+            contexts[name] = NamedFiles(FetchedContext(files, value.removeprefix(_LOCAL_PREFIX)))
+        elif value.startswith(_INPUT_PREFIX):
+            contexts[name] = NamedState(get_input(files.job, value.removeprefix(_INPUT_PREFIX)))
         elif parse_git_url(value) is not None or value.startswith(("http://", "https://")):
             contexts[name] = NamedFiles(RemoteContext(value, files.job))
         else:
-            shown = hide_credentials(value)
-            raise Unsupported(f"the named context {name}={shown} is not supported by this engine")
+            redacted = hide_credentials(value)
+            raise Unsupported(
+                f"the named context {name}={redacted} is not supported by this engine"
+            )
     return contexts
 
 
@@ -109,8 +118,8 @@ def get_input(job: BuildJob, key: str) -> ImageState:
     """Return another build's result, from the request. Blocks. Raises InvalidArgument."""
     for op in job.call.inputs.get(key, Definition()).ops:
         source = decode(Op, op).source
-        if source is not None and source.identifier.startswith(_RESULT):
+        if source is not None and source.identifier.startswith(_RESULT_PREFIX):
             return ImageState(
-                job.builds.images.get(Digest(source.identifier.removeprefix(_RESULT)))
+                job.builds.images.get(Digest(source.identifier.removeprefix(_RESULT_PREFIX)))
             )
     raise InvalidArgument(f"the input {key} is not a result of this engine")

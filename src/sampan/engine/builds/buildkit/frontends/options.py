@@ -14,7 +14,7 @@
 
 Names and formats follow BuildKit's dockerfile.v0 frontend (frontend/dockerui). Unsupported
 attributes are rejected by name. Informational attributes (source location, client capabilities) are
-listed in `_TOLD`. Any other unknown attribute produces a warning.
+listed in `_INFORMATIONAL`. Any other unknown attribute produces a warning.
 """
 
 from collections.abc import Mapping
@@ -22,8 +22,11 @@ from collections.abc import Mapping
 import msgspec
 
 from sampan.builder.build_spec import BuildSpec
-from sampan.engine.builds.buildkit.export.attestations import AttestationOptions, parse_attested
-from sampan.engine.builds.buildkit.frontends.outline import QUESTIONS
+from sampan.engine.builds.buildkit.export.attestations import (
+    AttestationOptions,
+    parse_attestation_options,
+)
+from sampan.engine.builds.buildkit.frontends.outline import SUBREQUESTS
 from sampan.engine.builds.caches import REGISTRY, CacheOption
 from sampan.engine.builds.request import KEEP_GIT_ARGUMENT, is_true
 from sampan.errors import InvalidArgument, Unsupported
@@ -36,28 +39,35 @@ NETWORK_MODE = "force-network-mode"
 GATEWAY_FRONTEND = "gateway.v0"
 DEFAULT_HOSTNAME = "buildkitsandbox"
 
-BUILD_ARG = "build-arg:"
-_LABEL = "label:"
-_CONTEXT = "context:"
-_SESSION = "local-sessionid:"
-ATTEST = "attest:"
-_SHARED_KEY = "sharedkey:localdir:"
+BUILD_ARG_PREFIX = "build-arg:"
+_LABEL_PREFIX = "label:"
+_CONTEXT_PREFIX = "context:"
+_SESSION_PREFIX = "local-sessionid:"
+ATTEST_PREFIX = "attest:"
+_SHARED_KEY_PREFIX = "sharedkey:localdir:"
 EXPLAIN_ARGUMENT = "SAMPAN_EXPLAIN"
 _MULTI_PLATFORM = "BUILDKIT_MULTI_PLATFORM"
-_PREFIXES = (BUILD_ARG, _LABEL, _CONTEXT, _SESSION, ATTEST, _SHARED_KEY)
-LIMITS = (  # resource limits of steps
+_PREFIXES = (
+    BUILD_ARG_PREFIX,
+    _LABEL_PREFIX,
+    _CONTEXT_PREFIX,
+    _SESSION_PREFIX,
+    ATTEST_PREFIX,
+    _SHARED_KEY_PREFIX,
+)
+LIMIT_ATTRIBUTES = (  # resource limits of steps
     *("cgroup-parent", "shm-size", "ulimit", "memory", "memswap", "cpushares", "cpuperiod"),
     *("cpuquota", "cpusetcpus", "cpusetmems"),
 )
-_USED = frozenset(
+_SUPPORTED = frozenset(
     {
         *("add-hosts", "cache-from", "cache-imports", "context", "contextkey", "dockerfilekey"),
         *("filename", "force-network-mode", "hostname", "image-resolve-mode", "multi-platform"),
-        *("no-cache", "platform", "requestid", "source", "squash", "target", *LIMITS),
+        *("no-cache", "platform", "requestid", "source", "squash", "target", *LIMIT_ATTRIBUTES),
     }
 )
-_TOLD = ("cmdline", "frontend.caps", "input-metadata:", "vcs:")
-_REFUSED = ("contextsubdir", "override-copy-image")
+_INFORMATIONAL = ("cmdline", "frontend.caps", "input-metadata:", "vcs:")
+_UNSUPPORTED = ("contextsubdir", "override-copy-image")
 _RESOLVE_MODES = frozenset({"", "default", "pull", "local"})
 _NETWORKS = {"": "", "default": "", "host": "host", "none": "none"}
 
@@ -109,19 +119,22 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
     """
     if frontend not in {DOCKERFILE_FRONTEND, GATEWAY_FRONTEND}:
         raise UnsupportedFrontend(frontend)
-    _refuse(attributes)
+    _check_supported(attributes)
     platforms = tuple(
         dict.fromkeys(map(parse_platform, filter(None, attributes.get("platform", "").split(","))))
     )
-    several = (attributes.get(BUILD_ARG + _MULTI_PLATFORM), attributes.get("multi-platform"))
-    is_index = len(platforms) > 1 or any(is_true(text) for text in several)
-    build_args = strip_prefix(attributes, BUILD_ARG)
+    multi_platform_values = (
+        attributes.get(BUILD_ARG_PREFIX + _MULTI_PLATFORM),
+        attributes.get("multi-platform"),
+    )
+    is_index = len(platforms) > 1 or any(is_true(text) for text in multi_platform_values)
+    build_args = strip_prefix(attributes, BUILD_ARG_PREFIX)
     explain = build_args.pop(EXPLAIN_ARGUMENT, "") not in {"", "0", "false"}
     spec = BuildSpec(
         filename=attributes.get("filename", "") or DEFAULT_DOCKERFILE,
         target=attributes.get("target", ""),
         build_args=build_args,
-        labels=strip_prefix(attributes, _LABEL),
+        labels=strip_prefix(attributes, _LABEL_PREFIX),
         use_cache=attributes.get("no-cache") != "",
         no_cache_stages=frozenset(
             name.strip().lower() for name in attributes.get("no-cache", "").split(",") if name
@@ -140,24 +153,24 @@ def parse_options(frontend: str, attributes: Mapping[str, str]) -> FrontendOptio
         dockerfile_directory=attributes.get("dockerfilekey", "") or "dockerfile",
         has_own_dockerfile="dockerfilekey" in attributes,
         remote=attributes.get("context", ""),
-        keeps_git_dir=is_true(attributes.get(BUILD_ARG + KEEP_GIT_ARGUMENT, "")),
-        sessions=strip_prefix(attributes, _SESSION),
-        shared_keys=strip_prefix(attributes, _SHARED_KEY),
-        named=strip_prefix(attributes, _CONTEXT),
+        keeps_git_dir=is_true(attributes.get(BUILD_ARG_PREFIX + KEEP_GIT_ARGUMENT, "")),
+        sessions=strip_prefix(attributes, _SESSION_PREFIX),
+        shared_keys=strip_prefix(attributes, _SHARED_KEY_PREFIX),
+        named=strip_prefix(attributes, _CONTEXT_PREFIX),
         question=attributes.get("requestid", ""),
         imports=_parse_imports(attributes),
-        attested=parse_attested(strip_prefix(attributes, ATTEST)),
+        attested=parse_attestation_options(strip_prefix(attributes, ATTEST_PREFIX)),
         attributes=attributes,
         unknown=tuple(name for name in attributes if not _is_known(name)),
     )
 
 
-def _refuse(attributes: Mapping[str, str]) -> None:
+def _check_supported(attributes: Mapping[str, str]) -> None:
     """Raise for attributes that this engine doesn't support."""
     request = attributes.get("requestid", "")
-    if request and request not in QUESTIONS:
+    if request and request not in SUBREQUESTS:
         raise Unsupported(f"the frontend request {request} is not supported by this engine")
-    for name in _REFUSED:
+    for name in _UNSUPPORTED:
         if attributes.get(name):
             raise Unsupported(f"the frontend attribute {name} is not supported by this engine")
     mode = attributes.get("image-resolve-mode", "")
@@ -167,7 +180,7 @@ def _refuse(attributes: Mapping[str, str]) -> None:
 
 def _is_known(name: str) -> bool:
     """Return whether this engine recognizes the frontend attribute's name."""
-    return name in _USED or name.startswith((*_PREFIXES, *_TOLD))
+    return name in _SUPPORTED or name.startswith((*_PREFIXES, *_INFORMATIONAL))
 
 
 def _parse_imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
@@ -176,11 +189,11 @@ def _parse_imports(attributes: Mapping[str, str]) -> tuple[CacheOption, ...]:
     imports = [CacheOption(REGISTRY, {"ref": name}) for name in names]
     text = attributes.get("cache-imports", "")
     try:
-        listed = msgspec.json.decode(text, type=list[_CacheEntry] | None) if text else None
+        entries = msgspec.json.decode(text, type=list[_CacheEntry] | None) if text else None
     except msgspec.MsgspecError as error:
         raise BadAttribute("cache-imports", text) from error
-    if listed:  # the newer form of the same list
-        imports = [CacheOption(option.type, option.attrs or {}) for option in listed]
+    if entries:  # the newer form of the same list
+        imports = [CacheOption(option.type, option.attrs or {}) for option in entries]
     return tuple(imports)
 
 

@@ -17,13 +17,18 @@ from sampan.builder.dockerfile.expand import expand
 from sampan.builder.dockerfile.run_mounts import Expand, MountKind, RunMount, resolve_mount
 from sampan.builder.dockerfile.source import SourceRange
 from sampan.builder.dockerfile.stages import Dockerfile, DockerfileStage
-from sampan.engine.builds.buildkit.frontends.lint import LINT_REQUEST, VERSION, LintSpan, make_span
+from sampan.engine.builds.buildkit.frontends.lint import (
+    LINT_REQUEST,
+    SUBREQUEST_VERSION,
+    LintSpan,
+    make_span,
+)
 
 TARGETS_REQUEST = "frontend.targets"
 OUTLINE_REQUEST = "frontend.outline"
 
 
-QUESTIONS = frozenset({LINT_REQUEST, OUTLINE_REQUEST, TARGETS_REQUEST})
+SUBREQUESTS = frozenset({LINT_REQUEST, OUTLINE_REQUEST, TARGETS_REQUEST})
 
 
 class _Location(msgspec.Struct, frozen=True):
@@ -51,7 +56,7 @@ class _Arg(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     location: _Location | None = None
 
 
-class _Lent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class _SecretOrAgent(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A secret or an ssh agent."""
 
     name: str
@@ -63,8 +68,8 @@ class _Outline(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     name: str = ""
     description: str = ""
     args: list[_Arg] = []
-    secrets: list[_Lent] = []
-    ssh: list[_Lent] = []
+    secrets: list[_SecretOrAgent] = []
+    ssh: list[_SecretOrAgent] = []
     sources: list[bytes] = []
 
 
@@ -77,7 +82,7 @@ def describe_targets(file: Dockerfile, text: str) -> Mapping[str, bytes]:
             description=_find_description(file, stage.base.where, stage.name),
             base=stage.base.base,
             platform=stage.base.platform,
-            location=_locate(stage.base.where),
+            location=_make_location(stage.base.where),
         )
         for stage in file.stages
     ]
@@ -93,7 +98,7 @@ def describe_targets(file: Dockerfile, text: str) -> Mapping[str, bytes]:
 
 
 def describe_outline(
-    file: Dockerfile, text: str, given: Mapping[str, str | None], target: str
+    file: Dockerfile, text: str, build_args: Mapping[str, str | None], target: str
 ) -> Mapping[str, bytes]:
     """Return the frontend.outline response: a target's arguments, secrets and SSH agents.
 
@@ -102,10 +107,10 @@ def describe_outline(
     index = file.resolve_target(target)
     bases = [stage.base.base for stage in file.stages]
     stages = file.list_required_stages(index, bases)
-    args = _Arguments(file, given)
+    args = _ArgCollector(file, build_args)
     for stage in stages:
-        args.use(stage)
-    values = {name: arg.value for name, arg in args.found.items()}
+        args.add_stage(stage)
+    values = {name: arg.value for name, arg in args.used.items()}
     mounts = [
         pair
         for stage in stages
@@ -115,33 +120,35 @@ def describe_outline(
     outline = _Outline(
         name=stage.name,
         description=_find_description(file, stage.base.where, stage.name),
-        args=sorted(args.found.values(), key=_get_line),
-        secrets=_list_lent(mounts, MountKind.SECRET),
-        ssh=_list_lent(mounts, MountKind.SSH),
+        args=sorted(args.used.values(), key=_get_line),
+        secrets=_list_secrets_or_agents(mounts, MountKind.SECRET),
+        ssh=_list_secrets_or_agents(mounts, MountKind.SSH),
         sources=[_encode_text(text)],
     )
     return _make_metadata(outline, _render_outline(outline))
 
 
-class _Arguments:
+class _ArgCollector:
     """Collects the build arguments that stages use in `used`, by name."""
 
-    def __init__(self, file: Dockerfile, given: Mapping[str, str | None]) -> None:
-        self.found: dict[str, _Arg] = {}
+    def __init__(self, file: Dockerfile, build_args: Mapping[str, str | None]) -> None:
+        self.used: dict[str, _Arg] = {}
         self._file = file
-        self._given = given
-        self._global: dict[str, _Arg] = {}
+        self._build_args = build_args
+        self._global_args: dict[str, _Arg] = {}
         values: dict[str, str] = {}
         for instruction in file.global_args:
             for name, default in instruction.names:
-                arg = self._global[name] = self._describe_arg(instruction, name, default, values)
+                arg = self._global_args[name] = self._describe_arg(
+                    instruction, name, default, values
+                )
                 values[name] = arg.value
 
-    def use(self, stage: DockerfileStage) -> None:
+    def add_stage(self, stage: DockerfileStage) -> None:
         """Add the arguments that a stage declares, or that its FROM line names."""
-        for name, arg in self._global.items():
+        for name, arg in self._global_args.items():
             if f"${name}" in stage.base.text or f"${{{name}" in stage.base.text:
-                self.found[name] = arg
+                self.used[name] = arg
         values: dict[str, str] = {}
         for instruction in stage.instructions:
             if not isinstance(instruction, kinds.Arg):
@@ -149,51 +156,55 @@ class _Arguments:
             for name, default in instruction.names:
                 arg = self._describe_arg(instruction, name, default, values)
                 if default is None:
-                    arg = self._global.get(name, arg)
+                    arg = self._global_args.get(name, arg)
                 values[name] = arg.value
-                self.found.setdefault(name, arg)
+                self.used.setdefault(name, arg)
 
     def _describe_arg(
         self, instruction: kinds.Arg, name: str, default: str | None, values: Mapping[str, str]
     ) -> _Arg:
         """Describe an ARG; its value is the build argument if set, otherwise the expanded default."""
-        value = self._given.get(name)
+        value = self._build_args.get(name)
         if value is None:
             value = expand(default or "", values, self._file.escape)
         return _Arg(
             name=name,
             description=_find_description(self._file, instruction.where, name),
             value=value,
-            location=_locate(instruction.where),
+            location=_make_location(instruction.where),
         )
 
 
 def _list_mounts(
-    stage: DockerfileStage, expanded: Expand
+    stage: DockerfileStage, expand_word: Expand
 ) -> Iterator[tuple[RunMount, SourceRange]]:
     for instruction in stage.instructions:
         if isinstance(instruction, kinds.RunInstruction):
             for fields in instruction.mounts:
-                yield resolve_mount(fields, expanded), instruction.where
+                yield resolve_mount(fields, expand_word), instruction.where
 
 
-def _list_lent(mounts: list[tuple[RunMount, SourceRange]], kind: MountKind) -> list[_Lent]:
+def _list_secrets_or_agents(
+    mounts: list[tuple[RunMount, SourceRange]], kind: MountKind
+) -> list[_SecretOrAgent]:
     """List the distinct secrets or SSH agents, depending on `kind`, that the mounts use."""
-    mounts_by_id: dict[str, _Lent] = {}
-    for mount, where in mounts:
+    mounts_by_id: dict[str, _SecretOrAgent] = {}
+    for mount, source_range in mounts:
         if mount.kind is kind:
             name = mount.id or ("default" if kind is MountKind.SSH else mount.target.split("/")[-1])
-            lent = _Lent(name=name, required=mount.required, location=_locate(where))
-            mounts_by_id.setdefault(name, lent)
+            entry = _SecretOrAgent(
+                name=name, required=mount.required, location=_make_location(source_range)
+            )
+            mounts_by_id.setdefault(name, entry)
     return list(mounts_by_id.values())
 
 
-def _find_description(file: Dockerfile, where: SourceRange, name: str) -> str:
+def _find_description(file: Dockerfile, source_range: SourceRange, name: str) -> str:
     """Return the comment line above an instruction that starts with `name`, or "".
 
     The name is removed from the line.
     """
-    comment = next((node.comment for node in file.nodes if node.where == where), "")
+    comment = next((node.comment for node in file.nodes if node.where == source_range), "")
     if not name:
         return ""
     lines = (line for line in comment.split("\n") if line.startswith(f"{name} "))
@@ -205,9 +216,9 @@ def _get_line(arg: _Arg) -> int:
     return arg.location.ranges[0].start.line if arg.location is not None else 0
 
 
-def _locate(where: SourceRange) -> _Location:
+def _make_location(source_range: SourceRange) -> _Location:
     """Convert a range of Dockerfile lines to a location in the outline."""
-    return _Location([make_span(where)])
+    return _Location([make_span(source_range)])
 
 
 def _encode_text(text: str) -> bytes:
@@ -219,7 +230,7 @@ def _make_metadata(result: object, text: str) -> Mapping[str, bytes]:
     return {
         "result.json": msgspec.json.format(msgspec.json.encode(result)),
         "result.txt": text.encode("utf-8", "replace"),
-        "version": VERSION,
+        "version": SUBREQUEST_VERSION,
     }
 
 
@@ -232,10 +243,10 @@ def _render_outline(outline: _Outline) -> str:
     if outline.args:
         args = [(arg.name, arg.value, arg.description) for arg in outline.args]
         parts.append(_render_table([("BUILD ARG", "VALUE", "DESCRIPTION"), *args]))
-    for title, lent in (("SECRET", outline.secrets), ("SSH", outline.ssh)):
-        if lent:
-            needed = [(mount.name, "true" if mount.required else "") for mount in lent]
-            parts.append(_render_table([(title, "REQUIRED"), *needed]))
+    for title, entries in (("SECRET", outline.secrets), ("SSH", outline.ssh)):
+        if entries:
+            mount_rows = [(mount.name, "true" if mount.required else "") for mount in entries]
+            parts.append(_render_table([(title, "REQUIRED"), *mount_rows]))
     return "\n".join(parts)
 
 

@@ -21,9 +21,9 @@ from sampan.oci import image_config
 from sampan.oci.platform import Platform
 from sampan.wire.buildkit.gateway import Ref, RefMap, Result
 
-States = Mapping[Platform, ImageState]
+PlatformStates = Mapping[Platform, ImageState]
 
-FOR_PLATFORM = "::"
+PLATFORM_SEPARATOR = "::"
 
 
 def split_by_platform(
@@ -36,32 +36,39 @@ def split_by_platform(
     if not platforms:
         yield spec, scratch
     for number, platform in enumerate(platforms):
-        folder = scratch / f"platform-{number}"
-        folder.mkdir()
-        named = _select_named(spec.named, platform)
-        yield replace(spec, platform=platform, named=named, name=f"{spec.name} {platform}"), folder
+        directory = scratch / f"platform-{number}"
+        directory.mkdir()
+        contexts = _select_named_contexts(spec.named, platform)
+        yield (
+            replace(spec, platform=platform, named=contexts, name=f"{spec.name} {platform}"),
+            directory,
+        )
 
 
-def _select_named(named: Mapping[str, NamedContext], platform: Platform) -> dict[str, NamedContext]:
+def _select_named_contexts(
+    contexts: Mapping[str, NamedContext], platform: Platform
+) -> dict[str, NamedContext]:
     """Return the named contexts for one platform; `NAME::PLATFORM` overrides `NAME`."""
-    selected = {name: context for name, context in named.items() if FOR_PLATFORM not in name}
-    for name, context in named.items():
-        plain, separator, wanted = name.partition(FOR_PLATFORM)
-        if separator and wanted == str(platform):
-            selected[plain] = context
+    selected = {
+        name: context for name, context in contexts.items() if PLATFORM_SEPARATOR not in name
+    }
+    for name, context in contexts.items():
+        base_name, separator, context_platform = name.partition(PLATFORM_SEPARATOR)
+        if separator and context_platform == str(platform):
+            selected[base_name] = context
     return selected
 
 
-def make_result(states: States, identifier: str) -> Result:
+def make_result(states: PlatformStates, identifier: str) -> Result:
     """Return the gateway's result, with a reference and a configuration for each platform."""
     refs = {
         str(platform): Ref(make_platform_reference(identifier, platform), define_state(state))
         for platform, state in states.items()
     }
-    listed = [
+    entries = [
         {"ID": str(platform), "Platform": msgspec.to_builtins(platform)} for platform in states
     ]
-    metadata = {"refs.platforms": msgspec.json.encode({"Platforms": listed})}
+    metadata = {"refs.platforms": msgspec.json.encode({"Platforms": entries})}
     for platform, state in states.items():
         if state.image is not None:
             config = image_config.encode(state.image.spec)
@@ -69,7 +76,7 @@ def make_result(states: States, identifier: str) -> Result:
     return Result(refs=RefMap(refs), metadata=metadata)
 
 
-def find_state(states: States, reference: str, otherwise: ImageState) -> ImageState:
+def find_state(states: PlatformStates, reference: str, default: ImageState) -> ImageState:
     """Return the state of the platform that `reference` ends with, or `default`."""
     return next(
         (
@@ -77,7 +84,7 @@ def find_state(states: States, reference: str, otherwise: ImageState) -> ImageSt
             for state_platform, state in states.items()
             if reference.endswith(f"-{state_platform}")
         ),
-        otherwise,
+        default,
     )
 
 

@@ -30,7 +30,7 @@ class ClientContainer(Struct, frozen=True):
     lent: ClientSecrets
     entitlements: frozenset[str]
 
-    def root(self, index: int) -> Path:
+    def get_mount_path(self, index: int) -> Path:
         """Return the host path of a mount. Raises InvalidArgument for a bad index or a tmpfs."""
         if not 0 <= index < len(self.roots):
             raise InvalidArgument(
@@ -41,23 +41,23 @@ class ClientContainer(Struct, frozen=True):
             raise InvalidArgument(f"mountable {index} not found")
         return root_path
 
-    async def start(self, wanted: InitMessage) -> ContainerProcess:
+    async def start(self, request: InitMessage) -> ContainerProcess:
         """Start a process in the container, with the requested secrets in its environment.
 
         Raises InvalidArgument if there is no command, NotEntitled, SecretMissing or LaunchFailed.
         """
-        meta = wanted.Meta
+        meta = request.Meta
         if meta is None or not meta.args:
             raise InvalidArgument("no command specified")
-        insecure = is_insecure(wanted.Security)
+        insecure = is_insecure(request.Security)
         check_step(self.entitlements, host_network=False, insecure=insecure)
         env = dict(variable.partition("=")[::2] for variable in meta.env)
-        for secret in wanted.secretenv:
+        for secret in request.secretenv:
             value = await self.lent.secrets.get(secret.ID)
             if value is None and not secret.optional:
                 raise SecretMissing(secret.ID)
             env[secret.name] = (value or b"").decode("utf-8", "surrogateescape")
-        defaults = {"PATH": DEFAULT_PATH, **({"TERM": "xterm"} if wanted.Tty else {})}
+        defaults = {"PATH": DEFAULT_PATH, **({"TERM": "xterm"} if request.Tty else {})}
         step = replace(
             self.step,
             argv=tuple(meta.args),
@@ -65,15 +65,15 @@ class ClientContainer(Struct, frozen=True):
             cwd=meta.cwd or "/",
             user=meta.user,
             own=replace(self.step.own or StepOverrides(), privileged=insecure),
-            terminal=wanted.Tty,
+            terminal=request.Tty,
         )
-        return await self.container.start(step, stdin=0 in unpack_integers(wanted.Fds))
+        return await self.container.start(step, stdin=0 in unpack_integers(request.Fds))
 
 
 class ContainerSlot:
     """Tracks a container's lifecycle from its request to its removal."""
 
     def __init__(self) -> None:
-        self.made: asyncio.Future[ClientContainer] = asyncio.get_running_loop().create_future()
+        self.created: asyncio.Future[ClientContainer] = asyncio.get_running_loop().create_future()
         self.released = asyncio.Event()
-        self.holding: asyncio.Future[None] | None = None  # done when cleanup is complete
+        self.task: asyncio.Future[None] | None = None  # done when cleanup is complete

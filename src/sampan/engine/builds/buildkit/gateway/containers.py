@@ -25,7 +25,7 @@ from sampan.builder.results import ImageState, VertexResult, require_state
 from sampan.builder.secrets import ClientSecrets
 from sampan.engine.builds.buildkit.frontends.options import DEFAULT_HOSTNAME, parse_host_settings
 from sampan.engine.builds.buildkit.gateway.container import ClientContainer, ContainerSlot
-from sampan.engine.builds.buildkit.gateway.failed_steps import LeftSteps
+from sampan.engine.builds.buildkit.gateway.failed_steps import FailedStepSnapshots
 from sampan.engine.builds.buildkit.jobs import BuildJobs
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.errors import AlreadyExists, Conflict, NotFound
@@ -33,7 +33,7 @@ from sampan.lib.ids import random_id
 from sampan.lib.structs import Collaborator
 from sampan.wire.buildkit.processes import NewContainerRequest
 
-_LIMIT = 64  # containers per build
+_MAX_CONTAINERS = 64  # containers per build
 
 log = logging.getLogger(__name__)
 
@@ -45,24 +45,26 @@ class NoBuildContainer(NotFound):
         super().__init__(f'container "{identifier}" previously released or not created')
 
 
-def _note_end(holding: "asyncio.Future[None]") -> None:
+def _log_failure(task: "asyncio.Future[None]") -> None:
     """Log a container's failure, since nobody may be waiting for it once the build has ended."""
-    if not holding.cancelled() and (error := holding.exception()) is not None:
+    if not task.cancelled() and (error := task.exception()) is not None:
         log.debug("a client's container ended: %s", error)
 
 
 class ClientContainers(Collaborator, kw_only=True):
     jobs: BuildJobs
 
-    def keep_failures(self, build: RunningBuild) -> None:
+    def retain_failed_steps(self, build: RunningBuild) -> None:
         """Start retaining the snapshots of failed steps, for mounting. Idempotent."""
-        if build.left is None:
+        if build.failed_steps is None:
             build.stack.enter_context(self.jobs.builds.leases.hold())
-            build.left = LeftSteps(self.jobs.builds.snapshots, self.jobs.builds.workers)
-            build.stack.push_async_callback(build.left.aclose)
+            build.failed_steps = FailedStepSnapshots(
+                self.jobs.builds.snapshots, self.jobs.builds.workers
+            )
+            build.stack.push_async_callback(build.failed_steps.aclose)
 
     async def create(
-        self, build: RunningBuild, request: NewContainerRequest, find: FindResult
+        self, build: RunningBuild, request: NewContainerRequest, find_result: FindResult
     ) -> None:
         """Create a container with the requested mounts, without starting a process.
 
@@ -73,97 +75,100 @@ class ClientContainers(Collaborator, kw_only=True):
         containers = build.containers
         if identifier in containers:
             raise AlreadyExists(f"Container {identifier} already exists")
-        if len(containers) >= _LIMIT:
-            raise Conflict(f"a build can have at most {_LIMIT} containers at once")
+        if len(containers) >= _MAX_CONTAINERS:
+            raise Conflict(f"a build can have at most {_MAX_CONTAINERS} containers at once")
         slot = containers[identifier] = ContainerSlot()
-        hold = build.within(self._hold, build, request, find, slot)
-        slot.holding = asyncio.ensure_future(hold)
-        slot.holding.add_done_callback(_note_end)
+        lifecycle = build.run_task(self._run_container, build, request, find_result, slot)
+        slot.task = asyncio.ensure_future(lifecycle)
+        slot.task.add_done_callback(_log_failure)
         try:
-            waited: set[asyncio.Future[Any]] = {slot.holding, slot.made}  # either is enough
-            await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
-            if not slot.made.done():
-                await slot.holding
+            futures: set[asyncio.Future[Any]] = {slot.task, slot.created}  # either is enough
+            await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
+            if not slot.created.done():
+                await slot.task
         finally:
-            if not slot.made.done():  # creation failed or was cancelled
+            if not slot.created.done():  # creation failed or was cancelled
                 del containers[identifier]
-                slot.holding.cancel()
+                slot.task.cancel()
 
-    def find(self, build: RunningBuild, identifier: str) -> ClientContainer:
+    def get(self, build: RunningBuild, identifier: str) -> ClientContainer:
         """Return the build's container with that id. Raises NoBuildContainer."""
         slot = build.containers.get(identifier)
-        if slot is None or not slot.made.done():
+        if slot is None or not slot.created.done():
             raise NoBuildContainer(identifier)
-        return slot.made.result()
+        return slot.created.result()
 
     async def release(self, build: RunningBuild, identifier: str) -> None:
         """Kill a container's processes and wait for its removal. Raises NoBuildContainer."""
         slot = build.containers.pop(identifier, None)
-        if slot is None or slot.holding is None:
+        if slot is None or slot.task is None:
             raise NoBuildContainer(identifier)
         slot.released.set()
-        await asyncio.wait([slot.holding])
+        await asyncio.wait([slot.task])
 
-    async def _hold(
+    async def _run_container(
         self,
         build: RunningBuild,
         request: NewContainerRequest,
-        find: FindResult,
+        find_result: FindResult,
         slot: ContainerSlot,
     ) -> None:
         """Open a build job, create the container in it, and wait until the container is released."""
-        async with self.jobs.open(build.call({})) as job:
-            parts, _ = await job.open_steps(parse_host_settings(build.attributes))
-            await self._fill(parts, request, find, slot, job.lent)
+        async with self.jobs.open(build.make_call({})) as job:
+            tools, _ = await job.open_steps(parse_host_settings(build.attributes))
+            await self._create_and_wait(tools, request, find_result, slot, job.client_secrets)
 
-    async def _fill(
+    async def _create_and_wait(
         self,
-        parts: StepTools,
+        tools: StepTools,
         request: NewContainerRequest,
-        find: FindResult,
+        find_result: FindResult,
         slot: ContainerSlot,
-        lent: ClientSecrets,
+        client_secrets: ClientSecrets,
     ) -> None:
         """Create the container, publish it in `slot`, and remove it once it is released.
 
         Raises NotEntitled if the request needs the host network without that entitlement.
         """
         network = get_network_name(request.Network)
-        check_step(parts.entitlements, host_network=network == "host", insecure=False)
+        check_step(tools.entitlements, host_network=network == "host", insecure=False)
         root = find_root(request.Mounts)
         others = [mount for mount in request.Mounts if mount is not root]
         planned = [
-            plan_mount(replace(mount, input=place, output=-1), "/", frozenset())
-            for place, mount in enumerate(others)
+            plan_mount(replace(mount, input=index, output=-1), "/", frozenset())
+            for index, mount in enumerate(others)
         ]
-        base = require_state(await find(root.resultID)) if root.resultID else ImageState()
+        base = require_state(await find_result(root.resultID)) if root.resultID else ImageState()
         inputs = [
-            await find(other.resultID) if other.resultID else ImageState() for other in others
+            await find_result(other.resultID) if other.resultID else ImageState()
+            for other in others
         ]
         async with (
-            parts.step_mounts.prepare(planned, (base, *inputs)) as ready,
-            parts.workspaces.writable(base, as_rootfs=True) as work,
+            tools.step_mounts.prepare(planned, (base, *inputs)) as prepared,
+            tools.workspaces.writable(base, as_rootfs=True) as workspace,
         ):
-            await parts.workers.run(make_mount_points, work, ready.mounts)
+            await tools.workers.run(make_mount_points, workspace, prepared.mounts)
             hosts = tuple(f"{host.Host}:{host.IP}" for host in request.extraHosts)
             step = ExecStep(
                 id=random_id(),
-                rootfs=work.path,
+                rootfs=workspace.path,
                 argv=(),
-                env=ready.env,
+                env=prepared.env,
                 cwd="/",
                 user="",
-                mounts=tuple(ready.mounts),
+                mounts=tuple(prepared.mounts),
                 network=network,
                 hostname=request.hostname or DEFAULT_HOSTNAME,
                 own=StepOverrides(extra_hosts=hosts, readonly_root=root.readonly),
             )
-            sources = {mount.target: mount.source for mount in ready.mounts}
+            sources = {mount.target: mount.source for mount in prepared.mounts}
             roots: list[Path | None] = [
-                work.path if mount is root else sources.get(resolve_target(mount))
+                workspace.path if mount is root else sources.get(resolve_target(mount))
                 for mount in request.Mounts
             ]
-            async with parts.session.hold(step) as container:
-                made = ClientContainer(container, step, roots, lent, parts.entitlements)
-                slot.made.set_result(made)
+            async with tools.session.hold(step) as container:
+                client_container = ClientContainer(
+                    container, step, roots, client_secrets, tools.entitlements
+                )
+                slot.created.set_result(client_container)
                 await slot.released.wait()

@@ -16,7 +16,7 @@ from sampan.builder.dockerfile.run_mounts import MountKind, RunMount
 from sampan.builder.llb.programs import SHARING_MODES
 from sampan.builder.ops.exec import FailedStep, Program, RunFailed
 from sampan.builder.results import FailedStepState, ImageState, require_state
-from sampan.engine.builds.builds import LEFT_LAYERS
+from sampan.engine.builds.builds import FAILED_STEP_LAYER_PREFIX
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import random_id
 from sampan.oci.digest import ChainId
@@ -24,11 +24,11 @@ from sampan.store.snapshots import SnapshotKey, Snapshotter
 from sampan.wire.buildkit.common import AnyValue
 from sampan.wire.buildkit.llb import MountType
 
-DETAIL = "github.com/moby/buildkit/errdefs.Solve+json"
-_NETWORKS = {"host": 1, "none": 2}
+SOLVE_DETAIL_TYPE = "github.com/moby/buildkit/errdefs.Solve+json"
+_NETWORK_MODES = {"host": 1, "none": 2}
 
 
-def find_left(error: BaseException) -> FailedStep | None:
+def find_failed_step(error: BaseException) -> FailedStep | None:
     """Return the failed step among the error's causes, or None."""
     seen: set[int] = set()
     pending: list[BaseException | None] = [error]
@@ -43,14 +43,14 @@ def find_left(error: BaseException) -> FailedStep | None:
     return None
 
 
-class LeftSteps:
+class FailedStepSnapshots:
     """Owns the snapshots of a build's failed steps until `aclose`."""
 
     def __init__(self, snapshots: Snapshotter, workers: Workers) -> None:
         self._snapshots = snapshots
         self._workers = workers
         self._keys: list[SnapshotKey] = []
-        self._named: dict[str, ImageState | _Left] = {}
+        self._by_name: dict[str, ImageState | _ActiveSnapshot] = {}
         self._lock = asyncio.Lock()
 
     def keep(self, key: SnapshotKey) -> None:
@@ -66,46 +66,46 @@ class LeftSteps:
         mounts: list[dict[str, object]] = [{"dest": "/"}]
         before = []
         after = []
-        for place, planned in enumerate(step.program.mounts):
+        for index, planned in enumerate(step.program.mounts):
             if planned.mount.target:  # otherwise a secret passed only as an environment variable
-                mounts.append(_encode_mount(planned.mount, in_files=place in step.files))
-                before.append(self._register(self._get_source(step, place)))
+                mounts.append(_encode_mount(planned.mount, in_files=index in step.files))
+                before.append(self._register(self._get_source(step, index)))
                 after.append(before[-1])
-                if place in step.written:
-                    after[-1] = self._register(_Left(*step.written[place]))
+                if index in step.written:
+                    after[-1] = self._register(_ActiveSnapshot(*step.written[index]))
         solve = {
             "inputIDs": [self._register(root), *before],
-            "mountIDs": [self._register(_Left(root, step.root)), *after],
+            "mountIDs": [self._register(_ActiveSnapshot(root, step.root)), *after],
             "op": {"exec": {**_encode_program(step.program), "mounts": mounts}},
         }
-        return AnyValue(DETAIL, msgspec.json.encode(solve))
+        return AnyValue(SOLVE_DETAIL_TYPE, msgspec.json.encode(solve))
 
-    def _get_source(self, step: FailedStep, place: int) -> "ImageState | _Left":
+    def _get_source(self, step: FailedStep, index: int) -> "ImageState | _ActiveSnapshot":
         """Return the state behind the failed step's mount at `index`."""
-        if place in step.files:
-            return _Left(ImageState(), step.files[place])
-        number = step.program.mounts[place].source
-        return require_state(step.inputs[number]) if number else ImageState()
+        if index in step.files:
+            return _ActiveSnapshot(ImageState(), step.files[index])
+        input_index = step.program.mounts[index].source
+        return require_state(step.inputs[input_index]) if input_index else ImageState()
 
-    def _register(self, snapshot: "ImageState | _Left") -> str:
+    def _register(self, snapshot: "ImageState | _ActiveSnapshot") -> str:
         """Register a state under a new name and return the name; "" for the empty state."""
         if snapshot == ImageState():
             return ""
         name = f"left-{random_id()[:24]}"
-        self._named[name] = snapshot
+        self._by_name[name] = snapshot
         return name
 
     async def find(self, name: str) -> ImageState | None:
         """Return the state that `describe` named, or None; commit its snapshot on first use."""
-        snapshot = self._named.get(name)
-        if not isinstance(snapshot, _Left):
+        snapshot = self._by_name.get(name)
+        if not isinstance(snapshot, _ActiveSnapshot):
             return snapshot
         async with self._lock:
             return await self._workers.run(self._commit_layer, snapshot)
 
-    def _commit_layer(self, snapshot: "_Left") -> ImageState:
+    def _commit_layer(self, snapshot: "_ActiveSnapshot") -> ImageState:
         """Commit a failed step's snapshot unless already committed, and return it as a state."""
-        layer = ChainId(f"{LEFT_LAYERS}{snapshot.key}")
+        layer = ChainId(f"{FAILED_STEP_LAYER_PREFIX}{snapshot.key}")
         if not self._snapshots.exists(layer):
             self._keys.append(SnapshotKey(layer))
             self._snapshots.commit(snapshot.key, layer)
@@ -114,12 +114,12 @@ class LeftSteps:
     async def aclose(self) -> None:
         """Remove all snapshots. Nothing may have them mounted any more."""
         keys, self._keys = self._keys, []
-        self._named.clear()
+        self._by_name.clear()
         for key in reversed(keys):
             await self._workers.run(self._snapshots.remove, key)
 
 
-class _Left(Struct, frozen=True):
+class _ActiveSnapshot(Struct, frozen=True):
     """An active snapshot over `base`."""
 
     base: ImageState
@@ -137,7 +137,7 @@ def _encode_program(program: Program) -> dict[str, object]:
             "cwd": program.cwd,
             "user": program.user,
         },
-        "network": _NETWORKS.get(program.network, 0),
+        "network": _NETWORK_MODES.get(program.network, 0),
         "security": int(program.own is not None and program.own.privileged),
     }
 
@@ -148,7 +148,7 @@ def _encode_mount(mount: RunMount, *, in_files: bool) -> dict[str, object]:
         "readonly": mount.readonly,
         "selector": "files" if in_files else mount.source,
     }
-    lent = {
+    secret_options = {
         "ID": mount.id,
         "uid": mount.uid or 0,
         "gid": mount.gid or 0,
@@ -166,6 +166,6 @@ def _encode_mount(mount: RunMount, *, in_files: bool) -> dict[str, object]:
             options = {"size": mount.size_bytes}
             return {**encoded, "mountType": MountType.TMPFS, "TmpfsOpt": options}
         case MountKind.SECRET:
-            return {**encoded, "mountType": MountType.SECRET, "secretOpt": lent}
+            return {**encoded, "mountType": MountType.SECRET, "secretOpt": secret_options}
         case MountKind.SSH:
-            return {**encoded, "mountType": MountType.SSH, "SSHOpt": lent}
+            return {**encoded, "mountType": MountType.SSH, "SSHOpt": secret_options}

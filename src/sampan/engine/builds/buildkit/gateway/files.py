@@ -20,10 +20,10 @@ from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.linux.beneath import open_beneath, open_regular_beneath
 from sampan.wire.buildkit.gateway import FileRange
 
-READ_LIMIT = 16 << 20
+MAX_READ_BYTES = 16 << 20
 
 
-class NothingThere(NotFound):
+class BuildPathNotFound(NotFound):
     def __init__(self, path: str) -> None:
         super().__init__(f"lstat {path}: no such file or directory")
 
@@ -33,17 +33,17 @@ def list_tree(tree: FileTree, path: str, pattern: str) -> list[TarEntry]:
 
     Raises BuildPathNotFound, or InvalidArgument if `path` is not a directory.
     """
-    folder = _resolve(tree, path)
-    if folder.entry.kind is not TarKind.DIRECTORY:
+    directory = _resolve(tree, path)
+    if directory.entry.kind is not TarKind.DIRECTORY:
         raise InvalidArgument(f"readdir {path}: not a directory")
     matches = make_matcher(pattern) if pattern else None
     entries = []
-    for name in tree.names(folder.path):
+    for name in tree.names(directory.path):
         if matches is not None and not matches(name):
             continue
-        inside = f"{folder.path}/{name}" if folder.path else name
-        entry = tree.find(inside)
-        entries += [_shorten(entry)] if entry is not None else []
+        child_path = f"{directory.path}/{name}" if directory.path else name
+        entry = tree.find(child_path)
+        entries += [_strip_directory(entry)] if entry is not None else []
     return entries
 
 
@@ -52,10 +52,10 @@ def stat_tree(tree: FileTree, path: str) -> TarEntry:
 
     Raises BuildPathNotFound.
     """
-    return _shorten(_resolve(tree, path).entry)
+    return _strip_directory(_resolve(tree, path).entry)
 
 
-def _shorten(entry: TarEntry) -> TarEntry:
+def _strip_directory(entry: TarEntry) -> TarEntry:
     """Return the entry with only the last component of its path as its name."""
     return msgspec.structs.replace(entry, name=entry.name.rpartition("/")[2])
 
@@ -64,7 +64,7 @@ def _resolve(tree: FileTree, path: str) -> ResolvedEntry:
     """Look up a path in the tree, following symlinks. Raises BuildPathNotFound."""
     resolved = resolve(tree, path.strip("/"))
     if resolved is None:
-        raise NothingThere(path)
+        raise BuildPathNotFound(path)
     return resolved
 
 
@@ -76,7 +76,7 @@ def read_tree(tree: FileTree, path: str, span: FileRange) -> bytes:
     entry = _resolve(tree, path).entry
     if entry.kind is not TarKind.REGULAR:
         raise InvalidArgument(f"read {path}: is not a file")
-    if entry.size_bytes > READ_LIMIT:
+    if entry.size_bytes > MAX_READ_BYTES:
         raise InvalidArgument(f"read {path}: is too large")
     offset = span.Offset
     length = span.Length
@@ -86,8 +86,8 @@ def read_tree(tree: FileTree, path: str, span: FileRange) -> bytes:
 
 def stat_file(root: Path, path: str) -> TarEntry:
     """Return the entry at `path`, resolving symlinks within `root`. Raises BuildPathNotFound."""
-    with _open_inside(root, path, os.O_PATH) as held:
-        return _make_entry(path.rstrip("/").rpartition("/")[2], os.fstat(held))
+    with _open_in_root(root, path, os.O_PATH) as fd:
+        return _make_entry(path.rstrip("/").rpartition("/")[2], os.fstat(fd))
 
 
 def read_file(root: Path, path: str, span: FileRange) -> bytes:
@@ -101,58 +101,58 @@ def read_file(root: Path, path: str, span: FileRange) -> bytes:
     if min(offset, length) < 0:
         raise InvalidArgument(f"read {path}: invalid range")
     try:
-        held = open_regular_beneath(root, path)
+        fd = open_regular_beneath(root, path)
     except FileNotFoundError:
-        raise NothingThere(path) from None
+        raise BuildPathNotFound(path) from None
     except OSError as error:
         raise InvalidArgument(f"read {path}: {error.strerror}") from error
-    with os.fdopen(held, "rb") as file:
+    with os.fdopen(fd, "rb") as file:
         file.seek(offset)
-        data = file.read(length or READ_LIMIT + 1)
-    if len(data) > READ_LIMIT:
+        data = file.read(length or MAX_READ_BYTES + 1)
+    if len(data) > MAX_READ_BYTES:
         raise InvalidArgument(f"read {path}: is too large")
     return data
 
 
-def list_folder(root: Path, path: str, pattern: str) -> list[TarEntry]:
+def list_directory(root: Path, path: str, pattern: str) -> list[TarEntry]:
     """List the directory `path` within `root`, filtered by `pattern` unless it is empty.
 
-    Raises NothingThere, InvalidArgument.
+    Raises BuildPathNotFound, InvalidArgument.
     """
     matches = make_matcher(pattern) if pattern else None
     entries = []
-    with _open_inside(root, path, os.O_RDONLY | os.O_DIRECTORY) as folder:
-        for name in sorted(os.listdir(folder)):  # noqa: PTH208 - of a descriptor
+    with _open_in_root(root, path, os.O_RDONLY | os.O_DIRECTORY) as dir_fd:
+        for name in sorted(os.listdir(dir_fd)):  # noqa: PTH208 - of a descriptor
             if matches is not None and not matches(name):
                 continue
             with suppress(FileNotFoundError):  # removed concurrently
-                facts = os.stat(name, dir_fd=folder, follow_symlinks=False)
-                link = os.readlink(name, dir_fd=folder) if stat.S_ISLNK(facts.st_mode) else ""
-                entries.append(_make_entry(name, facts, link))
+                stat_result = os.stat(name, dir_fd=dir_fd, follow_symlinks=False)
+                link = os.readlink(name, dir_fd=dir_fd) if stat.S_ISLNK(stat_result.st_mode) else ""
+                entries.append(_make_entry(name, stat_result, link))
     return entries
 
 
 @contextmanager
-def _open_inside(root: Path, path: str, flags: int) -> Iterator[int]:
+def _open_in_root(root: Path, path: str, flags: int) -> Iterator[int]:
     """Open a path confined to `root`, and yield its file descriptor.
 
     Raises InvalidArgument for ENOTDIR, and BuildPathNotFound for any other OS error.
     """
     try:
-        held = open_beneath(root, path, flags)
+        fd = open_beneath(root, path, flags)
     except NotADirectoryError:
         raise InvalidArgument(f"readdir {path}: not a directory") from None
     except OSError as error:
-        raise NothingThere(path) from error
+        raise BuildPathNotFound(path) from error
     try:
-        yield held
+        yield fd
     finally:
-        os.close(held)
+        os.close(fd)
 
 
-def _make_entry(name: str, facts: os.stat_result, link: str = "") -> TarEntry:
+def _make_entry(name: str, stat_result: os.stat_result, link: str = "") -> TarEntry:
     """Convert a stat result to a tar entry. Raises InvalidArgument for a socket."""
-    kind = find_kind(facts)
+    kind = find_kind(stat_result)
     if kind is None:
         raise InvalidArgument(f"{name} is a socket")
-    return make_entry(name, facts, kind, link=link)
+    return make_entry(name, stat_result, kind, link=link)

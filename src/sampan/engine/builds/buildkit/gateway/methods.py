@@ -21,12 +21,12 @@ from sampan.builder.llb.lower import parse_llb_platform
 from sampan.builder.progress import StepResult, StepStarted
 from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.build_call import FrontendResult
-from sampan.engine.builds.buildkit.frontends.definitions import configure, fetch_source
+from sampan.engine.builds.buildkit.frontends.definitions import apply_image_config, fetch_source
 from sampan.engine.builds.buildkit.frontends.named_contexts import define_state
 from sampan.engine.builds.buildkit.frontends.platforms import make_platform_reference, make_result
 from sampan.engine.builds.buildkit.gateway.containers import ClientContainers
 from sampan.engine.builds.buildkit.gateway.files import (
-    list_folder,
+    list_directory,
     list_tree,
     read_file,
     read_tree,
@@ -35,16 +35,16 @@ from sampan.engine.builds.buildkit.gateway.files import (
 )
 from sampan.engine.builds.buildkit.gateway.processes import ExecProcesses
 from sampan.engine.builds.buildkit.gateway.results import (
-    CONFIG,
+    IMAGE_CONFIG_KEY,
     join_results,
     list_references,
-    select_answers,
+    select_client_metadata,
 )
 from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.buildkit.worker import (
     FRONTEND_CAPABILITIES,
     LLB_CAPABILITIES,
-    WorkerFacts,
+    WorkerDescription,
 )
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.workers import Workers
@@ -93,47 +93,52 @@ def _encode_capabilities() -> bytes:
     return encode(PongResponse(frontend, llb))
 
 
-def make_methods(bridge: Bridge, worker: WorkerFacts, reference: str = "") -> Mapping[str, Handler]:
+def make_methods(
+    bridge: Bridge, worker: WorkerDescription, reference: str = ""
+) -> Mapping[str, Handler]:
     """Return the handlers by path, for the build `reference` or the one that each call names."""
 
     async def get_calls(stream: GrpcStream) -> _BuildCalls:
         build = await bridge.running.get(reference or stream.headers.get(_BUILD_HEADER, ""))
         return _BuildCalls(bridge, ClientContainers(jobs=bridge.jobs), build)
 
-    def method(
-        kind: type[Request], answer: Callable[[_BuildCalls, Request], Awaitable[Message | None]]
+    def make_handler(
+        request_type: type[Request],
+        respond: Callable[[_BuildCalls, Request], Awaitable[Message | None]],
     ) -> Handler:
         async def handle(stream: GrpcStream) -> None:
-            request = await read(stream, kind)
-            await stream.send(encode(await answer(await get_calls(stream), request) or Empty()))
+            request = await read(stream, request_type)
+            await stream.send(encode(await respond(await get_calls(stream), request) or Empty()))
 
         return handle
 
     async def ping(stream: GrpcStream) -> None:
         await read(stream, Empty)
         # Concatenated protobuf messages of one type are merged when decoded.
-        await stream.send(_encode_capabilities() + encode(PongResponse([], [], [worker.record()])))
+        await stream.send(
+            _encode_capabilities() + encode(PongResponse([], [], [worker.make_record()]))
+        )
 
-    async def run_programs(stream: GrpcStream) -> None:
-        await ExecProcesses(stream, (await get_calls(stream)).start_program).run()
+    async def exec_processes(stream: GrpcStream) -> None:
+        await ExecProcesses(stream, (await get_calls(stream)).start_process).run()
 
     handlers = {
         "Ping": ping,
-        "Solve": method(FrontendRequest, _BuildCalls.solve),
-        "ResolveImageConfig": method(ImageConfigRequest, _BuildCalls.resolve_image),
-        "StatFile": method(StatFileRequest, _BuildCalls.stat),
-        "ReadFile": method(ReadFileRequest, _BuildCalls.read),
-        "ReadDir": method(ReadDirRequest, _BuildCalls.list),
-        "Inputs": method(Empty, _BuildCalls.list_inputs),
-        "Evaluate": method(EvaluateRequest, _BuildCalls.evaluate),
-        "Warn": method(VertexWarning, _BuildCalls.warn),
-        "Return": method(ReturnRequest, _BuildCalls.finish),
-        "NewContainer": method(NewContainerRequest, _BuildCalls.create_container),
-        "ReleaseContainer": method(ReleaseContainerRequest, _BuildCalls.release_container),
-        "StatFileContainer": method(StatFileRequest, _BuildCalls.stat_in_container),
-        "ReadFileContainer": method(ReadFileRequest, _BuildCalls.read_in_container),
-        "ReadDirContainer": method(ReadDirRequest, _BuildCalls.list_in_container),
-        "ExecProcess": run_programs,
+        "Solve": make_handler(FrontendRequest, _BuildCalls.solve),
+        "ResolveImageConfig": make_handler(ImageConfigRequest, _BuildCalls.resolve_image),
+        "StatFile": make_handler(StatFileRequest, _BuildCalls.stat),
+        "ReadFile": make_handler(ReadFileRequest, _BuildCalls.read),
+        "ReadDir": make_handler(ReadDirRequest, _BuildCalls.list),
+        "Inputs": make_handler(Empty, _BuildCalls.list_inputs),
+        "Evaluate": make_handler(EvaluateRequest, _BuildCalls.evaluate),
+        "Warn": make_handler(VertexWarning, _BuildCalls.warn),
+        "Return": make_handler(ReturnRequest, _BuildCalls.finish),
+        "NewContainer": make_handler(NewContainerRequest, _BuildCalls.create_container),
+        "ReleaseContainer": make_handler(ReleaseContainerRequest, _BuildCalls.release_container),
+        "StatFileContainer": make_handler(StatFileRequest, _BuildCalls.stat_in_container),
+        "ReadFileContainer": make_handler(ReadFileRequest, _BuildCalls.read_in_container),
+        "ReadDirContainer": make_handler(ReadDirRequest, _BuildCalls.list_in_container),
+        "ExecProcess": exec_processes,
     }
     return {f"{SERVICE}{name}": handler for name, handler in handlers.items()}
 
@@ -154,7 +159,7 @@ class _BuildCalls(Struct, frozen=True):
 
         A process failure is reported when the result is used, unless `Evaluate` is set.
         """
-        self.containers.keep_failures(self.build)
+        self.containers.retain_failed_steps(self.build)
         try:
             if request.Frontend:
                 result = await self._run_frontend(request)
@@ -163,7 +168,7 @@ class _BuildCalls(Struct, frozen=True):
             else:
                 result = Result(ref=Ref())
         except CallFailed as error:
-            result = self.bridge.deferred.defer(self.build, error, at_once=request.Evaluate)
+            result = self.bridge.deferred.defer(self.build, error, immediate=request.Evaluate)
         return FrontendResponse(result=result)
 
     async def _run_frontend(self, request: FrontendRequest) -> Result:
@@ -173,8 +178,8 @@ class _BuildCalls(Struct, frozen=True):
         inputs = request.FrontendInputs
         result = await self.bridge.run_frontend(build, request.Frontend, options, inputs)
         # A subrequest's result has no files for the client to refer to.
-        is_answer = result.state.image is None and bool(result.metadata)
-        identifier = "" if is_answer else random_id()[:24]
+        is_subrequest = result.state.image is None and bool(result.metadata)
+        identifier = "" if is_subrequest else random_id()[:24]
         if result.platforms:
             for platform in result.platforms:
                 build.results[make_platform_reference(identifier, platform)] = result
@@ -183,7 +188,7 @@ class _BuildCalls(Struct, frozen=True):
         state = result.state
         metadata = dict(result.metadata)
         if state.image is not None:
-            metadata[CONFIG] = image_config.encode(state.image.spec)
+            metadata[IMAGE_CONFIG_KEY] = image_config.encode(state.image.spec)
         return Result(ref=Ref(identifier, define_state(state)), metadata=metadata)
 
     async def _run_definition(
@@ -192,7 +197,7 @@ class _BuildCalls(Struct, frozen=True):
         """Solve an LLB definition, and register its result under a new reference."""
         build = self.build
         identifier = random_id()[:24]
-        tree = await build.within(fetch_source, self.bridge.jobs, definition, build)
+        tree = await build.run_task(fetch_source, self.bridge.jobs, definition, build)
         if tree is not None:
             build.trees[identifier] = tree
             build.sources[identifier] = definition
@@ -212,13 +217,13 @@ class _BuildCalls(Struct, frozen=True):
         emit = self.build.vertices.stage(0)
 
         async def resolve() -> Image:
-            async with self.bridge.jobs.open(self.build.call({})) as job:
+            async with self.bridge.jobs.open(self.build.make_call({})) as job:
                 bases = job.make_builder().base_images
                 return await bases.resolve(request.Ref, platform=platform, pull=pull, emit=emit)
 
         emit(StepStarted(1, 1, f"load metadata for {request.Ref}", "[internal]"))
         try:
-            image = await self.build.within(resolve)
+            image = await self.build.run_task(resolve)
         except SampanError as error:
             emit.fail(error.message)
             raise
@@ -247,7 +252,9 @@ class _BuildCalls(Struct, frozen=True):
         """Return the file tree of the result with this id; it stays open until the build ends."""
         build = self.build
         if identifier not in build.trees:
-            files = self.bridge.jobs.builds.files_of(await self.bridge.get_state(build, identifier))
+            files = self.bridge.jobs.builds.mount_readonly(
+                await self.bridge.get_state(build, identifier)
+            )
             build.trees[identifier] = await build.stack.enter_async_context(files)
         return build.trees[identifier]
 
@@ -261,28 +268,28 @@ class _BuildCalls(Struct, frozen=True):
     async def release_container(self, request: ReleaseContainerRequest) -> None:
         await self.containers.release(self.build, request.ContainerID)
 
-    async def start_program(self, wanted: InitMessage) -> ContainerProcess:
-        return await self.containers.find(self.build, wanted.ContainerID).start(wanted)
+    async def start_process(self, request: InitMessage) -> ContainerProcess:
+        return await self.containers.get(self.build, request.ContainerID).start(request)
 
     async def stat_in_container(self, request: StatFileRequest) -> Message:
-        entry = await self._workers.run(stat_file, self._get_root(request), request.Path)
+        entry = await self._workers.run(stat_file, self._get_mount_path(request), request.Path)
         return StatFileResponse(make_stat(entry))
 
     async def read_in_container(self, request: ReadFileRequest) -> Message:
-        root = self._get_root(request)
+        root = self._get_mount_path(request)
         span = request.Range or FileRange()
         return ReadFileResponse(await self._workers.run(read_file, root, request.FilePath, span))
 
     async def list_in_container(self, request: ReadDirRequest) -> Message:
-        root = self._get_root(request)
+        root = self._get_mount_path(request)
         entries = await self._workers.run(
-            list_folder, root, request.DirPath, request.IncludePattern
+            list_directory, root, request.DirPath, request.IncludePattern
         )
         return ReadDirResponse([make_stat(entry) for entry in entries])
 
-    def _get_root(self, request: StatFileRequest | ReadFileRequest | ReadDirRequest) -> Path:
+    def _get_mount_path(self, request: StatFileRequest | ReadFileRequest | ReadDirRequest) -> Path:
         """Return the host path of the container's mount that the request names."""
-        return self.containers.find(self.build, request.Ref).root(request.MountIndex)
+        return self.containers.get(self.build, request.Ref).get_mount_path(request.MountIndex)
 
     # --- the rest ---------------------------------------------------------------------------
 
@@ -306,12 +313,12 @@ class _BuildCalls(Struct, frozen=True):
             returned.set_exception(CallFailed(request.error))
         else:
             try:
-                returned.set_result(await self._collect(request.result or Result()))
+                returned.set_result(await self._collect_results(request.result or Result()))
             except CallFailed as error:  # a deferred failure
                 returned.set_exception(error)
         returned.exception()  # mark as retrieved: Solve reports it, but may have ended
 
-    async def _collect(self, result: Result) -> FrontendResult | None:
+    async def _collect_results(self, result: Result) -> FrontendResult | None:
         """Combine the results that a Return request refers to; None if there are none.
 
         Sources that were only fetched are solved now. Raises CallFailed for a deferred failure.
@@ -325,10 +332,15 @@ class _BuildCalls(Struct, frozen=True):
                 results[key] = await run(build, build.sources[identifier])
             elif identifier in build.results:
                 results[key] = build.results[identifier]
-            elif not identifier and (f"{CONFIG}/{key}" if key else CONFIG) in result.metadata:
+            elif (
+                not identifier
+                and (f"{IMAGE_CONFIG_KEY}/{key}" if key else IMAGE_CONFIG_KEY) in result.metadata
+            ):
                 results[key] = await run(build, Definition())  # an empty image
         if not results:
-            metadata = dict(result.metadata) if build.is_frontend else select_answers(result)
+            metadata = (
+                dict(result.metadata) if build.is_frontend else select_client_metadata(result)
+            )
             return FrontendResult(metadata=metadata) if metadata else None
-        add_config = partial(configure, self.bridge.jobs.builds.images)
+        add_config = partial(apply_image_config, self.bridge.jobs.builds.images)
         return await self._workers.run(join_results, results, result, add_config)

@@ -30,22 +30,22 @@ from sampan.wire.buildkit.processes import (
 )
 from sampan.wire.buildkit.protobuf import decode, encode, unpack_integers
 
-_WAITING = 16  # maximum queued stdin messages per process
+_STDIN_QUEUE_SIZE = 16  # maximum queued stdin messages per process
 
 log = logging.getLogger(__name__)
 
-Start = Callable[[InitMessage], Awaitable[ContainerProcess]]
+StartProcess = Callable[[InitMessage], Awaitable[ContainerProcess]]
 
 
 class ExecProcesses:
     """The processes of one ExecProcess call, by the ids that the client assigned."""
 
-    def __init__(self, stream: GrpcStream, start: Start) -> None:
+    def __init__(self, stream: GrpcStream, start: StartProcess) -> None:
         self._stream = stream
         self._start = start
-        self._known: dict[str, _Process] = {}
+        self._processes: dict[str, _Process] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self._sending = asyncio.Lock()  # the frames of large messages must not interleave
+        self._send_lock = asyncio.Lock()  # the frames of large messages must not interleave
 
     async def run(self) -> None:
         """Handle the client's messages until it stops sending and all processes have exited.
@@ -54,7 +54,7 @@ class ExecProcesses:
         """
         try:
             while (data := await self._stream.receive()) is not None:
-                await self._take(decode(ExecMessage, data))
+                await self._handle_message(decode(ExecMessage, data))
             if self._tasks:
                 await asyncio.wait(self._tasks)
         finally:
@@ -63,26 +63,26 @@ class ExecProcesses:
             if self._tasks:
                 await asyncio.wait(self._tasks)
 
-    async def _take(self, message: ExecMessage) -> None:
+    async def _handle_message(self, message: ExecMessage) -> None:
         """Start a process for an Init message; pass any other message to its process."""
         name = message.ProcessID
         if not name:
             raise InvalidArgument("ProcessID required")
-        process = self._known.get(name)
+        process = self._processes.get(name)
         if message.Init is not None:
             if process is not None:
                 raise AlreadyExists(f"Process {name} already exists")
-            process = self._known[name] = _Process(name, self._send)
+            process = self._processes[name] = _Process(name, self._send)
             task = asyncio.ensure_future(process.run(self._start(message.Init), message.Init))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
         elif process is None:
             raise NotFound(f'IO for process "{name}" not found')
         else:
-            await process.take(message)
+            await process.enqueue(message)
 
     async def _send(self, message: ExecMessage) -> None:
-        async with self._sending:
+        async with self._send_lock:
             await self._stream.send(encode(message))
 
 
@@ -90,101 +90,101 @@ class _Process:
     def __init__(self, name: str, send: Callable[[ExecMessage], Awaitable[None]]) -> None:
         self._name = name
         self._send = send
-        self._input: asyncio.Queue[FdMessage] = asyncio.Queue(_WAITING)
-        self._orders: asyncio.Queue[ExecMessage] = asyncio.Queue()
-        self._over = False
+        self._input: asyncio.Queue[FdMessage] = asyncio.Queue(_STDIN_QUEUE_SIZE)
+        self._control_messages: asyncio.Queue[ExecMessage] = asyncio.Queue()
+        self._exited = False
 
-    async def take(self, message: ExecMessage) -> None:
+    async def enqueue(self, message: ExecMessage) -> None:
         """Queue input, a signal or a resize; wait while the input queue is full.
 
         Does nothing after the process has exited. Raises InvalidArgument for a bad signal or file
         descriptor.
         """
-        if self._over:
+        if self._exited:
             return
         if message.File is None:
             if message.Signal is not None:
                 parse_signal(message.Signal.Name)
-            self._orders.put_nowait(message)
+            self._control_messages.put_nowait(message)
         elif message.File.Fd != 0:
             raise InvalidArgument(f"fd {message.File.Fd} unavailable to write")
         else:
             await self._input.put(message.File)
 
-    async def run(self, starting: Awaitable[ContainerProcess], wanted: InitMessage) -> None:
+    async def run(self, starting: Awaitable[ContainerProcess], request: InitMessage) -> None:
         """Start the process, forward its output, and send its exit status or error."""
-        open_fds = {1, 2} & set(unpack_integers(wanted.Fds))
-        ended = ExitMessage()
+        open_fds = {1, 2} & set(unpack_integers(request.Fds))
+        exit_message = ExitMessage()
         try:
             # Send Started first. A client that pipes two processes together starts the second
             # before reading the first one's output, and receives nothing more until it reads it.
             await self._send(ExecMessage(self._name, Started=Empty()))
-            code = await self._follow(await starting, open_fds)
-            ended = _make_exit(code, f"exit code: {code}") if code else ended
+            code = await self._relay_io(await starting, open_fds)
+            exit_message = _make_exit(code, f"exit code: {code}") if code else exit_message
         except SampanError as error:
-            ended = _make_exit(UNKNOWN_EXIT, error.message)
+            exit_message = _make_exit(UNKNOWN_EXIT, error.message)
         except Exception as error:  # the client always needs an Exit message
             log.exception("a client's program failed")
-            ended = _make_exit(UNKNOWN_EXIT, f"{type(error).__name__}: {error}")
+            exit_message = _make_exit(UNKNOWN_EXIT, f"{type(error).__name__}: {error}")
         finally:
-            self._over = True
+            self._exited = True
             while not self._input.empty():  # unblock a waiting `enqueue`
                 self._input.get_nowait()
-        for number in sorted(open_fds):
-            await self._send(ExecMessage(self._name, File=FdMessage(number, EOF=True)))
-        await self._send(ExecMessage(self._name, Exit=ended))
+        for fd in sorted(open_fds):
+            await self._send(ExecMessage(self._name, File=FdMessage(fd, EOF=True)))
+        await self._send(ExecMessage(self._name, Exit=exit_message))
         await self._send(ExecMessage(self._name, Done=Empty()))
 
-    async def _follow(self, program: ContainerProcess, open_fds: set[int]) -> int:
+    async def _relay_io(self, process: ContainerProcess, open_fds: set[int]) -> int:
         """Relay input, signals and output until the process exits, and return its exit code.
 
         Kills the process on cancellation or error.
         """
-        helpers = [
-            asyncio.ensure_future(self._feed(program)),
-            asyncio.ensure_future(self._apply_orders(program)),
+        tasks = [
+            asyncio.ensure_future(self._forward_stdin(process)),
+            asyncio.ensure_future(self._apply_control_messages(process)),
         ]
         code = None
         try:
-            async for data, is_stderr in program.output():
-                number = 2 if is_stderr else 1
-                if number in open_fds:
-                    await self._send(ExecMessage(self._name, File=FdMessage(number, Data=data)))
-            code = await program.wait()
+            async for data, is_stderr in process.output():
+                fd = 2 if is_stderr else 1
+                if fd in open_fds:
+                    await self._send(ExecMessage(self._name, File=FdMessage(fd, Data=data)))
+            code = await process.wait()
         finally:
-            for helper in helpers:
-                helper.cancel()
-            await asyncio.wait(helpers)
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
             if code is None:
-                await run_shielded(lambda: _kill(program), what="a program whose client has gone")
+                await run_shielded(lambda: _kill(process), what="a program whose client has gone")
         return code
 
-    async def _feed(self, program: ContainerProcess) -> None:
+    async def _forward_stdin(self, process: ContainerProcess) -> None:
         """Write the client's queued input to the process's stdin, until EOF."""
         while True:
             message = await self._input.get()
             if message.Data:
-                await program.write(message.Data)
+                await process.write(message.Data)
             if message.EOF:
-                program.close_input()
+                process.close_input()
                 return
 
-    async def _apply_orders(self, program: ContainerProcess) -> None:
+    async def _apply_control_messages(self, process: ContainerProcess) -> None:
         """Apply the client's resize and signal requests until cancelled; failures are logged."""
         while True:
-            order = await self._orders.get()
+            message = await self._control_messages.get()
             try:
-                if order.Resize is not None:
-                    await program.resize(order.Resize.Rows, order.Resize.Cols)
-                elif order.Signal is not None:
-                    await program.kill(parse_signal(order.Signal.Name))
+                if message.Resize is not None:
+                    await process.resize(message.Resize.Rows, message.Resize.Cols)
+                elif message.Signal is not None:
+                    await process.kill(parse_signal(message.Signal.Name))
             except SampanError as error:  # it has just ended
                 log.debug("order for a program of a client: %s", error)
 
 
-async def _kill(program: ContainerProcess) -> None:
+async def _kill(process: ContainerProcess) -> None:
     with suppress(SampanError):  # it has just ended
-        await program.kill(signal.SIGKILL)
+        await process.kill(signal.SIGKILL)
 
 
 def _make_exit(code: int, text: str) -> ExitMessage:

@@ -15,21 +15,21 @@ from sampan.errors import InvalidArgument
 from sampan.oci.platform import Platform, parse_platform
 from sampan.wire.buildkit.gateway import Result
 
-CONFIG = "containerimage.config"
-_PLATFORMS = "refs.platforms"
-_FOR_CLIENT = "frontend."  # metadata that a frontend has for the client
+IMAGE_CONFIG_KEY = "containerimage.config"
+_PLATFORMS_KEY = "refs.platforms"
+_CLIENT_METADATA_PREFIX = "frontend."  # metadata that a frontend has for the client
 
 OciPlatform = Platform  # alias, because a field below shadows the name
 Configure = Callable[[ImageState, bytes], ImageState]
 
 
-class _Listed(msgspec.Struct, frozen=True):
+class _PlatformEntry(msgspec.Struct, frozen=True):
     ID: str = ""
     Platform: OciPlatform | None = None
 
 
 class _Platforms(msgspec.Struct, frozen=True):
-    Platforms: list[_Listed] = []
+    Platforms: list[_PlatformEntry] = []
 
 
 def list_references(result: Result) -> dict[str, str]:
@@ -41,9 +41,13 @@ def list_references(result: Result) -> dict[str, str]:
     return {"": result.ref.id if result.ref is not None else result.refDeprecated}
 
 
-def select_answers(result: Result) -> dict[str, bytes]:
+def select_client_metadata(result: Result) -> dict[str, bytes]:
     """Return the `frontend.*` metadata, which a frontend addresses to the client."""
-    return {name: value for name, value in result.metadata.items() if name.startswith(_FOR_CLIENT)}
+    return {
+        name: value
+        for name, value in result.metadata.items()
+        if name.startswith(_CLIENT_METADATA_PREFIX)
+    }
 
 
 def join_results(
@@ -58,25 +62,26 @@ def join_results(
         return first  # built-in frontend: every reference has all platforms
     states = {
         key: _configure_state(
-            platform_result, result.metadata.get(f"{CONFIG}/{key}" if key else CONFIG), configure
+            platform_result,
+            result.metadata.get(f"{IMAGE_CONFIG_KEY}/{key}" if key else IMAGE_CONFIG_KEY),
+            configure,
         )
         for key, platform_result in results.items()
     }
-    answers = {
-        name: value.decode("utf-8", "replace") for name, value in select_answers(result).items()
+    metadata = {
+        name: value.decode("utf-8", "replace")
+        for name, value in select_client_metadata(result).items()
     }
     if "" in states:
-        answers = {**first.answers, **answers}
-        return replace(first, state=states[""], answers=answers, is_llb=False)
+        metadata = {**first.answers, **metadata}
+        return replace(first, state=states[""], answers=metadata, is_llb=False)
     platforms = _parse_platforms(result)
-    places = list(platforms)  # use the frontend's order; references are unordered
-    keys = sorted(
-        states, key=lambda key: (places.index(key) if key in places else len(places), key)
-    )
+    order = list(platforms)  # use the frontend's order; references are unordered
+    keys = sorted(states, key=lambda key: (order.index(key) if key in order else len(order), key))
     by_platform = {platforms.get(key) or parse_platform(key): states[key] for key in keys}
     steps = tuple(step for platform_result in results.values() for step in platform_result.steps)
     return FrontendResult(
-        next(iter(states.values())), platforms=by_platform, answers=answers, steps=steps
+        next(iter(states.values())), platforms=by_platform, answers=metadata, steps=steps
     )
 
 
@@ -89,9 +94,9 @@ def _configure_state(
 
 def _parse_platforms(result: Result) -> dict[str, Platform]:
     """Return the platforms in a result's metadata, by id. Raises InvalidArgument."""
-    text = result.metadata.get(_PLATFORMS, b"")
+    text = result.metadata.get(_PLATFORMS_KEY, b"")
     try:
-        listed = msgspec.json.decode(text, type=_Platforms).Platforms if text else []
+        entries = msgspec.json.decode(text, type=_Platforms).Platforms if text else []
     except msgspec.MsgspecError as error:
-        raise InvalidArgument(f"invalid {_PLATFORMS}: {error}") from error
-    return {entry.ID: entry.Platform for entry in listed if entry.Platform is not None}
+        raise InvalidArgument(f"invalid {_PLATFORMS_KEY}: {error}") from error
+    return {entry.ID: entry.Platform for entry in entries if entry.Platform is not None}

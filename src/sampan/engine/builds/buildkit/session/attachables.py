@@ -35,21 +35,21 @@ from sampan.wire.buildkit.session import (
     SecretRequest,
 )
 
-CallerOfBuild = Callable[[], Awaitable[GrpcCaller]]
+GetCaller = Callable[[], Awaitable[GrpcCaller]]
 
-_ABSENT = frozenset({Code.NOT_FOUND, Code.UNIMPLEMENTED})
-_READ_BYTES = 32 << 10
+_NOT_FOUND_CODES = frozenset({Code.NOT_FOUND, Code.UNIMPLEMENTED})
+_CHUNK_BYTES = 32 << 10
 
 
 class SessionCredentials:
     """Fetches registry credentials from the client (bases.CredentialSource)."""
 
-    def __init__(self, caller: Callable[[], Awaitable[GrpcCaller]]) -> None:
-        self._caller = caller
+    def __init__(self, get_caller: Callable[[], Awaitable[GrpcCaller]]) -> None:
+        self._get_caller = get_caller
 
     async def for_domain(self, domain: str) -> Credentials:
         """Request a registry's credentials from the client; anonymous if it has none."""
-        caller = await self._caller()
+        caller = await self._get_caller()
         if not caller.supports(CREDENTIALS):
             return ANONYMOUS
         host = HUB_REGISTRY if domain == HUB_DOMAIN else domain
@@ -64,18 +64,18 @@ class SessionCredentials:
 class SessionSecrets:
     """Fetches build secrets from the client (builder.secrets.BuildSecrets)."""
 
-    def __init__(self, caller: CallerOfBuild) -> None:
-        self._caller = caller
+    def __init__(self, get_caller: GetCaller) -> None:
+        self._get_caller = get_caller
 
     async def get(self, id: str) -> bytes | None:  # noqa: A002 - the Dockerfile's option name
         """Return the secret, or None if the client does not have it. Raises CallFailed."""
-        caller = await self._caller()
+        caller = await self._get_caller()
         if not caller.supports(SECRET):
             return None
         try:
             reply = await ask(caller, SECRET, encode(SecretRequest(id)))
         except CallFailed as error:
-            if error.status.code in _ABSENT:
+            if error.status.code in _NOT_FOUND_CODES:
                 return None
             raise
         return decode(SecretReply, reply).data
@@ -87,37 +87,37 @@ class SessionAgents:
     Each `open` creates a new socket, because concurrent steps may need different socket owners.
     """
 
-    def __init__(self, caller: CallerOfBuild, scratch: Path) -> None:
-        self._caller = caller
+    def __init__(self, get_caller: GetCaller, scratch: Path) -> None:
+        self._get_caller = get_caller
         self._scratch = scratch
         self._servers: list[asyncio.Server] = []
-        self._forwarding: set[asyncio.Task[None]] = set()
+        self._tasks: set[asyncio.Task[None]] = set()
 
     async def open(self, id: str) -> Path | None:  # noqa: A002 - BuildKit's word
         """Return a new socket that forwards to the client's SSH agent `id`; None if it has none."""
-        caller = await self._caller()
+        caller = await self._get_caller()
         if not (caller.supports(CHECK_AGENT) and caller.supports(FORWARD_AGENT)):
             return None
         try:
             await ask(caller, CHECK_AGENT, encode(CheckAgentRequest(id)))
         except CallFailed:  # clients answer UNKNOWN: "unset ssh forward key"
             return None
-        folder = Path(tempfile.mkdtemp(prefix="ssh-", dir=self._scratch))
-        path = folder / "agent.sock"
+        directory = Path(tempfile.mkdtemp(prefix="ssh-", dir=self._scratch))
+        path = directory / "agent.sock"
 
-        def accepted(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        def on_connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             task = asyncio.ensure_future(_forward(caller, id, reader, writer))
-            self._forwarding.add(task)
-            task.add_done_callback(self._forwarding.discard)
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
 
-        self._servers.append(await asyncio.start_unix_server(accepted, sock=_bind(path)))
+        self._servers.append(await asyncio.start_unix_server(on_connect, sock=_bind(path)))
         return path
 
     async def aclose(self) -> None:
         """Close all sockets and their connections."""
         for server in self._servers:
             server.close()
-        tasks = list(self._forwarding)
+        tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
         if tasks:
@@ -126,17 +126,17 @@ class SessionAgents:
 
 def _bind(path: Path) -> socket.socket:
     """Return a socket bound at `path`, which may be longer than the limit of 107 bytes."""
-    folder = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
-    bound = socket.socket(socket.AF_UNIX)
+    dir_fd = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
+    sock = socket.socket(socket.AF_UNIX)
     try:
-        bound.bind(f"/proc/self/fd/{folder}/{path.name}")
+        sock.bind(f"/proc/self/fd/{dir_fd}/{path.name}")
         path.chmod(0o600)
     except BaseException:
-        bound.close()
+        sock.close()
         raise
     finally:
-        os.close(folder)
-    return bound
+        os.close(dir_fd)
+    return sock
 
 
 async def _forward(
@@ -146,21 +146,21 @@ async def _forward(
     try:
         with suppress(SampanError, OSError):
             async with caller.call(FORWARD_AGENT, [(SSH_ID_HEADER, identifier)]) as exchange:
-                asking = asyncio.ensure_future(_pass_to_client(reader, exchange))
+                request_task = asyncio.ensure_future(_forward_requests(reader, exchange))
                 try:
                     while (message := await exchange.receive()) is not None:
                         writer.write(decode(BytesMessage, message).data)
                         await writer.drain()
                 finally:
-                    asking.cancel()
-                    await asyncio.wait([asking])
+                    request_task.cancel()
+                    await asyncio.wait([request_task])
     finally:
         writer.close()
 
 
-async def _pass_to_client(reader: asyncio.StreamReader, exchange: GrpcExchange) -> None:
+async def _forward_requests(reader: asyncio.StreamReader, exchange: GrpcExchange) -> None:
     """Forward a step's SSH agent requests to the client until EOF; errors are ignored."""
     with suppress(SampanError, OSError):
-        while data := await reader.read(_READ_BYTES):
+        while data := await reader.read(_CHUNK_BYTES):
             await exchange.send(encode(BytesMessage(data)))
         await exchange.finish()

@@ -21,7 +21,7 @@ from sampan.builder.files.trees import FileTree
 from sampan.builder.files.virtual_trees import FlatTree
 from sampan.builder.named_contexts import is_same_name
 from sampan.engine.builds.buildkit.jobs import BuildJob
-from sampan.engine.builds.buildkit.session.filesync import PathChoice, fetch
+from sampan.engine.builds.buildkit.session.filesync import PathSelection, fetch
 from sampan.errors import InvalidArgument
 from sampan.lib.structs import Collaborator
 
@@ -52,63 +52,70 @@ class ClientFiles(Struct, frozen=True):
         job = self.job
         session = self._get_session(directory)
         await job.sessions.get(session)
-        if not (shared_key := job.sessions.shared_key(session)):
+        if not (shared_key := job.sessions.get_shared_key(session)):
             return None
         owner = (job.call.space, self.shared_keys.get(directory, ""), shared_key, directory)
         copy = await job.builds.context_copies.open(owner, directory)
         job.stack.callback(copy.close)
         return copy
 
-    async def dockerfile(self, directory: str, name: str) -> DockerfileText:
+    async def fetch_dockerfile(self, directory: str, name: str) -> DockerfileText:
         """Fetch the Dockerfile and its `<name>.dockerignore` from a client directory.
 
         Falls back to the lowercase name. Raises InvalidArgument if neither file exists.
         """
-        own_ignore = f"{name}{IGNORE_FILE}"
+        ignore_name = f"{name}{IGNORE_FILE}"
         lower = name.lower()
-        choice = PathChoice(list(dict.fromkeys((name, own_ignore, lower))))
+        selection = PathSelection(list(dict.fromkeys((name, ignore_name, lower))))
         title = f"[internal] load build definition from {name}"
-        tree = await self._fetch(title, directory, choice, what="dockerfile")
-        for wanted in dict.fromkeys((name, lower)):
-            text = tree.find_text(wanted)
+        tree = await self._fetch(title, directory, selection, kind="dockerfile")
+        for candidate in dict.fromkeys((name, lower)):
+            text = tree.find_text(candidate)
             if text is not None:
-                return DockerfileText(wanted, text, tree.find_text(own_ignore))
+                return DockerfileText(candidate, text, tree.find_text(ignore_name))
         raise InvalidArgument(f"failed to read dockerfile: open {name}: no such file or directory")
 
-    async def ignore_rules(self, directory: str) -> str:
+    async def fetch_ignore_file(self, directory: str) -> str:
         """Fetch the text of `.dockerignore`; return "" if there is none."""
-        choice = PathChoice([IGNORE_FILE])
-        tree = await self._fetch(f"[internal] load {IGNORE_FILE}", directory, choice)
+        selection = PathSelection([IGNORE_FILE])
+        tree = await self._fetch(f"[internal] load {IGNORE_FILE}", directory, selection)
         return tree.find_text(IGNORE_FILE) or ""
 
-    async def directory(self, title: str, directory: str, choice: PathChoice) -> ContextTree:
+    async def fetch_directory(
+        self, title: str, directory: str, selection: PathSelection
+    ) -> ContextTree:
         """Fetch a directory, transferring only what changed since its cached copy."""
-        return await self._fetch(title, directory, choice, await self._open_copy(directory))
+        return await self._fetch(title, directory, selection, await self._open_copy(directory))
 
     async def _fetch(
         self,
         title: str,
         directory: str,
-        choice: PathChoice,
+        selection: PathSelection,
         copy: ContextCopy | None = None,
-        what: str = "context",
+        kind: str = "context",
     ) -> ContextTree:
         """Transfer a client's directory, shown as a progress step called `title`."""
         job = self.job
-        label = f"transferring {what}:"
+        label = f"transferring {kind}:"
         size_bytes = 0
 
         def on_progress(current: int) -> None:
             nonlocal size_bytes
             size_bytes = current
-            vertex.status(label, current=current, name="transferring")
+            vertex.update_status(label, current=current, name="transferring")
 
-        with job.call.vertices.begin(title) as vertex:
+        with job.call.vertices.start_vertex(title) as vertex:
             caller = await job.sessions.get(self._get_session(directory))
             tree = await fetch(
-                caller, directory, choice, scratch=job.scratch, on_progress=on_progress, copy=copy
+                caller,
+                directory,
+                selection,
+                scratch=job.scratch,
+                on_progress=on_progress,
+                copy=copy,
             )
-            vertex.status(label, current=size_bytes, done=True, name="transferring")
+            vertex.update_status(label, current=size_bytes, done=True, name="transferring")
         return job.stack.enter_context(tree)
 
 
@@ -125,23 +132,25 @@ class FetchedContext(Collaborator):
     only: Sequence[str] | None = None
     _trees: dict[bool, ContextTree] = field(default_factory=dict)
 
-    async def tree(self, *, whole: bool) -> FileTree:
+    async def tree(self, *, include_all: bool) -> FileTree:
         """Fetch the context without ignored files: the needed paths, or all paths on request."""
-        whole = whole or self.only is None
-        if not whole and not self.only:
+        include_all = include_all or self.only is None
+        if not include_all and not self.only:
             return FlatTree()  # an empty path list would request everything
-        if whole not in self._trees:
+        if include_all not in self._trees:
             if self.ignore is None:
-                self.ignore = await self.files.ignore_rules(self.directory)
+                self.ignore = await self.files.fetch_ignore_file(self.directory)
             rules = IgnoreRules(self.ignore)
-            choice = PathChoice(() if whole else self.only or (), list_ignore_patterns(self.ignore))
+            selection = PathSelection(
+                () if include_all else self.only or (), list_ignore_patterns(self.ignore)
+            )
             title = "[internal] load build context"
-            tree = await self.files.directory(title, self.directory, choice)
+            tree = await self.files.fetch_directory(title, self.directory, selection)
             if rules and self.ignore not in tree.memo:
                 # The client also sends excluded paths that are symlink targets.
                 tree.memo[self.ignore] = tree.without(rules.is_excluded)
-            self._trees[whole] = tree.memo[self.ignore] if rules else tree
-        return self._trees[whole]
+            self._trees[include_all] = tree.memo[self.ignore] if rules else tree
+        return self._trees[include_all]
 
 
 def list_ignore_patterns(text: str) -> list[str]:
@@ -150,7 +159,7 @@ def list_ignore_patterns(text: str) -> list[str]:
     return [line for line in lines if line and not line.startswith("#")]
 
 
-def list_named_paths(file: Dockerfile, name: str = "") -> list[str] | None:
+def list_source_paths(file: Dockerfile, name: str = "") -> list[str] | None:
     """Return the paths that instructions read from the context, or from the context `name`.
 
     Return None if all of it is needed, or if variables hide the paths.
@@ -160,35 +169,35 @@ def list_named_paths(file: Dockerfile, name: str = "") -> list[str] | None:
         for step in stage.instructions:
             for source in _list_sources(step, name):
                 path = source.lstrip("/")
-                path = _cut_at_any_depth(path.removeprefix("./").replace("/./", "/"))
+                path = _truncate_at_globstar(path.removeprefix("./").replace("/./", "/"))
                 if "$" in path or path.strip("./") == "" or ".." in path.split("/"):
                     return None
                 paths[path] = None
     return list(paths)
 
 
-def _cut_at_any_depth(path: str) -> str:
+def _truncate_at_globstar(path: str) -> str:
     """Return the path up to its first `**`, which clients would match as a single component."""
     parts = path.split("/")
-    position = next((at for at, part in enumerate(parts) if "**" in part), len(parts))
+    position = next((index for index, part in enumerate(parts) if "**" in part), len(parts))
     return "/".join(parts[:position])
 
 
-def _is_from(source_name: str, name: str) -> bool:
+def _refers_to_context(source_name: str, name: str) -> bool:
     """Return whether `--from=source_name` means the context `name`; "" is the main one."""
     return is_same_name(source_name, name) if name and source_name else source_name == name
 
 
 def _list_sources(step: kinds.Instruction, name: str) -> list[str]:
     """Return the paths, as written, that an instruction reads from the context `name`."""
-    if isinstance(step, kinds.CopyInstruction) and _is_from(step.from_stage, name):
+    if isinstance(step, kinds.CopyInstruction) and _refers_to_context(step.from_stage, name):
         inline = {heredoc.word for heredoc in step.heredocs}
         return [source for source in step.sources if source not in inline and "://" not in source]
     if isinstance(step, kinds.RunInstruction):
         return [
             mount.source
             for mount in step.mounts
-            if _is_from(mount.source_name, name)
+            if _refers_to_context(mount.source_name, name)
             and (mount.kind in {MountKind.BIND, MountKind.CACHE} or "$" in mount.kind)
             and (mount.source_name or mount.kind != MountKind.CACHE)
         ]

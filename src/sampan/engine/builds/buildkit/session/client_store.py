@@ -11,7 +11,7 @@ from pathlib import Path
 from sampan.engine.builds.buildkit.build_call import BuildCall
 from sampan.engine.builds.buildkit.session.sessions import ClientSessions
 from sampan.engine.builds.cache_directory import EngineDirectory
-from sampan.engine.builds.cache_store import BlobStore, StoreOf
+from sampan.engine.builds.cache_store import BlobStore, OpenBlobStore
 from sampan.errors import DataLoss, Unsupported
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci.digest import Digest
@@ -39,7 +39,7 @@ class ClientStore:
         self._caller = caller
         self._headers = [(STORE_HEADER, name)]
 
-    async def pieces(self, digest: Digest) -> AsyncIterator[bytes]:
+    async def read_chunks(self, digest: Digest) -> AsyncIterator[bytes]:
         """Yield a blob's content. Raises CallFailed with the client's error message."""
         async with self._caller.call(READ, self._headers) as exchange:
             await exchange.send(encode(ReadContentRequest(digest)))
@@ -53,9 +53,9 @@ class ClientStore:
         offset = 0
         try:
             async with self._caller.call(WRITE, self._headers) as exchange:
-                async for piece in data:
-                    for start in range(0, len(piece), CHUNK_BYTES):
-                        part = piece[start : start + CHUNK_BYTES]
+                async for chunk in data:
+                    for start in range(0, len(chunk), CHUNK_BYTES):
+                        part = chunk[start : start + CHUNK_BYTES]
                         message = request(action=WriteAction.WRITE, offset=offset, data=part)
                         await exchange.send(encode(message))
                         await exchange.receive()
@@ -72,7 +72,7 @@ class ClientStore:
             raise DataLoss(f"{digest} has {offset} bytes instead of {size_bytes}")
 
 
-def make_store_finder(sessions: ClientSessions, call: BuildCall, workers: Workers) -> StoreOf:
+def make_store_finder(sessions: ClientSessions, call: BuildCall, workers: Workers) -> OpenBlobStore:
     """Return a function that opens the build's cache directories, or raises Unsupported.
 
     A path on the engine's host is opened only if the client, not a frontend, specified it.

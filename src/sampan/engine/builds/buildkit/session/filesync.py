@@ -27,7 +27,7 @@ from sampan.wire.buildkit.session import (
 )
 
 
-class PathChoice(Struct, frozen=True):
+class PathSelection(Struct, frozen=True):
     """The part of a directory to fetch.
 
     `only` lists paths, `without` exclude patterns, and `within` include patterns.
@@ -41,7 +41,7 @@ class PathChoice(Struct, frozen=True):
 async def fetch(
     caller: GrpcCaller,
     directory: str,
-    choice: PathChoice,
+    paths: PathSelection,
     *,
     scratch: Path,
     on_progress: OnProgress,
@@ -51,36 +51,38 @@ async def fetch(
 
     Raises Unsupported, CallFailed, SenderFailed.
     """
-    only = choice.only
-    without = choice.without
-    within = choice.within
+    follow_paths = paths.only
+    exclude_patterns = paths.without
+    include_patterns = paths.within
     if not caller.supports(FILES_IN):
         raise Unsupported("the client's session doesn't offer its files")
     headers = [
         (DIRECTORY_HEADER, directory),
-        *_make_headers(EXCLUDE_HEADER, without),
-        *_make_headers(FOLLOW_HEADER, only),
-        *_make_headers(INCLUDE_HEADER, within),
+        *_make_headers(EXCLUDE_HEADER, exclude_patterns),
+        *_make_headers(FOLLOW_HEADER, follow_paths),
+        *_make_headers(INCLUDE_HEADER, include_patterns),
     ]
-    arrivals = IncomingContext(scratch, copy)
+    incoming = IncomingContext(scratch, copy)
     try:
         async with caller.call(FILES_IN, headers) as exchange:
-            await FileReceiver(exchange, arrivals, on_progress).run()
+            await FileReceiver(exchange, incoming, on_progress).run()
             await exchange.finish()
             while await exchange.receive() is not None:
                 pass
         if copy is None:
-            return arrivals.build_tree()
-        selection = msgspec.json.encode((sorted(only), list(without), list(within))).decode()
-        await copy.save(selection, arrivals.received)
+            return incoming.build_tree()
+        selection = msgspec.json.encode(
+            (sorted(follow_paths), list(exclude_patterns), list(include_patterns))
+        ).decode()
+        await copy.save(selection, incoming.received)
         tree = copy.trees.get(selection)
         if tree is None:
-            tree = arrivals.build_tree()
-            if None not in arrivals.received.values():
+            tree = incoming.build_tree()
+            if None not in incoming.received.values():
                 copy.trees[selection] = tree
         return tree
     except BaseException:
-        arrivals.close()
+        incoming.close()
         raise
 
 

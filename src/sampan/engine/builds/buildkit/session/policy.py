@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from msgspec.structs import replace
 
 from sampan.builder.git_url import GitUrl
-from sampan.engine.builds.source_policy import ImageFacts, SourceDenied
+from sampan.engine.builds.source_policy import SourceDenied, SourceImageMetadata
 from sampan.errors import Unsupported
 from sampan.oci.platform import Platform, host_platform
 from sampan.oci.reference import Reference, parse_reference
@@ -29,14 +29,14 @@ from sampan.wire.buildkit.policy import (
 )
 from sampan.wire.buildkit.protobuf import decode, encode
 
-_IMAGE = "docker-image://"
-_FULL_URL = "git.fullurl"
-_MOST_QUESTIONS = 10  # BuildKit's limit on metadata requests per source
+_IMAGE_SCHEME = "docker-image://"
+_FULL_URL_ATTR = "git.fullurl"
+_MAX_METADATA_REQUESTS = 10  # BuildKit's limit on metadata requests per source
 
-Learn = Callable[[], Awaitable[SourceMeta]]
+ResolveMetadata = Callable[[], Awaitable[SourceMeta]]
 
 
-class PolicyWantsMore(Unsupported):
+class PolicyRequestUnsupported(Unsupported):
     def __init__(self, source: str, what: str) -> None:
         super().__init__(
             f"the policy asks for {what} of {source}, which this engine can't provide",
@@ -45,91 +45,93 @@ class PolicyWantsMore(Unsupported):
 
 
 class SessionPolicy:
-    def __init__(self, caller: Callable[[], Awaitable[GrpcCaller]]) -> None:
-        self._caller = caller
+    def __init__(self, get_caller: Callable[[], Awaitable[GrpcCaller]]) -> None:
+        self._get_caller = get_caller
 
     async def check_image(
         self,
         name: Reference,
         platform: Platform | None,
-        learn: Callable[[], Awaitable[ImageFacts]],
+        resolve: Callable[[], Awaitable[SourceImageMetadata]],
     ) -> Reference:
         """Check an image against the policy, and return the reference to use instead or `name`.
 
         Raises SourceDenied, or PolicyRequestUnsupported if the replacement is not an image.
         """
-        wanted = platform or host_platform()
-        told = PlatformMessage(wanted.architecture, wanted.os, wanted.variant)
+        target = platform or host_platform()
+        platform_message = PlatformMessage(target.architecture, target.os, target.variant)
 
-        async def find() -> SourceMeta:
-            facts = await learn()
-            return SourceMeta(Image=ImageMeta(facts.digest, facts.config))
+        async def resolve_metadata() -> SourceMeta:
+            image = await resolve()
+            return SourceMeta(Image=ImageMeta(image.digest, image.config))
 
-        source = SourceOp(f"{_IMAGE}{name}")
-        other = await self._check(source, told, find)
-        if other is None:
+        source = SourceOp(f"{_IMAGE_SCHEME}{name}")
+        replacement = await self._check(source, platform_message, resolve_metadata)
+        if replacement is None:
             return name
-        if not other.identifier.startswith(_IMAGE):
-            raise PolicyWantsMore(source.identifier, f"{other.identifier} instead")
-        return parse_reference(other.identifier.removeprefix(_IMAGE))
+        if not replacement.identifier.startswith(_IMAGE_SCHEME):
+            raise PolicyRequestUnsupported(source.identifier, f"{replacement.identifier} instead")
+        return parse_reference(replacement.identifier.removeprefix(_IMAGE_SCHEME))
 
     async def check_directory(self, name: str) -> None:
         """Check a client directory against the policy. Raises SourceDenied."""
 
-        async def find() -> SourceMeta:
+        async def resolve_metadata() -> SourceMeta:
             return SourceMeta()
 
-        await self._check_fixed(SourceOp(f"local://{name}"), find)
+        await self._check_without_conversion(SourceOp(f"local://{name}"), resolve_metadata)
 
-    async def check_file(self, url: str, learn: Callable[[], Awaitable[str]]) -> None:
+    async def check_file(self, url: str, resolve: Callable[[], Awaitable[str]]) -> None:
         """Check a URL against the policy; `resolve` returns its checksum. Raises SourceDenied."""
 
-        async def find() -> SourceMeta:
-            return SourceMeta(HTTP=HttpMeta(await learn()))
+        async def resolve_metadata() -> SourceMeta:
+            return SourceMeta(HTTP=HttpMeta(await resolve()))
 
-        await self._check_fixed(SourceOp(url), find)
+        await self._check_without_conversion(SourceOp(url), resolve_metadata)
 
-    async def check_repository(self, url: GitUrl, learn: Callable[[], Awaitable[str]]) -> None:
+    async def check_repository(self, url: GitUrl, resolve: Callable[[], Awaitable[str]]) -> None:
         """Check a Git repository against the policy; `resolve` returns its commit.
 
         Raises SourceDenied.
         """
 
-        async def find() -> SourceMeta:
-            return SourceMeta(Git=GitMeta(await learn(), url.ref))
+        async def resolve_metadata() -> SourceMeta:
+            return SourceMeta(Git=GitMeta(await resolve(), url.ref))
 
-        place = url.remote.rpartition("://")[2]
+        location = url.remote.rpartition("://")[2]
         fragment = f"{url.ref}:{url.subdir}" if url.subdir else url.ref
-        identifier = f"git://{place}#{fragment}" if fragment else f"git://{place}"
-        await self._check_fixed(SourceOp(identifier, {_FULL_URL: url.remote}), find)
+        identifier = f"git://{location}#{fragment}" if fragment else f"git://{location}"
+        await self._check_without_conversion(
+            SourceOp(identifier, {_FULL_URL_ATTR: url.remote}), resolve_metadata
+        )
 
-    async def _check_fixed(self, source: SourceOp, learn: Learn) -> None:
+    async def _check_without_conversion(self, source: SourceOp, resolve: ResolveMetadata) -> None:
         """Check a source that cannot be converted.
 
         Raises SourceDenied, or PolicyRequestUnsupported if the policy converts the source.
         """
-        other = await self._check(source, None, learn)
-        if other is not None and other.identifier != source.identifier:
-            raise PolicyWantsMore(source.identifier, f"{other.identifier} instead")
+        replacement = await self._check(source, None, resolve)
+        if replacement is not None and replacement.identifier != source.identifier:
+            raise PolicyRequestUnsupported(source.identifier, f"{replacement.identifier} instead")
 
     async def _check(
-        self, source: SourceOp, platform: PlatformMessage | None, learn: Learn
+        self, source: SourceOp, platform: PlatformMessage | None, resolve: ResolveMetadata
     ) -> SourceOp | None:
         """Query the policy until it decides; return the replacement source, or None if allowed.
 
         Raises SourceDenied or PolicyRequestUnsupported.
         """
-        caller = await self._caller()
+        caller = await self._get_caller()
         meta = SourceMeta(Source=source)
-        for _ in range(_MOST_QUESTIONS):
-            answer = await ask(caller, CHECK, encode(PolicyRequest(platform, meta)))
-            reply = decode(PolicyReply, answer)
+        for _ in range(_MAX_METADATA_REQUESTS):
+            response = await ask(caller, CHECK, encode(PolicyRequest(platform, meta)))
+            reply = decode(PolicyReply, response)
             if reply.request is None:
                 break
-            _check_wish(source.identifier, reply.request)
-            meta = replace(await learn(), Source=source)
+            _check_metadata_request(source.identifier, reply.request)
+            meta = replace(await resolve(), Source=source)
         else:
-            raise PolicyWantsMore(source.identifier, "too many rounds of metadata")
+            raise PolicyRequestUnsupported(source.identifier, "too many rounds of metadata")
         decision = reply.decision
         if decision is not None and decision.action == PolicyAction.CONVERT:
             return decision.update
@@ -139,11 +141,13 @@ class SessionPolicy:
         return None
 
 
-def _check_wish(source: str, wish: MetaWish) -> None:
+def _check_metadata_request(source: str, request: MetaWish) -> None:
     """Raise PolicyRequestUnsupported if this engine can't provide the requested metadata."""
-    if wish.Image is not None and (wish.Image.AttestationChain or wish.Image.ResolveAttestations):
-        raise PolicyWantsMore(source, "signatures and attestations")
-    if wish.Git is not None and wish.Git.ReturnObject:
-        raise PolicyWantsMore(source, "signed commits")
-    if wish.HTTP is not None and wish.HTTP.ChecksumRequest is not None:
-        raise PolicyWantsMore(source, "a signature")
+    if request.Image is not None and (
+        request.Image.AttestationChain or request.Image.ResolveAttestations
+    ):
+        raise PolicyRequestUnsupported(source, "signatures and attestations")
+    if request.Git is not None and request.Git.ReturnObject:
+        raise PolicyRequestUnsupported(source, "signed commits")
+    if request.HTTP is not None and request.HTTP.ChecksumRequest is not None:
+        raise PolicyRequestUnsupported(source, "a signature")

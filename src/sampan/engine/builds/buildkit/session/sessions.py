@@ -10,7 +10,7 @@ import asyncio
 from sampan.errors import InvalidArgument, NotFound
 from sampan.rpc.calls import GrpcCaller
 
-WAIT_S = 10.0
+CONNECT_TIMEOUT_S = 10.0
 
 
 class ClientSessions:
@@ -21,7 +21,7 @@ class ClientSessions:
         self._shared_keys: dict[str, str] = {}
         self._changed = asyncio.Condition()
 
-    def check_free(self, identifier: str) -> None:
+    def check_id_available(self, identifier: str) -> None:
         """Check that a new session can have this id. Raises InvalidArgument."""
         if not identifier:
             raise InvalidArgument("a session needs an id")
@@ -33,7 +33,7 @@ class ClientSessions:
 
         Clients use the same `shared_key` for sessions that serve the same directories.
         """
-        self.check_free(identifier)
+        self.check_id_available(identifier)
         async with self._changed:
             self._shared_keys[identifier] = shared_key
             self._callers[identifier] = caller
@@ -43,7 +43,7 @@ class ClientSessions:
         self._callers.pop(identifier, None)
         self._shared_keys.pop(identifier, None)
 
-    def shared_key(self, identifier: str) -> str:
+    def get_shared_key(self, identifier: str) -> str:
         """Return the key that a session shares with others of the same directories, or ""."""
         return self._shared_keys.get(_strip_prefix(identifier), "")
 
@@ -51,7 +51,7 @@ class ClientSessions:
         """Return a session, waiting up to `CONNECT_TIMEOUT_S` for it. Raises NotFound."""
         identifier = _strip_prefix(identifier)
         try:
-            async with asyncio.timeout(WAIT_S), self._changed:
+            async with asyncio.timeout(CONNECT_TIMEOUT_S), self._changed:
                 await self._changed.wait_for(lambda: identifier in self._callers)
         except TimeoutError:
             raise NotFound(f"no active session for {identifier}") from None

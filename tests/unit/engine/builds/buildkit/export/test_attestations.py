@@ -6,9 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.engine.builds.buildkit.export.attestations import (
-    BuildFacts,
+    AttestationInputs,
     make_provenance,
-    parse_attested,
+    parse_attestation_options,
 )
 from sampan.errors import InvalidArgument
 from sampan.oci.platform import parse_platform
@@ -17,7 +17,7 @@ HEX = "a" * 64
 
 
 def provenance(**facts):
-    build_facts = BuildFacts(filename="Dockerfile", text="", begun_ns=1, **facts)
+    build_facts = AttestationInputs(filename="Dockerfile", text="", begun_ns=1, **facts)
     return make_provenance(build_facts, reference="r", digests={})[1]["buildDefinition"]
 
 
@@ -35,9 +35,9 @@ def test_each_platform_has_bases_of_its_own():
     amd = parse_platform("linux/amd64")
     arm = parse_platform("linux/arm64")
     own = {amd: {"base": "for amd64"}, arm: {"base": "for arm64"}}
-    facts = BuildFacts(filename="", text="", begun_ns=1, bases=own[arm], own_bases=own)
-    assert facts.of_platform(amd).bases == {"base": "for amd64"}
-    assert facts.of_platform(parse_platform("linux/386")).bases == {"base": "for arm64"}
+    facts = AttestationInputs(filename="", text="", begun_ns=1, bases=own[arm], own_bases=own)
+    assert facts.for_platform(amd).bases == {"base": "for amd64"}
+    assert facts.for_platform(parse_platform("linux/386")).bases == {"base": "for arm64"}
 
 
 def test_a_password_in_the_address_of_the_context_is_not_told():
@@ -47,8 +47,8 @@ def test_a_password_in_the_address_of_the_context_is_not_told():
 
 def test_an_older_version_has_the_same_facts_in_its_own_form():
     text = "mode=max,version=v0.2,filename=own.json,builder-id=https://b,reproducible=true"
-    attested = parse_attested({"provenance": text})
-    facts = BuildFacts(attested=attested, bases={}, filename="D", text="FROM x", begun_ns=1)
+    attested = parse_attestation_options({"provenance": text})
+    facts = AttestationInputs(attested=attested, bases={}, filename="D", text="FROM x", begun_ns=1)
     kind, told = make_provenance(facts, reference="r", digests={})
     assert (kind, attested.filename) == ("https://slsa.dev/provenance/v0.2", "own.json")
     assert (told["builder"], told["materials"]) == ({"id": "https://b"}, [])
@@ -61,4 +61,4 @@ def test_an_older_version_has_the_same_facts_in_its_own_form():
 @pytest.mark.parametrize("text", ["version=v2", "filename=../x", "mode=all", "reproducible=maybe"])
 def test_options_of_provenance_are_checked(text):
     with pytest.raises(InvalidArgument, match="invalid"):
-        parse_attested({"provenance": text})
+        parse_attestation_options({"provenance": text})

@@ -10,11 +10,11 @@ from sampan.engine.builds.buildkit.bridge import Bridge
 from sampan.engine.builds.buildkit.frontends import images
 from sampan.engine.builds.buildkit.frontends.images import (
     FrontendConnection,
-    NoFrontend,
+    InvalidFrontend,
     is_built_in,
 )
 from sampan.engine.builds.buildkit.gateway.methods import SERVICE, make_methods
-from sampan.engine.builds.buildkit.worker import WorkerFacts
+from sampan.engine.builds.buildkit.worker import WorkerDescription
 from sampan.rpc.calls import ask
 from sampan.rpc.connection import GrpcConnection
 from sampan.rpc.nested import Piped
@@ -28,7 +28,7 @@ async def _run(frontend, *, code=0):
     """`frontend` plays the program: it gets the streams of its standard input and output."""
     bridge = Bridge(jobs=None, posted=None, worker=None, make_methods=None)
     build = await bridge.begin(SolveRequest(Ref="frontend-1"))
-    methods = make_methods(bridge, WorkerFacts(lambda: ""), "frontend-1")
+    methods = make_methods(bridge, WorkerDescription(lambda: ""), "frontend-1")
     talking = FrontendConnection("my/frontend", methods, build.returned)
 
     async def program():
@@ -36,7 +36,7 @@ async def _run(frontend, *, code=0):
         near, far = [
             await asyncio.open_connection(sock=connection) for connection in (ours, theirs)
         ]
-        engine = asyncio.ensure_future(talking.talk(*near))
+        engine = asyncio.ensure_future(talking.serve(*near))
         try:
             await frontend(*far, talking)
         finally:
@@ -72,28 +72,28 @@ def test_a_program_that_ends_without_a_result_is_none():
     async def talkative(_reader, _writer, talking):
         await talking.note(b"usage: tool\n", True)
 
-    with pytest.raises(NoFrontend, match="code 2 without returning a result; usage: tool"):
+    with pytest.raises(InvalidFrontend, match="code 2 without returning a result; usage: tool"):
         asyncio.run(_run(talkative, code=2))
 
 
 def test_a_program_that_says_something_else_is_ended(monkeypatch):
-    monkeypatch.setattr(images, "_GRACE_S", 0)
+    monkeypatch.setattr(images, "_EXIT_GRACE_S", 0)
 
     async def greeting(_reader, writer, _talking):
         writer.write(b"<html>" * 100)
         await asyncio.Event().wait()
 
-    with pytest.raises(NoFrontend, match="doesn't implement the frontend protocol"):
+    with pytest.raises(InvalidFrontend, match="doesn't implement the frontend protocol"):
         asyncio.run(_run(greeting))
 
 
 def test_a_silent_program_is_ended(monkeypatch):
-    monkeypatch.setattr(images, "_IDLE_S", 0)
+    monkeypatch.setattr(images, "_IDLE_TIMEOUT_S", 0)
 
     async def silent(_reader, _writer, _talking):
         await asyncio.Event().wait()
 
-    with pytest.raises(NoFrontend, match="sent no request"):
+    with pytest.raises(InvalidFrontend, match="sent no request"):
         asyncio.run(_run(silent))
 
 

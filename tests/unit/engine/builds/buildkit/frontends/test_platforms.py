@@ -9,9 +9,9 @@ from sampan.builder.dockerfile.stages import parse_dockerfile
 from sampan.builder.named_contexts import ContextImage
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.export.annotations import (
-    INDEX,
-    MANIFEST,
-    MANIFEST_ENTRY,
+    INDEX_LEVEL,
+    MANIFEST_DESCRIPTOR_LEVEL,
+    MANIFEST_LEVEL,
     select_annotations,
 )
 from sampan.engine.builds.buildkit.frontends.options import parse_options
@@ -84,8 +84,8 @@ def test_annotations_are_for_the_index_for_all_images_or_for_one():
         "name": "x",
     }
     exporter = Exporter("image", attributes)
-    assert select_annotations(exporter, INDEX) == {"a": "1"}
-    assert select_annotations(exporter, MANIFEST, AMD) == {"b": "2"}
-    assert select_annotations(exporter, MANIFEST, ARM) == {"b": "2", "c": "3"}
-    assert select_annotations(exporter, MANIFEST_ENTRY, ARM) == {"d": "4"}
-    assert select_annotations(exporter, MANIFEST_ENTRY, AMD) == {}
+    assert select_annotations(exporter, INDEX_LEVEL) == {"a": "1"}
+    assert select_annotations(exporter, MANIFEST_LEVEL, AMD) == {"b": "2"}
+    assert select_annotations(exporter, MANIFEST_LEVEL, ARM) == {"b": "2", "c": "3"}
+    assert select_annotations(exporter, MANIFEST_DESCRIPTOR_LEVEL, ARM) == {"d": "4"}
+    assert select_annotations(exporter, MANIFEST_DESCRIPTOR_LEVEL, AMD) == {}

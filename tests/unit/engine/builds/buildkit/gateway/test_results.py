@@ -5,7 +5,11 @@ import pytest
 
 from sampan.builder.results import ImageState
 from sampan.engine.builds.buildkit.build_call import FrontendResult
-from sampan.engine.builds.buildkit.gateway.results import CONFIG, join_results, list_references
+from sampan.engine.builds.buildkit.gateway.results import (
+    IMAGE_CONFIG_KEY,
+    join_results,
+    list_references,
+)
 from sampan.oci.platform import Platform
 from sampan.wire.buildkit.gateway import OldRefMap, Ref, RefMap, Result
 
@@ -29,7 +33,7 @@ def test_references_in_all_their_forms(result, expected):
 
 def test_a_lone_result_gets_its_configuration_and_answers():
     state = ImageState()
-    result = Result(metadata={CONFIG: b"{}", "frontend.note": b"hello"})
+    result = Result(metadata={IMAGE_CONFIG_KEY: b"{}", "frontend.note": b"hello"})
     joined = join_results({"": FrontendResult(state, is_llb=True)}, result, configure)
     assert joined.state == (state, b"{}")
     assert joined.answers == {"frontend.note": "hello"}
@@ -39,7 +43,7 @@ def test_a_lone_result_gets_its_configuration_and_answers():
 def test_results_by_platform_become_an_index():
     arm = Platform(os="linux", architecture="arm64")
     told = {"Platforms": [{"ID": "mine", "Platform": msgspec.to_builtins(arm)}]}
-    metadata = {"refs.platforms": msgspec.json.encode(told), f"{CONFIG}/mine": b"{}"}
+    metadata = {"refs.platforms": msgspec.json.encode(told), f"{IMAGE_CONFIG_KEY}/mine": b"{}"}
     results = {"linux/amd64": FrontendResult(is_llb=True), "mine": FrontendResult(is_llb=True)}
     joined = join_results(results, Result(metadata=metadata), configure)
     assert list(joined.platforms.items()) == [

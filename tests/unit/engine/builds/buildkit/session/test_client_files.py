@@ -5,7 +5,7 @@ import pytest
 from sampan.builder.dockerfile.stages import parse_dockerfile
 from sampan.engine.builds.buildkit.session.client_files import (
     list_ignore_patterns,
-    list_named_paths,
+    list_source_paths,
 )
 
 
@@ -24,7 +24,7 @@ from sampan.engine.builds.buildkit.session.client_files import (
     ],
 )
 def test_named_paths(lines, paths):
-    assert list_named_paths(parse_dockerfile(f"FROM x\n{lines}\n")) == paths
+    assert list_source_paths(parse_dockerfile(f"FROM x\n{lines}\n")) == paths
 
 
 @pytest.mark.parametrize(
@@ -38,7 +38,7 @@ def test_named_paths(lines, paths):
     ],
 )
 def test_named_paths_of_another_context(lines, paths):
-    assert list_named_paths(parse_dockerfile(f"FROM x\n{lines}\n"), "n") == paths
+    assert list_source_paths(parse_dockerfile(f"FROM x\n{lines}\n"), "n") == paths
 
 
 def test_comments_and_blank_lines_are_no_patterns():

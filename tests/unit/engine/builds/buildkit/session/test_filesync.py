@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from sampan.engine.builds.buildkit.session.filesync import PathChoice, fetch
+from sampan.engine.builds.buildkit.session.filesync import PathSelection, fetch
 from sampan.lib.tar.reader import TarKind
 from sampan.rpc.calls import SessionLost
 from sampan.rpc.filesync import SenderFailed
@@ -65,7 +65,7 @@ def fetched(client, tmp_path, **options):
     sizes = []
 
     async def run():
-        choice = PathChoice(**options)
+        choice = PathSelection(**options)
         return await fetch(client, "context", choice, scratch=tmp_path, on_progress=sizes.append)
 
     return asyncio.run(run()), sizes

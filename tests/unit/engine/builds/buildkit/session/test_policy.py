@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from sampan.builder.git_url import GitUrl
-from sampan.engine.builds.buildkit.session.policy import PolicyWantsMore, SessionPolicy
-from sampan.engine.builds.source_policy import ImageFacts, SourceDenied
+from sampan.engine.builds.buildkit.session.policy import PolicyRequestUnsupported, SessionPolicy
+from sampan.engine.builds.source_policy import SourceDenied, SourceImageMetadata
 from sampan.oci.reference import parse_reference
 from sampan.wire.buildkit import policy
 from sampan.wire.buildkit.common import SourceOp
@@ -19,7 +19,7 @@ APP = parse_reference("registry.test/app:1")
 
 
 async def learn_image():
-    return ImageFacts("sha256:abc", b"{}")
+    return SourceImageMetadata("sha256:abc", b"{}")
 
 
 async def learn_text():
@@ -80,5 +80,5 @@ def test_repositories_and_files_are_named_as_buildkit_names_them():
     ids=["signatures", "without end"],
 )
 def test_what_cant_be_told_ends_the_build(wish):
-    with pytest.raises(PolicyWantsMore, match=r"registry\.test/app:1"):
+    with pytest.raises(PolicyRequestUnsupported, match=r"registry\.test/app:1"):
         check_image(Client(CHECK, PolicyReply(request=wish)))

@@ -16,6 +16,6 @@ async def test_an_upload_that_no_build_took_is_forgotten(tmp_path):
     left.cancel()
     await asyncio.wait([left])
     again = asyncio.create_task(posted.offer("b", body(b"new")))
-    await posted.take(f"{POSTED_URL}b", tmp_path / "context")
+    await posted.receive(f"{POSTED_URL}b", tmp_path / "context")
     await again
     assert (tmp_path / "context").read_bytes() == b"new"
