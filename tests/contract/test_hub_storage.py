@@ -9,7 +9,7 @@ from moto.server import ThreadedMotoServer
 
 from sampan.hub.storage.driver import BlobMissing
 from sampan.hub.storage.filesystem import FilesystemDriver
-from sampan.hub.storage.s3 import PART_BYTES, S3Driver, StoreFailed
+from sampan.hub.storage.s3 import PART_BYTES, ObjectStoreFailed, S3Driver
 from unit.hub.running import LEASE_S, RunningRegistry, digest_of
 
 
@@ -129,10 +129,10 @@ def test_an_upload_has_more_pieces_than_a_page_of_a_list(s3, tmp_path):
     staged = tmp_path / "staged"
     staged.write_bytes(b"12345")
     for start in range(5):
-        s3.put_piece("u", start, staged)
-    assert s3.list_pieces("u") == [(start, 5) for start in range(5)]
-    s3.remove_pieces("u")
-    assert s3.list_pieces("u") == []
+        s3.put_chunk("u", start, staged)
+    assert s3.list_chunks("u") == [(start, 5) for start in range(5)]
+    s3.remove_chunks("u")
+    assert s3.list_chunks("u") == []
 
 
 def test_an_unreachable_store_is_unavailable(monkeypatch):
@@ -140,7 +140,7 @@ def test_an_unreachable_store_is_unavailable(monkeypatch):
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         driver = S3Driver("s3://bucket", endpoint=f"http://127.0.0.1:{taken.getsockname()[1]}")
-        with pytest.raises(StoreFailed):
+        with pytest.raises(ObjectStoreFailed):
             driver.find_size(digest_of(b""))
 
 

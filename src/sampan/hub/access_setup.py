@@ -6,20 +6,20 @@ The pages and the HTTP API (extras.py), which are loaded later, use the same com
 from sampan.hub.accounts.logins import Authenticator
 from sampan.hub.accounts.ownership import set_default_visibility
 from sampan.hub.accounts.passwords import Passwords
-from sampan.hub.accounts.signing import KEY_FILE, Signer, load_key
+from sampan.hub.accounts.signing import KEY_FILE, Signer, load_or_create_key
 from sampan.hub.accounts.throttle import Throttle
 from sampan.hub.auth.access import RegistryAccess
 from sampan.hub.auth.endpoint import TokenEndpoint
-from sampan.hub.auth.grants import Creation
+from sampan.hub.auth.grants import CreationPolicy
 from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
-from sampan.hub.login_setup import LogIns
+from sampan.hub.login_setup import LoginProviders
 from sampan.lib.concurrency.workers import Workers
 
-DOORS = 8  # also for sign-ups; passwords.py limits concurrent hashing
+LOGIN_THREADS = 8  # also for sign-ups; passwords.py limits concurrent hashing
 
 
-class Guard:
+class AuthServices:
     """The authentication components. `workers` is a separate thread pool, as hashing is slow."""
 
     def __init__(self, config: HubConfig, database: HubDatabase) -> None:
@@ -29,26 +29,26 @@ class Guard:
         """
         if config.private_by_default or config.public_by_default:
             database.write_now(set_default_visibility, is_private=config.private_by_default)
-        self.log_ins = LogIns(config, database)
-        self.signer = Signer(load_key(config.root / KEY_FILE))
-        self.workers = Workers(DOORS)
+        self.login_providers = LoginProviders(config, database)
+        self.signer = Signer(load_or_create_key(config.root / KEY_FILE))
+        self.workers = Workers(LOGIN_THREADS)
         self.passwords = Passwords()
         self.throttle = Throttle()
-        self.logins = Authenticator(
+        self.authenticator = Authenticator(
             database=database,
             passwords=self.passwords,
             throttle=self.throttle,
             signer=self.signer,
-            directory=self.log_ins.directory,
+            directory=self.login_providers.directory,
             url=config.public_url.rstrip("/"),
         )
         self.access = RegistryAccess(
             database=database,
             workers=self.workers,
-            logins=self.logins,
+            authenticator=self.authenticator,
             signer=self.signer,
-            creation=Creation(private=config.private_by_default, plan=config.plan),
+            creation=CreationPolicy(private=config.private_by_default, plan=config.default_quotas),
             public_url=config.public_url.rstrip("/"),
-            inner=config.builder_registry,
+            builder_host=config.builder_registry,
         )
-        self.tokens = TokenEndpoint(database, self.workers, self.logins, self.signer)
+        self.tokens = TokenEndpoint(database, self.workers, self.authenticator, self.signer)

@@ -8,22 +8,24 @@ from sampan.hub.auth.access import SERVICE
 from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
-from sampan.hub.replication.runner import Runner
+from sampan.hub.replication.runner import ReplicationRunner
 from sampan.lib.web.proxies import read_proxies
 
-COPY_LIFE_S = 12 * 3600  # token lifetime, which bounds the transfer of one layer
+REPLICATION_TOKEN_TTL_S = 12 * 3600  # token lifetime, which bounds the transfer of one layer
 
 
-def make_copies(config: HubConfig, database: HubDatabase, signer: Signer) -> Runner:
+def make_replication_runner(
+    config: HubConfig, database: HubDatabase, signer: Signer
+) -> ReplicationRunner:
     def make_token(account: str, repository: str, actions: str) -> str:
         grant = Grant(REPOSITORY, repository, tuple(actions.split(",")))
-        return signer.registry_token(account, SERVICE, [grant], life_s=COPY_LIFE_S)
+        return signer.sign_registry_token(account, SERVICE, [grant], ttl_s=REPLICATION_TOKEN_TTL_S)
 
-    own = config.listen.replace("0.0.0.0:", "127.0.0.1:").replace("[::]:", "[::1]:")
-    return Runner(
+    local_address = config.listen.replace("0.0.0.0:", "127.0.0.1:").replace("[::]:", "[::1]:")
+    return ReplicationRunner(
         database,
         load_sealer(config.root),
-        own=own,
+        local_address=local_address,
         make_token=make_token,
         proxies=read_proxies(os.environ),
     )

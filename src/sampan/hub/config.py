@@ -17,8 +17,8 @@ from msgspec import Struct
 
 from sampan.errors import InvalidArgument, NotFound
 from sampan.hub.accounts.quota_settings import DefaultQuotas
-from sampan.hub.accounts.signup import CLOSED, OPEN, SIGN_UP
-from sampan.hub.company.settings import FILE, LoginSettings, load_logins
+from sampan.hub.accounts.signup import CLOSED, OPEN, SIGN_UP_POLICIES
+from sampan.hub.company.settings import LOGINS_FILE, LoginSettings, load_login_settings
 from sampan.hub.db.engine import make_default_url
 from sampan.hub.mirror.settings import Upstream, add_credentials, parse_upstreams
 from sampan.lib.log import LEVELS
@@ -26,10 +26,10 @@ from sampan.lib.units import parse_size_bytes
 
 HOUR_S = 3600
 DAY_S = 24 * HOUR_S
-LEAST_LEASE_S = 60
-_PATH = re.compile(r"(/[A-Za-z0-9._~-]+)+")
+MIN_LEASE_S = 60
+_PATH_PREFIX_PATTERN = re.compile(r"(/[A-Za-z0-9._~-]+)+")
 UNITS_S = {"s": 1, "m": 60, "h": HOUR_S, "d": DAY_S}
-ABOUT = (
+DESCRIPTION = (
     "Run a registry with accounts\n\n"
     "Commands:\n"
     "  user     Manage accounts\n"
@@ -43,7 +43,7 @@ ABOUT = (
 _HEADINGS = {"options": "Options", "positional arguments": "Arguments"}
 
 
-class HelpText(argparse.RawDescriptionHelpFormatter):
+class HubHelpFormatter(argparse.RawDescriptionHelpFormatter):
     """Uses the headings of Sampan's other commands."""
 
     def add_usage(
@@ -148,11 +148,11 @@ class HubConfig(Struct, frozen=True, kw_only=True):
     @property
     def login_settings(self) -> LoginSettings:
         """The content of logins.toml, read on each access. Raises InvalidArgument."""
-        path = Path(self.logins) if self.logins else self.root / FILE
-        return load_logins(path, must_exist=bool(self.logins))
+        path = Path(self.logins) if self.logins else self.root / LOGINS_FILE
+        return load_login_settings(path, must_exist=bool(self.logins))
 
     @property
-    def plan(self) -> DefaultQuotas:
+    def default_quotas(self) -> DefaultQuotas:
         """Return the default quotas of accounts and organisations."""
         return DefaultQuotas(
             private_repositories=self.private_repositories_per_account,
@@ -186,7 +186,7 @@ def parse_size(text: str) -> int:
         raise argparse.ArgumentTypeError(f"{error}: write 500m or 20g") from error
 
 
-def count(text: str) -> int:
+def parse_count(text: str) -> int:
     """Parse a flag's value as a non-negative whole number."""
     if not (text.isascii() and text.isdecimal() and len(text) < 10):
         raise argparse.ArgumentTypeError(f"{text!r} is not a number")
@@ -207,12 +207,12 @@ def make_parser(
         allow_abbrev=False,
         description=description,
         usage=usage,
-        formatter_class=HelpText,
+        formatter_class=HubHelpFormatter,
     )
 
 
 def make_hub_parser() -> argparse.ArgumentParser:
-    parser = make_parser("sampan hub", ABOUT, "sampan hub [COMMAND] --root DIR [OPTIONS]")
+    parser = make_parser("sampan hub", DESCRIPTION, "sampan hub [COMMAND] --root DIR [OPTIONS]")
     add = parser.add_argument
     add_storage_flags(parser)
     add(
@@ -246,19 +246,19 @@ def make_hub_parser() -> argparse.ArgumentParser:
 
 def _add_account_flags(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--sign-up", choices=SIGN_UP,
+    add("--sign-up", choices=SIGN_UP_POLICIES,
         help="who can sign up: everybody (open, the default), users whom an administrator "
         "approves (approval), or nobody (closed)")  # fmt: skip
     add("--no-sign-up", dest="sign_up", action="store_const", const=CLOSED,
         help="same as --sign-up closed")  # fmt: skip
-    add("--sign-ups-per-hour", type=count, metavar="N",
+    add("--sign-ups-per-hour", type=parse_count, metavar="N",
         help="limit on new accounts per IP address (default 10; 0: unlimited)")  # fmt: skip
     add_logins_flag(parser)
     add("--account-quota", type=parse_size, metavar="SIZE",
         help="storage quota per account, like 20g (default 0: unlimited)")  # fmt: skip
     add("--organisation-quota", type=parse_size, metavar="SIZE",
         help="storage quota per organisation (default 0: unlimited)")  # fmt: skip
-    add("--private-repositories-per-account", type=count, metavar="N",
+    add("--private-repositories-per-account", type=parse_count, metavar="N",
         help="private repositories per account or organisation (default unlimited)")  # fmt: skip
     add(
         "--without-accounts",
@@ -313,8 +313,8 @@ def add_storage_flags(parser: argparse.ArgumentParser, *, has_blobs: bool = True
     add("--database-url", metavar="URL", help="postgresql://USER@HOST/NAME instead of SQLite")
     group = parser if has_blobs else parser.add_argument_group("Accepted without effect")
 
-    def add_blob_flag(name: str, text: str, **more: Any) -> None:
-        group.add_argument(name, help=text if has_blobs else None, **more)
+    def add_blob_flag(name: str, text: str, **options: Any) -> None:
+        group.add_argument(name, help=text if has_blobs else None, **options)
 
     add_blob_flag("--storage", "s3://BUCKET/PREFIX instead of files in the root", metavar="URL")
     add_blob_flag("--s3-endpoint", "an S3-compatible server (default: AWS)", metavar="URL")
@@ -331,15 +331,15 @@ def add_storage_flags(parser: argparse.ArgumentParser, *, has_blobs: bool = True
     add_blob_flag("--log-level", "minimum log level (default info)", choices=sorted(LEVELS))
 
 
-def build(given: argparse.Namespace) -> HubConfig:
+def build_config(args: argparse.Namespace) -> HubConfig:
     """Make the configuration from parsed flags and defaults. Raises BadHubUsage."""
     names = set(HubConfig.__struct_fields__)
-    values = {key: value for key, value in vars(given).items() if key in names}
+    values = {key: value for key, value in vars(args).items() if key in names}
     values = {
         key: tuple(value) if isinstance(value, list) else value for key, value in values.items()
     }
     config = HubConfig(**{key: value for key, value in values.items() if value is not None})
-    check(config)
+    check_config(config)
     return config
 
 
@@ -351,10 +351,10 @@ def check_hub_exists(config: HubConfig) -> None:
 
 def load(arguments: list[str]) -> HubConfig:
     """Parse the command line into the hub's configuration."""
-    return build(make_hub_parser().parse_args(arguments))
+    return build_config(make_hub_parser().parse_args(arguments))
 
 
-def check(config: HubConfig) -> None:
+def check_config(config: HubConfig) -> None:
     """Raise BadHubUsage if a setting is invalid or conflicts with another setting."""
     host, _, port = config.listen.rpartition(":")
     if not host or not port.isdecimal() or int(port) > 65535:
@@ -363,7 +363,7 @@ def check(config: HubConfig) -> None:
         raise BadHubUsage("--tls-cert and --tls-key must be used together")
     if config.public_url and urlsplit(config.public_url).scheme not in {"http", "https"}:
         raise BadHubUsage(f"--public-url: {config.public_url!r} is not an http or https URL")
-    if config.path and not _PATH.fullmatch(config.path):
+    if config.path and not _PATH_PREFIX_PATTERN.fullmatch(config.path):
         raise BadHubUsage(f"--public-url: the path {config.path!r} is not a plain URL path")
     if config.storage and not config.storage.startswith("s3://"):
         raise BadHubUsage(f"--storage: {config.storage!r} is not s3://BUCKET or s3://BUCKET/PREFIX")
@@ -383,5 +383,5 @@ def check(config: HubConfig) -> None:
         parse_upstreams(config.mirrors)
     except InvalidArgument as error:
         raise BadHubUsage(error.message) from error
-    if config.lease_s < LEAST_LEASE_S:
-        raise BadHubUsage(f"--lease must be at least {LEAST_LEASE_S}s: pushes rely on it")
+    if config.lease_s < MIN_LEASE_S:
+        raise BadHubUsage(f"--lease must be at least {MIN_LEASE_S}s: pushes rely on it")

@@ -32,17 +32,17 @@ from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.names import check_password
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import Right
-from sampan.hub.accounts.repository_access import Seen, require_readable, require_right
+from sampan.hub.accounts.repository_access import VisibleRepository, require_readable, require_right
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import Account, Principal
 from sampan.hub.automation.builds import queue
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
-from sampan.hub.retention.rules import check_governs
+from sampan.hub.retention.rules import check_namespace_owner
 from sampan.hub.services import HubServices
 
 Result = TypeVar("Result")
 
-_STATUS: tuple[tuple[type[SampanError], int, str], ...] = (
+_ERROR_STATUSES: tuple[tuple[type[SampanError], int, str], ...] = (
     (TooManyAttempts, 429, "Too many requests"),
     (Unauthenticated, 401, "Please sign in"),
     (Denied, 403, "Not allowed"),
@@ -55,7 +55,7 @@ _STATUS: tuple[tuple[type[SampanError], int, str], ...] = (
 )
 
 
-class Window(TypedDict):
+class LimitOffset(TypedDict):
     limit: int
     offset: int
 
@@ -72,15 +72,15 @@ class Paging(Struct, frozen=True):
         return (self.page - 1) * self.size
 
     @property
-    def window(self) -> Window:
+    def window(self) -> LimitOffset:
         """The arguments with which a function that lists rows returns this page."""
         return {"limit": self.size, "offset": self.offset}
 
-    def counted(self, count: int) -> "Paging":
+    def with_count(self, count: int) -> "Paging":
         """Return a copy with the total item count set."""
         return Paging(self.page, self.size, count)
 
-    def cut(self, items: Sequence[Result]) -> Sequence[Result]:
+    def slice_items(self, items: Sequence[Result]) -> Sequence[Result]:
         """Return this page's part of a whole list."""
         return items[self.offset : self.offset + self.size]
 
@@ -92,10 +92,10 @@ class Paging(Struct, frozen=True):
     def numbers(self) -> list[int]:
         """The pages to link to: the first, the last and those around this one; 0 marks a gap."""
         near = range(self.page - 2, self.page + 3)
-        shown = sorted({1, self.last, *(number for number in near if 1 <= number <= self.last)})
+        linked = sorted({1, self.last, *(number for number in near if 1 <= number <= self.last)})
         numbers = [1]
-        for before, number in itertools.pairwise(shown):
-            numbers += [number] if number == before + 1 else [0, number]
+        for previous, number in itertools.pairwise(linked):
+            numbers += [number] if number == previous + 1 else [0, number]
         return numbers
 
 
@@ -110,7 +110,7 @@ class HubRequest:
         self.write = services.database.write
         self.after_commit: Callable[[], None] | None = None  # called on the event loop
 
-    def text(self, name: str) -> str:
+    def get_path_param(self, name: str) -> str:
         """Return a route variable, decoding `~` as the slash in a repository name."""
         return self.request.match_info[name].replace("~", "/")
 
@@ -124,87 +124,94 @@ class HubRequest:
 
     @property
     def base_url(self) -> str:
-        return self.services.base_url(self.request)
+        return self.services.get_base_url(self.request)
 
     @property
     def repository(self) -> tuple[str, str]:
         """The namespace and the name of the repository in the request's path."""
-        return self.text("namespace"), self.text("repository")
+        return self.get_path_param("namespace"), self.get_path_param("repository")
 
-    def account(self) -> Account:
+    def require_account(self) -> Account:
         """Return the account that is signed in. Raises Unauthenticated."""
         if self.caller.account is None:
             raise Unauthenticated("authentication credentials were not provided")
         return self.caller.account
 
-    def administrator(self) -> Account:
+    def require_administrator(self) -> Account:
         """Return the account of an administrator. Raises Unauthenticated, Denied."""
-        account = self.account()
+        account = self.require_account()
         if not self.caller.is_admin:
             raise Denied("only administrators of the hub may do that")
         return account
 
-    def see(self, connection: Connection) -> Seen:
+    def require_readable(self, connection: Connection) -> VisibleRepository:
         """Return the path's repository if the caller may read it. Raises RepositoryNotFound."""
         return require_readable(connection, self.caller, *self.repository)
 
-    def demand(self, connection: Connection, right: Right = Right.EDIT) -> Seen:
+    def require_right(self, connection: Connection, right: Right = Right.EDIT) -> VisibleRepository:
         """Return the path's repository if the caller is signed in and has the right on it.
 
         Raises Unauthenticated, RepositoryNotFound, MissingRight.
         """
-        self.account()
+        self.require_account()
         return require_right(connection, self.caller, *self.repository, right)
 
-    def enter(self, connection: Connection, *, as_owner: bool = False) -> tuple[Organisation, bool]:
+    def require_membership(
+        self, connection: Connection, *, as_owner: bool = False
+    ) -> tuple[Organisation, bool]:
         """Return the organisation in the path, and whether the caller owns it.
 
-        Raises Unauthenticated, OrganisationNotFound for non-members, Denied or CodesNeeded.
+        Raises Unauthenticated, OrganisationNotFound for non-members, Denied or TwoFactorRequired.
         """
-        self.account()
-        return organisations.enter(
-            connection, self.caller, self.text("org_name"), as_owner=as_owner
+        self.require_account()
+        return organisations.require_membership(
+            connection, self.caller, self.get_path_param("org_name"), as_owner=as_owner
         )
 
-    def own(self, connection: Connection) -> Organisation:
+    def require_ownership(self, connection: Connection) -> Organisation:
         """Return the organisation in the path if the caller owns it; raises like
         `require_membership`.
         """
-        return self.enter(connection, as_owner=True)[0]
+        return self.require_membership(connection, as_owner=True)[0]
 
-    def govern(self, connection: Connection, variable: str) -> str:
+    def require_namespace_owner(self, connection: Connection, variable: str) -> str:
         """Return the namespace in the route variable if the caller owns it.
 
         Raises Unauthenticated or Denied.
         """
-        self.account()
-        check_governs(connection, self.caller, self.text(variable))
-        return self.text(variable)
+        self.require_account()
+        check_namespace_owner(connection, self.caller, self.get_path_param(variable))
+        return self.get_path_param(variable)
 
     async def hash_password(self, password: str, name: str) -> str:
-        """Check and hash a new password for the account `name`. Raises BadName."""
+        """Check and hash a new password for the account `name`. Raises InvalidField."""
         check_password(password, name=name)
         return await self.services.workers.run(self.services.passwords.hash, password)
 
     async def set_password(self, name: str, password: str) -> Account:
         """Set an account's password, revoke its sessions and return the updated account.
 
-        Does not check permissions. Raises BadName, UserNotFound, or Conflict for an LDAP account.
+        Does not check permissions. Raises InvalidField, UserNotFound, or Conflict for an LDAP
+        account.
         """
-        hashed = await self.hash_password(password, name)
+        password_hash = await self.hash_password(password, name)
 
-        def work(connection: Connection) -> Account:
-            users.set_password(connection, users.get(connection, name).id, hashed)
+        def store(connection: Connection) -> Account:
+            users.set_password(connection, users.get(connection, name).id, password_hash)
             return users.get(connection, name)
 
-        return await self.write(work)
+        return await self.write(store)
 
-    def deliver(self, email: str, secret: str, organisation: str, inviter: str) -> str:
+    def send_invitation(self, email: str, secret: str, organisation: str, inviter: str) -> str:
         """Queue an invitation email and return ""; if email is not configured, return the link."""
-        post = self.services.post
-        if not post.is_on:
+        mailer = self.services.post
+        if not mailer.is_enabled:
             return f"{self.base_url}/invitation/{secret}"
-        post.send(post.writer.invitation(email, secret, organisation=organisation, inviter=inviter))
+        mailer.send(
+            mailer.composer.compose_invitation(
+                email, secret, organisation=organisation, inviter=inviter
+            )
+        )
         return ""
 
     def cancel_build(self, connection: Connection, build: AutomatedBuild) -> None:
@@ -217,23 +224,25 @@ class HubRequest:
         """Wake the build runner and the webhook dispatcher after the transaction commits."""
         self.after_commit = self.services.automation.wake
 
-    async def run(self, handler: Callable[..., Any], *given: object, writes: bool) -> Any:
+    async def run_handler(self, handler: Callable[..., Any], *args: object, writes: bool) -> Any:
         """Await an async handler, or run a sync handler in a transaction; return its result.
 
         `after_commit` is called only for a sync handler.
         """
         if inspect.iscoroutinefunction(handler):
-            return await handler(self, *given)
+            return await handler(self, *args)
         transact = self.write if writes else self.read
-        result = await transact(lambda connection: handler(self, connection, *given))
+        result = await transact(lambda connection: handler(self, connection, *args))
         if self.after_commit is not None:
             self.after_commit()
         return result
 
 
-def find_status(error: SampanError) -> tuple[int, str]:
+def get_error_status(error: SampanError) -> tuple[int, str]:
     """Return the HTTP status of an error, and the title of its page."""
-    matches = ((status, title) for kind, status, title in _STATUS if isinstance(error, kind))
+    matches = (
+        (status, title) for kind, status, title in _ERROR_STATUSES if isinstance(error, kind)
+    )
     return next(matches, (500, "Something went wrong"))
 
 

@@ -9,21 +9,21 @@ from functools import partial
 
 from aiohttp import web
 
-from sampan.hub.access_setup import Guard
-from sampan.hub.accounts.signup import SignUps
-from sampan.hub.accounts.two_factor import Codes, SecondStep
-from sampan.hub.api.calls import answer, authenticate
-from sampan.hub.api.openapi import describe
+from sampan.hub.access_setup import AuthServices
+from sampan.hub.accounts.signup import SignUpPolicy
+from sampan.hub.accounts.two_factor import TwoFactorCodes, TwoFactorLogin
+from sampan.hub.api.calls import authenticate, make_json_response
+from sampan.hub.api.openapi import build_document
 from sampan.hub.api.routes import ENDPOINTS, HubApi
 from sampan.hub.automation.builds.work import BuildTokens
 from sampan.hub.automation.service import Automation
-from sampan.hub.automation_setup import make_copies
+from sampan.hub.automation_setup import make_replication_runner
 from sampan.hub.config import HubConfig
-from sampan.hub.contents.scanner import Watch
-from sampan.hub.repositories.stats import RECOUNT_EVERY_S
+from sampan.hub.contents.scanner import ScanService
+from sampan.hub.repositories.stats import RECOUNT_INTERVAL_S
 from sampan.hub.services import HubServices
-from sampan.hub.v2.calls import RegistryParts
-from sampan.hub.web.routes import Site
+from sampan.hub.v2.calls import RegistryServices
+from sampan.hub.web.routes import WebSite
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
 
 API_VERSION = "2.0"
@@ -35,69 +35,71 @@ class HubExtras:
     def __init__(
         self,
         config: HubConfig,
-        parts: RegistryParts,
-        guard: Guard,
+        parts: RegistryServices,
+        auth: AuthServices,
         collect: Callable[[], Awaitable[str]],
     ) -> None:
         """Build the components. Blocks. Raises InvalidArgument for invalid settings."""
-        log_ins = guard.log_ins
+        providers = auth.login_providers
         database = parts.database
-        self._log_ins = log_ins
-        self._watch = Watch(
-            database, parts.storage, known_faults=config.known_faults, root=config.root
+        self._login_providers = providers
+        self._scan_service = ScanService(
+            database, parts.storage, reports_path=config.known_faults, root=config.root
         )
-        self._copies = make_copies(config, database, guard.signer)
-        codes = Codes(log_ins.sealer)
+        self._replication = make_replication_runner(config, database, auth.signer)
+        codes = TwoFactorCodes(providers.sealer)
         self.services = HubServices(
             database=database,
-            workers=guard.workers,
-            logins=guard.logins,
-            passwords=guard.passwords,
-            signer=guard.signer,
+            workers=auth.workers,
+            logins=auth.authenticator,
+            passwords=auth.passwords,
+            signer=auth.signer,
             storage=parts.storage,
-            automation=Automation(config, database, parts.workers, BuildTokens(guard.signer)),
+            automation=Automation(config, database, parts.workers, BuildTokens(auth.signer)),
             collect_garbage=collect,
-            drop_uploads=parts.uploads.drop,
+            drop_uploads=parts.uploads.remove_data,
             room=parts.room,
             public_url=config.public_url.rstrip("/"),
             root_path=str(config.root),
-            sign_ups=SignUps(config.sign_up, per_hour=config.sign_ups_per_hour),
-            plan=config.plan,
-            second_step=SecondStep(
-                database=database, codes=codes, signer=guard.signer, throttle=guard.throttle
+            sign_ups=SignUpPolicy(config.sign_up, per_hour=config.sign_ups_per_hour),
+            plan=config.default_quotas,
+            second_step=TwoFactorLogin(
+                database=database, codes=codes, signer=auth.signer, throttle=auth.throttle
             ),
-            post=log_ins.post,
-            company=log_ins.company,
-            faults=self._watch.faults,
+            post=providers.mailer,
+            company=providers.sso_title,
+            faults=self._scan_service.faults,
         )
-        self._site = Site(self.services, log_ins.make_views())
+        self._site = WebSite(self.services, providers.make_routes())
 
-    async def may_look(self, request: web.Request) -> bool:
+    async def can_read_metrics(self, request: web.Request) -> bool:
         """Return whether the caller may read /metrics: an administrator, with any token."""
         caller = await authenticate(request, self.services)
         return caller.account is not None and caller.account.is_admin
 
-    def add_to(self, router: web.UrlDispatcher) -> None:
+    def add_routes(self, router: web.UrlDispatcher) -> None:
         """Add the routes, after all others: the last is the page for unknown paths."""
-        router.add_routes(self.services.automation.routes())
-        router.add_get("/api/openapi.json", self._describe)
-        router.add_routes([*HubApi(self.services).routes(), *self._site.routes()])
+        router.add_routes(self.services.automation.make_routes())
+        router.add_get("/api/openapi.json", self._serve_openapi)
+        router.add_routes([*HubApi(self.services).make_routes(), *self._site.make_routes()])
         router.add_get("/{path:(?!v[12](?:/|$)).*}", self._site.not_found)
 
-    async def _describe(self, request: web.Request) -> web.Response:
-        server = self.services.base_url(request)
-        return answer(describe(ENDPOINTS, version=API_VERSION, server=server))
+    async def _serve_openapi(self, request: web.Request) -> web.Response:
+        server = self.services.get_base_url(request)
+        return make_json_response(build_document(ENDPOINTS, version=API_VERSION, server=server))
 
     def start(self, tasks: TaskGroup) -> None:
         """Start the background tasks that run on every hub instance."""
-        tasks.create_task(self._watch.read_reports())
-        self._log_ins.start(tasks)
+        tasks.create_task(self._scan_service.run_report_refresh())
+        self._login_providers.start(tasks)
         recount = partial(self.services.database.read, self.services.census.recount)
-        tasks.create_task(repeat(recount, every_s=RECOUNT_EVERY_S, complaint="storage not counted"))
+        tasks.create_task(
+            repeat(recount, every_s=RECOUNT_INTERVAL_S, complaint="storage not counted")
+        )
 
     def start_jobs(self, tasks: TaskGroup) -> None:
         """Start the background jobs that run on only one of the hubs sharing a database."""
-        tasks.create_task(self._watch.scan())
-        tasks.create_task(self._copies.run())
-        self._log_ins.start_jobs(tasks)
+        tasks.create_task(self._scan_service.run_scanner())
+        tasks.create_task(self._replication.run())
+        self._login_providers.start_jobs(tasks)
         self.services.automation.start(tasks)

@@ -13,14 +13,21 @@ from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-_FILE = "gc.json"
-_NAMES = ("storage", "s3_endpoint", "s3_region", "lease_s", "untagged_age_s", "upload_age_s")
+_SETTINGS_FILE = "gc.json"
+_SETTING_NAMES = (
+    "storage",
+    "s3_endpoint",
+    "s3_region",
+    "lease_s",
+    "untagged_age_s",
+    "upload_age_s",
+)
 
 
 def store_gc_settings(config: HubConfig) -> None:
     """Write the settings to gc.json. On failure, log a warning and truncate the file."""
-    path = config.root / _FILE
-    settings = msgspec.json.encode({name: getattr(config, name) for name in _NAMES})
+    path = config.root / _SETTINGS_FILE
+    settings = msgspec.json.encode({name: getattr(config, name) for name in _SETTING_NAMES})
     try:
         if not path.exists() or path.read_bytes() != settings:
             write_atomic(path, settings)
@@ -36,9 +43,9 @@ def read_gc_settings(root: Path) -> dict[str, str | int]:
     Raises DataLoss if the file is corrupt.
     """
     try:
-        return msgspec.json.decode((root / _FILE).read_bytes(), type=dict[str, str | int])
+        return msgspec.json.decode((root / _SETTINGS_FILE).read_bytes(), type=dict[str, str | int])
     except FileNotFoundError:
         return {}
     except msgspec.DecodeError as error:
         hint = "make sure that the disk has free space, then restart the hub to rewrite the file"
-        raise DataLoss(f"{root / _FILE} is damaged: {error}", hint=hint) from error
+        raise DataLoss(f"{root / _SETTINGS_FILE} is damaged: {error}", hint=hint) from error

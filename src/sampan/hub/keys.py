@@ -23,22 +23,24 @@ hub_keys = Table(
     Column("fingerprint", String(64), nullable=False),
 )
 
-PART = SchemaPart("keys", (hub_keys,))
+SCHEMA_PART = SchemaPart("keys", (hub_keys,))
 
 
 def check_keys(database: HubDatabase, root: Path) -> None:
     """Record the keys' fingerprints, or compare them with the recorded ones. Raises Conflict."""
 
-    def work(connection: Connection) -> None:
+    def record_or_compare(connection: Connection) -> None:
         for name in (KEY_FILE, sealing.KEY_FILE):
-            mine = sha256((root / name).read_bytes().strip()).hexdigest()
-            make = get_dialect_insert(connection)(hub_keys).values(name=name, fingerprint=mine)
-            connection.execute(make.on_conflict_do_nothing())
-            known = select(hub_keys.c.fingerprint).filter_by(name=name)
-            if connection.execute(known).scalar_one() != mine:
+            fingerprint = sha256((root / name).read_bytes().strip()).hexdigest()
+            statement = get_dialect_insert(connection)(hub_keys).values(
+                name=name, fingerprint=fingerprint
+            )
+            connection.execute(statement.on_conflict_do_nothing())
+            recorded = select(hub_keys.c.fingerprint).filter_by(name=name)
+            if connection.execute(recorded).scalar_one() != fingerprint:
                 others = "the other hubs on this database"
                 raise Conflict(
                     f"{root / name} differs from that of {others}: replace it with their copy"
                 )
 
-    database.write_now(work)
+    database.write_now(record_or_compare)

@@ -13,23 +13,23 @@ from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.company import people
 from sampan.hub.company.ldap_login import LdapAuthenticator
 from sampan.hub.company.people import AdmissionRules
-from sampan.hub.company.settings import Oidc
-from sampan.hub.company.suspension import WARNED_DAYS, suspend_unseen, warn_unseen
+from sampan.hub.company.settings import OidcSettings
+from sampan.hub.company.suspension import WARNING_DAYS, mark_due_warnings, suspend_unseen
 from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
-from sampan.hub.mail.messages import LetterWriter, Post
+from sampan.hub.mail.messages import EmailComposer, Mailer
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
 from sampan.lib.concurrency.workers import Workers
 
 if TYPE_CHECKING:
-    from sampan.hub.company.oidc_refresh import Renewer  # it loads aiohttp's client
+    from sampan.hub.company.oidc_refresh import OidcRevalidator  # it loads aiohttp's client
     from sampan.hub.web.visit import SiteRoute  # it loads the templates
 
 HOUR_S = 3600.0
-ISSUER_MOST = 255
+MAX_ISSUER_LENGTH = 255
 
 
-class LogIns:
+class LoginProviders:
     """Email and single sign-on. Construction blocks; bad settings raise InvalidArgument."""
 
     def __init__(self, config: HubConfig, database: HubDatabase) -> None:
@@ -41,10 +41,10 @@ class LogIns:
         if settings.mail:
             from sampan.hub.mail.outbox import Outbox
 
-            _check_address(config)
+            _check_public_address(config)
             self._outbox = Outbox(settings.mail)
-        self.post = Post(LetterWriter(config.url), self._outbox)
-        self.company = settings.oidc.title if settings.oidc else ""
+        self.mailer = Mailer(EmailComposer(config.url), self._outbox)
+        self.sso_title = settings.oidc.title if settings.oidc else ""
         self.directory: LdapAuthenticator | None = None
         if ldap := settings.ldap:
             from sampan.hub.company.directory import LdapDirectory
@@ -52,25 +52,27 @@ class LogIns:
             rules = AdmissionRules(LDAP, ldap.link, ldap.make_accounts, settings.teams)
             self.directory = LdapAuthenticator(LdapDirectory(ldap), rules, database)
 
-    def make_views(self) -> "tuple[SiteRoute, ...]":
+    def make_routes(self) -> "tuple[SiteRoute, ...]":
         """Return the OpenID Connect routes, and move older logins to the current issuer."""
         oidc = self._settings.oidc
         if not oidc:
             return ()
-        from sampan.hub.web.views.company import CompanyPages
+        from sampan.hub.web.views.company import OidcViews
 
-        renewer = self._make_renewer(oidc)
-        self._database.write_now(people.adopt_links, renewer.rules, _spell(oidc.former_issuer))
-        return CompanyPages(renewer.provider, renewer.rules, self.sealer).routes()
+        revalidator = self._make_revalidator(oidc)
+        self._database.write_now(
+            people.migrate_issuer, revalidator.rules, _normalize_issuer(oidc.former_issuer)
+        )
+        return OidcViews(revalidator.provider, revalidator.rules, self.sealer).make_routes()
 
-    def _make_renewer(self, oidc: Oidc) -> "Renewer":
+    def _make_revalidator(self, oidc: OidcSettings) -> "OidcRevalidator":
         """Build the component that revalidates users with their OIDC refresh tokens."""
         from sampan.hub.company.oidc import OidcProvider
-        from sampan.hub.company.oidc_refresh import Renewer
+        from sampan.hub.company.oidc_refresh import OidcRevalidator
 
-        issuer = _spell(oidc.issuer)
+        issuer = _normalize_issuer(oidc.issuer)
         rules = AdmissionRules(OIDC, oidc.link, oidc.make_accounts, self._settings.teams, issuer)
-        return Renewer(OidcProvider(oidc), rules, self.sealer, self._database)
+        return OidcRevalidator(OidcProvider(oidc), rules, self.sealer, self._database)
 
     def start(self, tasks: TaskGroup) -> None:
         """Start sending email."""
@@ -80,44 +82,46 @@ class LogIns:
     def start_jobs(self, tasks: TaskGroup) -> None:
         """Start the periodic checks for users who were removed from the identity provider."""
         workers = Workers(1)
-        complaint = "people not checked"
+        error_message = "people not checked"
         if oidc := self._settings.oidc:
-            check = partial(self.check_unseen, workers, oidc)
-            tasks.create_task(repeat(check, every_s=HOUR_S, complaint=complaint))
-        if (ldap := self._settings.ldap) and (door := self.directory):
-            if door.directory.can_list:
-                look = partial(workers.run, door.look_around)
+            check = partial(self.check_inactive_users, workers, oidc)
+            tasks.create_task(repeat(check, every_s=HOUR_S, complaint=error_message))
+        if (ldap := self._settings.ldap) and (authenticator := self.directory):
+            if authenticator.directory.can_list:
+                synchronize = partial(workers.run, authenticator.synchronize)
                 every_s = ldap.check_minutes * 60.0
-                tasks.create_task(repeat(look, every_s=every_s, complaint=complaint))
+                tasks.create_task(repeat(synchronize, every_s=every_s, complaint=error_message))
             else:
-                rest = partial(self._let_rest, workers, LDAP, ldap.again_days)
-                tasks.create_task(repeat(rest, every_s=HOUR_S, complaint=complaint))
+                suspend = partial(self._suspend_inactive, workers, LDAP, ldap.again_days)
+                tasks.create_task(repeat(suspend, every_s=HOUR_S, complaint=error_message))
 
-    async def check_unseen(self, workers: Workers, oidc: Oidc) -> None:
+    async def check_inactive_users(self, workers: Workers, oidc: OidcSettings) -> None:
         """Revalidate inactive users with the OpenID provider, and suspend those overdue."""
-        await self._make_renewer(oidc).ask_again()
-        await self._let_rest(workers, OIDC, oidc.again_days)
+        await self._make_revalidator(oidc).revalidate()
+        await self._suspend_inactive(workers, OIDC, oidc.again_days)
 
-    async def _let_rest(self, workers: Workers, provider: str, days: int) -> None:
+    async def _suspend_inactive(self, workers: Workers, provider: str, days: int) -> None:
         """Suspend users not seen for `days`, and email a warning to those close to suspension."""
         if not days:
             return
 
-        def work(connection: Connection) -> list[Account]:
+        def suspend_and_warn(connection: Connection) -> list[Account]:
             suspend_unseen(connection, provider, days)
-            return warn_unseen(connection, provider, days) if self.post.is_on else []
+            return mark_due_warnings(connection, provider, days) if self.mailer.is_enabled else []
 
-        for account in await workers.run(self._database.write_now, work):
+        for account in await workers.run(self._database.write_now, suspend_and_warn):
             if account.email:
-                self.post.send(self.post.writer.sign_in_again(account, WARNED_DAYS))
+                self.mailer.send(
+                    self.mailer.composer.compose_suspension_warning(account, WARNING_DAYS)
+                )
 
 
-def _spell(issuer: str) -> str:
+def _normalize_issuer(issuer: str) -> str:
     """Normalise an issuer's URL as linked logins store it."""
-    return issuer.rstrip("/")[:ISSUER_MOST]
+    return issuer.rstrip("/")[:MAX_ISSUER_LENGTH]
 
 
-def _check_address(config: HubConfig) -> None:
+def _check_public_address(config: HubConfig) -> None:
     """Raise InvalidArgument if the hub has no address that links in emails can use."""
     host = config.address[0]
     try:

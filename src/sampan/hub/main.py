@@ -36,26 +36,26 @@ log = logging.getLogger("sampan.hub")
 
 EXIT_USAGE = 125
 EXIT_FAILURE = 1
-SHUTDOWN_S = 5.0
+SHUTDOWN_TIMEOUT_S = 5.0
 BACKLOG = 512
 READ_BUFFER_BYTES = 128 << 10  # a connection buffers twice as much per upload write
 TLS_BUFFER_BYTES = 64 << 10
 KEEP_ALIVE_S = 300.0  # between two requests; less than the limit for stalled clients
-RESOLVERS = 160  # a name lookup that hangs mustn't delay other webhooks and sources
+RESOLVER_THREADS = 160  # a name lookup that hangs mustn't delay other webhooks and sources
 
 
-def entry(words: list[str]) -> int:
+def entry(argv: list[str]) -> int:
     """Run the hub until a signal stops it. Returns the exit status."""
     try:
-        config = load(words)
+        config = load(argv)
         logs.configure(config.log_level)
         return _run(config)
     except BadHubUsage as error:
         sys.stderr.write(f"{error.message}\n")
         return EXIT_USAGE
     except SampanError as error:
-        more = {"hint": error.hint} if error.hint else {}
-        log.error(fields("start failed", reason=error.message, **more))
+        extra = {"hint": error.hint} if error.hint else {}
+        log.error(fields("start failed", reason=error.message, **extra))
     except OSError as error:
         log.error(fields("start failed", reason=error))
     return EXIT_FAILURE
@@ -64,17 +64,17 @@ def entry(words: list[str]) -> int:
 def _run(config: HubConfig) -> int:
     """Lock the hub's root, bind its address and serve until stopped; return the exit code."""
     os.umask(0o077)
-    _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # two for each transfer
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))  # two for each transfer
     context = _make_tls_context(config)
     config.root.mkdir(parents=True, exist_ok=True, mode=0o700)
-    with _claim(config.root), _bind(config) as listener:
+    with _lock_root(config.root), _bind(config) as listener:
         asyncio.run(_serve(config, listener, context))
     return 0
 
 
 @contextmanager
-def _claim(root: Path) -> Iterator[None]:
+def _lock_root(root: Path) -> Iterator[None]:
     """Lock the root against a second hub; the other commands need no lock. Raises Conflict."""
     descriptor = os.open(root / "hub.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
@@ -127,7 +127,7 @@ async def _serve(config: HubConfig, listener: socket.socket, tls: ssl.SSLContext
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT):
         handle_signal(number, stop.set)
-    loop.set_default_executor(ThreadPoolExecutor(RESOLVERS))
+    loop.set_default_executor(ThreadPoolExecutor(RESOLVER_THREADS))
     async with Hub(config) as hub:
         runner = web.AppRunner(
             hub.application,
@@ -136,12 +136,12 @@ async def _serve(config: HubConfig, listener: socket.socket, tls: ssl.SSLContext
             handle_signals=False,
             keepalive_timeout=KEEP_ALIVE_S,
             read_bufsize=READ_BUFFER_BYTES,
-            shutdown_timeout=SHUTDOWN_S,
+            shutdown_timeout=SHUTDOWN_TIMEOUT_S,
         )
         await runner.setup()
         try:
             await web.SockSite(runner, listener, ssl_context=tls, backlog=BACKLOG).start()
-            await hub.complete()
+            await hub.load_extras()
             gc.collect()
             gc.freeze()
             gc.enable()

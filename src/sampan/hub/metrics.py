@@ -26,9 +26,9 @@ from sampan.hub.db.schema import blobs, manifests, repositories, tags
 from sampan.lib.structs import Collaborator
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
-MayLook = Callable[[web.Request], Awaitable[bool]]
+MetricsAuthorizer = Callable[[web.Request], Awaitable[bool]]
 
-_HELP = {
+_METRICS = {
     "sampan_hub_requests_total": ("counter", "Requests answered"),
     "sampan_hub_request_seconds_total": ("counter", "Request duration"),
     "sampan_hub_requests_active": ("gauge", "Requests in progress"),
@@ -53,21 +53,21 @@ class HubMetrics(Collaborator):
 
     database: HubDatabase
     root: Path
-    may_look: MayLook = allow_everybody
+    is_authorized: MetricsAuthorizer = allow_everybody
     _requests: Counter[tuple[str, str, int]] = field(default_factory=Counter)
     _seconds: defaultdict[str, float] = field(default_factory=lambda: defaultdict(float))
     _active: int = 0
     _started_s: float = field(default_factory=time.time)
 
-    def add_to(self, router: web.UrlDispatcher) -> None:
-        router.add_get("/healthz", self._show_health)
-        router.add_get("/metrics", self._show)
+    def add_routes(self, router: web.UrlDispatcher) -> None:
+        router.add_get("/healthz", self._serve_health)
+        router.add_get("/metrics", self._serve_metrics)
 
     @web.middleware
     async def count(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         """Count each request and its time; a middleware."""
-        part = _name_part(request)
-        begin_s = time.monotonic()
+        part = _classify_request(request)
+        started_s = time.monotonic()
         code = 500
         self._active += 1
         try:
@@ -80,34 +80,34 @@ class HubMetrics(Collaborator):
         finally:
             self._active -= 1
             self._requests[part, request.method, code] += 1
-            self._seconds[part] += time.monotonic() - begin_s
+            self._seconds[part] += time.monotonic() - started_s
 
-    async def _show_health(self, _request: web.Request) -> web.Response:
+    async def _serve_health(self, _request: web.Request) -> web.Response:
         try:
             await self.database.read(lambda connection: connection.execute(select(1)))
         except Unavailable:
             return web.Response(status=503, text="the database can't be used\n")
         return web.Response(text="ok\n")
 
-    async def _show(self, request: web.Request) -> web.Response:
+    async def _serve_metrics(self, request: web.Request) -> web.Response:
         """Respond with the metrics for Prometheus, or with 401 if the caller isn't allowed."""
         try:
-            allowed = await self.may_look(request)
+            allowed = await self.is_authorized(request)
         except SampanError:
             allowed = False
         if not allowed:
             challenge = {"WWW-Authenticate": 'Basic realm="sampan hub"'}
             return web.Response(status=401, text="for administrators\n", headers=challenge)
-        figures = await self.database.read(_read_figures)
-        figures["sampan_hub_disk_free_bytes"] = shutil.disk_usage(self.root).free
-        figures["sampan_hub_requests_active"] = self._active
-        figures["sampan_hub_start_time_seconds"] = self._started_s
-        text = "".join(self._format_lines(figures))
+        values = await self.database.read(_read_totals)
+        values["sampan_hub_disk_free_bytes"] = shutil.disk_usage(self.root).free
+        values["sampan_hub_requests_active"] = self._active
+        values["sampan_hub_start_time_seconds"] = self._started_s
+        text = "".join(self._format_lines(values))
         return web.Response(text=text, content_type="text/plain", charset="utf-8")
 
-    def _format_lines(self, figures: dict[str, float]) -> Iterator[str]:
+    def _format_lines(self, values: dict[str, float]) -> Iterator[str]:
         """Yield the values and the request counters in Prometheus's text format."""
-        for name, (kind, title) in _HELP.items():
+        for name, (kind, title) in _METRICS.items():
             yield f"# HELP {name} {title}\n# TYPE {name} {kind}\n"
             if name == "sampan_hub_requests_total":
                 for (part, method, code), count in sorted(self._requests.items()):
@@ -116,10 +116,10 @@ class HubMetrics(Collaborator):
                 for part, seconds in sorted(self._seconds.items()):
                     yield f'{name}{{part="{part}"}} {seconds:.6f}\n'
             else:
-                yield f"{name} {figures[name]}\n"
+                yield f"{name} {values[name]}\n"
 
 
-def _name_part(request: web.Request) -> str:
+def _classify_request(request: web.Request) -> str:
     """Return the label for a request's part of the hub: registry, api or pages."""
     resource = request.match_info.route.resource
     path = resource.canonical if resource else ""
@@ -128,16 +128,16 @@ def _name_part(request: web.Request) -> str:
     return "api" if path.startswith(("/v1/", "/v2/", "/api/")) else "pages"
 
 
-def _read_figures(connection: Connection) -> dict[str, float]:
+def _read_totals(connection: Connection) -> dict[str, float]:
     """Return the database's totals (pulls, repositories, bytes and so on) by metric name."""
 
     def read_scalar(query: Select[Any]) -> float:
         return float(connection.execute(query).scalar_one() or 0)
 
-    shown = ~repositories.c.is_pending
+    is_visible = ~repositories.c.is_pending
     queries = {
         "sampan_hub_pulls_total": select(func.sum(repositories.c.pull_count)),
-        "sampan_hub_repositories": select(func.count()).select_from(repositories).where(shown),
+        "sampan_hub_repositories": select(func.count()).select_from(repositories).where(is_visible),
         "sampan_hub_stored_bytes": select(func.sum(blobs.c.size)),
     }
     for table in (tags, manifests, blobs, accounts):

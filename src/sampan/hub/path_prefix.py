@@ -4,7 +4,7 @@
     proxy cuts it off        GET /explore --------`--> the same handler, which sees /explore
     docker                   GET /v2/...               always at the host's root
 
-Pages write their links without the path; `put_below` adds it after rendering.
+Pages write their links without the path; `prefix_links` adds it after rendering.
 """
 
 import asyncio
@@ -20,11 +20,11 @@ from sampan.errors import InvalidArgument
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
-_LINK = re.compile(r'(<[a-z]+ [^<>]*?\b(?:href|action|src)=")/(?!/)')
-Found = tuple[UrlMappingMatchInfo | None, set[str]]
+_ROOT_RELATIVE_LINK = re.compile(r'(<[a-z]+ [^<>]*?\b(?:href|action|src)=")/(?!/)')
+ResolveResult = tuple[UrlMappingMatchInfo | None, set[str]]
 
 
-class Elsewhere(AbstractResource):
+class DelegatingResource(AbstractResource):
     """Looks up in `router` all requests below `path` that earlier routes don't match."""
 
     def __init__(self, path: str, router: web.UrlDispatcher) -> None:
@@ -37,7 +37,7 @@ class Elsewhere(AbstractResource):
         """Return the URL path below which this aiohttp resource takes requests."""
         return self._path
 
-    async def resolve(self, request: web.Request) -> Found:
+    async def resolve(self, request: web.Request) -> ResolveResult:
         """Look the request up in the other router; return the match and an empty method set."""
         match_info: AbstractMatchInfo = await self._router.resolve(request)
         assert isinstance(match_info, UrlMappingMatchInfo)
@@ -66,55 +66,55 @@ class Elsewhere(AbstractResource):
         return iter(())
 
 
-class Later(Elsewhere):
+class DeferredRoutes(DelegatingResource):
     """Routes that are added while the hub is already serving; requests wait until `open` is called."""
 
     def __init__(self) -> None:
         self.routes = web.UrlDispatcher()
         super().__init__("/", self.routes)
-        self._opened = asyncio.Event()
+        self._ready = asyncio.Event()
 
     def open(self) -> None:
         """Let the waiting and all future requests through to the routes."""
-        self._opened.set()
+        self._ready.set()
 
     @property
     def is_open(self) -> bool:
         """Return whether the routes are ready, so that requests no longer wait."""
-        return self._opened.is_set()
+        return self._ready.is_set()
 
-    async def resolve(self, request: web.Request) -> Found:
+    async def resolve(self, request: web.Request) -> ResolveResult:
         """Wait until `open` is called, then look up the request's route."""
-        await self._opened.wait()
+        await self._ready.wait()
         return await super().resolve(request)
 
 
-def put_below(path: str, html: str) -> str:
+def prefix_links(path: str, html: str) -> str:
     """Prefix the root-relative links in the HTML with `path`."""
-    return _LINK.sub(rf"\1{path}/", html) if path else html
+    return _ROOT_RELATIVE_LINK.sub(rf"\1{path}/", html) if path else html
 
 
-def strip(path: str, url: URL) -> URL | None:
+def strip_prefix(path: str, url: URL) -> URL | None:
     """Return the URL without the leading `path`; None if it isn't below that."""
-    asked = url.raw_path
-    if asked != path and not asked.startswith(path + "/"):
+    raw_path = url.raw_path
+    if raw_path != path and not raw_path.startswith(path + "/"):
         return None
-    rest = asked.removeprefix(path) or "/"
+    rest = raw_path.removeprefix(path) or "/"
     return URL.build(path=rest, query_string=url.raw_query_string, encoded=True)
 
 
-class _Below(Elsewhere):
+class _PrefixedResource(DelegatingResource):
     """Serves all routes of the application once more below the path."""
 
-    async def resolve(self, request: web.Request) -> Found:
+    async def resolve(self, request: web.Request) -> ResolveResult:
         """Look up the request's route with the path prefix removed; match nothing outside it."""
-        rest = strip(self.canonical, request.rel_url)
+        rest = strip_prefix(self.canonical, request.rel_url)
         if rest is None:
             return None, set()
         return await super().resolve(request.clone(rel_url=rest))
 
 
-def serve_below(
+def serve_under_prefix(
     application: web.Application, path: str, resources: Iterable[AbstractResource]
 ) -> None:
     """Serve all `resources` below the path, too; call it after all routes are added.
@@ -127,15 +127,15 @@ def serve_below(
             raise InvalidArgument(
                 f"--public-url: the path /{first} is reserved for the hub's own pages"
             )
-    application.router.register_resource(_Below(path, application.router))
+    application.router.register_resource(_PrefixedResource(path, application.router))
 
 
 def make_middleware(path: str) -> "Callable[..., Awaitable[web.StreamResponse]]":
     """Make a middleware that shows handlers each path as if the hub were at the host's root."""
 
     @web.middleware
-    async def see_plainly(request: web.Request, handler: Handler) -> web.StreamResponse:
-        rest = strip(path, request.rel_url)
+    async def strip_path_prefix(request: web.Request, handler: Handler) -> web.StreamResponse:
+        rest = strip_prefix(path, request.rel_url)
         return await handler(request if rest is None else request.clone(rel_url=rest))
 
-    return see_plainly
+    return strip_path_prefix

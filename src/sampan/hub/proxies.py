@@ -19,7 +19,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from aiohttp import web
 from msgspec import Struct
 
-from sampan.hub.audit.senders import begin
+from sampan.hub.audit.senders import begin_request
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -31,8 +31,8 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 FORWARDED_FOR = "X-Forwarded-For"
 FORWARDED_PROTO = "X-Forwarded-Proto"
 FORWARDED_HOST = "X-Forwarded-Host"
-_SCHEME = re.compile(r"https?")
-_HOST = re.compile(r"([a-z0-9_.-]{1,255}|\[[0-9a-f:.]+\])(:\d{1,5})?")
+_SCHEME_PATTERN = re.compile(r"https?")
+_HOST_PATTERN = re.compile(r"([a-z0-9_.-]{1,255}|\[[0-9a-f:.]+\])(:\d{1,5})?")
 
 
 class ForwardedClient(Struct, frozen=True):
@@ -68,26 +68,28 @@ def find_client(
     address = parse_address(peer)
     if address is None or not _is_in(address, trusted):
         return ForwardedClient(peer)
-    passed = 0
+    hops = 0
     for entry in reversed(forwarded):
         client_address = parse_address(entry)
         if client_address is None:  # distrust everything to the left of a malformed entry
             break
         address = client_address
-        passed = passed + 1
+        hops = hops + 1
         if not _is_in(client_address, trusted):
             break
     return ForwardedClient(
-        str(address), _pick_entry(schemes, passed, _SCHEME), _pick_entry(hosts, passed, _HOST)
+        str(address),
+        _pick_entry(schemes, hops, _SCHEME_PATTERN),
+        _pick_entry(hosts, hops, _HOST_PATTERN),
     )
 
 
-def _pick_entry(entries: Sequence[str], passed: int, form: re.Pattern[str]) -> str:
+def _pick_entry(entries: Sequence[str], hops: int, pattern: re.Pattern[str]) -> str:
     """Return the client-facing proxy's entry, or else the last entry; "" if it is malformed."""
     if not entries:
         return ""
-    picked = (entries[-passed] if 1 <= passed <= len(entries) else entries[-1]).lower()
-    return picked if form.fullmatch(picked) else ""
+    picked = (entries[-hops] if 1 <= hops <= len(entries) else entries[-1]).lower()
+    return picked if pattern.fullmatch(picked) else ""
 
 
 def _is_in(address: Address, networks: Sequence[Network]) -> bool:
@@ -101,9 +103,9 @@ def _list_entries(request: web.Request, name: str) -> list[str]:
 
 
 @web.middleware
-async def note_address(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def record_client_address(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Record the client's address for the audit log; a middleware after the one for proxies."""
-    begin(request.remote or "")
+    begin_request(request.remote or "")
     return await handler(request)
 
 
@@ -112,12 +114,12 @@ def make_middleware(trusted: Sequence[Network]) -> "Callable[..., Awaitable[web.
     has_warned = False
 
     @web.middleware
-    async def believe(request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def apply_forwarded_headers(request: web.Request, handler: Handler) -> web.StreamResponse:
         nonlocal has_warned
         peer = request.remote or ""
         names = (FORWARDED_FOR, FORWARDED_PROTO, FORWARDED_HOST)
-        callers, schemes, hosts = (_list_entries(request, name) for name in names)
-        client = find_client(peer, callers, schemes, trusted, hosts)
+        addresses, schemes, hosts = (_list_entries(request, name) for name in names)
+        client = find_client(peer, addresses, schemes, trusted, hosts)
         if schemes and not (has_warned or client.scheme):
             has_warned = True
             hint = "if that is your proxy, start the hub with --trusted-proxy"
@@ -128,4 +130,4 @@ def make_middleware(trusted: Sequence[Network]) -> "Callable[..., Awaitable[web.
             return await handler(request)
         return await handler(request.clone(remote=client.address, scheme=scheme, host=host))
 
-    return believe
+    return apply_forwarded_headers

@@ -11,7 +11,7 @@ from sampan.hub.storage.s3 import S3Driver
 from sampan.hub.v2.gc import HubGarbageCollector
 
 
-def get_staging_folder(config: HubConfig) -> Path:
+def get_staging_directory(config: HubConfig) -> Path:
     return config.root / "staging"
 
 
@@ -25,13 +25,13 @@ def make_collector(
     config: HubConfig, database: HubDatabase, storage: StorageDriver
 ) -> HubGarbageCollector:
     """Build the hub's garbage collector, and create the staging directory if it is missing."""
-    get_staging_folder(config).mkdir(exist_ok=True, mode=0o700)
+    get_staging_directory(config).mkdir(exist_ok=True, mode=0o700)
     return HubGarbageCollector(
         database=database,
         storage=storage,
-        staging=get_staging_folder(config),
+        staging=get_staging_directory(config),
         sweep=SweepLock(config.root / "sweep.lock", database),
         lease_s=config.lease_s,
-        untagged_s=config.untagged_age_s,
-        upload_s=config.upload_age_s,
+        untagged_age_s=config.untagged_age_s,
+        upload_age_s=config.upload_age_s,
     )

@@ -10,15 +10,15 @@ from sampan.hub.accounts.logins import Authenticator
 from sampan.hub.accounts.passwords import Passwords
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.accounts.signing import Signer
-from sampan.hub.accounts.signup import SignUps
-from sampan.hub.accounts.two_factor import SecondStep
+from sampan.hub.accounts.signup import SignUpPolicy
+from sampan.hub.accounts.two_factor import TwoFactorLogin
 from sampan.hub.automation.service import Automation
-from sampan.hub.contents.search import FaultFinder
+from sampan.hub.contents.search import VulnerabilityFinder
 from sampan.hub.db.engine import HubDatabase
-from sampan.hub.mail.messages import Post
-from sampan.hub.repositories.stats import StorageCensus
+from sampan.hub.mail.messages import Mailer
+from sampan.hub.repositories.stats import StorageUsageCache
 from sampan.hub.storage.driver import StorageDriver
-from sampan.hub.v2.disk_reserve import DiskRoom
+from sampan.hub.v2.disk_reserve import DiskSpaceMonitor
 from sampan.lib.concurrency.workers import Workers
 
 
@@ -39,23 +39,23 @@ class HubServices(Struct, frozen=True, kw_only=True):
     automation: Automation
     collect_garbage: Callable[[], Awaitable[str]]
     drop_uploads: Callable[[Sequence[str]], Awaitable[None]]
-    sign_ups: SignUps
-    room: DiskRoom
-    second_step: SecondStep
-    post: Post
-    faults: FaultFinder | None = None  # None if no vulnerability database is configured
+    sign_ups: SignUpPolicy
+    room: DiskSpaceMonitor
+    second_step: TwoFactorLogin
+    post: Mailer
+    faults: VulnerabilityFinder | None = None  # None if no vulnerability database is configured
     company: str = ""  # provider label on sign-in buttons; "" without OIDC
     public_url: str = ""
     root_path: str = "/"
-    census: StorageCensus = field(default_factory=StorageCensus)
+    census: StorageUsageCache = field(default_factory=StorageUsageCache)
     plan: DefaultQuotas = field(default_factory=DefaultQuotas)
 
-    def base_url(self, request: web.BaseRequest) -> str:
+    def get_base_url(self, request: web.BaseRequest) -> str:
         return self.public_url or f"{request.scheme}://{request.host}"
 
-    def registry_host(self, request: web.BaseRequest) -> str:
+    def get_registry_host(self, request: web.BaseRequest) -> str:
         """Return the registry host for image references in `docker pull`."""
-        return self.base_url(request).partition("://")[2].partition("/")[0]
+        return self.get_base_url(request).partition("://")[2].partition("/")[0]
 
     @property
     def path(self) -> str:

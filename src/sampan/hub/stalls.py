@@ -1,4 +1,4 @@
-"""Disconnect clients that neither read nor send for `LIMIT_S`.
+"""Disconnect clients that neither read nor send for `STALL_TIMEOUT_S`.
 
 The kernel counts the bytes of each TCP connection, so no handler has to report progress, and a
 client that is merely slow is never disconnected. Neither is a client that waits for the hub: its
@@ -22,8 +22,8 @@ from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-LIMIT_S = 600.0
-LOOK_EVERY_S = 15.0
+STALL_TIMEOUT_S = 600.0
+POLL_INTERVAL_S = 15.0
 _TCP_INFO = struct.Struct("120xQQ")  # linux/tcp.h: tcpi_bytes_acked, tcpi_bytes_received
 
 
@@ -35,15 +35,17 @@ def count_unsent(transport: asyncio.BaseTransport) -> int:
 
 async def watch_stalls(server: web.Server) -> None:
     """Disconnect the server's stalled clients until cancelled."""
-    look = partial(_disconnect_stalled, server, {})
-    await repeat(look, every_s=LOOK_EVERY_S, complaint="stalled clients not disconnected")
+    check = partial(_disconnect_stalled, server, {})
+    await repeat(check, every_s=POLL_INTERVAL_S, complaint="stalled clients not disconnected")
 
 
-async def _disconnect_stalled(server: web.Server, seen: dict[object, tuple[int, float]]) -> None:
-    """Disconnect stalled clients, and update each byte count and last-progress time in `seen`."""
-    before = seen.copy()
+async def _disconnect_stalled(
+    server: web.Server, progress: dict[object, tuple[int, float]]
+) -> None:
+    """Disconnect stalled clients, and update each byte count and last-progress time in `progress`."""
+    previous = progress.copy()
     now = time.monotonic()
-    seen.clear()
+    progress.clear()
     for connection in server.connections:
         if (transport := connection.transport) is None or transport.is_closing():
             continue
@@ -53,10 +55,10 @@ async def _disconnect_stalled(server: web.Server, seen: dict[object, tuple[int, 
             if request is not None and request.content.is_eof() and not count_unsent(transport):
                 continue
             counts = peer.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
-            moved = sum(_TCP_INFO.unpack(counts))
-            known, since_s = before.get(connection, (moved, now))
-            seen[connection] = (moved, since_s if moved == known else now)
-            if moved == known and now - since_s > LIMIT_S:
+            total_bytes = sum(_TCP_INFO.unpack(counts))
+            previous_bytes, since_s = previous.get(connection, (total_bytes, now))
+            progress[connection] = (total_bytes, since_s if total_bytes == previous_bytes else now)
+            if total_bytes == previous_bytes and now - since_s > STALL_TIMEOUT_S:
                 path, address = request.path if request is not None else "", peer.getpeername()
                 log.warning(fields("stalled client disconnected", remote=address[0], path=path))
                 peer.shutdown(socket.SHUT_RDWR)  # unlike abort(), this also ends a sendfile

@@ -14,17 +14,17 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.files.private_roots import RootLayout, close_root
 
 # in the order of their references; other parts of the hub add theirs at the end
-PARTS: tuple[SchemaPart, ...] = (
-    schema.PART,
-    accounts.PART,
-    automation.PART,
-    contents.PART,
-    copying.PART,
-    keys.PART,
-    pulls.PART,
+SCHEMA_PARTS: tuple[SchemaPart, ...] = (
+    schema.SCHEMA_PART,
+    accounts.SCHEMA_PART,
+    automation.SCHEMA_PART,
+    contents.SCHEMA_PART,
+    copying.SCHEMA_PART,
+    keys.SCHEMA_PART,
+    pulls.SCHEMA_PART,
 )
 
-ROOT = RootLayout(
+ROOT_LAYOUT = RootLayout(
     mode=0o700,
     patterns=(
         *("hub.db*", "hub.lock", "sweep.lock", "token-key.pem", "sealing.key", "logins.toml"),
@@ -36,10 +36,10 @@ ROOT = RootLayout(
 
 def open_database(config: HubConfig, workers: Workers) -> HubDatabase:
     """Restrict the root's permissions, then connect to the database and migrate it. Blocks."""
-    close_root(config.root, ROOT)
+    close_root(config.root, ROOT_LAYOUT)
     database = HubDatabase(config.database, workers)
     try:
-        migrate(database, PARTS)
+        migrate(database, SCHEMA_PARTS)
     except BaseException:
         database.close()
         raise

@@ -18,29 +18,29 @@ from typing import TYPE_CHECKING, Self
 from aiohttp import web
 
 from sampan.hub import path_prefix, proxies
-from sampan.hub.access_setup import Guard
+from sampan.hub.access_setup import AuthServices
 from sampan.hub.audit.entries import prune
 from sampan.hub.automation.addresses import parse_network
 from sampan.hub.config import HOUR_S, HubConfig
 from sampan.hub.db.engine import HubDatabase
-from sampan.hub.db.locks import JOBS, AdvisoryLock, SweepLock, take_turns
+from sampan.hub.db.locks import JOBS_LOCK_KEY, AdvisoryLock, SweepLock, run_while_leader
 from sampan.hub.gc_settings import store_gc_settings
 from sampan.hub.keys import check_keys
 from sampan.hub.metrics import HubMetrics
-from sampan.hub.path_prefix import Later
-from sampan.hub.resources import get_staging_folder, make_collector, open_storage
-from sampan.hub.retention.tidier import Tidier
+from sampan.hub.path_prefix import DeferredRoutes
+from sampan.hub.resources import get_staging_directory, make_collector, open_storage
+from sampan.hub.retention.tidier import RetentionEnforcer
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.storage.s3 import S3Driver
 from sampan.hub.tables import open_database
-from sampan.hub.v2.access import Access, AllowAll
-from sampan.hub.v2.blobs import Blobs
-from sampan.hub.v2.calls import RegistryParts
-from sampan.hub.v2.disk_reserve import DiskRoom
+from sampan.hub.v2.access import AllowAll, RegistryAuthorizer
+from sampan.hub.v2.blobs import BlobService
+from sampan.hub.v2.calls import RegistryServices
+from sampan.hub.v2.disk_reserve import DiskSpaceMonitor
 from sampan.hub.v2.gc import GarbageCounts, HubGarbageCollector
-from sampan.hub.v2.pulls import FLUSH_EVERY_S, PullCounts
-from sampan.hub.v2.quotas import Quotas
-from sampan.hub.v2.routes import add_registry
+from sampan.hub.v2.pulls import FLUSH_INTERVAL_S, PullCounts
+from sampan.hub.v2.quotas import QuotaTracker
+from sampan.hub.v2.routes import add_registry_routes
 from sampan.hub.v2.serving import BlobSender
 from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.concurrency.cleanup import run_shielded
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-RELIEF_S = 60.0
+LOW_SPACE_CHECK_INTERVAL_S = 60.0
 
 
 def _make_mirror(config: HubConfig, database: HubDatabase, workers: Workers) -> "Mirror":
@@ -78,47 +78,52 @@ class Hub:
     `load_extras` returns.
     """
 
-    _parts: RegistryParts
+    _registry: RegistryServices
     _collector: HubGarbageCollector
     _metrics: HubMetrics
     _tasks: TaskGroup
-    _guard: Guard | None = None
+    _auth: AuthServices | None = None
 
     def __init__(self, config: HubConfig) -> None:
         self._config = config
-        self._undo = AsyncExitStack()
-        self._later = Later()
+        self._exit_stack = AsyncExitStack()
+        self._deferred_routes = DeferredRoutes()
         trusted = tuple(map(parse_network, config.trusted_proxies))
         middlewares = [proxies.make_middleware(trusted)]
         if config.path:
             middlewares.append(path_prefix.make_middleware(config.path))
-        self.application = web.Application(middlewares=[*middlewares, proxies.note_address])
+        self.application = web.Application(
+            middlewares=[*middlewares, proxies.record_client_address]
+        )
         self.extras: HubExtras | None = None  # set by `load_extras` if the hub has accounts
 
     async def __aenter__(self) -> Self:
-        async with AsyncExitStack() as undo:
-            await self._build(undo)
-            self._undo = undo.pop_all()
+        async with AsyncExitStack() as exit_stack:
+            await self._build(exit_stack)
+            self._exit_stack = exit_stack.pop_all()
         if path := self._config.path:
             try:
-                await self.complete()  # checking the prefix for conflicts needs all routes
-                resources = [*self.application.router.resources(), *self._later.routes.resources()]
-                path_prefix.serve_below(self.application, path, resources)
+                await self.load_extras()  # checking the prefix for conflicts needs all routes
+                resources = [
+                    *self.application.router.resources(),
+                    *self._deferred_routes.routes.resources(),
+                ]
+                path_prefix.serve_under_prefix(self.application, path, resources)
             except BaseException:
-                await self._undo.aclose()
+                await self._exit_stack.aclose()
                 raise
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._undo.aclose()
+        await self._exit_stack.aclose()
 
-    async def _build(self, undo: AsyncExitStack) -> None:
+    async def _build(self, exit_stack: AsyncExitStack) -> None:
         """Open the database and storage, add the registry's routes, and start periodic tasks."""
         config = self._config
         workers = Workers()
         database = await workers.run(open_database, config, workers)
-        undo.callback(database.close)
-        await workers.run(database.keep_spare)
+        exit_stack.callback(database.close)
+        await workers.run(database.reserve_space)
         storage = await workers.run(open_storage, config)
         store_gc_settings(config)
         self._collector = make_collector(config, database, storage)
@@ -126,131 +131,139 @@ class Hub:
         self.application.middlewares.append(self._metrics.count)
         if config.upstreams:
             mirror = await workers.run(_make_mirror, config, database, workers)
-            self.application.middlewares.append((await undo.enter_async_context(mirror)).middleware)
+            self.application.middlewares.append(
+                (await exit_stack.enter_async_context(mirror)).middleware
+            )
         if config.accounts:
-            self._guard = await workers.run(Guard, config, database)
-            self.application.add_routes(self._guard.tokens.routes())
+            self._auth = await workers.run(AuthServices, config, database)
+            self.application.add_routes(self._auth.tokens.make_routes())
             if config.shared:
                 await workers.run(check_keys, database, config.root)
-        self._parts = self._make_parts(database, storage, workers)
-        add_registry(self.application.router, self._parts)
-        self.application.router.register_resource(self._later)
-        pulls = self._parts.pulls
-        undo.push_async_callback(run_shielded, pulls.flush, what="pull counts")
-        self._tasks = await undo.enter_async_context(tasks_beside())
-        undo.callback(self._collector.stop)
-        self._tasks.create_task(self._relieve())
+        self._registry = self._make_registry_services(database, storage, workers)
+        add_registry_routes(self.application.router, self._registry)
+        self.application.router.register_resource(self._deferred_routes)
+        pulls = self._registry.pulls
+        exit_stack.push_async_callback(run_shielded, pulls.flush, what="pull counts")
+        self._tasks = await exit_stack.enter_async_context(tasks_beside())
+        exit_stack.callback(self._collector.stop)
+        self._tasks.create_task(self._run_low_space_gc())
         self._tasks.create_task(give_back_memory(workers))
-        flush = partial(repeat, pulls.flush, every_s=FLUSH_EVERY_S, first_after_s=FLUSH_EVERY_S)
+        flush = partial(
+            repeat, pulls.flush, every_s=FLUSH_INTERVAL_S, first_after_s=FLUSH_INTERVAL_S
+        )
         self._tasks.create_task(flush(complaint="pull counts not written"))
 
-    async def complete(self) -> None:
+    async def load_extras(self) -> None:
         """Load everything besides the registry and start serving it. Raises InvalidArgument."""
         if self.is_complete:
             return
-        router = self._later.routes
-        rest = None
-        if self._guard is not None:
-            rest = await self._parts.workers.run(self._make_rest, self._guard)
-            self.extras, self._metrics.may_look = rest, rest.may_look
-        self._metrics.add_to(router)
-        if rest is not None:
-            rest.add_to(router)
-            rest.start(self._tasks)
-        self._start_jobs(rest)
-        self._later.open()
+        router = self._deferred_routes.routes
+        extras = None
+        if self._auth is not None:
+            extras = await self._registry.workers.run(self._make_extras, self._auth)
+            self.extras, self._metrics.is_authorized = extras, extras.can_read_metrics
+        self._metrics.add_routes(router)
+        if extras is not None:
+            extras.add_routes(router)
+            extras.start(self._tasks)
+        self._start_jobs(extras)
+        self._deferred_routes.open()
 
     @property
     def is_complete(self) -> bool:
         """Return whether the hub serves all its routes, not only the registry's."""
-        return self._later.is_open
+        return self._deferred_routes.is_open
 
-    def _make_rest(self, guard: Guard) -> "HubExtras":
+    def _make_extras(self, auth: AuthServices) -> "HubExtras":
         """Build the parts besides the registry: pages, HTTP API, webhooks, builds and scans."""
         from sampan.hub.extras import HubExtras  # half of the hub's modules
 
         async def collect() -> str:
-            counts = await self._parts.workers.run(self._tidy)
+            counts = await self._registry.workers.run(self._run_maintenance)
             return f"Removed {counts.blobs} blobs ({counts.size_bytes} bytes)."
 
-        return HubExtras(self._config, self._parts, guard, collect)
+        return HubExtras(self._config, self._registry, auth, collect)
 
-    def _start_jobs(self, rest: "HubExtras | None") -> None:
+    def _start_jobs(self, extras: "HubExtras | None") -> None:
         """Start the background jobs; of several hubs on one database only one runs them."""
-        database = self._parts.database
-        workers = self._parts.workers
+        database = self._registry.database
+        workers = self._registry.workers
 
         def start(group: TaskGroup) -> None:
-            group.create_task(self._collect())
-            if rest is not None:
-                rest.start_jobs(group)
+            group.create_task(self._run_periodic_maintenance())
+            if extras is not None:
+                extras.start_jobs(group)
 
         if not self._config.shared:
             start(self._tasks)
             return
         clear = partial(workers.run, self._collector.clear_staged)
         self._tasks.create_task(repeat(clear, every_s=HOUR_S, complaint="old uploads not removed"))
-        self._tasks.create_task(take_turns(AdvisoryLock(database, JOBS), workers, start))
+        self._tasks.create_task(
+            run_while_leader(AdvisoryLock(database, JOBS_LOCK_KEY), workers, start)
+        )
 
-    def _choose_access(self) -> Access:
+    def _choose_authorizer(self) -> RegistryAuthorizer:
         """Return the accounts' access control, or, with a warning, one that allows everything."""
-        if self._guard is not None:
-            return self._guard.access
+        if self._auth is not None:
+            return self._auth.access
         log.warning(fields("no accounts: whoever connects may do everything"))
         return AllowAll()
 
-    def _make_parts(
+    def _make_registry_services(
         self, database: HubDatabase, storage: StorageDriver, workers: Workers
-    ) -> RegistryParts:
+    ) -> RegistryServices:
         config = self._config
-        staging = get_staging_folder(self._config)
+        staging = get_staging_directory(self._config)
         sweep = SweepLock(config.root / "sweep.lock", database)
-        pieces = storage if config.shared and isinstance(storage, S3Driver) else None
-        return RegistryParts(
-            access=self._choose_access(),
+        chunk_store = storage if config.shared and isinstance(storage, S3Driver) else None
+        return RegistryServices(
+            access=self._choose_authorizer(),
             database=database,
             storage=storage,
             workers=workers,
-            blobs=Blobs(
+            blobs=BlobService(
                 database=database,
                 storage=storage,
                 sweep=sweep,
                 workers=workers,
                 lease_s=config.lease_s,
             ),
-            uploads=BlobUploads(database=database, staging=staging, workers=workers, pieces=pieces),
+            uploads=BlobUploads(
+                database=database, staging=staging, workers=workers, chunk_store=chunk_store
+            ),
             sender=BlobSender(storage, workers, redirects=config.s3_redirect),
             pulls=PullCounts(database),
-            quotas=Quotas(database=database, staging=staging, plan=config.plan),
-            room=DiskRoom(config.root),
+            quotas=QuotaTracker(database=database, staging=staging, defaults=config.default_quotas),
+            room=DiskSpaceMonitor(config.root),
             private_by_default=config.private_by_default,
             lease_s=config.lease_s,
         )
 
-    async def _relieve(self) -> None:
+    async def _run_low_space_gc(self) -> None:
         """Collect released content each minute while disk space is low."""
 
-        def look() -> None:
-            if self._parts.room.is_short():
-                self._collector.relieve()
+        def collect_if_low() -> None:
+            if self._registry.room.is_low():
+                self._collector.collect_released()
 
         await repeat(
-            partial(self._parts.workers.run, look),
-            every_s=RELIEF_S,
-            first_after_s=RELIEF_S,
+            partial(self._registry.workers.run, collect_if_low),
+            every_s=LOW_SPACE_CHECK_INTERVAL_S,
+            first_after_s=LOW_SPACE_CHECK_INTERVAL_S,
             complaint="no room made on the disk",
         )
 
-    def _tidy(self) -> GarbageCounts:
+    def _run_maintenance(self) -> GarbageCounts:
         """Prune the audit log, apply retention rules, then collect garbage."""
         if age_s := self._config.audit_age_s:
             before_ns = time.time_ns() - age_s * 10**9
-            self._parts.database.write_now(prune, before_ns)
-        Tidier(self._parts.database, self._config.plan).apply()
+            self._registry.database.write_now(prune, before_ns)
+        RetentionEnforcer(self._registry.database, self._config.default_quotas).apply()
         return self._collector.collect()
 
-    async def _collect(self) -> None:
-        """Run `_tidy` periodically, unless the interval is 0.
+    async def _run_periodic_maintenance(self) -> None:
+        """Run `_run_maintenance` periodically, unless the interval is 0.
 
         The first delay is random so that collections do not pile up after restarts.
         """
@@ -258,7 +271,7 @@ class Hub:
         if not interval_s:
             return
         await repeat(
-            partial(self._parts.workers.run, self._tidy),
+            partial(self._registry.workers.run, self._run_maintenance),
             every_s=interval_s,
             first_after_s=interval_s * random.uniform(0.1, 1.0),  # noqa: S311 - no secret
             complaint="garbage collection failed",

@@ -9,7 +9,7 @@ from sqlalchemy import inspect
 from sampan.hub.accounts import login_tables
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
-from sampan.hub.tables import PARTS
+from sampan.hub.tables import SCHEMA_PARTS
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.api import test_api as api
 from unit.hub.db import test_migrations as migrations
@@ -35,7 +35,7 @@ def database(postgresql):
 
 
 def test_an_older_hub_gets_the_tables_of_log_ins(database):
-    migrate(database, PARTS)
+    migrate(database, SCHEMA_PARTS)
     named = ["hub_defaults", *(table.name for table in login_tables.TABLES)]
 
     def strip(connection):
@@ -54,7 +54,7 @@ def test_an_older_hub_gets_the_tables_of_log_ins(database):
 
     declared = database.read_now(describe)
     database.write_now(strip)
-    migrate(database, PARTS)
+    migrate(database, SCHEMA_PARTS)
     assert database.read_now(describe) == declared
 
 

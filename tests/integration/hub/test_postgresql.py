@@ -12,8 +12,8 @@ from sampan.hub.audit import entries
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import migrate
 from sampan.hub.retention import rules, tidier
-from sampan.hub.retention.retention import Retention
-from sampan.hub.tables import PARTS
+from sampan.hub.retention.retention import RetentionRule
+from sampan.hub.tables import SCHEMA_PARTS
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.running import LEASE_S, RunningRegistry, digest_of
 
@@ -32,7 +32,7 @@ def command(hub):
 
 
 def test_push_and_pull(hub):
-    migrate(hub.database, PARTS)  # a second time, which changes nothing
+    migrate(hub.database, SCHEMA_PARTS)  # a second time, which changes nothing
     digest = hub.push_image("v1", b"layer")
     assert hub.push_image("v1", b"layer") == digest
     assert hub.get("/v2/team/app/manifests/v1").headers["Docker-Content-Digest"] == digest
@@ -69,8 +69,8 @@ def test_a_tag_that_is_pushed_while_its_rule_runs_stays(hub, command, monkeypatc
         return result
 
     monkeypatch.setattr(tidier, "preview", look_slowly)
-    hub.write(rules.set_namespace_retention, "team", Retention(newest=1))
-    tidier.Tidier(command, DefaultQuotas()).apply()
+    hub.write(rules.set_namespace_retention, "team", RetentionRule(newest=1))
+    tidier.RetentionEnforcer(command, DefaultQuotas()).apply()
     push.join()
     assert hub.get("/v2/team/app/manifests/old").status == 200
 
@@ -100,11 +100,13 @@ def test_what_is_written_later_is_seen_later(hub, command):
     """Two processes write, and a reader who follows the audit log by its numbers misses nothing."""
 
     def write_later() -> None:
-        command.write_now(lambda connection: entries.note(connection, "user.create", "later"))
+        command.write_now(
+            lambda connection: entries.audit_action(connection, "user.create", "later")
+        )
         seen.extend(command.read_now(lambda c: entries.list_after(c, entries.AuditFilter(), 0)))
 
     def write(connection):
-        entries.note(connection, "user.create", "first")
+        entries.audit_action(connection, "user.create", "first")
         later.start()
         later.join(0.5)
 

@@ -62,7 +62,7 @@ def test_a_server_with_another_host_key_gets_no_login(tmp_path):
     with Sshd(tmp_path / "sshd") as sshd:
         remote = parse_remote(sshd.url("/app.git"))
         with pytest.raises(GitFailed, match="Permission denied"):
-            asyncio.run(sources.refs(remote, tmp_path, key="none"))
+            asyncio.run(sources.list_refs(remote, tmp_path, key="none"))
         sshd.change_host_key()
         with pytest.raises(GitFailed, match="Host key verification failed"):
-            asyncio.run(sources.refs(remote, tmp_path, key="none"))
+            asyncio.run(sources.list_refs(remote, tmp_path, key="none"))

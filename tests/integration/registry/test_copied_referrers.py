@@ -10,7 +10,7 @@ from unit.hub.whole import WholeHub, basic
 
 @pytest.fixture
 def hub(tmp_path, monkeypatch):
-    monkeypatch.setattr(runner, "LOOK_EVERY_S", 9999.0)
+    monkeypatch.setattr(runner, "POLL_INTERVAL_S", 9999.0)
     with WholeHub(tmp_path, admin="captain") as hub:
         hub.header = basic("captain")
         yield hub

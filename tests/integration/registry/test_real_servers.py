@@ -19,7 +19,7 @@ from sampan.engine.images.remote.search import ImageSearch
 from sampan.engine.images.remote.url_archive import RemoteArchives
 from sampan.errors import SampanError
 from sampan.hub.automation.addresses import AddressGuard
-from sampan.hub.automation.outgoing import Poster
+from sampan.hub.automation.outgoing import WebhookSender
 from sampan.hub.company import oidc
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.tls import client_context
@@ -184,7 +184,7 @@ def test_imagetools_copies_to_another_registry(front, hub, tmp_path):
 
 @EVERYWHERE
 async def test_single_sign_on_reads_its_provider(front):
-    response = await oidc._ask_json(
+    response = await oidc._fetch_json(
         client_context(), "POST", f"https://{front.host}/x", form={"a": "b"}
     )
     assert response == json.loads(ANSWER)
@@ -192,7 +192,7 @@ async def test_single_sign_on_reads_its_provider(front):
 
 @WITHOUT_PROXY
 async def test_a_webhook_s_answer_and_an_external_ca_are_read(front):
-    poster = Poster(AddressGuard([ipaddress.ip_network("127.0.0.1/32")]))
+    poster = WebhookSender(AddressGuard([ipaddress.ip_network("127.0.0.1/32")]))
     outcome = await poster.post(f"https://{front.host}/hook", b"{}", {})
     assert outcome.status == 200
     assert outcome.response.startswith('{"success": true')

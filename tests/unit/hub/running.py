@@ -258,8 +258,8 @@ class HubThread(Service, RegistryClient, Transactions):
     async def _serve(self) -> None:
         self.loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         async with Hub(self.config) as hub:
-            await hub.complete()
-            self.parts, self.services = hub._parts, hub.extras and hub.extras.services
+            await hub.load_extras()
+            self.parts, self.services = hub._registry, hub.extras and hub.extras.services
             self.database, self.storage = self.parts.database, self.parts.storage
             runner = web.AppRunner(hub.application, access_log=None, auto_decompress=False)
             await runner.setup()

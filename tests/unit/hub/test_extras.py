@@ -23,14 +23,14 @@ async def test_the_registry_answers_at_once_and_pages_when_they_are_there(tmp_pa
         waiting = [asyncio.create_task(client.get(path)) for path in later]
         done, _ = await asyncio.wait(waiting, timeout=0.2)
         assert not done
-        await hub.complete()
+        await hub.load_extras()
         assert [(await request).status for request in waiting] == [200, 401, 404, 200]
 
 
 async def test_settings_that_only_the_rest_can_judge_end_the_start(tmp_path):
     async with Hub(HubConfig(root=tmp_path, webhook_allow=("nowhere",))) as hub:
         with pytest.raises(InvalidArgument, match="isn't a network"):
-            await hub.complete()
+            await hub.load_extras()
 
 
 def test_the_registry_is_loaded_without_pages():

@@ -7,7 +7,7 @@ import pytest
 
 from sampan.errors import InvalidArgument
 from sampan.hub.config import BadHubUsage, load
-from sampan.hub.path_prefix import put_below
+from sampan.hub.path_prefix import prefix_links
 from sampan.hub.wiring import Hub
 from unit.hub.whole import PASSWORD, Visitor, WholeHub
 
@@ -64,7 +64,7 @@ def test_docker_finds_the_registry_and_its_tokens(hub):
 
 def test_texts_stay_as_they_are():
     page = '<a class="x" href="/a">href="/b"</a><form action="//else">/c</form><a href="?page=2">'
-    assert put_below("/hub", page) == page.replace('href="/a"', 'href="/hub/a"')
+    assert prefix_links("/hub", page) == page.replace('href="/a"', 'href="/hub/a"')
 
 
 def test_a_path_that_the_hub_itself_has_is_refused(tmp_path):

@@ -64,7 +64,7 @@ def test_the_host_that_the_caller_asked(peer, hosts, expected):
 
 @pytest.fixture(autouse=True)
 def few(monkeypatch):
-    monkeypatch.setattr(throttle, "FREE_ADDRESS", FREE)
+    monkeypatch.setattr(throttle, "ADDRESS_FAILURE_THRESHOLD", FREE)
 
 
 @pytest.fixture(scope="module")

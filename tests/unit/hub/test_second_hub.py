@@ -7,14 +7,14 @@ import pytest
 from sampan.errors import Conflict
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.keys import check_keys, hub_keys
-from sampan.hub.main import _claim
+from sampan.hub.main import _lock_root
 from sampan.lib.concurrency.workers import Workers
 
 KEYS = ("token-key.pem", "sealing.key")
 
 
 def test_a_root_has_one_hub(tmp_path):
-    with _claim(tmp_path), pytest.raises(Conflict, match="another hub"), _claim(tmp_path):
+    with _lock_root(tmp_path), pytest.raises(Conflict, match="another hub"), _lock_root(tmp_path):
         pass
 
 

@@ -16,7 +16,7 @@ PUT = b"PUT /up HTTP/1.1\r\nHost: x\r\n"
 @asynccontextmanager
 async def _connect(tmp_path, monkeypatch):
     """Yield a client's socket, and a function that looks at it and says whether it is left."""
-    monkeypatch.setattr(stalls, "LIMIT_S", 0)  # two looks without a byte between them
+    monkeypatch.setattr(stalls, "STALL_TIMEOUT_S", 0)  # two looks without a byte between them
     with (tmp_path / "large").open("wb") as large:
         large.truncate(1 << 30)
     over = asyncio.Event()

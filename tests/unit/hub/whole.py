@@ -10,11 +10,11 @@ from urllib.parse import urlencode
 from sampan.hub.accounts import organisations, teams, users
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.v2.repositories import get_id
-from sampan.hub.web.pages import Pages
+from sampan.hub.web.pages import PageRenderer
 from unit.hub.running import CHEAP, PASSWORD, Answer, HubThread, Methods, basic
 
 __all__ = ["PASSWORD", "Tool", "Visitor", "WholeHub", "basic"]
-PAGES = Pages()  # templates are compiled once for all hubs
+PAGES = PageRenderer()  # templates are compiled once for all hubs
 
 
 class WholeHub(HubThread):

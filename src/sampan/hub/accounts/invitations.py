@@ -16,18 +16,18 @@ from sampan.errors import Denied, InvalidArgument, NotFound
 from sampan.hub.accounts import links, organisations, teams, users
 from sampan.hub.accounts.links import INVITATION, OneTimeLink
 from sampan.hub.accounts.login_tables import login_links
-from sampan.hub.accounts.names import BadName, check_email
+from sampan.hub.accounts.names import InvalidField, check_email
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.token_callers import find_caller
 from sampan.hub.accounts.users import Account, Principal
-from sampan.hub.audit.entries import note
-from sampan.hub.audit.senders import get_sender
+from sampan.hub.audit.entries import audit_action
+from sampan.hub.audit.senders import get_actor
 from sampan.hub.db.rows import get_record, make_record
 from sampan.hub.db.schema import namespaces
 
 
-class Invited(Struct, frozen=True):
+class Invitation(Struct, frozen=True):
     """An invitation with its organisation's name, which is "" for an invitation to the hub."""
 
     link: OneTimeLink
@@ -49,41 +49,41 @@ def invite(
 ) -> str:
     """Create an invitation, replacing any for the same address and target; return its secret.
 
-    Writes an audit entry but sends no email. Raises BadName for an invalid address, NotFound for an
-    unknown team and InvalidArgument for an unknown role.
+    Writes an audit entry but sends no email. Raises InvalidField for an invalid address, NotFound
+    for an unknown team and InvalidArgument for an unknown role.
     """
     if not check_email(email):
-        raise BadName("email", "an email address is required")
+        raise InvalidField("email", "an email address is required")
     if organisation and team:
         teams.get(connection, organisation, team)
     organisation_id = organisation.id if organisation else None
-    same = (login_links.c.kind == INVITATION) & (login_links.c.email == email)
-    same &= login_links.c.organisation_id.is_not_distinct_from(organisation_id)
-    connection.execute(delete(login_links).where(same))
+    is_duplicate = (login_links.c.kind == INVITATION) & (login_links.c.email == email)
+    is_duplicate &= login_links.c.organisation_id.is_not_distinct_from(organisation_id)
+    connection.execute(delete(login_links).where(is_duplicate))
     if organisation:
-        note(connection, "org.member.invited", organisation.name, who=email)
+        audit_action(connection, "org.member.invited", organisation.name, who=email)
     else:
-        note(connection, "user.invited", "", who=email)
+        audit_action(connection, "user.invited", "", who=email)
     return links.create(
         connection,
         INVITATION,
         email=email,
         organisation_id=organisation_id,
-        role=check_role(role).value if organisation else "",
+        role=parse_role(role).value if organisation else "",
         team=team,
-        **_describe_inviter(),
+        **_make_inviter_columns(),
     )
 
 
 def renew(connection: Connection, link: OneTimeLink) -> str:
     """Renew the invitation with the caller as its inviter, and return the new secret."""
-    return links.renew(connection, link, **_describe_inviter())
+    return links.renew(connection, link, **_make_inviter_columns())
 
 
-def _describe_inviter() -> dict[str, str]:
+def _make_inviter_columns() -> dict[str, str]:
     """Return the caller's name ("" for a command) and access token id, as link columns."""
-    asker = get_sender()
-    return {"inviter": asker.name, "stamp": asker.token_id.replace("-", "")}
+    actor = get_actor()
+    return {"inviter": actor.name, "stamp": actor.token_id.replace("-", "")}
 
 
 def _is_valid(connection: Connection, link: OneTimeLink, organisation: str) -> bool:
@@ -101,13 +101,13 @@ def _is_valid(connection: Connection, link: OneTimeLink, organisation: str) -> b
     if not organisation:
         return caller.is_admin
     try:
-        organisations.enter(connection, caller, organisation, as_owner=True)
+        organisations.require_membership(connection, caller, organisation, as_owner=True)
     except (Denied, NotFound):
         return False
     return True
 
 
-def check_role(role: str) -> OrgRole:
+def parse_role(role: str) -> OrgRole:
     """Parse a role name, ignoring case. Raises InvalidArgument for an unknown role."""
     try:
         return OrgRole(role.lower())
@@ -119,12 +119,12 @@ def list_invitations(
     connection: Connection, organisation: Organisation | None
 ) -> list[OneTimeLink]:
     """Return the invitations that are valid and not accepted yet, newest first."""
-    wanted = organisation.id if organisation else None
+    organisation_id = organisation.id if organisation else None
     rows = connection.execute(
         select(login_links)
         .where(
             login_links.c.kind == INVITATION,
-            login_links.c.organisation_id.is_not_distinct_from(wanted),
+            login_links.c.organisation_id.is_not_distinct_from(organisation_id),
             login_links.c.expires_ns > time.time_ns(),
         )
         .order_by(login_links.c.created_ns.desc())
@@ -134,20 +134,20 @@ def list_invitations(
     return [link for link in invitation_links if _is_valid(connection, link, name)]
 
 
-def get(connection: Connection, invitation_id: str) -> Invited:
+def get(connection: Connection, invitation_id: str) -> Invitation:
     """Return the invitation, even if it has expired. Raises InvitationNotFound."""
     query = select(login_links).filter_by(id=invitation_id, kind=INVITATION)
     link = get_record(connection, OneTimeLink, query, InvitationNotFound)
     return _add_organisation(connection, link)
 
 
-def _add_organisation(connection: Connection, link: OneTimeLink) -> Invited:
+def _add_organisation(connection: Connection, link: OneTimeLink) -> Invitation:
     """Pair an invitation's link with its organisation's name, or "" if it has none."""
     name = select(namespaces.c.name).filter_by(id=link.organisation_id)
-    return Invited(link, connection.scalar(name) or "")
+    return Invitation(link, connection.scalar(name) or "")
 
 
-def withdraw(connection: Connection, invitation_id: str, organisation: Organisation | None) -> None:
+def revoke(connection: Connection, invitation_id: str, organisation: Organisation | None) -> None:
     """Delete an invitation to this organisation (None: to the hub), and write an audit entry.
 
     Raises InvitationNotFound.
@@ -157,12 +157,12 @@ def withdraw(connection: Connection, invitation_id: str, organisation: Organisat
         raise InvitationNotFound
     connection.execute(delete(login_links).filter_by(id=invitation_id))
     action = "org.member.uninvited" if organisation else "user.uninvited"
-    note(connection, action, invitation.organisation, who=invitation.link.email)
+    audit_action(connection, action, invitation.organisation, who=invitation.link.email)
 
 
-def find(connection: Connection, secret: str) -> Invited:
+def find(connection: Connection, secret: str) -> Invitation:
     """Return the valid invitation with this secret. Raises LinkExpired, NotFound."""
-    invitation = _add_organisation(connection, links.find(connection, INVITATION, secret))
+    invitation = _add_organisation(connection, links.get_by_secret(connection, INVITATION, secret))
     if not _is_valid(connection, invitation.link, invitation.organisation):
         raise NotFound(
             f"this invitation is no longer valid because {invitation.link.inviter} may no longer "

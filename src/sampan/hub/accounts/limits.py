@@ -12,12 +12,12 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from sampan.hub.accounts.names import BadName
+from sampan.hub.accounts.names import InvalidField
 from sampan.hub.accounts.permissions import TokenScope
 
-PATHS_MOST = 50
-STARS_MOST = 3
-_PATH = re.compile(r"[a-z0-9]+(?:[-_.][a-z0-9]+)*/[a-z0-9._/*-]{1,200}")
+MAX_PATHS = 50
+MAX_WILDCARDS = 3
+_PATH_PATTERN = re.compile(r"[a-z0-9]+(?:[-_.][a-z0-9]+)*/[a-z0-9._/*-]{1,200}")
 
 
 class RepositoryLimit(msgspec.Struct, frozen=True):
@@ -30,40 +30,40 @@ class RepositoryLimit(msgspec.Struct, frozen=True):
 def make_limits(paths: Sequence[str], scope: TokenScope) -> tuple[RepositoryLimit, ...]:
     """Return one limit per distinct path.
 
-    Raises BadName for an invalid path, too many paths, or paths combined with the admin scope.
+    Raises InvalidField for an invalid path, too many paths, or paths combined with the admin scope.
     """
-    if len(paths) > PATHS_MOST:
-        raise BadName(
-            "repositories", f"a token can be limited to at most {PATHS_MOST} repositories"
+    if len(paths) > MAX_PATHS:
+        raise InvalidField(
+            "repositories", f"a token can be limited to at most {MAX_PATHS} repositories"
         )
     if paths and scope is TokenScope.ADMIN:
-        raise BadName(
+        raise InvalidField(
             "scope", "a token that is limited to specific repositories can only read or push"
         )
     for path in paths:
-        if not _PATH.fullmatch(path) or path.count("*") > STARS_MOST:
-            raise BadName("repositories", f"{path!r} isn't NAME/REPOSITORY or NAME/*")
+        if not _PATH_PATTERN.fullmatch(path) or path.count("*") > MAX_WILDCARDS:
+            raise InvalidField("repositories", f"{path!r} isn't NAME/REPOSITORY or NAME/*")
     return tuple(RepositoryLimit(path, scope) for path in dict.fromkeys(paths))
 
 
-def store(limits: Sequence[RepositoryLimit]) -> str | None:
+def encode_limits(limits: Sequence[RepositoryLimit]) -> str | None:
     """Encode a token's repository limits as JSON for the database; None if it has none."""
     return msgspec.json.encode(limits).decode() if limits else None
 
 
-def load(stored: str | None) -> tuple[RepositoryLimit, ...]:
+def decode_limits(encoded: str | None) -> tuple[RepositoryLimit, ...]:
     """Decode a token's repository limits from the database's JSON."""
-    return msgspec.json.decode(stored, type=tuple[RepositoryLimit, ...]) if stored else ()
+    return msgspec.json.decode(encoded, type=tuple[RepositoryLimit, ...]) if encoded else ()
 
 
 def find_scope(limits: Iterable[RepositoryLimit], path: str) -> TokenScope:
     """Return the widest scope among the limits that match the path, or PUBLIC_READ."""
     order = list(TokenScope)
-    given = [limit.scope for limit in limits if _is_match(limit.path, path)]
-    return max(given, key=order.index, default=TokenScope.PUBLIC_READ)
+    scopes = [limit.scope for limit in limits if _is_match(limit.path, path)]
+    return max(scopes, key=order.index, default=TokenScope.PUBLIC_READ)
 
 
-def find_largest_scope(limits: Iterable[RepositoryLimit]) -> TokenScope:
+def find_widest_scope(limits: Iterable[RepositoryLimit]) -> TokenScope:
     return max((limit.scope for limit in limits), key=list(TokenScope).index)
 
 

@@ -18,14 +18,14 @@ from sampan.errors import NotFound
 from sampan.hub.accounts.login_tables import confirmed_addresses, login_links
 from sampan.hub.accounts.passwords import hash_secret, make_secret
 from sampan.hub.accounts.users import Account, find_by_id, set_password
-from sampan.hub.audit.entries import note
-from sampan.hub.audit.senders import AuditActor, get_sender
+from sampan.hub.audit.entries import audit_action
+from sampan.hub.audit.senders import AuditActor, get_actor
 from sampan.hub.db.rows import get_record
 
 CONFIRM = "confirm"
 PASSWORD = "password"  # noqa: S105 - a kind of link
 INVITATION = "invitation"
-LIFE_S = {CONFIRM: 3 * 24 * 3600, PASSWORD: 3600, INVITATION: 7 * 24 * 3600}
+TTL_S = {CONFIRM: 3 * 24 * 3600, PASSWORD: 3600, INVITATION: 7 * 24 * 3600}
 
 
 class OneTimeLink(Struct, frozen=True):
@@ -51,7 +51,7 @@ def create(connection: Connection, kind: str, **values: object) -> str:
     """Create a link and return its secret. Also deletes expired links."""
     secret = make_secret()
     connection.execute(delete(login_links).where(login_links.c.expires_ns <= time.time_ns()))
-    values |= {"id": str(uuid.uuid4()), "kind": kind, **_describe_secret(secret, kind)}
+    values |= {"id": str(uuid.uuid4()), "kind": kind, **_make_secret_columns(secret, kind)}
     connection.execute(insert(login_links).values(values))
     return secret
 
@@ -59,35 +59,35 @@ def create(connection: Connection, kind: str, **values: object) -> str:
 def renew(connection: Connection, link: OneTimeLink, **values: object) -> str:
     """Give the link a new secret, expiry and `values`, and return the secret."""
     secret = make_secret()
-    values |= _describe_secret(secret, link.kind)
+    values |= _make_secret_columns(secret, link.kind)
     connection.execute(update(login_links).filter_by(id=link.id).values(values))
     return secret
 
 
-def _describe_secret(secret: str, kind: str) -> dict[str, object]:
+def _make_secret_columns(secret: str, kind: str) -> dict[str, object]:
     """Return the columns of a link whose secret is valid from now on."""
     now = time.time_ns()
-    ends = now + LIFE_S[kind] * 10**9
-    return {"fingerprint": hash_secret(secret), "created_ns": now, "expires_ns": ends}
+    expires_ns = now + TTL_S[kind] * 10**9
+    return {"fingerprint": hash_secret(secret), "created_ns": now, "expires_ns": expires_ns}
 
 
-def create_for(connection: Connection, kind: str, account: Account) -> str:
+def create_for_account(connection: Connection, kind: str, account: Account) -> str:
     """Create a link for the account, replacing its older ones of this kind; return the secret."""
     connection.execute(delete(login_links).filter_by(account_id=account.id, kind=kind))
     values = {"account_id": account.id, "stamp": account.stamp, "email": account.email}
     return create(connection, kind, **values)
 
 
-def find(connection: Connection, kind: str, secret: str) -> OneTimeLink:
+def get_by_secret(connection: Connection, kind: str, secret: str) -> OneTimeLink:
     """Return the link with this secret. Raises LinkExpired if it is unknown or expired."""
-    wanted = (login_links.c.fingerprint == hash_secret(secret)) & (login_links.c.kind == kind)
-    query = select(login_links).where(wanted, login_links.c.expires_ns > time.time_ns())
+    condition = (login_links.c.fingerprint == hash_secret(secret)) & (login_links.c.kind == kind)
+    query = select(login_links).where(condition, login_links.c.expires_ns > time.time_ns())
     return get_record(connection, OneTimeLink, query, LinkExpired)
 
 
-def find_account(connection: Connection, kind: str, secret: str) -> Account:
+def get_account(connection: Connection, kind: str, secret: str) -> Account:
     """Return the account that a valid link is for. Raises LinkExpired."""
-    link = find(connection, kind, secret)
+    link = get_by_secret(connection, kind, secret)
     account = find_by_id(connection, link.account_id) if link.account_id else None
     if account is None or account.email != link.email:
         raise LinkExpired
@@ -98,13 +98,13 @@ def find_account(connection: Connection, kind: str, secret: str) -> Account:
 
 def remove(connection: Connection, kind: str, secret: str) -> None:
     """Delete the one-time link of this kind that has this secret."""
-    mark = hash_secret(secret)
-    connection.execute(delete(login_links).filter_by(fingerprint=mark, kind=kind))
+    fingerprint = hash_secret(secret)
+    connection.execute(delete(login_links).filter_by(fingerprint=fingerprint, kind=kind))
 
 
 def confirm_address(connection: Connection, secret: str) -> Account:
     """Consume the link, confirm the email address and return the account. Raises LinkExpired."""
-    account = find_account(connection, CONFIRM, secret)
+    account = get_account(connection, CONFIRM, secret)
     remove(connection, CONFIRM, secret)
     set_confirmed(connection, account)
     return account
@@ -119,7 +119,9 @@ def set_confirmed(connection: Connection, account: Account) -> None:
     connection.execute(
         insert(confirmed_addresses).values(account_id=account.id, email=account.email)
     )
-    note(connection, "user.email", account.name, by=AuditActor(get_sender().address, account.name))
+    audit_action(
+        connection, "user.email", account.name, by=AuditActor(get_actor().address, account.name)
+    )
 
 
 def is_confirmed(connection: Connection, account: Account) -> bool:
@@ -129,9 +131,9 @@ def is_confirmed(connection: Connection, account: Account) -> bool:
     return bool(account.email) and connection.scalar(query) == account.email
 
 
-def set_new_password(connection: Connection, secret: str, password_hash: str) -> Account:
+def reset_password(connection: Connection, secret: str, password_hash: str) -> Account:
     """Consume a password link, set the password, and return the account. Raises LinkExpired."""
-    account = find_account(connection, PASSWORD, secret)
+    account = get_account(connection, PASSWORD, secret)
     remove(connection, PASSWORD, secret)
     set_password(connection, account.id, password_hash)
     return account

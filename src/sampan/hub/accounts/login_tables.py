@@ -22,7 +22,7 @@ from sqlalchemy import (
 )
 
 from sampan.hub.db.migrations import make_step
-from sampan.hub.db.schema import make_reference, metadata
+from sampan.hub.db.schema import make_foreign_key, metadata
 
 LDAP, OIDC = "ldap", "oidc"  # providers
 
@@ -30,14 +30,14 @@ LDAP, OIDC = "ldap", "oidc"  # providers
 confirmed_addresses = Table(
     "confirmed_addresses",
     metadata,
-    make_reference("account_id", "accounts.id", primary_key=True),
+    make_foreign_key("account_id", "accounts.id", primary_key=True),
     Column("email", String(255), nullable=False),  # valid while it matches the account's address
 )
 
 second_factors = Table(
     "second_factors",
     metadata,
-    make_reference("account_id", "accounts.id", primary_key=True),
+    make_foreign_key("account_id", "accounts.id", primary_key=True),
     Column("secret", Text, nullable=False),
     Column("is_on", Boolean, nullable=False, server_default=false()),  # set by the first valid code
     Column("last_step", BigInteger, nullable=False, server_default="0"),  # prevents code reuse
@@ -47,7 +47,7 @@ recovery_codes = Table(
     "recovery_codes",
     metadata,
     Column("fingerprint", String(64), primary_key=True),
-    make_reference("account_id", "accounts.id"),
+    make_foreign_key("account_id", "accounts.id"),
     Index("recovery_codes_by_account", "account_id"),
 )
 
@@ -58,7 +58,7 @@ outside_logins = Table(
     # The issuer of `subject`: the OpenID Connect provider's URL, or "" for LDAP.
     Column("issuer", String(255), primary_key=True, server_default=""),
     Column("subject", String(255), primary_key=True),
-    make_reference("account_id", "accounts.id"),
+    make_foreign_key("account_id", "accounts.id"),
     Column("seen_ns", BigInteger, nullable=False),  # when the provider last confirmed the user
     Column("is_gone", Boolean, nullable=False, server_default=false()),  # the account is suspended
     Column("is_warned", Boolean, nullable=False, server_default=false()),  # warning email was sent
@@ -73,11 +73,11 @@ login_links = Table(
     Column("id", String(36), primary_key=True),
     Column("fingerprint", String(64), nullable=False, unique=True),
     Column("kind", String(16), nullable=False),
-    make_reference("account_id", "accounts.id", nullable=True),
+    make_foreign_key("account_id", "accounts.id", nullable=True),
     # The account's stamp at creation. For an invitation, the inviter's access token ID, if any.
     Column("stamp", String(32), nullable=False, server_default=""),
     Column("email", String(255), nullable=False, server_default=""),
-    make_reference("organisation_id", "organisations.id", nullable=True),
+    make_foreign_key("organisation_id", "organisations.id", nullable=True),
     Column("role", String(16), nullable=False, server_default=""),
     Column("team", String(30), nullable=False, server_default=""),
     Column("inviter", String(255), nullable=False, server_default=""),
@@ -126,7 +126,7 @@ ADD_LOGINS = make_step(
     "CREATE INDEX login_links_by_organisation ON login_links (organisation_id)",
 )
 
-# Adds the issuer to a linked login's primary key; people.adopt_links fills it in
+# Adds the issuer to a linked login's primary key; people.migrate_issuer fills it in
 ADD_ISSUERS = make_step(
     "DROP INDEX outside_logins_by_account",
     "ALTER TABLE outside_logins RENAME TO former_outside_logins",

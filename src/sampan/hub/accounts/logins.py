@@ -30,15 +30,15 @@ from sampan.hub.accounts import sessions, users
 from sampan.hub.accounts.passwords import ORGANISATION_PREFIX, TOKEN_PREFIX, Passwords
 from sampan.hub.accounts.signing import BadSignedToken, Claims, Signer
 from sampan.hub.accounts.throttle import Throttle
-from sampan.hub.accounts.token_callers import explain_refusal, find_caller, note_use
+from sampan.hub.accounts.token_callers import explain_rejection, find_caller, record_token_use
 from sampan.hub.accounts.users import Account, Principal
-from sampan.hub.audit.entries import note
-from sampan.hub.audit.senders import AuditActor, get_sender
+from sampan.hub.audit.entries import audit_action
+from sampan.hub.audit.senders import AuditActor, get_actor
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.structs import Collaborator
 
-REMEMBERED_S = 60.0
-REMEMBERED = 1000
+CACHE_TTL_S = 60.0
+MAX_CACHE_ENTRIES = 1000
 
 
 class WrongCredentials(Unauthenticated):
@@ -60,10 +60,10 @@ class LoginAttempt(Struct, frozen=True):
 class PasswordDirectory(Protocol):
     """An LDAP directory that verifies passwords for the hub."""
 
-    def is_for(self, account: Account | None) -> bool:
+    def is_responsible_for(self, account: Account | None) -> bool:
         """Return whether the directory authenticates this account (None: an unknown name)."""
 
-    def check(self, name: str, password: str) -> Account | None:
+    def authenticate(self, name: str, password: str) -> Account | None:
         """Return the account if the password is right. Raises Unavailable, Unauthenticated."""
 
 
@@ -77,18 +77,20 @@ class Authenticator(Collaborator, kw_only=True):
     directory: PasswordDirectory | None = None
     url: str = ""
     clock: Callable[[], float] = time.monotonic
-    _key: bytes = field(default_factory=lambda: secrets.token_bytes(32))
-    _right: OrderedDict[bytes, float] = field(default_factory=OrderedDict)
+    _cache_secret: bytes = field(default_factory=lambda: secrets.token_bytes(32))
+    _cache: OrderedDict[bytes, float] = field(default_factory=OrderedDict)
     _lock: threading.Lock = field(default_factory=threading.Lock)
-    _turns: WeakValueDictionary[str, threading.Lock] = field(default_factory=WeakValueDictionary)
+    _account_locks: WeakValueDictionary[str, threading.Lock] = field(
+        default_factory=WeakValueDictionary
+    )
 
-    def check(self, attempt: LoginAttempt) -> Principal:
+    def authenticate(self, attempt: LoginAttempt) -> Principal:
         """Authenticate a password or access token and return the caller.
 
         Raises WrongCredentials, TooManyAttempts, or Unauthenticated if a password is used for an
         account with two-factor authentication. Failures are throttled and audited.
         """
-        caller = self.check_first(attempt)
+        caller = self.authenticate_first_factor(attempt)
         if caller.scope is None and _get_account(caller).has_codes:
             raise Unauthenticated(
                 "this account has two-factor authentication enabled: use an access token instead "
@@ -96,98 +98,98 @@ class Authenticator(Collaborator, kw_only=True):
             )
         return caller
 
-    def check_first(self, attempt: LoginAttempt) -> Principal:
+    def authenticate_first_factor(self, attempt: LoginAttempt) -> Principal:
         """Like `authenticate`, but leave asking for a two-factor code to the caller."""
         name = self._resolve_name(attempt.name.strip().lower())
         if attempt.secret.startswith((TOKEN_PREFIX, ORGANISATION_PREFIX)):
             caller = self._find_by_token(name, attempt.secret)
             if caller is not None:
                 return caller  # 256 random bits cannot be guessed, so tokens skip the throttle
-            if reason := self._explain(name, attempt):
-                if self._is_due(attempt.secret):
-                    self._note_failure(name, attempt.address)
+            if reason := self._explain_rejection(name, attempt):
+                if self._should_record(attempt.secret):
+                    self._audit_failure(name, attempt.address)
                 raise WrongCredentials(reason)
-        account = self._find(name)
-        mark = self._mark(name, attempt.secret, account.stamp if account else "")
-        if account is not None and account.is_active and self._is_remembered(mark):
+        account = self._find_account(name)
+        cache_key = self._make_cache_key(name, attempt.secret, account.stamp if account else "")
+        if account is not None and account.is_active and self._is_cached(cache_key):
             return Principal(account)
         with self._lock:
-            turn = self._turns.setdefault(name, threading.Lock())
+            account_lock = self._account_locks.setdefault(name, threading.Lock())
         # Serialize attempts per account: concurrent guesses would all pass the throttle.
-        with turn:
-            if account is not None and account.is_active and self._is_remembered(mark):
+        with account_lock:
+            if account is not None and account.is_active and self._is_cached(cache_key):
                 return Principal(account)  # the previous lock holder verified the same secret
             self.throttle.check(name, attempt.address)
-            account = self._let_in(account, name, attempt.secret)
+            account = self._verify_login(account, name, attempt.secret)
             if account is None:
                 self.throttle.failed(name, attempt.address)
-                self._note_failure(name, attempt.address)
+                self._audit_failure(name, attempt.address)
                 raise WrongCredentials
-            self.throttle.succeeded(name)
-            self._remember(mark)
+            self.throttle.record_success(name)
+            self._add_to_cache(cache_key)
         return Principal(account)
 
-    def _note_failure(self, name: str, address: str) -> None:
+    def _audit_failure(self, name: str, address: str) -> None:
         """Write a failed login, with its client's address, to the audit log."""
-        failed = "user.login.failed"
-        asker = AuditActor(address)
-        self.database.write_now(note, failed, name or "?", by=asker)
+        action = "user.login.failed"
+        actor = AuditActor(address)
+        self.database.write_now(audit_action, action, name or "?", by=actor)
 
-    def _explain(self, name: str, attempt: LoginAttempt) -> str:
+    def _explain_rejection(self, name: str, attempt: LoginAttempt) -> str:
         """Return why a previously valid token is rejected, or "" for any other secret."""
         url = self.url or attempt.url
-        return self.database.read_now(explain_refusal, name, attempt.secret, url)
+        return self.database.read_now(explain_rejection, name, attempt.secret, url)
 
-    def check_password(self, attempt: LoginAttempt) -> Account:
+    def authenticate_password(self, attempt: LoginAttempt) -> Account:
         """Like `authenticate_first_factor`, but raise WrongCredentials for an access token."""
-        caller = self.check_first(attempt)
+        caller = self.authenticate_first_factor(attempt)
         if caller.account is None or caller.scope is not None:
             raise WrongCredentials
         return caller.account
 
-    def open_session(self, account: Account, company_session: str = "") -> str:
+    def open_session(self, account: Account, sso_session: str = "") -> str:
         """Record a login and return the id of a new browser session."""
 
-        def work(connection: Connection) -> str:
-            users.note_login(connection, account.id)
-            note(
+        def create_session(connection: Connection) -> str:
+            users.record_login(connection, account.id)
+            audit_action(
                 connection,
                 "user.login",
                 account.name,
-                by=AuditActor(get_sender().address, account.name),
+                by=AuditActor(get_actor().address, account.name),
             )
-            return sessions.open_session(connection, account, company_session)
+            return sessions.open_session(connection, account, sso_session)
 
-        return self.database.write_now(work)
+        return self.database.write_now(create_session)
 
-    def note_login(self, caller: Principal) -> None:
+    def audit_login(self, caller: Principal) -> None:
         """Write a program's login (API, `docker login`) to the audit log."""
-        asker = AuditActor(get_sender().address, caller.name, caller.token_id)
-        self.database.write_now(note, "user.login", caller.name, by=asker)
+        actor = AuditActor(get_actor().address, caller.name, caller.token_id)
+        self.database.write_now(audit_action, "user.login", caller.name, by=actor)
 
-    def by_api_token(self, token: str) -> Principal:
+    def authenticate_api_token(self, token: str) -> Principal:
         """Return an API token's caller. Raises BadSignedToken if it is invalid or revoked."""
-        return self._find_by_claims(self.signer.check_api(token))
+        return self._get_by_claims(self.signer.verify_api_token(token))
 
-    def by_refresh_token(self, token: str) -> Principal:
+    def authenticate_refresh_token(self, token: str) -> Principal:
         """Return a refresh token's caller. Raises BadSignedToken if it is invalid or revoked."""
-        return self._find_by_claims(self.signer.check_refresh(token))
+        return self._get_by_claims(self.signer.verify_refresh_token(token))
 
-    def api_token(self, caller: Principal) -> str:
+    def issue_api_token(self, caller: Principal) -> str:
         """Issue a signed API token for the caller's account and scope."""
         account = _get_account(caller)
-        return self.signer.api_token(account.name, scope=caller.scope, stamp=caller.stamp)
+        return self.signer.sign_api_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
-    def refresh_token(self, caller: Principal) -> str:
+    def issue_refresh_token(self, caller: Principal) -> str:
         """Issue a signed refresh token for the caller's account and scope."""
         account = _get_account(caller)
-        return self.signer.refresh_token(account.name, scope=caller.scope, stamp=caller.stamp)
+        return self.signer.sign_refresh_token(account.name, scope=caller.scope, stamp=caller.stamp)
 
-    def _find_by_claims(self, claims: Claims) -> Principal:
+    def _get_by_claims(self, claims: Claims) -> Principal:
         """Return the caller for a signed token's claims. Raises BadSignedToken if revoked."""
         stamp, _, token_id = claims.stamp.partition(":")
 
-        def look(connection: Connection) -> Principal:
+        def load_caller(connection: Connection) -> Principal:
             if token_id:
                 caller = find_caller(connection, claims.subject, token_id=token_id)
             else:
@@ -197,31 +199,31 @@ class Authenticator(Collaborator, kw_only=True):
                 raise BadSignedToken("revoked")
             return caller
 
-        return self.database.read_now(look)
+        return self.database.read_now(load_caller)
 
-    def _resolve_name(self, given: str) -> str:
+    def _resolve_name(self, login: str) -> str:
         """Return the account name for what was typed: a name or an email address."""
-        if "@" not in given:
-            return given
-        account = self.database.read_now(users.find_by_email, given)
-        return account.name if account else given
+        if "@" not in login:
+            return login
+        account = self.database.read_now(users.find_by_email, login)
+        return account.name if account else login
 
-    def _find(self, name: str) -> Account | None:
+    def _find_account(self, name: str) -> Account | None:
         return self.database.read_now(users.find, name)
 
     def _find_by_token(self, name: str, secret: str) -> Principal | None:
         """Return an access token's caller or None, recording the use at most once a minute."""
         caller = self.database.read_now(find_caller, name, secret=secret)
-        if caller is not None and self._is_due(caller.token_id):
-            self.database.write_now(note_use, caller)
+        if caller is not None and self._should_record(caller.token_id):
+            self.database.write_now(record_token_use, caller)
         return caller
 
-    def _is_due(self, token: str) -> bool:
+    def _should_record(self, token: str) -> bool:
         """Return True at most once a minute per token, to limit writes. Updates the cache."""
-        mark = self._mark("used", token)
-        if self._is_remembered(mark):
+        cache_key = self._make_cache_key("used", token)
+        if self._is_cached(cache_key):
             return False
-        self._remember(mark)
+        self._add_to_cache(cache_key)
         return True
 
     def _verify_password(self, account: Account | None, password: str) -> bool:
@@ -229,35 +231,35 @@ class Authenticator(Collaborator, kw_only=True):
         hashed = account.password_hash if account else None
         if not self.passwords.verify(hashed, password) or account is None or hashed is None:
             return False
-        if self.passwords.outdated(hashed):
-            better = self.passwords.hash(password)
-            self.database.write_now(users.set_hash, account.id, better)
+        if self.passwords.needs_rehash(hashed):
+            new_hash = self.passwords.hash(password)
+            self.database.write_now(users.replace_password_hash, account.id, new_hash)
         return account.is_active
 
-    def _let_in(self, account: Account | None, name: str, password: str) -> Account | None:
+    def _verify_login(self, account: Account | None, name: str, password: str) -> Account | None:
         """Return the account if the hub or the directory accepts the password."""
         if not (account and account.by_ldap) and self._verify_password(account, password):
             return account
-        if self.directory is None or not self.directory.is_for(account):
+        if self.directory is None or not self.directory.is_responsible_for(account):
             return None
-        return self.directory.check(name, password)
+        return self.directory.authenticate(name, password)
 
-    def _mark(self, *parts: str) -> bytes:
+    def _make_cache_key(self, *parts: str) -> bytes:
         """Hash the parts with this process's random key."""
-        return hmac.new(self._key, "\0".join(parts).encode(), hashlib.sha256).digest()
+        return hmac.new(self._cache_secret, "\0".join(parts).encode(), hashlib.sha256).digest()
 
-    def _is_remembered(self, mark: bytes) -> bool:
+    def _is_cached(self, cache_key: bytes) -> bool:
         """Return whether the cache has an unexpired entry for this key."""
         with self._lock:
-            until_s = self._right.get(mark)
+            until_s = self._cache.get(cache_key)
             return until_s is not None and until_s > self.clock()
 
-    def _remember(self, mark: bytes) -> None:
+    def _add_to_cache(self, cache_key: bytes) -> None:
         """Cache the key for CACHE_TTL_S, evicting the oldest entries if the cache is full."""
         with self._lock:
-            self._right[mark] = self.clock() + REMEMBERED_S
-            while len(self._right) > REMEMBERED:
-                self._right.popitem(last=False)
+            self._cache[cache_key] = self.clock() + CACHE_TTL_S
+            while len(self._cache) > MAX_CACHE_ENTRIES:
+                self._cache.popitem(last=False)
 
 
 def _get_account(caller: Principal) -> Account:

@@ -12,7 +12,7 @@ import re
 
 from sampan.errors import InvalidArgument
 
-RESERVED = frozenset(
+RESERVED_NAMES = frozenset(
     {
         "access-tokens",
         "api_tokens",
@@ -29,21 +29,21 @@ RESERVED = frozenset(
         "users",
     }
 )
-OFFICIAL = "library"  # the namespace of images without one in their name
+OFFICIAL_NAMESPACE = "library"  # the namespace of images without one in their name
 
-PASSWORD_LEAST = 8
-PASSWORD_MOST = 256  # argon2 takes any length; a body of megabytes shouldn't reach it
-DESCRIPTION_MOST = 100
-OVERVIEW_MOST = 25_000
+MIN_PASSWORD_LENGTH = 8
+MAX_PASSWORD_LENGTH = 256  # argon2 takes any length; a body of megabytes shouldn't reach it
+MAX_DESCRIPTION_LENGTH = 100
+MAX_OVERVIEW_LENGTH = 25_000
 
-_NAME = re.compile(r"[a-z0-9]+(?:[-_.][a-z0-9]+)*")
-_PART = r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*"
-_REPOSITORY = re.compile(rf"{_PART}(?:/{_PART})*")
-_TEAM = re.compile(r"[a-zA-Z0-9]+(?:[-_][a-zA-Z0-9]+)*")
-_EMAIL = re.compile(r"[^@\s<>\"']{1,64}@[^@\s<>\"']{1,190}")
+_NAMESPACE_PATTERN = re.compile(r"[a-z0-9]+(?:[-_.][a-z0-9]+)*")
+_COMPONENT_REGEX = r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*"
+_REPOSITORY_PATTERN = re.compile(rf"{_COMPONENT_REGEX}(?:/{_COMPONENT_REGEX})*")
+_TEAM_PATTERN = re.compile(r"[a-zA-Z0-9]+(?:[-_][a-zA-Z0-9]+)*")
+_EMAIL_PATTERN = re.compile(r"[^@\s<>\"']{1,64}@[^@\s<>\"']{1,190}")
 
 
-class BadName(InvalidArgument):
+class InvalidField(InvalidArgument):
     """An invalid value; `field` names the form's field that the message belongs to."""
 
     def __init__(self, field: str, message: str) -> None:
@@ -52,66 +52,73 @@ class BadName(InvalidArgument):
 
 
 def check_namespace(name: str) -> str:
-    """Return a valid account or organisation name, even `library`. Raises BadName."""
-    if not 2 <= len(name) <= 30 or not _NAME.fullmatch(name):
-        raise BadName(
+    """Return a valid account or organisation name, even `library`. Raises InvalidField."""
+    if not 2 <= len(name) <= 30 or not _NAMESPACE_PATTERN.fullmatch(name):
+        raise InvalidField(
             "name",
             "names have 2 to 30 lower-case letters and digits, with single - _ . between them",
         )
-    if name in RESERVED:
-        raise BadName("name", f"the name {name} is reserved")
+    if name in RESERVED_NAMES:
+        raise InvalidField("name", f"the name {name} is reserved")
     return name
 
 
 def check_repository(name: str) -> str:
-    """Return the repository name. Raises BadName if it is invalid."""
-    if not 1 <= len(name) <= 200 or not _REPOSITORY.fullmatch(name):
-        raise BadName(
+    """Return the repository name. Raises InvalidField if it is invalid."""
+    if not 1 <= len(name) <= 200 or not _REPOSITORY_PATTERN.fullmatch(name):
+        raise InvalidField(
             "name", "repository names have lower-case letters and digits, with - _ . between them"
         )
     return name
 
 
 def check_team(name: str) -> str:
-    """Return the team name. Raises BadName if it is invalid."""
-    if not 2 <= len(name) <= 30 or not _TEAM.fullmatch(name):
-        raise BadName("name", "team names have 2 to 30 letters and digits, with - _ between them")
+    """Return the team name. Raises InvalidField if it is invalid."""
+    if not 2 <= len(name) <= 30 or not _TEAM_PATTERN.fullmatch(name):
+        raise InvalidField(
+            "name", "team names have 2 to 30 letters and digits, with - _ between them"
+        )
     return name
 
 
 def is_email(address: str) -> bool:
-    return _EMAIL.fullmatch(address) is not None
+    return _EMAIL_PATTERN.fullmatch(address) is not None
 
 
 def check_email(address: str) -> str:
-    """Return the address if it is valid or empty. Raises BadName."""
+    """Return the address if it is valid or empty. Raises InvalidField."""
     if address and not is_email(address):
-        raise BadName("email", "invalid email address")
+        raise InvalidField("email", "invalid email address")
     return address
 
 
 def check_password(password: str, *, name: str = "") -> str:
-    """Return the password. Raises BadName if it is too short, too long or too easy to guess."""
-    if len(password) < PASSWORD_LEAST:
-        raise BadName("password", f"passwords have at least {PASSWORD_LEAST} characters")
-    if len(password) > PASSWORD_MOST:
-        raise BadName("password", f"passwords have at most {PASSWORD_MOST} characters")
+    """Return the password.
+
+    Raises InvalidField if it is too short, too long or too easy to guess.
+    """
+    if len(password) < MIN_PASSWORD_LENGTH:
+        raise InvalidField("password", f"passwords have at least {MIN_PASSWORD_LENGTH} characters")
+    if len(password) > MAX_PASSWORD_LENGTH:
+        raise InvalidField("password", f"passwords have at most {MAX_PASSWORD_LENGTH} characters")
     if len(set(password)) < 4 or (name and password.lower() == name.lower()):
-        raise BadName("password", "that password is too easy to guess")
+        raise InvalidField("password", "that password is too easy to guess")
     return password
 
 
 def check_description(text: str) -> str:
-    """Return the description with whitespace collapsed. Raises BadName if it is too long."""
-    if len(text) > DESCRIPTION_MOST:
-        raise BadName(
-            "description", f"short descriptions have at most {DESCRIPTION_MOST} characters"
+    """Return the description with whitespace collapsed. Raises InvalidField if it is too long."""
+    if len(text) > MAX_DESCRIPTION_LENGTH:
+        raise InvalidField(
+            "description", f"short descriptions have at most {MAX_DESCRIPTION_LENGTH} characters"
         )
     return " ".join(text.split())
 
 
 def check_overview(text: str) -> str:
-    """Return the overview with Unix line endings. Raises BadName if it is too long."""
-    if len(text) > OVERVIEW_MOST:
-        raise BadName("full_description", f"overviews have at most {OVERVIEW_MOST} characters")
+    """Return the overview with Unix line endings. Raises InvalidField if it is too long."""
+    if len(text) > MAX_OVERVIEW_LENGTH:
+        raise InvalidField(
+            "full_description", f"overviews have at most {MAX_OVERVIEW_LENGTH} characters"
+        )
     return text.replace("\r\n", "\n")

@@ -17,18 +17,18 @@ from sqlalchemy import Connection, Row, delete, insert, select, update
 from sampan.hub.accounts import limits
 from sampan.hub.accounts.access_tokens import TokenNotFound, check_label
 from sampan.hub.accounts.limits import RepositoryLimit
-from sampan.hub.accounts.names import BadName
+from sampan.hub.accounts.names import InvalidField
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.passwords import ORGANISATION_PREFIX, hash_secret, make_secret
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import organisation_tokens as rows
 from sampan.hub.accounts.users import Account, Principal
-from sampan.hub.audit.entries import note
-from sampan.hub.audit.senders import get_sender
+from sampan.hub.audit.entries import audit_action
+from sampan.hub.audit.senders import get_actor
 from sampan.hub.db.rows import count_rows, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces
 
-OWN = "builds"  # pseudo token ID that can appear only in tokens signed by the hub
+BUILDS_TOKEN_ID = "builds"  # pseudo token ID that can appear only in tokens signed by the hub
 
 
 class OrganisationToken(Struct, frozen=True):
@@ -48,7 +48,7 @@ class OrganisationToken(Struct, frozen=True):
 
 
 def _make_token(row: Row[Any]) -> OrganisationToken:
-    return make_record(OrganisationToken, row, limits=limits.load(row.limits))
+    return make_record(OrganisationToken, row, limits=limits.decode_limits(row.limits))
 
 
 def create(
@@ -56,7 +56,7 @@ def create(
     organisation: Organisation,
     *,
     label: str,
-    given: Sequence[RepositoryLimit],
+    token_limits: Sequence[RepositoryLimit],
     description: str = "",
     expires_ns: int | None = None,
 ) -> tuple[OrganisationToken, str]:
@@ -65,9 +65,9 @@ def create(
     Raises InvalidField for an invalid label or limits, or an expiry in the past.
     """
     label = check_label(label)
-    _check(organisation, given)
+    _check_limits(organisation, token_limits)
     if expires_ns is not None and expires_ns <= time.time_ns():
-        raise BadName("expires_at", "the expiration time is in the past")
+        raise InvalidField("expires_at", "the expiration time is in the past")
     value = make_secret(ORGANISATION_PREFIX)
     token_id = str(uuid.uuid4())
     connection.execute(
@@ -76,30 +76,32 @@ def create(
             organisation_id=organisation.id,
             label=label,
             description=description[:255],
-            creator=get_sender().name,
+            creator=get_actor().name,
             fingerprint=hash_secret(value),
-            limits=limits.store(given),
+            limits=limits.encode_limits(token_limits),
             created_ns=time.time_ns(),
             expires_ns=expires_ns,
         )
     )
-    note(connection, "token.create", organisation.name, label=label)
+    audit_action(connection, "token.create", organisation.name, label=label)
     return get(connection, organisation, token_id), value
 
 
-def _check(organisation: Organisation, given: Sequence[RepositoryLimit]) -> None:
-    """Raise BadName unless there are limits and all name the organisation's repositories."""
-    if not given:
-        raise BadName("repositories", "specify which repositories the token is for")
-    for limit in given:
+def _check_limits(organisation: Organisation, token_limits: Sequence[RepositoryLimit]) -> None:
+    """Raise InvalidField unless there are limits and all name the organisation's repositories."""
+    if not token_limits:
+        raise InvalidField("repositories", "specify which repositories the token is for")
+    for limit in token_limits:
         if limit.path.partition("/")[0] != organisation.name:
-            raise BadName("repositories", f"{limit.path} doesn't belong to {organisation.name}")
+            raise InvalidField(
+                "repositories", f"{limit.path} doesn't belong to {organisation.name}"
+            )
 
 
 def get(connection: Connection, organisation: Organisation, token_id: str) -> OrganisationToken:
     """Return the organisation's token. Raises TokenNotFound."""
-    mine = (rows.c.id == token_id) & (rows.c.organisation_id == organisation.id)
-    row = connection.execute(select(rows).where(mine)).first()
+    condition = (rows.c.id == token_id) & (rows.c.organisation_id == organisation.id)
+    row = connection.execute(select(rows).where(condition)).first()
     if row is None:
         raise TokenNotFound
     return _make_token(row)
@@ -109,8 +111,8 @@ def list_tokens(
     connection: Connection, organisation: Organisation, *, limit: int = 500, offset: int = 0
 ) -> tuple[list[OrganisationToken], int]:
     """Return one page of tokens, newest first, and the total count."""
-    mine = rows.c.organisation_id == organisation.id
-    query = select(rows).where(mine).order_by(rows.c.created_ns.desc(), rows.c.id)
+    condition = rows.c.organisation_id == organisation.id
+    query = select(rows).where(condition).order_by(rows.c.created_ns.desc(), rows.c.id)
     page = connection.execute(query.limit(limit).offset(offset))
     return [_make_token(row) for row in page], count_rows(connection, query)
 
@@ -126,11 +128,11 @@ def edit(
     if "label" in changes:
         changes["label"] = check_label(changes["label"])
     if "limits" in changes:
-        _check(organisation, changes["limits"])
-        changes["limits"] = limits.store(changes["limits"])
+        _check_limits(organisation, changes["limits"])
+        changes["limits"] = limits.encode_limits(changes["limits"])
     if changes:
         connection.execute(update(rows).filter_by(id=token_id).values(**changes))
-        note(connection, "token.edit", organisation.name, label=token.label)
+        audit_action(connection, "token.edit", organisation.name, label=token.label)
     return get(connection, organisation, token_id)
 
 
@@ -138,20 +140,20 @@ def remove(connection: Connection, organisation: Organisation, token_id: str) ->
     """Delete the token and write an audit entry. Raises TokenNotFound."""
     token = get(connection, organisation, token_id)
     connection.execute(delete(rows).filter_by(id=token_id))
-    note(connection, "token.delete", organisation.name, label=token.label)
+    audit_action(connection, "token.delete", organisation.name, label=token.label)
 
 
 def find_caller(
     connection: Connection, name: str, *, secret: str = "", token_id: str = ""
 ) -> Principal | None:
     """Return the caller for a usable token of the organisation `name`, by value or by id."""
-    if token_id == OWN:
-        return find_itself(connection, name)
-    wanted = rows.c.fingerprint == hash_secret(secret) if secret else rows.c.id == token_id
+    if token_id == BUILDS_TOKEN_ID:
+        return find_build_principal(connection, name)
+    condition = rows.c.fingerprint == hash_secret(secret) if secret else rows.c.id == token_id
     query = select(rows, namespaces.c.name.label("organisation")).join(
         namespaces, namespaces.c.id == rows.c.organisation_id
     )
-    row = connection.execute(query.where(wanted)).first()
+    row = connection.execute(query.where(condition)).first()
     if row is None or row.organisation != name:
         return None
     token = _make_token(row)
@@ -160,14 +162,20 @@ def find_caller(
     return _make_caller(token.organisation_id, name, token.created_ns, token.id, token.limits)
 
 
-def find_itself(connection: Connection, name: str) -> Principal | None:
+def find_build_principal(connection: Connection, name: str) -> Principal | None:
     """Return the principal for the organisation's builds, with push access to its repositories."""
-    mine = (namespaces.c.name == name) & (namespaces.c.kind == ORGANISATION)
-    row = connection.execute(select(namespaces.c.id, namespaces.c.created_ns).where(mine)).first()
+    condition = (namespaces.c.name == name) & (namespaces.c.kind == ORGANISATION)
+    row = connection.execute(
+        select(namespaces.c.id, namespaces.c.created_ns).where(condition)
+    ).first()
     if row is None:
         return None
     return _make_caller(
-        row.id, name, row.created_ns, OWN, (RepositoryLimit(f"{name}/*", TokenScope.WRITE),)
+        row.id,
+        name,
+        row.created_ns,
+        BUILDS_TOKEN_ID,
+        (RepositoryLimit(f"{name}/*", TokenScope.WRITE),),
     )
 
 
@@ -176,7 +184,7 @@ def _make_caller(
     name: str,
     created_ns: int,
     token_id: str,
-    given: tuple[RepositoryLimit, ...],
+    token_limits: tuple[RepositoryLimit, ...],
 ) -> Principal:
     """Make a caller with a synthetic account that represents the organisation."""
     account = Account(
@@ -193,5 +201,9 @@ def _make_caller(
         last_login_ns=None,
     )
     return Principal(
-        account, limits.find_largest_scope(given), token_id, given, is_organisation=True
+        account,
+        limits.find_widest_scope(token_limits),
+        token_id,
+        token_limits,
+        is_organisation=True,
     )

@@ -16,8 +16,8 @@ from sqlalchemy import Connection, Select, delete, insert, select, update
 from sampan.errors import Denied, NotFound
 from sampan.hub.accounts.ownership import (
     LastOwner,
-    check_empty,
-    claim_name,
+    check_deletable,
+    create_namespace,
     list_sole_ownerships,
     remove_namespace,
     select_is_private,
@@ -32,7 +32,7 @@ from sampan.hub.accounts.schema import (
     teams,
 )
 from sampan.hub.accounts.users import Account, Principal, list_by_ids
-from sampan.hub.audit.entries import note
+from sampan.hub.audit.entries import audit_action
 from sampan.hub.db.rows import find_record, get_namespace_name, list_records, make_record
 from sampan.hub.db.schema import ORGANISATION, namespaces, repositories
 
@@ -60,7 +60,7 @@ class OrganisationNotFound(NotFound):
         super().__init__(f"no such organisation: {name}")
 
 
-class CodesNeeded(Denied):
+class TwoFactorRequired(Denied):
     def __init__(self, organisation: str) -> None:
         super().__init__(
             f"{organisation} requires two-factor authentication",
@@ -82,8 +82,11 @@ def _select_organisations() -> Select[Any]:
 def create(
     connection: Connection, name: str, *, owner: Account, full_name: str = ""
 ) -> Organisation:
-    """Create an organisation with `owner` as its first member. Raises BadName, NamespaceTaken."""
-    namespace_id = claim_name(connection, name, ORGANISATION)
+    """Create an organisation with `owner` as its first member.
+
+    Raises InvalidField, NamespaceTaken.
+    """
+    namespace_id = create_namespace(connection, name, ORGANISATION)
     connection.execute(
         insert(organisations).values(
             id=namespace_id, full_name=full_name[:100], private_by_default=select_is_private()
@@ -94,7 +97,7 @@ def create(
             organisation_id=namespace_id, account_id=owner.id, role=OrgRole.OWNER.value
         )
     )
-    note(connection, "org.create", name)
+    audit_action(connection, "org.create", name)
     return get(connection, name)
 
 
@@ -111,14 +114,14 @@ def get(connection: Connection, name: str) -> Organisation:
     return organisation
 
 
-def enter(
+def require_membership(
     connection: Connection, caller: Principal, name: str, *, as_owner: bool = False
 ) -> tuple[Organisation, bool]:
     """Check the caller's membership; return the organisation and whether the caller owns it.
 
     Hub administrators count as owners. Raises OrganisationNotFound for non-members and tokens
-    without the admin scope, Denied for non-owners if `as_owner` is set, and CodesNeeded if required
-    two-factor authentication is missing.
+    without the admin scope, Denied for non-owners if `as_owner` is set, and TwoFactorRequired if
+    required two-factor authentication is missing.
     """
     organisation = get(connection, name)
     role = None
@@ -129,13 +132,13 @@ def enter(
     if (
         organisation.needs_codes
         and caller.account
-        and not (caller.account.is_guarded or caller.is_admin)
+        and not (caller.account.satisfies_two_factor or caller.is_admin)
     ):
-        raise CodesNeeded(name)
-    owns = role is OrgRole.OWNER or caller.is_admin
-    if as_owner and not owns:
+        raise TwoFactorRequired(name)
+    is_owner = role is OrgRole.OWNER or caller.is_admin
+    if as_owner and not is_owner:
         raise Denied(f"only owners of {name} may do that")
-    return organisation, owns
+    return organisation, is_owner
 
 
 def list_organisations(connection: Connection) -> list[Organisation]:
@@ -151,38 +154,41 @@ def edit(
         .filter_by(id=organisation_id)
         .values(full_name=full_name.strip()[:100], private_by_default=private_by_default)
     )
-    note(connection, "org.edit", get_namespace_name(connection, organisation_id))
+    audit_action(connection, "org.edit", get_namespace_name(connection, organisation_id))
 
 
-def require_codes(
-    connection: Connection, organisation: Organisation, needed: bool, *, by: Account | None = None
+def set_two_factor_required(
+    connection: Connection, organisation: Organisation, required: bool, *, by: Account | None = None
 ) -> None:
     """Set whether members must use two-factor authentication.
 
-    The roles of members without it are suspended. Raises CodesNeeded if the account `by` would lock
-    itself out.
+    The roles of members without it are suspended. Raises TwoFactorRequired if the account `by`
+    would lock itself out.
     """
-    if needed and by is not None and not (by.is_guarded or by.is_admin):
-        raise CodesNeeded(organisation.name)
-    mine = organisations.c.id == organisation.id
-    connection.execute(update(organisations).where(mine).values(needs_codes=needed))
-    note(connection, "org.codes", organisation.name, needed="yes" if needed else "no")
+    if required and by is not None and not (by.satisfies_two_factor or by.is_admin):
+        raise TwoFactorRequired(organisation.name)
+    condition = organisations.c.id == organisation.id
+    connection.execute(update(organisations).where(condition).values(needs_codes=required))
+    audit_action(connection, "org.codes", organisation.name, needed="yes" if required else "no")
 
 
-def is_shut_out(connection: Connection, organisation_id: int, account: Account) -> bool:
+def is_locked_out(connection: Connection, organisation_id: int, account: Account) -> bool:
     """Return whether the account fails the organisation's two-factor requirement."""
-    if account.is_guarded:
+    if account.satisfies_two_factor:
         return False
-    mine = organisations.c.id == organisation_id
-    return bool(connection.scalar(select(organisations.c.needs_codes).where(mine)))
+    condition = organisations.c.id == organisation_id
+    return bool(connection.scalar(select(organisations.c.needs_codes).where(condition)))
 
 
 def remove(connection: Connection, name: str) -> None:
-    """Delete the organisation. Raises OrganisationNotFound, OwnsRepositories, NamedByCopy."""
+    """Delete the organisation.
+
+    Raises OrganisationNotFound, OwnsRepositories, UsedByReplicationRule.
+    """
     organisation = get(connection, name)
-    check_empty(connection, name, organisation.id)
+    check_deletable(connection, name, organisation.id)
     remove_namespace(connection, organisation.id)
-    note(connection, "org.delete", name)
+    audit_action(connection, "org.delete", name)
 
 
 def list_for_account(connection: Connection, account_id: int) -> list[tuple[Organisation, OrgRole]]:
@@ -220,31 +226,35 @@ def list_members(connection: Connection, organisation_id: int) -> list[Organisat
         .where(organisation_members.c.organisation_id == organisation_id)
         .order_by(namespaces.c.name)
     ).all()
-    theirs: dict[int, list[str]] = {}
+    teams_by_account: dict[int, list[str]] = {}
     for row in connection.execute(
         select(team_members.c.account_id, teams.c.name)
         .join(teams, teams.c.id == team_members.c.team_id)
         .where(teams.c.organisation_id == organisation_id)
         .order_by(teams.c.name)
     ):
-        theirs.setdefault(row.account_id, []).append(row.name)
+        teams_by_account.setdefault(row.account_id, []).append(row.name)
     return [
         make_record(
             OrganisationMember,
             row,
             account_id=row.id,
             role=OrgRole(row.role),
-            teams=tuple(theirs.get(row.id, ())),
+            teams=tuple(teams_by_account.get(row.id, ())),
         )
         for row in rows
     ]
 
 
-def list_unguarded(connection: Connection, organisation_id: int) -> frozenset[str]:
+def list_members_without_two_factor(connection: Connection, organisation_id: int) -> frozenset[str]:
     """Return the names of the members who can sign in with a password alone."""
-    theirs = select(organisation_members.c.account_id).filter_by(organisation_id=organisation_id)
+    member_ids = select(organisation_members.c.account_id).filter_by(
+        organisation_id=organisation_id
+    )
     return frozenset(
-        account.name for account in list_by_ids(connection, theirs) if not account.is_guarded
+        account.name
+        for account in list_by_ids(connection, member_ids)
+        if not account.satisfies_two_factor
     )
 
 
@@ -252,10 +262,12 @@ def set_member(
     connection: Connection, organisation: Organisation, account: Account, role: OrgRole
 ) -> None:
     """Add a member or change their role. Raises LastOwner."""
-    known = find_role(connection, organisation.id, account.id)
-    if known is not role:
-        note(connection, "org.member.role", organisation.name, who=account.name, role=role.value)
-    if known is None:
+    current_role = find_role(connection, organisation.id, account.id)
+    if current_role is not role:
+        audit_action(
+            connection, "org.member.role", organisation.name, who=account.name, role=role.value
+        )
+    if current_role is None:
         connection.execute(
             insert(organisation_members).values(
                 organisation_id=organisation.id, account_id=account.id, role=role.value
@@ -263,7 +275,7 @@ def set_member(
         )
         return
     if role is not OrgRole.OWNER:
-        _keep_an_owner(connection, organisation, account)
+        _check_not_last_owner(connection, organisation, account)
     connection.execute(
         update(organisation_members)
         .filter_by(organisation_id=organisation.id, account_id=account.id)
@@ -278,18 +290,19 @@ def remove_member(connection: Connection, organisation: Organisation, account: A
     """
     if find_role(connection, organisation.id, account.id) is None:
         raise MemberNotFound(account.name, organisation.name)
-    _keep_an_owner(connection, organisation, account)
-    note(connection, "org.member.removed", organisation.name, who=account.name)
-    own_teams = select(teams.c.id).filter_by(organisation_id=organisation.id)
+    _check_not_last_owner(connection, organisation, account)
+    audit_action(connection, "org.member.removed", organisation.name, who=account.name)
+    team_ids = select(teams.c.id).filter_by(organisation_id=organisation.id)
     connection.execute(
         delete(team_members).where(
-            team_members.c.account_id == account.id, team_members.c.team_id.in_(own_teams)
+            team_members.c.account_id == account.id, team_members.c.team_id.in_(team_ids)
         )
     )
-    owned = select(repositories.c.id).filter_by(namespace_id=organisation.id)
+    repository_ids = select(repositories.c.id).filter_by(namespace_id=organisation.id)
     connection.execute(
         delete(collaborators).where(
-            collaborators.c.account_id == account.id, collaborators.c.repository_id.in_(owned)
+            collaborators.c.account_id == account.id,
+            collaborators.c.repository_id.in_(repository_ids),
         )
     )
     connection.execute(
@@ -299,7 +312,9 @@ def remove_member(connection: Connection, organisation: Organisation, account: A
     )
 
 
-def _keep_an_owner(connection: Connection, organisation: Organisation, account: Account) -> None:
+def _check_not_last_owner(
+    connection: Connection, organisation: Organisation, account: Account
+) -> None:
     """Raise LastOwner if the account is the organisation's only owner."""
     if organisation.name in list_sole_ownerships(connection, account.id):
         raise LastOwner(account.name, organisation.name)

@@ -5,11 +5,11 @@ import time
 from sqlalchemy import ColumnElement, Connection, delete, func, insert, select, true, update
 
 from sampan.errors import AlreadyExists, Conflict
-from sampan.hub.accounts.names import OFFICIAL, check_namespace
+from sampan.hub.accounts.names import OFFICIAL_NAMESPACE, check_namespace
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.schema import hub_defaults, organisation_members, organisations
 from sampan.hub.db.schema import ORGANISATION, namespaces, repositories
-from sampan.hub.replication.names import parse_place
+from sampan.hub.replication.names import parse_side
 from sampan.hub.replication.schema import copies
 
 
@@ -20,14 +20,14 @@ class NamespaceTaken(AlreadyExists):
 
 class OwnsRepositories(Conflict):
     def __init__(self, name: str, count: int) -> None:
-        what = "repository" if count == 1 else "repositories"
-        super().__init__(f"{name} still owns {count} {what}", hint="transfer or remove them first")
+        noun = "repository" if count == 1 else "repositories"
+        super().__init__(f"{name} still owns {count} {noun}", hint="transfer or remove them first")
 
 
-class NamedByCopy(Conflict):
-    def __init__(self, name: str, copy: str) -> None:
+class UsedByReplicationRule(Conflict):
+    def __init__(self, name: str, rule_name: str) -> None:
         super().__init__(
-            f"the replication rule {copy} uses the name {name}, and would apply to the next owner "
+            f"the replication rule {rule_name} uses the name {name}, and would apply to the next owner "
             "of that name",
             hint="an administrator must remove that rule first",
         )
@@ -41,7 +41,7 @@ class LastOwner(Conflict):
         )
 
 
-def claim_name(connection: Connection, name: str, kind: str) -> int:
+def create_namespace(connection: Connection, name: str, kind: str) -> int:
     """Create a namespace and return its ID. Raises InvalidField or NamespaceTaken.
 
     A new organisation named `library` adopts that namespace if it exists without an owner.
@@ -49,36 +49,37 @@ def claim_name(connection: Connection, name: str, kind: str) -> int:
     check_namespace(name)
     namespace = connection.execute(select(namespaces.c.id).filter_by(name=name)).first()
     if namespace is not None:
-        return _adopt(connection, int(namespace.id), name, kind)
-    made = connection.execute(
+        return _adopt_library(connection, int(namespace.id), name, kind)
+    primary_key = connection.execute(
         insert(namespaces).values(name=name, kind=kind, created_ns=time.time_ns())
     ).inserted_primary_key
-    assert made is not None
-    return int(made[0])
+    assert primary_key is not None
+    return int(primary_key[0])
 
 
-def _adopt(connection: Connection, namespace_id: int, name: str, kind: str) -> int:
+def _adopt_library(connection: Connection, namespace_id: int, name: str, kind: str) -> int:
     """Take over `library`, which a push may have made without an owner. Raises NamespaceTaken."""
-    owned = connection.execute(select(organisations.c.id).filter_by(id=namespace_id)).first()
-    if name != OFFICIAL or kind != ORGANISATION or owned is not None:
+    organisation = connection.execute(select(organisations.c.id).filter_by(id=namespace_id)).first()
+    if name != OFFICIAL_NAMESPACE or kind != ORGANISATION or organisation is not None:
         raise NamespaceTaken(name)
     connection.execute(update(namespaces).filter_by(id=namespace_id).values(kind=kind))
     return namespace_id
 
 
-def check_empty(connection: Connection, name: str, namespace_id: int) -> None:
+def check_deletable(connection: Connection, name: str, namespace_id: int) -> None:
     """Check that the namespace can be deleted.
 
-    Raises OwnsRepositories if it has repositories, or NamedByCopy if a replication rule uses it.
+    Raises OwnsRepositories if it has repositories, or UsedByReplicationRule if a replication rule
+    uses it.
     """
-    mine = (repositories.c.namespace_id == namespace_id) & ~repositories.c.is_pending
-    shown = select(func.count()).select_from(repositories).where(mine)
-    if count := connection.execute(shown).scalar_one():
+    condition = (repositories.c.namespace_id == namespace_id) & ~repositories.c.is_pending
+    query = select(func.count()).select_from(repositories).where(condition)
+    if count := connection.execute(query).scalar_one():
         raise OwnsRepositories(name, count)
     for rule in connection.execute(select(copies.c.name, copies.c.source, copies.c.target)).all():
-        sides = map(parse_place, (rule.source, rule.target))
-        if any(side.is_here and side.name.startswith(f"{name}/") for side in sides):
-            raise NamedByCopy(name, rule.name)
+        sides = map(parse_side, (rule.source, rule.target))
+        if any(side.is_local and side.name.startswith(f"{name}/") for side in sides):
+            raise UsedByReplicationRule(name, rule.name)
 
 
 def remove_namespace(connection: Connection, namespace_id: int) -> None:
@@ -89,17 +90,21 @@ def remove_namespace(connection: Connection, namespace_id: int) -> None:
 
 def list_sole_ownerships(connection: Connection, account_id: int) -> list[str]:
     """Return the names of the organisations whose only owner is this account."""
-    mine = organisation_members.alias()
+    membership = organisation_members.alias()
     others = organisation_members.alias()
-    another = select(others.c.account_id).where(
-        others.c.organisation_id == mine.c.organisation_id,
+    other_owners = select(others.c.account_id).where(
+        others.c.organisation_id == membership.c.organisation_id,
         others.c.account_id != account_id,
         others.c.role == OrgRole.OWNER,
     )
     rows = connection.execute(
         select(namespaces.c.name)
-        .join(mine, mine.c.organisation_id == namespaces.c.id)
-        .where(mine.c.account_id == account_id, mine.c.role == OrgRole.OWNER, ~another.exists())
+        .join(membership, membership.c.organisation_id == namespaces.c.id)
+        .where(
+            membership.c.account_id == account_id,
+            membership.c.role == OrgRole.OWNER,
+            ~other_owners.exists(),
+        )
     )
     return [row.name for row in rows]
 

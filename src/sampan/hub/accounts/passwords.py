@@ -15,12 +15,12 @@ from argon2.exceptions import HashingError, InvalidHashError, VerificationError,
 
 from sampan.errors import Unavailable
 
-HASHES_AT_ONCE = 4  # 64 MiB each
+MAX_CONCURRENT_HASHES = 4  # 64 MiB each
 TOKEN_PREFIX = "smp_pat_"  # noqa: S105 - makes a leaked token recognizable
 ORGANISATION_PREFIX = "smp_oat_"  # the equivalent for organisation tokens
 
 
-class NoRoomToHash(Unavailable):
+class HashingUnavailable(Unavailable):
     """There is not enough memory to verify a password, which may be correct."""
 
     def __init__(self, reason: object) -> None:
@@ -35,28 +35,28 @@ class Passwords:
 
     def __init__(self, hasher: PasswordHasher | None = None) -> None:
         self._hasher = hasher or PasswordHasher()
-        self._room = threading.BoundedSemaphore(HASHES_AT_ONCE)
-        self._nobody = self._hasher.hash(secrets.token_hex(16))
+        self._semaphore = threading.BoundedSemaphore(MAX_CONCURRENT_HASHES)
+        self._dummy_hash = self._hasher.hash(secrets.token_hex(16))
 
     def hash(self, password: str) -> str:
-        with self._room:
+        with self._semaphore:
             try:
                 return self._hasher.hash(password)
             except HashingError as error:
-                raise NoRoomToHash(error) from error
+                raise HashingUnavailable(error) from error
 
     def verify(self, hashed: str | None, password: str) -> bool:
         """Return whether the password matches; for no hash return False, after the same work."""
-        with self._room:
+        with self._semaphore:
             try:
-                matches = self._hasher.verify(hashed or self._nobody, password)
+                matches = self._hasher.verify(hashed or self._dummy_hash, password)
             except (VerifyMismatchError, InvalidHashError):
                 return False
             except VerificationError as error:
-                raise NoRoomToHash(error) from error
+                raise HashingUnavailable(error) from error
         return matches and hashed is not None
 
-    def outdated(self, hashed: str) -> bool:
+    def needs_rehash(self, hashed: str) -> bool:
         """Return whether the hash uses cost parameters other than the current ones."""
         return self._hasher.check_needs_rehash(hashed)
 

@@ -73,7 +73,7 @@ SCOPE_LEVEL = {
     TokenScope.WRITE: Level.WRITE,
     TokenScope.ADMIN: Level.OWNER,
 }
-NEEDS = {
+REQUIRED_LEVEL = {
     Right.PULL: Level.READ,
     Right.PUSH: Level.WRITE,
     Right.CREATE: Level.ADMIN,
@@ -112,54 +112,54 @@ class AccessDecision(Struct, frozen=True):
     hidden: bool = False
 
 
-def find_level(standing: AccessContext) -> tuple[Level, str]:
+def find_level(context: AccessContext) -> tuple[Level, str]:
     """Return the caller's highest level on the repository, and the reason for it."""
-    given = [(Level.NONE, "no role here")]
-    if standing.exists and not standing.private:
-        given.append((Level.READ, "public repository"))
-    if standing.signed_in:
-        given += _list_own_levels(standing)
-    level, reason = max(given, key=lambda pair: pair[0])
-    return _limit_to_scope(standing, level, reason)
+    levels = [(Level.NONE, "no role here")]
+    if context.exists and not context.private:
+        levels.append((Level.READ, "public repository"))
+    if context.signed_in:
+        levels += _list_account_levels(context)
+    level, reason = max(levels, key=lambda pair: pair[0])
+    return _limit_to_scope(context, level, reason)
 
 
-def _list_own_levels(standing: AccessContext) -> list[tuple[Level, str]]:
+def _list_account_levels(context: AccessContext) -> list[tuple[Level, str]]:
     """List each access level that ownership, roles and grants give, with its reason."""
-    given = []
-    if standing.owner:
-        given.append((Level.OWNER, "own repository"))
-    if standing.site_admin:
-        given.append((Level.OWNER, "site administrator"))
-    if standing.org_role is not None:
-        given.append((ORG_LEVEL[standing.org_role], f"organisation {standing.org_role}"))
-    if standing.granted is not None and standing.exists:
-        given.append((ROLE_LEVEL[standing.granted], f"granted {standing.granted}"))
-    return given
+    levels = []
+    if context.owner:
+        levels.append((Level.OWNER, "own repository"))
+    if context.site_admin:
+        levels.append((Level.OWNER, "site administrator"))
+    if context.org_role is not None:
+        levels.append((ORG_LEVEL[context.org_role], f"organisation {context.org_role}"))
+    if context.granted is not None and context.exists:
+        levels.append((ROLE_LEVEL[context.granted], f"granted {context.granted}"))
+    return levels
 
 
-def _limit_to_scope(standing: AccessContext, level: Level, reason: str) -> tuple[Level, str]:
+def _limit_to_scope(context: AccessContext, level: Level, reason: str) -> tuple[Level, str]:
     """Lower a level to the most that the caller's access token allows."""
-    scope = standing.scope
+    scope = context.scope
     if scope is None:
         return level, reason
-    if scope is TokenScope.PUBLIC_READ and (standing.private or not standing.exists):
+    if scope is TokenScope.PUBLIC_READ and (context.private or not context.exists):
         return Level.NONE, f"token scope {scope}"
-    most = SCOPE_LEVEL[scope]
-    return (most, f"token scope {scope}") if most < level else (level, reason)
+    max_level = SCOPE_LEVEL[scope]
+    return (max_level, f"token scope {scope}") if max_level < level else (level, reason)
 
 
-def decide(standing: AccessContext, right: Right) -> AccessDecision:
+def decide(context: AccessContext, right: Right) -> AccessDecision:
     """Decide whether the caller has the right; a missing repository can only be created."""
-    level, reason = find_level(standing)
-    if not standing.exists and right is not Right.CREATE:
+    level, reason = find_level(context)
+    if not context.exists and right is not Right.CREATE:
         return AccessDecision(allowed=False, reason="no such repository", hidden=True)
-    if standing.by_foreign_name and right is Right.PUSH:
+    if context.by_foreign_name and right is Right.PUSH:
         reason = "the name belongs to another owner"
         return AccessDecision(allowed=False, reason=reason, hidden=level is Level.NONE)
-    needed = _get_creation_level(standing) if right is Right.CREATE else NEEDS[right]
-    return AccessDecision(allowed=level >= needed, reason=reason, hidden=level is Level.NONE)
+    required = _get_creation_level(context) if right is Right.CREATE else REQUIRED_LEVEL[right]
+    return AccessDecision(allowed=level >= required, reason=reason, hidden=level is Level.NONE)
 
 
-def _get_creation_level(standing: AccessContext) -> Level:
+def _get_creation_level(context: AccessContext) -> Level:
     """Return the level needed to create a repository: less for a token that may push."""
-    return Level.WRITE if standing.scope is TokenScope.WRITE else NEEDS[Right.CREATE]
+    return Level.WRITE if context.scope is TokenScope.WRITE else REQUIRED_LEVEL[Right.CREATE]

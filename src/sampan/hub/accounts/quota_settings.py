@@ -13,7 +13,7 @@ from sqlalchemy import Connection, func, select, update
 
 from sampan.errors import Denied
 from sampan.hub.db.schema import USER, blobs, manifests, namespaces, repositories, repository_blobs
-from sampan.hub.v2.releases import is_counted
+from sampan.hub.v2.releases import match_counted_link
 
 UNLIMITED = 0  # as stored in `namespaces.quota_bytes`
 
@@ -26,7 +26,7 @@ class DefaultQuotas(Struct, frozen=True, kw_only=True):
     organisation_bytes: int | None = None
 
 
-class StorageFull(Denied):
+class StorageQuotaExceeded(Denied):
     """A quota would be exceeded; the registry answers DENIED."""
 
     def __init__(self, name: str, used_bytes: int, quota_bytes: int) -> None:
@@ -37,13 +37,13 @@ class StorageFull(Denied):
         self.detail = {"namespace": name, "used": used_bytes, "quota": quota_bytes}
 
 
-class PrivateFull(Denied):
-    def __init__(self, name: str, most: int) -> None:
-        what = "one private repository" if most == 1 else f"{most} private repositories"
-        super().__init__(f"{name} may have at most {what} on this hub")
+class PrivateQuotaExceeded(Denied):
+    def __init__(self, name: str, limit: int) -> None:
+        allowance = "one private repository" if limit == 1 else f"{limit} private repositories"
+        super().__init__(f"{name} may have at most {allowance} on this hub")
 
 
-def find_quota(connection: Connection, name: str, plan: DefaultQuotas) -> int | None:
+def find_quota(connection: Connection, name: str, defaults: DefaultQuotas) -> int | None:
     """Return the storage quota in bytes, or None if unlimited. The namespace need not exist."""
     row = connection.execute(
         select(namespaces.c.kind, namespaces.c.quota_bytes).filter_by(name=name)
@@ -51,39 +51,43 @@ def find_quota(connection: Connection, name: str, plan: DefaultQuotas) -> int | 
     if row is not None and row.quota_bytes is not None:
         return None if row.quota_bytes == UNLIMITED else int(row.quota_bytes)
     is_account = row is not None and row.kind == USER
-    return plan.account_bytes if is_account else plan.organisation_bytes
+    return defaults.account_bytes if is_account else defaults.organisation_bytes
 
 
 def count_used_bytes(connection: Connection, name: str) -> int:
     """Return the bytes of blobs and manifests that count against a namespace's quota."""
-    mine = (
+    repository_ids = (
         select(repositories.c.id)
         .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
         .where(namespaces.c.name == name)
     )
-    held = select(repository_blobs.c.digest).where(
-        repository_blobs.c.repository_id.in_(mine), is_counted()
+    digests = select(repository_blobs.c.digest).where(
+        repository_blobs.c.repository_id.in_(repository_ids), match_counted_link()
     )
-    in_blobs = select(func.coalesce(func.sum(blobs.c.size), 0)).where(blobs.c.digest.in_(held))
-    in_manifests = select(func.coalesce(func.sum(manifests.c.size), 0)).where(
-        manifests.c.repository_id.in_(mine), ~manifests.c.is_released
+    blob_bytes = select(func.coalesce(func.sum(blobs.c.size), 0)).where(blobs.c.digest.in_(digests))
+    manifest_bytes = select(func.coalesce(func.sum(manifests.c.size), 0)).where(
+        manifests.c.repository_id.in_(repository_ids), ~manifests.c.is_released
     )
-    return sum(int(connection.execute(query).scalar_one()) for query in (in_blobs, in_manifests))
+    return sum(
+        int(connection.execute(query).scalar_one()) for query in (blob_bytes, manifest_bytes)
+    )
 
 
-def check_storage(
-    connection: Connection, name: str, plan: DefaultQuotas, *, more_bytes: int = 0
+def check_storage_quota(
+    connection: Connection, name: str, defaults: DefaultQuotas, *, extra_bytes: int = 0
 ) -> None:
-    """Raise StorageFull if usage, including this transaction and `more_bytes`, is over quota."""
-    quota = find_quota(connection, name, plan)
+    """Raise StorageQuotaExceeded if usage, including this transaction and `extra_bytes`, is over
+    quota.
+    """
+    quota = find_quota(connection, name, defaults)
     if quota is None:
         return
     used = count_used_bytes(connection, name)
-    if used + more_bytes > quota:
-        raise StorageFull(name, used, quota)
+    if used + extra_bytes > quota:
+        raise StorageQuotaExceeded(name, used, quota)
 
 
-def count_private(connection: Connection, namespace_id: int) -> int:
+def count_private_repositories(connection: Connection, namespace_id: int) -> int:
     """Count the namespace's private repositories, without pending ones."""
     return connection.execute(
         select(func.count()).where(
@@ -94,14 +98,14 @@ def count_private(connection: Connection, namespace_id: int) -> int:
     ).scalar_one()
 
 
-def check_private(connection: Connection, name: str, plan: DefaultQuotas) -> None:
-    """Raise PrivateFull unless the namespace may have one more private repository."""
-    if plan.private_repositories is None:
+def check_private_quota(connection: Connection, name: str, defaults: DefaultQuotas) -> None:
+    """Raise PrivateQuotaExceeded unless the namespace may have one more private repository."""
+    if defaults.private_repositories is None:
         return
     namespace_id = connection.scalar(select(namespaces.c.id).filter_by(name=name))
-    held = count_private(connection, namespace_id) if namespace_id is not None else 0
-    if held >= plan.private_repositories:
-        raise PrivateFull(name, plan.private_repositories)
+    count = count_private_repositories(connection, namespace_id) if namespace_id is not None else 0
+    if count >= defaults.private_repositories:
+        raise PrivateQuotaExceeded(name, defaults.private_repositories)
 
 
 def set_quota(connection: Connection, namespace_id: int, quota_bytes: int | None) -> None:

@@ -21,8 +21,8 @@ from sqlalchemy import (
 
 from sampan.errors import Denied, NotFound
 from sampan.hub.accounts.limits import make_like_pattern
-from sampan.hub.accounts.names import OFFICIAL
-from sampan.hub.accounts.organisations import find_role, is_shut_out
+from sampan.hub.accounts.names import OFFICIAL_NAMESPACE
+from sampan.hub.accounts.organisations import find_role, is_locked_out
 from sampan.hub.accounts.permissions import (
     ROLE_LEVEL,
     AccessContext,
@@ -68,10 +68,10 @@ class HubRepository(Struct, frozen=True):
     @property
     def pull_name(self) -> str:
         """The name as `docker pull` takes it: without `library/`."""
-        return self.path.removeprefix(f"{OFFICIAL}/")
+        return self.path.removeprefix(f"{OFFICIAL_NAMESPACE}/")
 
 
-class Seen(Struct, frozen=True):
+class VisibleRepository(Struct, frozen=True):
     """A repository together with one caller's rights on it."""
 
     repository: HubRepository
@@ -81,7 +81,7 @@ class Seen(Struct, frozen=True):
     def level(self) -> Level:
         return find_level(self.standing)[0]
 
-    def may(self, right: Right) -> bool:
+    def is_allowed(self, right: Right) -> bool:
         return decide(self.standing, right).allowed
 
 
@@ -122,7 +122,7 @@ def get_repository(connection: Connection, repository_id: int) -> HubRepository:
     return repository
 
 
-def read_standing(
+def read_access_context(
     connection: Connection, caller: Principal, namespace: str, name: str
 ) -> tuple[HubRepository | None, AccessContext]:
     """Return the repository, if it exists, and the facts that decide the caller's rights on it."""
@@ -131,51 +131,55 @@ def read_standing(
         repository.namespace_id if repository else _find_namespace_id(connection, namespace)
     )
     account = caller.account
-    active = account is not None and account.is_active
+    is_active = account is not None and account.is_active
     role = granted = None
-    shut = account and namespace_id and is_shut_out(connection, namespace_id, account)
-    if account is not None and active and not shut:
+    is_locked = account and namespace_id and is_locked_out(connection, namespace_id, account)
+    if account is not None and is_active and not is_locked:
         if namespace_id is not None and namespace_id != account.id:
             role = find_role(connection, namespace_id, account.id)
         if repository is not None:
             granted = _find_granted_role(connection, repository.id, account.id)
     is_foreign = False
     if repository is not None and repository.namespace != namespace:
-        _, there = read_standing(connection, caller, namespace, "-")  # never a repository name
-        is_foreign = not (there.owner or there.site_admin or there.org_role)
+        # Never a repository name.
+        _, old_context = read_access_context(connection, caller, namespace, "-")
+        is_foreign = not (old_context.owner or old_context.site_admin or old_context.org_role)
     return repository, AccessContext(
         by_foreign_name=is_foreign,
         private=repository.is_private if repository else True,
         exists=repository is not None,
-        signed_in=active,
-        site_admin=caller.is_admin and (namespace_id is not None or namespace == OFFICIAL),
+        signed_in=is_active,
+        site_admin=caller.is_admin
+        and (namespace_id is not None or namespace == OFFICIAL_NAMESPACE),
         owner=account is not None and namespace_id == account.id,
         org_role=role,
         granted=granted,
-        scope=caller.scope_for(repository.path if repository else f"{namespace}/{name}"),
+        scope=caller.get_scope_for(repository.path if repository else f"{namespace}/{name}"),
     )
 
 
-def require_readable(connection: Connection, caller: Principal, namespace: str, name: str) -> Seen:
+def require_readable(
+    connection: Connection, caller: Principal, namespace: str, name: str
+) -> VisibleRepository:
     """Return the repository if the caller may read it. Raises RepositoryNotFound."""
     return require_right(connection, caller, namespace, name, Right.PULL)
 
 
 def require_right(
     connection: Connection, caller: Principal, namespace: str, name: str, right: Right
-) -> Seen:
+) -> VisibleRepository:
     """Return the repository if the caller has the given permission on it.
 
     Raises RepositoryNotFound if it is missing or hidden from the caller, or MissingRight if it is
     visible but the permission is missing.
     """
-    repository, facts = read_standing(connection, caller, namespace, name)
-    decision = decide(facts, right)
+    repository, context = read_access_context(connection, caller, namespace, name)
+    decision = decide(context, right)
     if repository is None or decision.hidden:
         raise RepositoryNotFound(f"{namespace}/{name}")
     if not decision.allowed:
         raise MissingRight(repository.path, right)
-    return Seen(repository, facts)
+    return VisibleRepository(repository, context)
 
 
 def _find_namespace_id(connection: Connection, namespace: str) -> int | None:
@@ -184,30 +188,32 @@ def _find_namespace_id(connection: Connection, namespace: str) -> int | None:
 
 def _find_granted_role(connection: Connection, repository_id: int, account_id: int) -> Role | None:
     """Return the account's highest role as a collaborator or through teams."""
-    own = select(collaborators.c.role).filter_by(repository_id=repository_id, account_id=account_id)
+    as_collaborator = select(collaborators.c.role).filter_by(
+        repository_id=repository_id, account_id=account_id
+    )
     by_team = (
         select(team_roles.c.role)
         .join(team_members, team_members.c.team_id == team_roles.c.team_id)
         .where(team_roles.c.repository_id == repository_id, team_members.c.account_id == account_id)
     )
-    roles = [Role(row.role) for row in connection.execute(own.union_all(by_team))]
+    roles = [Role(row.role) for row in connection.execute(as_collaborator.union_all(by_team))]
     return max(roles, key=lambda role: ROLE_LEVEL[role], default=None)
 
 
 def match_visible(caller: Principal) -> ColumnElement[bool]:
     """Return a condition on `repositories`: the caller may read the repository."""
     if not caller.limits:
-        return _is_visible_unlimited(caller)
+        return _match_visible_ignoring_limits(caller)
     owner = namespaces.alias()
     name = select(owner.c.name).where(owner.c.id == repositories.c.namespace_id)
     path = name.correlate(repositories).scalar_subquery() + "/" + repositories.c.name
-    meant = [path.like(make_like_pattern(limit.path), escape="\\") for limit in caller.limits]
+    matches = [path.like(make_like_pattern(limit.path), escape="\\") for limit in caller.limits]
     return (repositories.c.is_private == false()) | (
-        _is_visible_unlimited(caller) & or_(false(), *meant)
+        _match_visible_ignoring_limits(caller) & or_(false(), *matches)
     )
 
 
-def _is_visible_unlimited(caller: Principal) -> ColumnElement[bool]:
+def _match_visible_ignoring_limits(caller: Principal) -> ColumnElement[bool]:
     """Build the SQL condition for the repositories a caller sees, ignoring token limits."""
     public = repositories.c.is_private == false()
     account = caller.account
@@ -215,21 +221,21 @@ def _is_visible_unlimited(caller: Principal) -> ColumnElement[bool]:
         return public
     if account.is_admin and caller.is_admin:
         return true()
-    return or_(public, repositories.c.namespace_id == account.id, match_involved(account))
+    return or_(public, repositories.c.namespace_id == account.id, match_shared_with(account))
 
 
-def match_involved(account: Account) -> ColumnElement[bool]:
+def match_shared_with(account: Account) -> ColumnElement[bool]:
     """Return the SQL condition for other owners' repositories on which the account has a role.
 
     Excludes organisations whose two-factor requirement the account does not meet.
     """
-    if account.is_guarded:
-        return _has_any_role(account.id)
-    strict = select(organisations.c.id).where(organisations.c.needs_codes)
-    return _has_any_role(account.id) & repositories.c.namespace_id.not_in(strict)
+    if account.satisfies_two_factor:
+        return _match_any_role(account.id)
+    two_factor_orgs = select(organisations.c.id).where(organisations.c.needs_codes)
+    return _match_any_role(account.id) & repositories.c.namespace_id.not_in(two_factor_orgs)
 
 
-def _has_any_role(account_id: int) -> ColumnElement[bool]:
+def _match_any_role(account_id: int) -> ColumnElement[bool]:
     """Build the SQL condition for the repositories on which the account has a role."""
     by_organisation = select(organisation_members.c.organisation_id).where(
         organisation_members.c.account_id == account_id,
@@ -254,11 +260,11 @@ def filter_visible_paths(
     """Return those of the canonical names that the caller may read."""
     visible = set()
     for start in range(0, len(paths), 500):  # well below SQLite's parameter limit
-        full = namespaces.c.name.concat(literal("/")).concat(repositories.c.name)
+        full_name = namespaces.c.name.concat(literal("/")).concat(repositories.c.name)
         rows = connection.execute(
-            select(full.label("path"))
+            select(full_name.label("path"))
             .join(repositories, repositories.c.namespace_id == namespaces.c.id)
-            .where(full.in_(paths[start : start + 500]), match_visible(caller))
+            .where(full_name.in_(paths[start : start + 500]), match_visible(caller))
         )
         visible |= {row.path for row in rows}
     return frozenset(visible)

@@ -30,7 +30,7 @@ from sqlalchemy import (
 
 from sampan.hub.accounts.login_tables import ADD_ISSUERS, ADD_LOGINS, TABLES
 from sampan.hub.db.migrations import SchemaPart, make_step
-from sampan.hub.db.schema import Identifier, make_reference, metadata
+from sampan.hub.db.schema import Identifier, make_foreign_key, metadata
 
 
 def _make_role_column() -> Column[str]:
@@ -40,7 +40,7 @@ def _make_role_column() -> Column[str]:
 accounts = Table(
     "accounts",
     metadata,
-    make_reference("id", "namespaces.id", primary_key=True),
+    make_foreign_key("id", "namespaces.id", primary_key=True),
     Column("password_hash", String(255)),
     Column("stamp", String(32), nullable=False),
     Column("full_name", String(100), nullable=False, server_default=""),
@@ -54,7 +54,7 @@ accounts = Table(
 organisations = Table(
     "organisations",
     metadata,
-    make_reference("id", "namespaces.id", primary_key=True),
+    make_foreign_key("id", "namespaces.id", primary_key=True),
     Column("full_name", String(100), nullable=False, server_default=""),
     Column("private_by_default", Boolean, nullable=False, server_default=false()),
     Column("needs_codes", Boolean, nullable=False, server_default=false()),  # two-factor required
@@ -63,8 +63,8 @@ organisations = Table(
 organisation_members = Table(
     "organisation_members",
     metadata,
-    make_reference("organisation_id", "organisations.id", primary_key=True),
-    make_reference("account_id", "accounts.id", primary_key=True),
+    make_foreign_key("organisation_id", "organisations.id", primary_key=True),
+    make_foreign_key("account_id", "accounts.id", primary_key=True),
     _make_role_column(),
     Index("organisation_members_by_account", "account_id"),
 )
@@ -73,7 +73,7 @@ teams = Table(
     "teams",
     metadata,
     Column("id", Identifier, primary_key=True),
-    make_reference("organisation_id", "organisations.id"),
+    make_foreign_key("organisation_id", "organisations.id"),
     Column("name", String(30), nullable=False),
     Column("description", String(255), nullable=False, server_default=""),
     UniqueConstraint("organisation_id", "name"),
@@ -82,16 +82,16 @@ teams = Table(
 team_members = Table(
     "team_members",
     metadata,
-    make_reference("team_id", "teams.id", primary_key=True),
-    make_reference("account_id", "accounts.id", primary_key=True),
+    make_foreign_key("team_id", "teams.id", primary_key=True),
+    make_foreign_key("account_id", "accounts.id", primary_key=True),
     Index("team_members_by_account", "account_id"),
 )
 
 team_roles = Table(
     "team_roles",
     metadata,
-    make_reference("team_id", "teams.id", primary_key=True),
-    make_reference("repository_id", "repositories.id", primary_key=True),
+    make_foreign_key("team_id", "teams.id", primary_key=True),
+    make_foreign_key("repository_id", "repositories.id", primary_key=True),
     _make_role_column(),
     Index("team_roles_by_repository", "repository_id"),
 )
@@ -99,8 +99,8 @@ team_roles = Table(
 collaborators = Table(
     "collaborators",
     metadata,
-    make_reference("repository_id", "repositories.id", primary_key=True),
-    make_reference("account_id", "accounts.id", primary_key=True),
+    make_foreign_key("repository_id", "repositories.id", primary_key=True),
+    make_foreign_key("account_id", "accounts.id", primary_key=True),
     _make_role_column(),
     Index("collaborators_by_account", "account_id"),
 )
@@ -108,8 +108,8 @@ collaborators = Table(
 stars = Table(
     "stars",
     metadata,
-    make_reference("account_id", "accounts.id", primary_key=True),
-    make_reference("repository_id", "repositories.id", primary_key=True),
+    make_foreign_key("account_id", "accounts.id", primary_key=True),
+    make_foreign_key("repository_id", "repositories.id", primary_key=True),
     Column("starred_ns", BigInteger, nullable=False),
     Index("stars_by_repository", "repository_id"),
 )
@@ -118,7 +118,7 @@ access_tokens = Table(
     "access_tokens",
     metadata,
     Column("id", String(36), primary_key=True),
-    make_reference("account_id", "accounts.id"),
+    make_foreign_key("account_id", "accounts.id"),
     Column("label", String(100), nullable=False),
     Column("scope", String(32), nullable=False),
     Column("fingerprint", String(64), nullable=False, unique=True),
@@ -138,7 +138,7 @@ organisation_tokens = Table(
     "organisation_tokens",
     metadata,
     Column("id", String(36), primary_key=True),
-    make_reference("organisation_id", "organisations.id"),
+    make_foreign_key("organisation_id", "organisations.id"),
     Column("label", String(100), nullable=False),
     Column("description", String(255), nullable=False, server_default=""),
     Column("creator", String(255), nullable=False),  # a name: the token outlives the account
@@ -155,7 +155,7 @@ sessions = Table(
     "sessions",
     metadata,
     Column("fingerprint", String(64), primary_key=True),
-    make_reference("account_id", "accounts.id"),
+    make_foreign_key("account_id", "accounts.id"),
     Column("stamp", String(32), nullable=False),
     Column("created_ns", BigInteger, nullable=False),
     Column("expires_ns", BigInteger, nullable=False),
@@ -188,7 +188,7 @@ _KEEP_PUBLIC = make_step(
 )
 
 
-PART = SchemaPart(
+SCHEMA_PART = SchemaPart(
     "accounts",
     (
         accounts,

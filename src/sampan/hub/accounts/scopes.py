@@ -17,8 +17,8 @@ ACTIONS = (PULL, PUSH, DELETE)
 REPOSITORY = "repository"
 REGISTRY = "registry"
 CATALOG = "catalog"
-MOST_SCOPES = 20  # one for the repository, the rest for blob mount sources
-NAME_MOST = 255
+MAX_SCOPES = 20  # one for the repository, the rest for blob mount sources
+MAX_NAME_LENGTH = 255
 
 
 class Grant(Struct, frozen=True):
@@ -31,26 +31,26 @@ class Grant(Struct, frozen=True):
 
 def parse_scopes(values: Iterable[str]) -> tuple[Grant, ...]:
     """Parse repeated `scope` parameters, each of which may hold several scopes."""
-    wanted: dict[tuple[str, str], set[str]] = {}
-    for word in " ".join(values).split()[:MOST_SCOPES]:
-        kind, _, rest = word.partition(":")
+    requested: dict[tuple[str, str], set[str]] = {}
+    for scope in " ".join(values).split()[:MAX_SCOPES]:
+        kind, _, rest = scope.partition(":")
         name, _, actions = rest.rpartition(":")  # a name may hold a port: host:5000/app
         kind = kind.partition("(")[0]  # repository(plugin): the resource class is ignored
-        if kind in {REPOSITORY, REGISTRY} and name and len(name) <= NAME_MOST:
-            wanted.setdefault((kind, name), set()).update(_parse_actions(kind, actions))
+        if kind in {REPOSITORY, REGISTRY} and name and len(name) <= MAX_NAME_LENGTH:
+            requested.setdefault((kind, name), set()).update(_parse_actions(kind, actions))
     return tuple(
         Grant(kind, name, tuple(sorted(actions)))
-        for (kind, name), actions in wanted.items()
+        for (kind, name), actions in requested.items()
         if actions
     )
 
 
 def _parse_actions(kind: str, actions: str) -> set[str]:
     """Return the supported actions in a comma-separated list, expanding `*` for a repository."""
-    given = set(actions.split(","))
+    requested = set(actions.split(","))
     if kind == REGISTRY:
-        return given & {ALL}
-    return set(ACTIONS) if ALL in given else given & set(ACTIONS)
+        return requested & {ALL}
+    return set(ACTIONS) if ALL in requested else requested & set(ACTIONS)
 
 
 def make_challenge(

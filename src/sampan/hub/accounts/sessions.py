@@ -15,13 +15,13 @@ from sampan.hub.accounts.passwords import hash_secret, make_secret
 from sampan.hub.accounts.schema import sessions
 from sampan.hub.accounts.users import Account, find_by_id
 
-LIFE_S = 14 * 24 * 3600
+SESSION_TTL_S = 14 * 24 * 3600
 
 
-def open_session(connection: Connection, account: Account, company_session: str = "") -> str:
+def open_session(connection: Connection, account: Account, sso_session: str = "") -> str:
     """Create a session and return the id for its cookie. Also deletes expired sessions.
 
-    `company_session` is the OpenID provider's session ID.
+    `sso_session` is the OpenID provider's session ID.
     """
     now = time.time_ns()
     connection.execute(delete(sessions).where(sessions.c.expires_ns <= now))
@@ -32,8 +32,8 @@ def open_session(connection: Connection, account: Account, company_session: str 
             account_id=account.id,
             stamp=account.stamp,
             created_ns=now,
-            expires_ns=now + LIFE_S * 10**9,
-            company_session=hash_secret(company_session) if company_session else None,
+            expires_ns=now + SESSION_TTL_S * 10**9,
+            company_session=hash_secret(sso_session) if sso_session else None,
         )
     )
     return session_id
@@ -57,16 +57,16 @@ def close_session(connection: Connection, session_id: str) -> None:
     connection.execute(delete(sessions).filter_by(fingerprint=hash_secret(session_id)))
 
 
-def close_company_session(connection: Connection, company_session: str) -> None:
+def close_sso_session(connection: Connection, sso_session: str) -> None:
     """Delete the browser sessions that belong to a single sign-on session."""
-    connection.execute(delete(sessions).filter_by(company_session=hash_secret(company_session)))
+    connection.execute(delete(sessions).filter_by(company_session=hash_secret(sso_session)))
 
 
-def derive_form_token(session_id: str) -> str:
+def derive_csrf_token(session_id: str) -> str:
     """Derive the session's CSRF token."""
     return hmac.new(session_id.encode(), b"form token", hashlib.sha256).hexdigest()
 
 
-def is_form_token(session_id: str, given: str) -> bool:
-    """Return whether `given` is the session's CSRF token, in constant time."""
-    return hmac.compare_digest(derive_form_token(session_id).encode(), given.encode())
+def is_valid_csrf_token(session_id: str, token: str) -> bool:
+    """Return whether `token` is the session's CSRF token, in constant time."""
+    return hmac.compare_digest(derive_csrf_token(session_id).encode(), token.encode())

@@ -35,16 +35,16 @@ from sampan.lib.atomicfile import write_atomic
 KEY_FILE = "token-key.pem"
 ALGORITHM = "EdDSA"
 ISSUER = "sampan-hub"
-REGISTRY = "registry"
-API = "api"
-REFRESH = "refresh"
-TICKET = "ticket"
-REGISTRY_LIFE_S = 300
-API_LIFE_S = 24 * 3600
-REFRESH_LIFE_S = 30 * 24 * 3600
-TICKET_LIFE_S = 600
+REGISTRY_AUDIENCE = "registry"
+API_AUDIENCE = "api"
+REFRESH_AUDIENCE = "refresh"
+TICKET_AUDIENCE = "ticket"
+REGISTRY_TOKEN_TTL_S = 300
+API_TOKEN_TTL_S = 24 * 3600
+REFRESH_TOKEN_TTL_S = 30 * 24 * 3600
+TICKET_TTL_S = 600
 LEEWAY_S = 5  # clock skew between a host and its containers
-_REQUIRED = ["exp", "nbf", "iat", "iss", "aud", "sub"]
+_REQUIRED_CLAIMS = ["exp", "nbf", "iat", "iss", "aud", "sub"]
 
 
 class BadSignedToken(Unauthenticated):
@@ -70,17 +70,17 @@ class Signer:
     def __init__(self, key: Ed25519PrivateKey, *, clock: Callable[[], float] = time.time) -> None:
         self._key = key
         self._clock = clock
-        self._public = key.public_key()
-        self.key_id = sha256(self._public.public_bytes_raw()).hexdigest()[:16]
+        self._public_key = key.public_key()
+        self.key_id = sha256(self._public_key.public_bytes_raw()).hexdigest()[:16]
 
-    def registry_token(
+    def sign_registry_token(
         self,
         subject: str,
         service: str,
         grants: Iterable[Grant],
         *,
         scope: str | None = None,
-        life_s: int = REGISTRY_LIFE_S,
+        ttl_s: int = REGISTRY_TOKEN_TTL_S,
         token_id: str = "",
     ) -> str:
         """Sign a token for the registry; a long-lived one has its rights checked at each use."""
@@ -88,39 +88,41 @@ class Signer:
             {"type": grant.type, "name": grant.name, "actions": list(grant.actions)}
             for grant in grants
         ]
-        more = {"access": access, "scope": scope, "anew": life_s > REGISTRY_LIFE_S}
-        more |= {"token": token_id} if token_id else {}
-        return self._sign(subject, f"{REGISTRY}:{service}", life_s, more)
+        extra_claims = {"access": access, "scope": scope, "anew": ttl_s > REGISTRY_TOKEN_TTL_S}
+        extra_claims |= {"token": token_id} if token_id else {}
+        return self._sign(subject, f"{REGISTRY_AUDIENCE}:{service}", ttl_s, extra_claims)
 
-    def api_token(self, subject: str, *, scope: str | None, stamp: str) -> str:
-        return self._sign(subject, API, API_LIFE_S, {"scope": scope, "stamp": stamp})
+    def sign_api_token(self, subject: str, *, scope: str | None, stamp: str) -> str:
+        return self._sign(subject, API_AUDIENCE, API_TOKEN_TTL_S, {"scope": scope, "stamp": stamp})
 
-    def refresh_token(
-        self, subject: str, *, scope: str | None, stamp: str, life_s: int = REFRESH_LIFE_S
+    def sign_refresh_token(
+        self, subject: str, *, scope: str | None, stamp: str, ttl_s: int = REFRESH_TOKEN_TTL_S
     ) -> str:
-        return self._sign(subject, REFRESH, life_s, {"scope": scope, "stamp": stamp})
+        return self._sign(subject, REFRESH_AUDIENCE, ttl_s, {"scope": scope, "stamp": stamp})
 
-    def ticket(self, subject: str, *, stamp: str) -> str:
+    def sign_ticket(self, subject: str, *, stamp: str) -> str:
         """Sign a short-lived token for a login that still awaits its second factor."""
-        return self._sign(subject, TICKET, TICKET_LIFE_S, {"stamp": stamp})
+        return self._sign(subject, TICKET_AUDIENCE, TICKET_TTL_S, {"stamp": stamp})
 
-    def check_registry(self, token: str, service: str) -> Claims:
+    def verify_registry_token(self, token: str, service: str) -> Claims:
         """Verify a registry token for `service` and return its claims. Raises BadSignedToken."""
-        return self._check(token, f"{REGISTRY}:{service}")
+        return self._verify(token, f"{REGISTRY_AUDIENCE}:{service}")
 
-    def check_api(self, token: str) -> Claims:
+    def verify_api_token(self, token: str) -> Claims:
         """Verify an API token, without checking revocation. Raises BadSignedToken."""
-        return self._check(token, API)
+        return self._verify(token, API_AUDIENCE)
 
-    def check_refresh(self, token: str) -> Claims:
+    def verify_refresh_token(self, token: str) -> Claims:
         """Verify a refresh token, without checking revocation. Raises BadSignedToken."""
-        return self._check(token, REFRESH)
+        return self._verify(token, REFRESH_AUDIENCE)
 
-    def check_ticket(self, token: str) -> Claims:
+    def verify_ticket(self, token: str) -> Claims:
         """Verify a two-factor ticket, without checking revocation. Raises BadSignedToken."""
-        return self._check(token, TICKET)
+        return self._verify(token, TICKET_AUDIENCE)
 
-    def _sign(self, subject: str, audience: str, life_s: int, more: Mapping[str, Any]) -> str:
+    def _sign(
+        self, subject: str, audience: str, ttl_s: int, extra_claims: Mapping[str, Any]
+    ) -> str:
         now = int(self._clock())
         claims = {
             "iss": ISSUER,
@@ -128,25 +130,25 @@ class Signer:
             "aud": audience,
             "iat": now,
             "nbf": now - LEEWAY_S,
-            "exp": now + life_s,
+            "exp": now + ttl_s,
             "jti": secrets.token_hex(8),
-            **more,
+            **extra_claims,
         }
         return jwt.encode(claims, self._key, algorithm=ALGORITHM, headers={"kid": self.key_id})
 
-    def _check(self, token: str, audience: str) -> Claims:
+    def _verify(self, token: str, audience: str) -> Claims:
         """Verify signature, audience and times, and return the claims. Raises BadSignedToken."""
         try:
             if jwt.get_unverified_header(token).get("kid") != self.key_id:
                 raise BadSignedToken("signed by another key")
             claims = jwt.decode(
                 token,
-                self._public,
+                self._public_key,
                 algorithms=[ALGORITHM],
                 audience=audience,
                 issuer=ISSUER,
                 options={
-                    "require": _REQUIRED,
+                    "require": _REQUIRED_CLAIMS,
                     # times are checked below, against our own clock
                     "verify_exp": False,
                     "verify_nbf": False,
@@ -178,7 +180,7 @@ class Signer:
         )
 
 
-def load_key(path: Path) -> Ed25519PrivateKey:
+def load_or_create_key(path: Path) -> Ed25519PrivateKey:
     """Read the key in `path`, creating it first if it is missing. Raises DataLoss."""
     try:
         pem = path.read_bytes()

@@ -16,30 +16,30 @@ from sqlalchemy import Connection
 
 from sampan.errors import Denied
 from sampan.hub.accounts import users
-from sampan.hub.accounts.throttle import Hourly, TooManyAttempts, make_address_key
+from sampan.hub.accounts.throttle import HourlyLimiter, TooManyAttempts, make_address_key
 from sampan.hub.accounts.users import Account
 
 OPEN = "open"
 APPROVAL = "approval"
 CLOSED = "closed"
-SIGN_UP = (OPEN, APPROVAL, CLOSED)
+SIGN_UP_POLICIES = (OPEN, APPROVAL, CLOSED)
 
 
 class TooManySignUps(TooManyAttempts):
     """HTTP 429."""
 
     def __init__(self, *, wait_s: float) -> None:
-        super().__init__(wait_s=wait_s, what="too many new accounts from your address")
+        super().__init__(wait_s=wait_s, reason="too many new accounts from your address")
 
 
-class SignUps:
+class SignUpPolicy:
     """Applies the sign-up policy. Thread-safe; `clock` is monotonic seconds."""
 
     def __init__(
         self, policy: str, *, per_hour: int, clock: Callable[[], float] = time.monotonic
     ) -> None:
         self.policy = policy
-        self._made = Hourly(per_hour, clock=clock)
+        self._limiter = HourlyLimiter(per_hour, clock=clock)
 
     @property
     def is_open(self) -> bool:
@@ -52,7 +52,7 @@ class SignUps:
 
     def count(self, address: str) -> None:
         """Count a sign-up from this address, or raise TooManySignUps. Call before hashing."""
-        if wait_s := self._made.take(make_address_key(address)):
+        if wait_s := self._limiter.acquire(make_address_key(address)):
             raise TooManySignUps(wait_s=wait_s)
 
     def create(
@@ -64,14 +64,14 @@ class SignUps:
         password_hash: str,
         is_invited: bool = False,
     ) -> Account:
-        """Create an account, disabled if it needs approval. Raises BadName, NamespaceTaken.
+        """Create an account, disabled if it needs approval. Raises InvalidField, NamespaceTaken.
 
         The first account becomes an administrator. Does not check whether sign-up is open.
         """
-        _, held = users.list_accounts(connection, limit=1)
-        made = users.create(
-            connection, name, password_hash=password_hash, email=email, is_admin=held == 0
+        _, account_count = users.list_accounts(connection, limit=1)
+        account = users.create(
+            connection, name, password_hash=password_hash, email=email, is_admin=account_count == 0
         )
-        if self.policy == APPROVAL and held and not is_invited:
-            users.set_flags(connection, made.id, is_active=False)
+        if self.policy == APPROVAL and account_count and not is_invited:
+            users.set_flags(connection, account.id, is_active=False)
         return users.get(connection, name)

@@ -11,7 +11,7 @@ from sampan.hub.accounts.organisations import MemberNotFound, Organisation, find
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.accounts.schema import accounts, collaborators, team_members, team_roles, teams
 from sampan.hub.accounts.users import Account
-from sampan.hub.audit.entries import note, note_repository
+from sampan.hub.audit.entries import audit_action, audit_repository
 from sampan.hub.db.rows import find_record, get_namespace_name, has_rows, list_records
 from sampan.hub.db.schema import namespaces, repositories
 
@@ -44,7 +44,7 @@ def _select_teams(organisation_id: int) -> Select[Any]:
 def create(
     connection: Connection, organisation: Organisation, name: str, description: str = ""
 ) -> Team:
-    """Create a team and write an audit entry. Raises BadName, TeamExists."""
+    """Create a team and write an audit entry. Raises InvalidField, TeamExists."""
     check_team(name)
     if find(connection, organisation, name):
         raise TeamExists(name)
@@ -53,7 +53,7 @@ def create(
             organisation_id=organisation.id, name=name, description=description.strip()[:255]
         )
     )
-    note(connection, "org.team.create", organisation.name, team=name)
+    audit_action(connection, "org.team.create", organisation.name, team=name)
     return get(connection, organisation, name)
 
 
@@ -74,10 +74,10 @@ def list_teams(connection: Connection, organisation_id: int) -> list[Team]:
 
 
 def edit(connection: Connection, team: Team, *, name: str, description: str) -> None:
-    """Set the team's name and description. Raises BadName, TeamExists."""
+    """Set the team's name and description. Raises InvalidField, TeamExists."""
     check_team(name)
-    namesakes = _select_teams(team.organisation_id).where(teams.c.name == name)
-    if has_rows(connection, namesakes.where(teams.c.id != team.id)):
+    same_name = _select_teams(team.organisation_id).where(teams.c.name == name)
+    if has_rows(connection, same_name.where(teams.c.id != team.id)):
         raise TeamExists(name)
     connection.execute(
         update(teams).filter_by(id=team.id).values(name=name, description=description.strip()[:255])
@@ -87,7 +87,7 @@ def edit(connection: Connection, team: Team, *, name: str, description: str) -> 
 def remove(connection: Connection, team: Team) -> None:
     """Delete the team with its memberships and roles, and write an audit entry."""
     owner = get_namespace_name(connection, team.organisation_id)
-    note(connection, "org.team.delete", owner, team=team.name)
+    audit_action(connection, "org.team.delete", owner, team=team.name)
     connection.execute(delete(teams).filter_by(id=team.id))
 
 
@@ -104,8 +104,8 @@ def list_members(connection: Connection, team: Team) -> list[tuple[str, str, str
 
 
 def has_member(connection: Connection, team: Team, account: Account) -> bool:
-    mine = (team_members.c.team_id == team.id) & (team_members.c.account_id == account.id)
-    return has_rows(connection, select(team_members.c.team_id).where(mine))
+    condition = (team_members.c.team_id == team.id) & (team_members.c.account_id == account.id)
+    return has_rows(connection, select(team_members.c.team_id).where(condition))
 
 
 def list_member_teams(
@@ -132,18 +132,18 @@ def add_member(
     if not has_member(connection, team, account):
         connection.execute(insert(team_members).values(team_id=team.id, account_id=account.id))
         action = "org.team.member.add"
-        note(connection, action, organisation.name, who=account.name, team=team.name)
+        audit_action(connection, action, organisation.name, who=account.name, team=team.name)
 
 
 def remove_member(connection: Connection, team: Team, account: Account) -> None:
     """Remove the account from the team and write an audit entry. Raises MemberNotFound."""
-    gone = connection.execute(
+    result = connection.execute(
         delete(team_members).filter_by(team_id=team.id, account_id=account.id)
     )
-    if gone.rowcount == 0:
+    if result.rowcount == 0:
         raise MemberNotFound(account.name, team.name)
     owner = get_namespace_name(connection, team.organisation_id)
-    note(connection, "org.team.member.remove", owner, who=account.name, team=team.name)
+    audit_action(connection, "org.team.member.remove", owner, who=account.name, team=team.name)
 
 
 def list_roles_of_team(connection: Connection, team: Team) -> list[RepositoryRole]:
@@ -182,8 +182,8 @@ def set_team_role(
     connection: Connection, repository_id: int, team: Team, role: Role | None
 ) -> None:
     """Set the team's role on a repository (None removes it), and write an audit entry."""
-    given = {"who": f"the team {team.name}", "role": role.value if role else "none"}
-    note_repository(connection, repository_id, "repo.collaborator", **given)
+    audit_data = {"who": f"the team {team.name}", "role": role.value if role else "none"}
+    audit_repository(connection, repository_id, "repo.collaborator", **audit_data)
     connection.execute(delete(team_roles).filter_by(repository_id=repository_id, team_id=team.id))
     if role is not None:
         connection.execute(
@@ -203,12 +203,12 @@ def set_collaborator(
     ).scalar_one()
     if owner_id == account.id:
         raise Conflict(f"{account.name} owns the repository")
-    given = {"who": account.name, "role": role.value if role else "none"}
-    note_repository(connection, repository_id, "repo.collaborator", **given)
-    mine = (collaborators.c.repository_id == repository_id) & (
+    audit_data = {"who": account.name, "role": role.value if role else "none"}
+    audit_repository(connection, repository_id, "repo.collaborator", **audit_data)
+    condition = (collaborators.c.repository_id == repository_id) & (
         collaborators.c.account_id == account.id
     )
-    connection.execute(delete(collaborators).where(mine))
+    connection.execute(delete(collaborators).where(condition))
     if role is not None:
         connection.execute(
             insert(collaborators).values(

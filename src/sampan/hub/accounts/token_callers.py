@@ -8,7 +8,7 @@ from sampan.hub.accounts import access_tokens, organisation_tokens, schema, user
 from sampan.hub.accounts.login_tables import outside_logins
 from sampan.hub.accounts.users import Principal
 
-USED_STEP_NS = 60 * 10**9  # "last used" has one-minute resolution to avoid a write per request
+LAST_USED_STEP_NS = 60 * 10**9  # "last used" has one-minute resolution to avoid a write per request
 
 
 def find_caller(
@@ -24,7 +24,7 @@ def find_caller(
     return Principal(account, token.scope, token.id, token.limits)
 
 
-def explain_refusal(connection: Connection, name: str, secret: str, url: str) -> str:
+def explain_rejection(connection: Connection, name: str, secret: str, url: str) -> str:
     """Return why a personal token of `name` is rejected, or "" if it is valid or not theirs.
 
     `url` is the hub's base URL, for links in the message.
@@ -37,17 +37,19 @@ def explain_refusal(connection: Connection, name: str, secret: str, url: str) ->
         return f"this access token has expired: create a new one at {url}/settings/tokens"
     if not token.is_active:
         return f"this access token is disabled: see {url}/settings/tokens"
-    resting = select(outside_logins.c.is_gone).where(
+    suspended = select(outside_logins.c.is_gone).where(
         outside_logins.c.account_id == account.id, outside_logins.c.is_gone
     )
-    if connection.execute(resting).first():
+    if connection.execute(suspended).first():
         return f"{name} must sign in again at {url}/login to reactivate this token"
     return "" if account.is_active else f"the account {name} is disabled"
 
 
-def note_use(connection: Connection, caller: Principal) -> None:
+def record_token_use(connection: Connection, caller: Principal) -> None:
     """Record that the caller's access token has just been used, at most once a minute."""
     table = schema.organisation_tokens if caller.is_organisation else schema.access_tokens
     now = time.time_ns()
-    old = table.c.used_ns.is_(None) | (table.c.used_ns < now - USED_STEP_NS)
-    connection.execute(update(table).where(table.c.id == caller.token_id, old).values(used_ns=now))
+    is_stale = table.c.used_ns.is_(None) | (table.c.used_ns < now - LAST_USED_STEP_NS)
+    connection.execute(
+        update(table).where(table.c.id == caller.token_id, is_stale).values(used_ns=now)
+    )

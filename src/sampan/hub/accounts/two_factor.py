@@ -28,8 +28,8 @@ from sampan.hub.accounts.login_tables import recovery_codes, second_factors
 from sampan.hub.accounts.passwords import hash_secret
 from sampan.hub.accounts.signing import BadSignedToken, Signer
 from sampan.hub.accounts.throttle import Throttle
-from sampan.hub.accounts.users import Account, end_sessions
-from sampan.hub.audit.entries import note
+from sampan.hub.accounts.users import Account, revoke_sessions
+from sampan.hub.audit.entries import audit_action
 from sampan.hub.audit.senders import AuditActor
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
@@ -41,11 +41,11 @@ log = logging.getLogger(__name__)
 STEP_S = 30
 DIGITS = 6
 SECRET_BYTES = 20  # RFC 4226 recommends 160 bits
-RECOVERY_CODES = 10
-_RECOVERY_BYTES = 10  # 16 characters: too many to guess, so SHA-256 is sufficient
+RECOVERY_CODE_COUNT = 10
+_RECOVERY_CODE_BYTES = 10  # 16 characters: too many to guess, so SHA-256 is sufficient
 
 
-class TicketOver(Unauthenticated):
+class TicketExpired(Unauthenticated):
     def __init__(self) -> None:
         super().__init__("the sign-in timed out: please sign in again")
 
@@ -55,103 +55,105 @@ class WrongCode(Unauthenticated):
         super().__init__("the code is incorrect or was already used")
 
 
-class NoCodes(Conflict):
+class TwoFactorNotEnabled(Conflict):
     def __init__(self, name: str) -> None:
         super().__init__(f"{name} doesn't have two-factor authentication enabled")
 
 
-class Codes:
+class TwoFactorCodes:
     """Sets up and checks two-factor codes, in the caller's transaction. `clock` is Unix time."""
 
     def __init__(self, sealer: SecretSealer, *, clock: Callable[[], float] = time.time) -> None:
         self._sealer = sealer
         self._clock = clock
 
-    def begin(self, connection: Connection, account: Account) -> str:
+    def begin_setup(self, connection: Connection, account: Account) -> str:
         """Store and return a base32 TOTP secret, reusing a pending secret if there is one.
 
         Raises Conflict if two-factor authentication is already enabled.
         """
         if account.has_codes:
             raise Conflict("two-factor authentication is already enabled")
-        mine = second_factors.c.account_id == account.id
-        held = connection.scalar(select(second_factors.c.secret).where(mine))
-        if held is not None and (opened := self._open(held)):
-            return opened
-        connection.execute(delete(second_factors).where(mine))
+        of_account = second_factors.c.account_id == account.id
+        pending = connection.scalar(select(second_factors.c.secret).where(of_account))
+        if pending is not None and (decrypted := self._decrypt(pending)):
+            return decrypted
+        connection.execute(delete(second_factors).where(of_account))
         secret = base64.b32encode(secrets.token_bytes(SECRET_BYTES)).decode()
         sealed = self._sealer.seal(secret)
         connection.execute(insert(second_factors).values(account_id=account.id, secret=sealed))
         return secret
 
-    def turn_on(self, connection: Connection, account: Account, code: str) -> list[str]:
+    def enable(self, connection: Connection, account: Account, code: str) -> list[str]:
         """Enable two-factor authentication, revoke the sessions, and return recovery codes.
 
         Writes an audit entry. Raises WrongCode, also if it is already enabled.
         """
-        if account.has_codes or not self._use_code(connection, account.id, code):
+        if account.has_codes or not self._consume_totp(connection, account.id, code):
             raise WrongCode
-        mine = second_factors.c.account_id == account.id
-        connection.execute(update(second_factors).where(mine).values(is_on=True))
-        end_sessions(connection, account.id)
-        note(connection, "user.codes.on", account.name)
-        return self._make_recovery_codes(connection, account.id)
+        of_account = second_factors.c.account_id == account.id
+        connection.execute(update(second_factors).where(of_account).values(is_on=True))
+        revoke_sessions(connection, account.id)
+        audit_action(connection, "user.codes.on", account.name)
+        return self._replace_recovery_codes(connection, account.id)
 
-    def check(self, connection: Connection, account: Account, code: str) -> None:
+    def consume(self, connection: Connection, account: Account, code: str) -> None:
         """Consume a TOTP code, or a recovery code with an audit entry. Raises WrongCode."""
-        if self._use_code(connection, account.id, code):
+        if self._consume_totp(connection, account.id, code):
             return
-        spoken = "".join(code.lower().replace("-", "").split())
-        mine = recovery_codes.c.account_id == account.id
-        known = mine & (recovery_codes.c.fingerprint == hash_secret(spoken))
-        if not connection.execute(delete(recovery_codes).where(known)).rowcount:
+        normalized = "".join(code.lower().replace("-", "").split())
+        of_account = recovery_codes.c.account_id == account.id
+        condition = of_account & (recovery_codes.c.fingerprint == hash_secret(normalized))
+        if not connection.execute(delete(recovery_codes).where(condition)).rowcount:
             raise WrongCode
-        left = connection.execute(select(func.count()).select_from(recovery_codes).where(mine))
-        note(connection, "user.codes.recovery", account.name, left=left.scalar_one())
+        remaining = connection.execute(
+            select(func.count()).select_from(recovery_codes).where(of_account)
+        )
+        audit_action(connection, "user.codes.recovery", account.name, left=remaining.scalar_one())
 
     def renew_recovery_codes(self, connection: Connection, account: Account) -> list[str]:
-        """Replace the recovery codes and return the new ones. Raises NoCodes."""
+        """Replace the recovery codes and return the new ones. Raises TwoFactorNotEnabled."""
         if not account.has_codes:
-            raise NoCodes(account.name)
-        note(connection, "user.codes.renewed", account.name)
-        return self._make_recovery_codes(connection, account.id)
+            raise TwoFactorNotEnabled(account.name)
+        audit_action(connection, "user.codes.renewed", account.name)
+        return self._replace_recovery_codes(connection, account.id)
 
-    def _make_recovery_codes(self, connection: Connection, account_id: int) -> list[str]:
+    def _replace_recovery_codes(self, connection: Connection, account_id: int) -> list[str]:
         """Replace the account's recovery codes, and return the new ones in plain text."""
         connection.execute(delete(recovery_codes).filter_by(account_id=account_id))
-        made = []
-        for _ in range(RECOVERY_CODES):
-            spoken = base64.b32encode(secrets.token_bytes(_RECOVERY_BYTES)).decode().lower()
-            mark = hash_secret(spoken)
+        codes = []
+        for _ in range(RECOVERY_CODE_COUNT):
+            code = base64.b32encode(secrets.token_bytes(_RECOVERY_CODE_BYTES)).decode().lower()
+            fingerprint = hash_secret(code)
             connection.execute(
-                insert(recovery_codes).values(fingerprint=mark, account_id=account_id)
+                insert(recovery_codes).values(fingerprint=fingerprint, account_id=account_id)
             )
-            made.append("-".join(spoken[start : start + 4] for start in range(0, 16, 4)))
-        return made
+            codes.append("-".join(code[start : start + 4] for start in range(0, 16, 4)))
+        return codes
 
-    def _open(self, sealed: str) -> str:
+    def _decrypt(self, sealed: str) -> str:
         """Decrypt a secret; return "" if sealing.key was lost, so recovery codes still work."""
         try:
-            return self._sealer.open(sealed)
+            return self._sealer.unseal(sealed)
         except DataLoss as error:
             log.error(fields("codes can't be checked", reason=error.message))
             return ""
 
-    def _use_code(self, connection: Connection, account_id: int, code: str) -> bool:
+    def _consume_totp(self, connection: Connection, account_id: int, code: str) -> bool:
         """Return whether the code is current and unused, and if so mark it as used."""
         code = "".join(code.split())
-        mine = second_factors.c.account_id == account_id
-        row = connection.execute(select(second_factors).where(mine)).first()
+        of_account = second_factors.c.account_id == account_id
+        row = connection.execute(select(second_factors).where(of_account)).first()
         if row is None or len(code) != DIGITS or not code.isascii() or not code.isdecimal():
             return False
-        if not (secret := self._open(row.secret)):
+        if not (secret := self._decrypt(row.secret)):
             return False
-        one_time = make_totp(secret)
-        now = int(self._clock()) // STEP_S
-        for step in (now - 1, now, now + 1):
-            given = one_time.generate(step * STEP_S).decode()
-            if step > row.last_step and secrets.compare_digest(given, code):
-                connection.execute(update(second_factors).where(mine).values(last_step=step))
+        totp = make_totp(secret)
+        current_step = int(self._clock()) // STEP_S
+        for step in (current_step - 1, current_step, current_step + 1):
+            expected = totp.generate(step * STEP_S).decode()
+            if step > row.last_step and secrets.compare_digest(expected, code):
+                connection.execute(update(second_factors).where(of_account).values(last_step=step))
                 return True
         return False
 
@@ -161,61 +163,61 @@ def make_totp(secret: str) -> TOTP:
 
 
 def count_recovery_codes(connection: Connection, account_id: int) -> int:
-    mine = recovery_codes.c.account_id == account_id
+    of_account = recovery_codes.c.account_id == account_id
     return connection.execute(
-        select(func.count()).select_from(recovery_codes).where(mine)
+        select(func.count()).select_from(recovery_codes).where(of_account)
     ).scalar_one()
 
 
-def turn_off(connection: Connection, account: Account) -> None:
+def disable(connection: Connection, account: Account) -> None:
     """Delete the account's secret and recovery codes, and revoke its sessions.
 
     Writes an audit entry. Raises TwoFactorNotEnabled.
     """
-    gone = connection.execute(delete(second_factors).filter_by(account_id=account.id)).rowcount
+    deleted = connection.execute(delete(second_factors).filter_by(account_id=account.id)).rowcount
     connection.execute(delete(recovery_codes).filter_by(account_id=account.id))
-    if not gone or not account.has_codes:
-        raise NoCodes(account.name)
-    end_sessions(connection, account.id)
-    note(connection, "user.codes.off", account.name)
+    if not deleted or not account.has_codes:
+        raise TwoFactorNotEnabled(account.name)
+    revoke_sessions(connection, account.id)
+    audit_action(connection, "user.codes.off", account.name)
 
 
-class SecondStep(Collaborator, kw_only=True):
+class TwoFactorLogin(Collaborator, kw_only=True):
     """Issues tickets and checks codes. Blocking and thread-safe."""
 
     database: HubDatabase
-    codes: Codes
+    codes: TwoFactorCodes
     signer: Signer
     throttle: Throttle
 
-    def ticket(self, account: Account) -> str:
+    def issue_ticket(self, account: Account) -> str:
         """Sign a ticket that proves for ten minutes that the account's password was correct."""
-        return self.signer.ticket(account.name, stamp=account.stamp)
+        return self.signer.sign_ticket(account.name, stamp=account.stamp)
 
-    def check(self, ticket: str, code: str, address: str) -> Account:
+    def authenticate(self, ticket: str, code: str, address: str) -> Account:
         """Consume the code and return the ticket's account.
 
-        Raises TicketOver, WrongCode or TooManyAttempts.
+        Raises TicketExpired, WrongCode or TooManyAttempts.
         """
         try:
-            claims = self.signer.check_ticket(ticket)
+            claims = self.signer.verify_ticket(ticket)
         except BadSignedToken as error:
-            raise TicketOver from error
+            raise TicketExpired from error
         account = self.database.read_now(users.find, claims.subject)
         if account is None or not account.is_active or account.stamp != claims.stamp:
-            raise TicketOver
-        self.check_code(account, code, address)
+            raise TicketExpired
+        self.consume_code(account, code, address)
         return account
 
-    def check_code(self, account: Account, code: str, address: str) -> None:
+    def consume_code(self, account: Account, code: str, address: str) -> None:
         """Consume a TOTP or recovery code, auditing failures. Raises WrongCode, TooManyAttempts."""
         key = f"code:{account.name}"
-        self.throttle.take(key, address)
+        self.throttle.check_and_record(key, address)
         try:
-            self.database.write_now(self.codes.check, account, code)
+            self.database.write_now(self.codes.consume, account, code)
         except WrongCode:
-            failed = "user.login.failed"
-            by = AuditActor(address)
-            self.database.write_now(note, failed, account.name, by=by)
+            action = "user.login.failed"
+            actor = AuditActor(address)
+            self.database.write_now(audit_action, action, account.name, by=actor)
             raise
-        self.throttle.succeeded(key, address)
+        self.throttle.record_success(key, address)

@@ -20,19 +20,19 @@ from sampan.hub.accounts.login_tables import (
     outside_logins,
     second_factors,
 )
-from sampan.hub.accounts.names import OFFICIAL, check_email
+from sampan.hub.accounts.names import OFFICIAL_NAMESPACE, check_email
 from sampan.hub.accounts.ownership import (
     LastOwner,
     NamespaceTaken,
-    check_empty,
-    claim_name,
+    check_deletable,
+    create_namespace,
     list_sole_ownerships,
     remove_namespace,
     select_is_private,
 )
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.schema import accounts
-from sampan.hub.audit.entries import note
+from sampan.hub.audit.entries import audit_action
 from sampan.hub.db.rows import find_record, get_namespace_name, list_page, list_records, make_record
 from sampan.hub.db.schema import USER, namespaces
 
@@ -62,7 +62,7 @@ class Account(Struct, frozen=True):
         return self.password_hash is None and not (self.by_ldap or self.by_oidc)
 
     @property
-    def is_guarded(self) -> bool:
+    def satisfies_two_factor(self) -> bool:
         """True if the account uses two-factor authentication or only OpenID Connect."""
         return self.has_codes or self.has_no_password
 
@@ -100,7 +100,7 @@ class Principal(Struct, frozen=True):
     def name(self) -> str:
         return self.account.name if self.account else ""
 
-    def scope_for(self, path: str) -> TokenScope | None:
+    def get_scope_for(self, path: str) -> TokenScope | None:
         """Return the access token's scope for one repository; None without a token."""
         return find_scope(self.limits, path) if self.limits else self.scope
 
@@ -114,12 +114,12 @@ class Principal(Struct, frozen=True):
         )
 
     @property
-    def may_write(self) -> bool:
+    def can_write(self) -> bool:
         """True if signed in, and not by a read-only access token."""
         return self.account is not None and self.scope in (None, TokenScope.WRITE, TokenScope.ADMIN)
 
 
-NOBODY = Principal()
+ANONYMOUS = Principal()
 
 
 class UserNotFound(NotFound):
@@ -141,11 +141,14 @@ def create(
     full_name: str = "",
     is_admin: bool = False,
 ) -> Account:
-    """Create an account and its namespace, with an audit entry. Raises BadName, NamespaceTaken."""
+    """Create an account and its namespace, with an audit entry.
+
+    Raises InvalidField, NamespaceTaken.
+    """
     check_email(email)
-    if name == OFFICIAL:
+    if name == OFFICIAL_NAMESPACE:
         raise NamespaceTaken(name)
-    namespace_id = claim_name(connection, name, USER)
+    namespace_id = create_namespace(connection, name, USER)
     connection.execute(
         insert(accounts).values(
             id=namespace_id,
@@ -157,7 +160,7 @@ def create(
             is_admin=is_admin,
         )
     )
-    note(connection, "user.create", name)
+    audit_action(connection, "user.create", name)
     return get(connection, name)
 
 
@@ -169,16 +172,16 @@ def _select_accounts() -> Select[Any]:
         namespaces.c.name,
         namespaces.c.created_ns,
         has_codes.exists().label("has_codes"),
-        _is_linked(LDAP).label("by_ldap"),
-        _is_linked(OIDC).label("by_oidc"),
+        _match_linked(LDAP).label("by_ldap"),
+        _match_linked(OIDC).label("by_oidc"),
     ).join(namespaces, namespaces.c.id == accounts.c.id)
 
 
-def _is_linked(provider: str) -> ColumnElement[bool]:
+def _match_linked(provider: str) -> ColumnElement[bool]:
     """Build the SQL condition that an account has a login at this external provider."""
     link = outside_logins.c
-    mine = (link.account_id == accounts.c.id) & (link.provider == provider)
-    return select(link.account_id).where(mine).exists()
+    condition = (link.account_id == accounts.c.id) & (link.provider == provider)
+    return select(link.account_id).where(condition).exists()
 
 
 def find(connection: Connection, name: str) -> Account | None:
@@ -191,10 +194,10 @@ def find_by_id(connection: Connection, account_id: int) -> Account | None:
 
 def find_by_email(connection: Connection, email: str) -> Account | None:
     """Find the account that confirmed this address, or else the only one that has it."""
-    proven = _list_confirmers(connection, email)
-    theirs = list_by_email(connection, email)
-    chosen = [account for account in theirs if account.id in proven] or theirs
-    return chosen[0] if len(chosen) == 1 else None
+    confirmed_ids = _list_confirmed_ids(connection, email)
+    matches = list_by_email(connection, email)
+    candidates = [account for account in matches if account.id in confirmed_ids] or matches
+    return candidates[0] if len(candidates) == 1 else None
 
 
 def list_by_email(connection: Connection, email: str) -> list[Account]:
@@ -202,12 +205,12 @@ def list_by_email(connection: Connection, email: str) -> list[Account]:
     rows = connection.execute(
         _select_accounts().where(func.lower(accounts.c.email) == email.lower())
     )
-    proven = _list_confirmers(connection, email)
+    confirmed_ids = _list_confirmed_ids(connection, email)
     matches = (make_record(Account, row) for row in rows)
-    return sorted(matches, key=lambda account: (account.id not in proven, account.id))
+    return sorted(matches, key=lambda account: (account.id not in confirmed_ids, account.id))
 
 
-def _list_confirmers(connection: Connection, email: str) -> set[int]:
+def _list_confirmed_ids(connection: Connection, email: str) -> set[int]:
     """Return the ids of the accounts that have confirmed this email address."""
     columns = confirmed_addresses.c
     query = select(columns.account_id).where(func.lower(columns.email) == email.lower())
@@ -230,11 +233,11 @@ def list_accounts(
     connection: Connection, *, search: str = "", limit: int = 1000, offset: int = 0
 ) -> tuple[list[Account], int]:
     """Return one page of accounts, sorted by name, and the total match count."""
-    wanted = or_(
+    condition = or_(
         namespaces.c.name.contains(search, autoescape=True),
         func.lower(accounts.c.full_name).contains(search.lower(), autoescape=True),
     )
-    query = _select_accounts().where(wanted).order_by(namespaces.c.name)
+    query = _select_accounts().where(condition).order_by(namespaces.c.name)
     return list_page(connection, Account, query, limit, offset)
 
 
@@ -250,20 +253,22 @@ def set_password(connection: Connection, account_id: int, password_hash: str) ->
             hint="change it there, or unlink the account first",
         )
     _update(connection, account_id, password_hash=password_hash, stamp=make_stamp())
-    note(connection, "user.password", get_namespace_name(connection, account_id))
+    audit_action(connection, "user.password", get_namespace_name(connection, account_id))
 
 
-def set_hash(connection: Connection, account_id: int, password_hash: str | None) -> None:
+def replace_password_hash(
+    connection: Connection, account_id: int, password_hash: str | None
+) -> None:
     """Store a new hash of the same password, or None if the directory checks it. Keeps sessions."""
     _update(connection, account_id, password_hash=password_hash)
 
 
-def end_sessions(connection: Connection, account_id: int) -> None:
+def revoke_sessions(connection: Connection, account_id: int) -> None:
     """Revoke the account's sessions and refresh tokens; access tokens stay valid."""
     _update(connection, account_id, stamp=make_stamp())
 
 
-def note_login(connection: Connection, account_id: int) -> None:
+def record_login(connection: Connection, account_id: int) -> None:
     """Set the account's last login time to now."""
     _update(connection, account_id, last_login_ns=time.time_ns())
 
@@ -276,7 +281,10 @@ def set_profile(
     email: str,
     private_by_default: bool,
 ) -> None:
-    """Update the profile and write an audit entry. Raises BadName for an invalid email address."""
+    """Update the profile and write an audit entry.
+
+    Raises InvalidField for an invalid email address.
+    """
     _update(
         connection,
         account_id,
@@ -284,7 +292,9 @@ def set_profile(
         email=check_email(email.strip()),
         private_by_default=private_by_default,
     )
-    note(connection, "user.edit", get_namespace_name(connection, account_id), change="profile")
+    audit_action(
+        connection, "user.edit", get_namespace_name(connection, account_id), change="profile"
+    )
 
 
 def set_flags(
@@ -293,19 +303,23 @@ def set_flags(
     *,
     is_admin: bool | None = None,
     is_active: bool | None = None,
-    why: str = "",
+    reason: str = "",
 ) -> None:
-    """Set the given flags; disabling revokes the sessions. `why` goes into the audit log."""
+    """Set the given flags; disabling revokes the sessions. `reason` goes into the audit log."""
     if is_admin is not None:
         _update(connection, account_id, is_admin=is_admin)
         change = "administrator" if is_admin else "no administrator"
-        note(connection, "user.edit", get_namespace_name(connection, account_id), change=change)
+        audit_action(
+            connection, "user.edit", get_namespace_name(connection, account_id), change=change
+        )
     if is_active is not None:
-        more = {} if is_active else {"stamp": make_stamp()}
-        _update(connection, account_id, is_active=is_active, **more)
+        extra = {} if is_active else {"stamp": make_stamp()}
+        _update(connection, account_id, is_active=is_active, **extra)
         change = "enabled" if is_active else "disabled"
-        change += f" ({why})" if why else ""
-        note(connection, "user.edit", get_namespace_name(connection, account_id), change=change)
+        change += f" ({reason})" if reason else ""
+        audit_action(
+            connection, "user.edit", get_namespace_name(connection, account_id), change=change
+        )
 
 
 def _update(connection: Connection, account_id: int, **values: object) -> None:
@@ -313,10 +327,13 @@ def _update(connection: Connection, account_id: int, **values: object) -> None:
 
 
 def remove(connection: Connection, name: str) -> None:
-    """Delete the account. Raises UserNotFound, OwnsRepositories, NamedByCopy, LastOwner."""
+    """Delete the account.
+
+    Raises UserNotFound, OwnsRepositories, UsedByReplicationRule, LastOwner.
+    """
     account = get(connection, name)
-    check_empty(connection, name, account.id)
+    check_deletable(connection, name, account.id)
     for organisation in list_sole_ownerships(connection, account.id):
         raise LastOwner(name, organisation)
     remove_namespace(connection, account.id)
-    note(connection, "user.delete", name)
+    audit_action(connection, "user.delete", name)

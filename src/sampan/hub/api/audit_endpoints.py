@@ -6,30 +6,35 @@ from sampan.hub.api.calls import ApiCall, Json, parse_time_ns
 from sampan.hub.audit.entries import AuditEntry, AuditFilter, group_actions, list_entries
 
 PAGE_SIZE = 25
-_GROUPS = {"repo": "Repository", "org": "Organization", "user": "Account", "token": "Access token"}
+_GROUP_LABELS = {
+    "repo": "Repository",
+    "org": "Organization",
+    "user": "Account",
+    "token": "Access token",
+}
 
 
 def list_logs(call: ApiCall, connection: Connection) -> Json:
-    wanted = AuditFilter(
-        namespace=call.govern(connection, "account"),
+    audit_filter = AuditFilter(
+        namespace=call.require_namespace_owner(connection, "account"),
         action=call.query("action"),
         name=call.query("name"),
         actor=call.query("actor"),
         from_ns=parse_time_ns(call.query("from"), "from"),
         to_ns=parse_time_ns(call.query("to"), "to"),
     )
-    entries, _ = list_entries(connection, wanted, **call.part(PAGE_SIZE).window)
+    entries, _ = list_entries(connection, audit_filter, **call.parse_paging(PAGE_SIZE).window)
     return {"logs": [_describe_entry(entry) for entry in entries]}
 
 
 def _describe_entry(entry: AuditEntry) -> Json:
-    asked_from = {"address": entry.address, "token": entry.token}
+    origin = {"address": entry.address, "token": entry.token}
     return {
         "account": entry.namespace,
         "action": entry.action,
         "name": entry.name,
         "actor": entry.actor,
-        "data": {**entry.data, **{key: value for key, value in asked_from.items() if value}},
+        "data": {**entry.data, **{key: value for key, value in origin.items() if value}},
         "timestamp": entry.time,
         "action_description": entry.description,
     }
@@ -37,10 +42,10 @@ def _describe_entry(entry: AuditEntry) -> Json:
 
 def list_actions(call: ApiCall, connection: Connection) -> Json:
     """Return the kinds of action that the audit log records, by group."""
-    call.govern(connection, "account")
+    call.require_namespace_owner(connection, "account")
     groups = {
         group: {
-            "label": _GROUPS[group],
+            "label": _GROUP_LABELS[group],
             "actions": [
                 {"name": action.partition(".")[2], "label": label, "description": f"{label} events"}
                 for action, label in actions

@@ -14,7 +14,7 @@ from sampan.hub.automation.builds.manual import start_builds
 from sampan.hub.automation.builds.queue import AutomatedBuild
 from sampan.hub.automation.builds.rules import BRANCH, BuildRule
 
-_DIGITS = 17
+_MAX_ID_DIGITS = 17
 
 
 class _Rule(msgspec.Struct, frozen=True):
@@ -36,7 +36,7 @@ class _Source(msgspec.Struct, frozen=True):
     poll_interval: int | None = None
 
 
-class _Start(msgspec.Struct, frozen=True):
+class _BuildRequest(msgspec.Struct, frozen=True):
     source_name: str
     source_type: str = BRANCH
 
@@ -64,7 +64,7 @@ def _describe_build(build: AutomatedBuild) -> Json:
 
 def get_source(call: ApiCall, connection: Connection) -> Json:
     """Return the build settings, including the decrypted arguments and trigger secret."""
-    repository_id = call.demand(connection).repository.id
+    repository_id = call.require_right(connection).repository.id
     sealer = call.services.automation.sealer
     source = sources.get(connection, repository_id)
     return {
@@ -74,17 +74,20 @@ def get_source(call: ApiCall, connection: Connection) -> Json:
         "poll_interval": source.poll_s,
         "deploy_key": source.deploy_key_public,
         "trigger_url": f"{call.base_url}/hooks/{source.trigger_id}",
-        "trigger_secret": sealer.open(source.trigger_secret),
+        "trigger_secret": sealer.unseal(source.trigger_secret),
     }
 
 
 def set_source(call: ApiCall, connection: Connection, given: _Source) -> Json:
-    """Link a source or update the given settings, and return all settings. Raises NoSource."""
-    seen = call.demand(connection)
+    """Link a source or update the given settings, and return all settings.
+
+    Raises SourceNotLinked.
+    """
+    visible = call.require_right(connection)
     automation = call.services.automation
-    repository_id = seen.repository.id
+    repository_id = visible.repository.id
     if given.source_url:
-        automation.link(connection, seen, call.caller, given.source_url)
+        automation.link(connection, visible, call.caller, given.source_url)
     sources.get(connection, repository_id)
     if given.build_settings is not None:
         rules = [BuildRule(**msgspec.structs.asdict(setting)) for setting in given.build_settings]
@@ -94,28 +97,30 @@ def set_source(call: ApiCall, connection: Connection, given: _Source) -> Json:
         arguments = sources.parse_arguments(lines)
         sources.set_arguments(connection, repository_id, arguments, automation.sealer)
     if given.poll_interval is not None:
-        sources.set_poll(connection, repository_id, given.poll_interval)
+        sources.set_poll_interval(connection, repository_id, given.poll_interval)
     return get_source(call, connection)
 
 
 def unlink(call: ApiCall, connection: Connection) -> None:
-    sources.unlink(connection, call.demand(connection).repository.id)
+    sources.unlink(connection, call.require_right(connection).repository.id)
 
 
 def list_all(call: ApiCall, connection: Connection) -> Json:
-    part = call.part()
-    repository_id = call.demand(connection).repository.id
-    builds, count = queue.list_builds(connection, repository_id, **part.window)
-    return call.page(part, count, map(_describe_build, builds))
+    paging = call.parse_paging()
+    repository_id = call.require_right(connection).repository.id
+    builds, count = queue.list_builds(connection, repository_id, **paging.window)
+    return call.page(paging, count, map(_describe_build, builds))
 
 
-def start(call: ApiCall, connection: Connection, given: _Start) -> Json:
+def start(call: ApiCall, connection: Connection, given: _BuildRequest) -> Json:
     """Queue a build for each rule that matches the ref, and return the builds."""
-    repository_id = call.demand(connection).repository.id
-    who = call.caller.name
-    made = start_builds(connection, repository_id, given.source_type, given.source_name, who=who)
+    repository_id = call.require_right(connection).repository.id
+    requester = call.caller.name
+    build_ids = start_builds(
+        connection, repository_id, given.source_type, given.source_name, requested_by=requester
+    )
     call.wake_automation()
-    return {"builds": [_describe_build(queue.get(connection, build)) for build in made]}
+    return {"builds": [_describe_build(queue.get(connection, build_id)) for build_id in build_ids]}
 
 
 def get(call: ApiCall, connection: Connection) -> Json:
@@ -136,8 +141,8 @@ def cancel(call: ApiCall, connection: Connection) -> Json:
 
 def _get_build(call: ApiCall, connection: Connection) -> AutomatedBuild:
     """Check edit permission and return the path's build. Raises BuildNotFound, InvalidArgument."""
-    repository_id = call.demand(connection).repository.id
-    text = call.text("id")
-    if not (text.isascii() and text.isdecimal() and len(text) <= _DIGITS):
+    repository_id = call.require_right(connection).repository.id
+    text = call.get_path_param("id")
+    if not (text.isascii() and text.isdecimal() and len(text) <= _MAX_ID_DIGITS):
         raise InvalidArgument("the build ID must be a number")
     return queue.get(connection, int(text), repository_id)

@@ -19,88 +19,88 @@ from aiohttp import web
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.accounts.throttle import TooManyAttempts
-from sampan.hub.accounts.users import NOBODY, Account, Principal
+from sampan.hub.accounts.users import ANONYMOUS, Account, Principal
 from sampan.hub.auth.credentials import decode_basic, parse_authorization
-from sampan.hub.exchange import HubRequest, Paging, describe_error, find_status
+from sampan.hub.exchange import HubRequest, Paging, describe_error, get_error_status
 from sampan.hub.services import HubServices
 
-PAGE_SIZE = 10
-PAGE_SIZE_MOST = 100
-LAST_NS = 2**63 - 1  # the largest integer that the databases store
+DEFAULT_PAGE_SIZE = 10
+MAX_PAGE_SIZE = 100
+MAX_TIME_NS = 2**63 - 1  # the largest integer that the databases store
 
-Shape = TypeVar("Shape")
+T = TypeVar("T")
 Json = dict[str, Any]
 
-_DIGITS = re.compile(r"[0-9]{1,9}")
+_NUMBER_PATTERN = re.compile(r"[0-9]{1,9}")
 
 
 class ApiCall(HubRequest):
     """One request to the HTTP API."""
 
-    def account(self, *, least: TokenScope | None = None) -> Account:
-        """Return the signed-in account. If `least` is given, a token must have exactly that scope.
+    def require_account(self, *, scope: TokenScope | None = None) -> Account:
+        """Return the signed-in account. If `scope` is given, a token must have exactly that scope.
 
         Raises Unauthenticated or Denied.
         """
-        account = super().account()
-        if least is not None and self.caller.scope not in (None, least):
-            raise Denied(f"access token scope {least} is needed")
+        account = super().require_account()
+        if scope is not None and self.caller.scope not in (None, scope):
+            raise Denied(f"access token scope {scope} is needed")
         return account
 
-    async def body(self, shape: type[Shape]) -> Shape:
+    async def read_body(self, body_type: type[T]) -> T:
         """Decode the body: JSON, or a form as `curl -d` sends it. Raises InvalidArgument."""
-        given = await self.request.read() or b"{}"
+        data = await self.request.read() or b"{}"
         is_form = self.request.content_type == "application/x-www-form-urlencoded"
         try:
             # Curl labels JSON as a form.
-            if is_form and not given.lstrip().startswith((b"{", b"[")):
-                fields = dict(parse_qsl(given.decode(), keep_blank_values=True))
-                return msgspec.convert(fields, shape, strict=False)
-            return msgspec.json.decode(given, type=shape)
+            if is_form and not data.lstrip().startswith((b"{", b"[")):
+                fields = dict(parse_qsl(data.decode(), keep_blank_values=True))
+                return msgspec.convert(fields, body_type, strict=False)
+            return msgspec.json.decode(data, type=body_type)
         except (msgspec.MsgspecError, ValueError) as error:
             raise InvalidArgument(f"invalid request body: {error}") from error
 
-    def part(self, size: int = PAGE_SIZE) -> Paging:
+    def parse_paging(self, default_size: int = DEFAULT_PAGE_SIZE) -> Paging:
         """Return the page that the query asks for. Raises InvalidArgument."""
-        given = self.query("page", "1"), self.query("page_size", str(size))
-        if not all(_DIGITS.fullmatch(text) and int(text) > 0 for text in given):
+        values = self.query("page", "1"), self.query("page_size", str(default_size))
+        if not all(_NUMBER_PATTERN.fullmatch(text) and int(text) > 0 for text in values):
             raise InvalidArgument("page and page_size must be positive integers")
-        return Paging(int(given[0]), min(int(given[1]), PAGE_SIZE_MOST))
+        return Paging(int(values[0]), min(int(values[1]), MAX_PAGE_SIZE))
 
-    def page(self, part: Paging, count: int, results: Iterable[Any], **more: Any) -> Json:
+    def page(self, paging: Paging, count: int, results: Iterable[Any], **extra: Any) -> Json:
         """Describe one page of `count` results. Raises NotFound past the end."""
-        if part.page > 1 and part.offset >= count:
+        if paging.page > 1 and paging.offset >= count:
             raise NotFound("invalid page")
-        last = part.offset + part.size >= count
+        is_last = paging.offset + paging.size >= count
         return {
             "count": count,
-            "next": None if last else self._make_page_url(part, part.page + 1),
-            "previous": None if part.page == 1 else self._make_page_url(part, part.page - 1),
+            "next": None if is_last else self._make_page_url(paging, paging.page + 1),
+            "previous": None if paging.page == 1 else self._make_page_url(paging, paging.page - 1),
             "results": list(results),
-            **more,
+            **extra,
         }
 
-    def cut_page(self, items: Sequence[Shape], describe: Callable[[Shape], Json]) -> Json:
+    def paginate(self, items: Sequence[T], describe: Callable[[T], Json]) -> Json:
         """Describe the requested page of `items`. Raises InvalidArgument or NotFound."""
-        part = self.part()
-        return self.page(part, len(items), map(describe, part.cut(items)))
+        paging = self.parse_paging()
+        return self.page(paging, len(items), map(describe, paging.slice_items(items)))
 
-    def _make_page_url(self, part: Paging, number: int) -> str:
-        query = {**self.request.query, "page": str(number), "page_size": str(part.size)}
+    def _make_page_url(self, paging: Paging, number: int) -> str:
+        query = {**self.request.query, "page": str(number), "page_size": str(paging.size)}
         return self.base_url + str(self.request.rel_url.with_query(query))
 
 
-def answer(body: Any, status: int = 200) -> web.Response:
+def make_json_response(body: Any, status: int = 200) -> web.Response:
     """Build a JSON response."""
     return web.Response(
         status=status, body=msgspec.json.encode(body), content_type="application/json"
     )
 
 
-def answer_error(error: SampanError) -> web.Response:
-    status = find_status(error)[0]
+def make_error_response(error: SampanError) -> web.Response:
+    status = get_error_status(error)[0]
     text = describe_error(error)
-    response = answer({"detail": text, "message": text}, status)
+    response = make_json_response({"detail": text, "message": text}, status)
     if isinstance(error, TooManyAttempts):
         response.headers["Retry-After"] = str(error.wait_s)
     if status == 401:
@@ -108,25 +108,27 @@ def answer_error(error: SampanError) -> web.Response:
     return response
 
 
-def parse_time_ns(text: str, what: str) -> int:
-    """Parse an RFC 3339 time of the field `what`; "" gives 0. Raises InvalidArgument."""
+def parse_time_ns(text: str, field: str) -> int:
+    """Parse an RFC 3339 time of the field `field`; "" gives 0. Raises InvalidArgument."""
     if not text:
         return 0
     try:
-        moment = datetime.fromisoformat(text.replace(" ", "+"))  # an unescaped + in a query
+        timestamp = datetime.fromisoformat(text.replace(" ", "+"))  # an unescaped + in a query
     except ValueError as error:
-        raise InvalidArgument(f"{what} isn't a time (RFC 3339)") from error
-    if moment.tzinfo is None:
-        moment = moment.replace(tzinfo=UTC)
-    return min(max(int(moment.timestamp()), 0) * 10**9, LAST_NS)
+        raise InvalidArgument(f"{field} isn't a time (RFC 3339)") from error
+    if timestamp.tzinfo is None:
+        timestamp = timestamp.replace(tzinfo=UTC)
+    return min(max(int(timestamp.timestamp()), 0) * 10**9, MAX_TIME_NS)
 
 
 async def authenticate(request: web.Request, services: HubServices) -> Principal:
     """Check the request's credentials, if any. Raises Unauthenticated, TooManyAttempts."""
-    given = parse_authorization(request)
-    if given.scheme == "basic":
-        attempt = decode_basic(request, given.value)
-        return await services.workers.run(services.logins.check, attempt)
-    if given.scheme:
-        return await services.workers.run(services.logins.by_api_token, given.value)
-    return NOBODY
+    authorization = parse_authorization(request)
+    if authorization.scheme == "basic":
+        attempt = decode_basic(request, authorization.value)
+        return await services.workers.run(services.logins.authenticate, attempt)
+    if authorization.scheme:
+        return await services.workers.run(
+            services.logins.authenticate_api_token, authorization.value
+        )
+    return ANONYMOUS

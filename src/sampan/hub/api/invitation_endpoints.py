@@ -9,15 +9,15 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import invitations, organisations, users
-from sampan.hub.accounts.invitations import Invited
+from sampan.hub.accounts.invitations import Invitation
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.api import shapes
-from sampan.hub.api.calls import ApiCall, Json, answer
+from sampan.hub.api.calls import ApiCall, Json, make_json_response
 
-INVITEES_MOST = 50
+MAX_INVITEES = 50
 
 
-class _Invitations(msgspec.Struct, frozen=True):
+class _BulkInviteBody(msgspec.Struct, frozen=True):
     org: str
     invitees: list[str]
     team: str = ""
@@ -25,7 +25,7 @@ class _Invitations(msgspec.Struct, frozen=True):
     dry_run: bool = False
 
 
-def _describe(invitation: Invited) -> Json:
+def _describe(invitation: Invitation) -> Json:
     return {
         "id": invitation.link.id,
         "inviter_username": invitation.link.inviter,
@@ -37,44 +37,46 @@ def _describe(invitation: Invited) -> Json:
     }
 
 
-def _send(call: ApiCall, invitation: Invited, secret: str) -> Json:
+def _send(call: ApiCall, invitation: Invitation, secret: str) -> Json:
     """Email the invitation and describe it, including the link if email is not configured."""
-    url = call.deliver(
+    url = call.send_invitation(
         invitation.link.email, secret, invitation.organisation, invitation.link.inviter
     )
     return _describe(invitation) | ({"invite_url": url} if url else {})
 
 
-async def invite(call: ApiCall, given: _Invitations) -> Json:
+async def invite(call: ApiCall, given: _BulkInviteBody) -> Json:
     """Create and send invitations, unless `dry_run` is set; return a status per invitee.
 
     Owners only. Raises TooManyAttempts if the caller exceeds the email rate limit.
     """
-    account = call.account()
-    if len(given.invitees) > INVITEES_MOST:
-        raise InvalidArgument(f"at most {INVITEES_MOST} invitees at once")
+    account = call.require_account()
+    if len(given.invitees) > MAX_INVITEES:
+        raise InvalidArgument(f"at most {MAX_INVITEES} invitees at once")
     if not given.dry_run:
-        call.services.post.count_caused(account.name, len(given.invitees))
-    invitations.check_role(given.role)
+        call.services.post.charge_account(account.name, len(given.invitees))
+    invitations.parse_role(given.role)
 
-    def work(connection: Connection) -> list[tuple[str, str, Invited | None, str]]:
-        organisation, _ = organisations.enter(connection, call.caller, given.org, as_owner=True)
+    def create_invitations(connection: Connection) -> list[tuple[str, str, Invitation | None, str]]:
+        organisation, _ = organisations.require_membership(
+            connection, call.caller, given.org, as_owner=True
+        )
         rows = []
         for invitee in given.invitees:
             status, secret = _invite_one(connection, organisation, given, invitee)
-            made = invitations.find(connection, secret) if secret else None
-            rows.append((invitee, status, made, secret))
+            invitation = invitations.find(connection, secret) if secret else None
+            rows.append((invitee, status, invitation, secret))
         return rows
 
-    shown = []
-    for invitee, status, made, secret in await call.write(work):
-        invite = {"invite": _send(call, made, secret)} if made else {}
-        shown.append({"invitee": invitee, "status": status, **invite})
-    return {"invitees": shown}
+    results = []
+    for invitee, status, invitation, secret in await call.write(create_invitations):
+        invite = {"invite": _send(call, invitation, secret)} if invitation else {}
+        results.append({"invitee": invitee, "status": status, **invite})
+    return {"invitees": results}
 
 
 def _invite_one(
-    connection: Connection, organisation: Organisation, given: _Invitations, invitee: str
+    connection: Connection, organisation: Organisation, given: _BulkInviteBody, invitee: str
 ) -> tuple[str, str]:
     """Invite one person; return Docker Hub's status string, and the link's secret or ""."""
     is_address = "@" in invitee
@@ -92,19 +94,21 @@ def _invite_one(
 
 
 def list_invitations(call: ApiCall, connection: Connection) -> Json:
-    organisation = call.own(connection)
+    organisation = call.require_ownership(connection)
     pending = invitations.list_invitations(connection, organisation)
-    return {"data": [_describe(Invited(link, organisation.name)) for link in pending]}
+    return {"data": [_describe(Invitation(link, organisation.name)) for link in pending]}
 
 
-def _get_own(connection: Connection, call: ApiCall) -> tuple[Invited, Organisation | None]:
+def _get_managed_invitation(
+    connection: Connection, call: ApiCall
+) -> tuple[Invitation, Organisation | None]:
     """Return the path's invitation and its organisation.
 
     Raises NotFound or Denied if the caller may not change the invitation.
     """
-    invitation = invitations.get(connection, call.text("id"))
+    invitation = invitations.get(connection, call.get_path_param("id"))
     if invitation.organisation:
-        return invitation, organisations.enter(
+        return invitation, organisations.require_membership(
             connection, call.caller, invitation.organisation, as_owner=True
         )[0]
     if not call.caller.is_admin:
@@ -112,19 +116,19 @@ def _get_own(connection: Connection, call: ApiCall) -> tuple[Invited, Organisati
     return invitation, None
 
 
-def withdraw(call: ApiCall, connection: Connection) -> None:
-    invitation, organisation = _get_own(connection, call)
-    invitations.withdraw(connection, invitation.link.id, organisation)
+def revoke(call: ApiCall, connection: Connection) -> None:
+    invitation, organisation = _get_managed_invitation(connection, call)
+    invitations.revoke(connection, invitation.link.id, organisation)
 
 
 async def resend(call: ApiCall) -> web.Response | None:
     """Send the invitation again with a new link, which replaces the old one."""
-    call.services.post.count_caused(call.account().name)
+    call.services.post.charge_account(call.require_account().name)
 
-    def work(connection: Connection) -> tuple[Invited, str]:
-        invitation, _ = _get_own(connection, call)
+    def renew(connection: Connection) -> tuple[Invitation, str]:
+        invitation, _ = _get_managed_invitation(connection, call)
         return invitation, invitations.renew(connection, invitation.link)
 
-    invitation, secret = await call.write(work)
-    shape = _send(call, invitation, secret)
-    return answer(shape) if "invite_url" in shape else None
+    invitation, secret = await call.write(renew)
+    body = _send(call, invitation, secret)
+    return make_json_response(body) if "invite_url" in body else None

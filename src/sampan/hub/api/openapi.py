@@ -12,15 +12,15 @@ from msgspec import Struct, inspect
 
 from sampan.hub.api.routes import ApiRoute
 
-_HOLE = re.compile(r"\{(\w+)\}")
-_PAGED = ("List ", "Search repositories", "Team members", "The account's")
-_ERROR = {
+_PATH_PARAMETER = re.compile(r"\{(\w+)\}")
+_PAGED_SUMMARY_PREFIXES = ("List ", "Search repositories", "Team members", "The account's")
+_ERROR_RESPONSE = {
     "description": "What went wrong",
     "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Error"}}},
 }
 
 
-_PLAIN = {inspect.StrType: "string", inspect.IntType: "integer", inspect.BoolType: "boolean"}
+_SCALAR_TYPES = {inspect.StrType: "string", inspect.IntType: "integer", inspect.BoolType: "boolean"}
 
 
 class _Error(Struct):
@@ -35,7 +35,7 @@ class _Page(Struct):
     results: list[dict[str, Any]]
 
 
-def describe(endpoints: Iterable[ApiRoute], *, version: str, server: str) -> dict[str, Any]:
+def build_document(endpoints: Iterable[ApiRoute], *, version: str, server: str) -> dict[str, Any]:
     """Build the OpenAPI document for the routes."""
     paths: dict[str, dict[str, Any]] = {}
     for endpoint in endpoints:
@@ -61,12 +61,19 @@ def describe(endpoints: Iterable[ApiRoute], *, version: str, server: str) -> dic
 
 
 def _describe_operation(endpoint: ApiRoute) -> dict[str, Any]:
-    words = re.sub(r"[^a-z0-9]+", "-", f"{endpoint.method}-{endpoint.path}".lower()).strip("-")
+    operation_id = re.sub(r"[^a-z0-9]+", "-", f"{endpoint.method}-{endpoint.path}".lower()).strip(
+        "-"
+    )
     operation: dict[str, Any] = {
-        "operationId": words,
+        "operationId": operation_id,
         "summary": endpoint.summary,
-        "parameters": [_describe_parameter(name, "path") for name in _HOLE.findall(endpoint.path)],
-        "responses": {str(endpoint.success): _describe_success(endpoint), "default": _ERROR},
+        "parameters": [
+            _describe_parameter(name, "path") for name in _PATH_PARAMETER.findall(endpoint.path)
+        ],
+        "responses": {
+            str(endpoint.success): _describe_success(endpoint),
+            "default": _ERROR_RESPONSE,
+        },
     }
     if endpoint.open:
         operation["security"] = []
@@ -75,14 +82,16 @@ def _describe_operation(endpoint: ApiRoute) -> dict[str, Any]:
             _describe_parameter("page", "query", "integer"),
             _describe_parameter("page_size", "query", "integer"),
         ]
-    if endpoint.body and endpoint.method != "DELETE":
-        content = {"application/json": {"schema": _make_schema(inspect.type_info(endpoint.body))}}
+    if endpoint.body_type and endpoint.method != "DELETE":
+        content = {
+            "application/json": {"schema": _make_schema(inspect.type_info(endpoint.body_type))}
+        }
         operation["requestBody"] = {"required": True, "content": content}
     return operation
 
 
 def _is_paged(endpoint: ApiRoute) -> bool:
-    return endpoint.method == "GET" and endpoint.summary.startswith(_PAGED)
+    return endpoint.method == "GET" and endpoint.summary.startswith(_PAGED_SUMMARY_PREFIXES)
 
 
 def _describe_success(endpoint: ApiRoute) -> dict[str, Any]:
@@ -96,8 +105,8 @@ def _describe_success(endpoint: ApiRoute) -> dict[str, Any]:
     }
 
 
-def _describe_parameter(name: str, place: str, kind: str = "string") -> dict[str, Any]:
-    return {"name": name, "in": place, "required": place == "path", "schema": {"type": kind}}
+def _describe_parameter(name: str, location: str, kind: str = "string") -> dict[str, Any]:
+    return {"name": name, "in": location, "required": location == "path", "schema": {"type": kind}}
 
 
 def _make_schema(kind: inspect.Type) -> dict[str, Any]:
@@ -111,10 +120,12 @@ def _make_schema(kind: inspect.Type) -> dict[str, Any]:
     if isinstance(kind, inspect.CollectionType):
         return {"type": "array", "items": _make_schema(kind.item_type)}
     if isinstance(kind, inspect.UnionType):
-        ways = [
+        variants = [
             _make_schema(member)
             for member in kind.types
             if not isinstance(member, inspect.NoneType)
         ]
-        return (ways[0] if len(ways) == 1 else {"oneOf": ways}) | {"nullable": kind.includes_none}
-    return {"type": _PLAIN.get(type(kind), "object")}
+        return (variants[0] if len(variants) == 1 else {"oneOf": variants}) | {
+            "nullable": kind.includes_none
+        }
+    return {"type": _SCALAR_TYPES.get(type(kind), "object")}

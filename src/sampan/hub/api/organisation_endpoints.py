@@ -13,11 +13,11 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import organisations, teams, users
-from sampan.hub.accounts.invitations import check_role
+from sampan.hub.accounts.invitations import parse_role
 from sampan.hub.accounts.teams import Team
 from sampan.hub.api import shapes
 from sampan.hub.api.calls import ApiCall, Json
-from sampan.hub.automation.handover import Answer, change_codes, change_member
+from sampan.hub.automation.handover import HandoverChoice, change_member, change_two_factor_required
 
 
 class _TeamBody(msgspec.Struct, frozen=True):
@@ -38,39 +38,45 @@ class _OrganisationBody(msgspec.Struct, frozen=True):
 
 
 def get_organisation(call: ApiCall, connection: Connection) -> Json:
-    return shapes.describe_organisation(organisations.get(connection, call.text("org_name")))
+    return shapes.describe_organisation(
+        organisations.get(connection, call.get_path_param("org_name"))
+    )
 
 
 def edit_organisation(call: ApiCall, connection: Connection, given: _OrganisationBody) -> Json:
     """Set whether the organisation requires two-factor codes of its members."""
-    organisation = call.own(connection)
-    needed = given.two_factor_required
-    change_codes(connection, organisation, needed, read_answer(call), by=call.account())
+    organisation = call.require_ownership(connection)
+    required = given.two_factor_required
+    change_two_factor_required(
+        connection, organisation, required, parse_automation_choice(call), by=call.require_account()
+    )
     return get_organisation(call, connection)
 
 
 def list_members(call: ApiCall, connection: Connection) -> Json:
     """Describe a page of the organisation's members, filtered by search text and role."""
-    wanted = call.query("search").lower()
+    search = call.query("search").lower()
     role = call.query("role").lower()
-    chosen = [
+    members = [
         member
-        for member in organisations.list_members(connection, call.enter(connection)[0].id)
-        if wanted in f"{member.name} {member.full_name} {member.email}".lower()
+        for member in organisations.list_members(
+            connection, call.require_membership(connection)[0].id
+        )
+        if search in f"{member.name} {member.full_name} {member.email}".lower()
         and (not role or member.role.value == role)
     ]
-    return call.cut_page(chosen, shapes.describe_member)
+    return call.paginate(members, shapes.describe_member)
 
 
 def export_members(call: ApiCall, connection: Connection) -> web.Response:
     """Return the organisation's members as a CSV file."""
-    members = organisations.list_members(connection, call.own(connection).id)
+    members = organisations.list_members(connection, call.require_ownership(connection).id)
     out = io.StringIO()
-    rows = csv.writer(out)
-    rows.writerow(["Name", "Username", "Email", "Type", "Role", "Teams"])
+    writer = csv.writer(out)
+    writer.writerow(["Name", "Username", "Email", "Type", "Role", "Teams"])
     for member in members:
         cells = [member.full_name, member.name, member.email, "User", member.role.value]
-        rows.writerow([_defuse(cell) for cell in (*cells, ", ".join(member.teams))])
+        writer.writerow([_escape_formula(cell) for cell in (*cells, ", ".join(member.teams))])
     return web.Response(
         text=out.getvalue(),
         content_type="text/csv",
@@ -78,52 +84,62 @@ def export_members(call: ApiCall, connection: Connection) -> web.Response:
     )
 
 
-def _defuse(cell: str) -> str:
+def _escape_formula(cell: str) -> str:
     """Quote a cell that a spreadsheet would run as a formula."""
     return f"'{cell}" if cell[:1] in {"=", "+", "-", "@", "\t", "\r"} else cell
 
 
-def read_answer(call: ApiCall) -> Answer:
+def parse_automation_choice(call: ApiCall) -> HandoverChoice:
     """Return the `automation` query parameter, for webhooks and builds that a change would stop.
 
     The default lets them stop, because scripts written for Docker Hub do not send the parameter.
     Raises InvalidArgument for an unknown value.
     """
-    given = call.query("automation", Answer.LEAVE)
-    if given not in set(Answer):
-        raise InvalidArgument(f"automation is {', '.join(Answer)}")
-    return Answer(given)
+    choice = call.query("automation", HandoverChoice.LEAVE)
+    if choice not in set(HandoverChoice):
+        raise InvalidArgument(f"automation is {', '.join(HandoverChoice)}")
+    return HandoverChoice(choice)
 
 
 def set_member(call: ApiCall, connection: Connection, given: _RoleBody) -> Json:
-    """Add a member or change their role; `read_answer` decides about affected automation."""
-    role = check_role(given.role)
-    name = call.text("username")
-    organisation = call.own(connection)
-    change_member(connection, organisation, name, role, read_answer(call))
+    """Add a member or change their role; `parse_automation_choice` decides about affected
+    automation.
+    """
+    role = parse_role(given.role)
+    name = call.get_path_param("username")
+    organisation = call.require_ownership(connection)
+    change_member(connection, organisation, name, role, parse_automation_choice(call))
     members = organisations.list_members(connection, organisation.id)
     return shapes.describe_member(next(member for member in members if member.name == name))
 
 
 def remove_member(call: ApiCall, connection: Connection) -> None:
-    """Remove a member; `read_answer` decides about their webhooks and builds."""
-    change_member(connection, call.own(connection), call.text("username"), None, read_answer(call))
+    """Remove a member; `parse_automation_choice` decides about their webhooks and builds."""
+    change_member(
+        connection,
+        call.require_ownership(connection),
+        call.get_path_param("username"),
+        None,
+        parse_automation_choice(call),
+    )
 
 
 def list_teams(call: ApiCall, connection: Connection) -> Json:
-    all_teams = teams.list_teams(connection, call.enter(connection)[0].id)
-    return call.cut_page(all_teams, shapes.describe_team)
+    all_teams = teams.list_teams(connection, call.require_membership(connection)[0].id)
+    return call.paginate(all_teams, shapes.describe_team)
 
 
 def create_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
-    made = teams.create(connection, call.own(connection), given.name or "", given.description or "")
-    return shapes.describe_team(made)
+    team = teams.create(
+        connection, call.require_ownership(connection), given.name or "", given.description or ""
+    )
+    return shapes.describe_team(team)
 
 
 def _get_team(call: ApiCall, connection: Connection) -> Team:
     """Return the team in the path. GET requires membership; other methods require ownership."""
-    organisation, _ = call.enter(connection, as_owner=call.request.method != "GET")
-    return teams.get(connection, organisation, call.text("group_name"))
+    organisation, _ = call.require_membership(connection, as_owner=call.request.method != "GET")
+    return teams.get(connection, organisation, call.get_path_param("group_name"))
 
 
 def get_team(call: ApiCall, connection: Connection) -> Json:
@@ -134,10 +150,10 @@ def edit_team(call: ApiCall, connection: Connection, given: _TeamBody) -> Json:
     """Update the team. PUT clears an omitted description; PATCH keeps it."""
     team = _get_team(call, connection)
     name = team.name if given.name is None else given.name
-    kept = "" if call.request.method == "PUT" else team.description
-    text = kept if given.description is None else given.description
-    teams.edit(connection, team, name=name, description=text)
-    return shapes.describe_team(teams.get(connection, call.own(connection), name))
+    fallback = "" if call.request.method == "PUT" else team.description
+    description = fallback if given.description is None else given.description
+    teams.edit(connection, team, name=name, description=description)
+    return shapes.describe_team(teams.get(connection, call.require_ownership(connection), name))
 
 
 def remove_team(call: ApiCall, connection: Connection) -> None:
@@ -147,15 +163,17 @@ def remove_team(call: ApiCall, connection: Connection) -> None:
 def list_team_members(call: ApiCall, connection: Connection) -> Json:
     members = teams.list_members(connection, _get_team(call, connection))
     fields = ("username", "full_name", "email")
-    return call.cut_page(members, lambda member: dict(zip(fields, member, strict=True)))
+    return call.paginate(members, lambda member: dict(zip(fields, member, strict=True)))
 
 
 def add_team_member(call: ApiCall, connection: Connection, given: _MemberBody) -> Json:
     team = _get_team(call, connection)
-    teams.add_member(connection, call.own(connection), team, users.get(connection, given.member))
+    teams.add_member(
+        connection, call.require_ownership(connection), team, users.get(connection, given.member)
+    )
     return {"username": given.member}
 
 
 def remove_team_member(call: ApiCall, connection: Connection) -> None:
     team = _get_team(call, connection)
-    teams.remove_member(connection, team, users.get(connection, call.text("username")))
+    teams.remove_member(connection, team, users.get(connection, call.get_path_param("username")))

@@ -10,9 +10,9 @@ from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.api import shapes
 from sampan.hub.api.calls import ApiCall, Json, parse_time_ns
 
-PULL = "scope-image-pull"
-PUSH = "scope-image-push"
-EVERY_PUBLIC = "*/*/public"  # readable by every token
+PULL_SCOPE = "scope-image-pull"
+PUSH_SCOPE = "scope-image-push"
+ALL_PUBLIC_PATH = "*/*/public"  # readable by every token
 
 
 class _Resource(msgspec.Struct, frozen=True):
@@ -21,14 +21,14 @@ class _Resource(msgspec.Struct, frozen=True):
     scopes: list[str]
 
 
-class _New(msgspec.Struct, frozen=True):
+class _NewToken(msgspec.Struct, frozen=True):
     label: str
     resources: list[_Resource]
     description: str = ""
     expires_at: str | None = None
 
 
-class _Change(msgspec.Struct, frozen=True):
+class _TokenChange(msgspec.Struct, frozen=True):
     label: str | None = None
     description: str | None = None
     is_active: bool | None = None
@@ -42,31 +42,36 @@ def _make_limits(resources: list[_Resource]) -> list[RepositoryLimit]:
         if (
             resource.type != "TYPE_REPO"
             or not resource.scopes
-            or not set(resource.scopes) <= {PULL, PUSH}
+            or not set(resource.scopes) <= {PULL_SCOPE, PUSH_SCOPE}
         ):
-            raise InvalidArgument(f"resources have the type TYPE_REPO and scopes {PULL}, {PUSH}")
-        if resource.path != EVERY_PUBLIC:
+            raise InvalidArgument(
+                f"resources have the type TYPE_REPO and scopes {PULL_SCOPE}, {PUSH_SCOPE}"
+            )
+        if resource.path != ALL_PUBLIC_PATH:
             limits += make_limits(
-                [resource.path], TokenScope.WRITE if PUSH in resource.scopes else TokenScope.READ
+                [resource.path],
+                TokenScope.WRITE if PUSH_SCOPE in resource.scopes else TokenScope.READ,
             )
     return limits
 
 
 def list_tokens(call: ApiCall, connection: Connection) -> Json:
-    part = call.part()
-    listed_tokens, count = tokens.list_tokens(connection, call.own(connection), **part.window)
+    paging = call.parse_paging()
+    listed_tokens, count = tokens.list_tokens(
+        connection, call.require_ownership(connection), **paging.window
+    )
     return call.page(
-        part, count, map(shapes.describe_organisation_token, listed_tokens), total=count
+        paging, count, map(shapes.describe_organisation_token, listed_tokens), total=count
     )
 
 
-def create_token(call: ApiCall, connection: Connection, given: _New) -> Json:
+def create_token(call: ApiCall, connection: Connection, given: _NewToken) -> Json:
     """Create an access token of the organisation, and describe it with its secret value."""
     token, value = tokens.create(
         connection,
-        call.own(connection),
+        call.require_ownership(connection),
         label=given.label,
-        given=_make_limits(given.resources),
+        token_limits=_make_limits(given.resources),
         description=given.description,
         expires_ns=parse_time_ns(given.expires_at or "", "expires_at") or None,
     )
@@ -74,19 +79,21 @@ def create_token(call: ApiCall, connection: Connection, given: _New) -> Json:
 
 
 def get_token(call: ApiCall, connection: Connection) -> Json:
-    token = tokens.get(connection, call.own(connection), call.text("uuid"))
+    token = tokens.get(connection, call.require_ownership(connection), call.get_path_param("uuid"))
     return shapes.describe_organisation_token(token)
 
 
-def edit_token(call: ApiCall, connection: Connection, given: _Change) -> Json:
+def edit_token(call: ApiCall, connection: Connection, given: _TokenChange) -> Json:
     changes = {
         key: value for key, value in msgspec.structs.asdict(given).items() if value is not None
     }
     if "resources" in changes:
         changes["limits"] = _make_limits(changes.pop("resources"))
-    token = tokens.edit(connection, call.own(connection), call.text("uuid"), **changes)
+    token = tokens.edit(
+        connection, call.require_ownership(connection), call.get_path_param("uuid"), **changes
+    )
     return shapes.describe_organisation_token(token)
 
 
 def remove_token(call: ApiCall, connection: Connection) -> None:
-    tokens.remove(connection, call.own(connection), call.text("uuid"))
+    tokens.remove(connection, call.require_ownership(connection), call.get_path_param("uuid"))

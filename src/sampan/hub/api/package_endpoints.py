@@ -5,7 +5,7 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, NotFound
 from sampan.hub.api.calls import ApiCall, Json
-from sampan.hub.contents.search import ScanResult, check_nothing, find_images, find_inventory
+from sampan.hub.contents.search import ScanResult, find_images, find_scan, make_unchecked_findings
 from sampan.hub.repositories import tags
 
 
@@ -15,20 +15,20 @@ async def list_packages(call: ApiCall) -> Json:
     Raises NotFound for an unknown platform or an image that has not been scanned yet.
     """
 
-    def work(connection: Connection) -> tuple[str, ScanResult | None]:
-        repository = call.see(connection).repository
-        tag = tags.get_tag(connection, repository.id, repository.path, call.text("tag"))
+    def load_inventory(connection: Connection) -> tuple[str, ScanResult | None]:
+        repository = call.require_readable(connection).repository
+        tag = tags.get_tag(connection, repository.id, repository.path, call.get_path_param("tag"))
         digests = [platform.digest for platform in tag.platforms]
         digest = call.query("digest") or next(iter(digests), "")
         if digest not in digests:
             raise NotFound(f"{repository.path}:{tag.name} has no platform {digest}")
-        return digest, find_inventory(connection, digest)
+        return digest, find_scan(connection, digest)
 
-    digest, inventory = await call.read(work)
+    digest, inventory = await call.read(load_inventory)
     if inventory is None:
         raise NotFound("the image hasn't been scanned yet", hint="try again in a minute")
     finder = call.services.faults
-    find = finder.find if finder else check_nothing
+    find = finder.find if finder else make_unchecked_findings
     findings = await call.services.workers.run(find, inventory)
     return {
         "digest": digest,
@@ -44,9 +44,9 @@ async def list_packages(call: ApiCall) -> Json:
 
 
 def search_packages(call: ApiCall, connection: Connection) -> Json:
-    words = call.query("q")
-    part = call.part()
-    if not words.strip():
+    query = call.query("q")
+    paging = call.parse_paging()
+    if not query.strip():
         raise InvalidArgument("q must be a package name, optionally followed by a version")
-    images, count = find_images(connection, call.caller, words, **part.window)
-    return call.page(part, count, images)
+    images, count = find_images(connection, call.caller, query, **paging.window)
+    return call.page(paging, count, images)

@@ -6,7 +6,7 @@ from sqlalchemy import Connection
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import teams
 from sampan.hub.accounts.permissions import Level, Right
-from sampan.hub.accounts.repository_access import Seen, require_readable
+from sampan.hub.accounts.repository_access import VisibleRepository, require_readable
 from sampan.hub.api import shapes
 from sampan.hub.api.calls import ApiCall, Json
 from sampan.hub.exchange import Paging
@@ -32,12 +32,12 @@ class _NewRepository(msgspec.Struct, frozen=True):
     is_private: bool = False
 
 
-class _Settings(msgspec.Struct, frozen=True):
+class _ImmutableTagSettings(msgspec.Struct, frozen=True):
     enabled: bool = False
     rules: list[str] = []
 
 
-class _Change(msgspec.Struct, frozen=True):
+class _RepositoryChange(msgspec.Struct, frozen=True):
     name: str | None = None  # not in Docker Hub's API
     namespace: str | None = None  # the new owner; not in Docker Hub's API
     description: str | None = None
@@ -45,21 +45,23 @@ class _Change(msgspec.Struct, frozen=True):
     is_private: bool | None = None
     immutable_tags: bool | None = None
     immutable_tags_rules: list[str] | str = []
-    immutable_tags_settings: _Settings | None = None
+    immutable_tags_settings: _ImmutableTagSettings | None = None
 
     @property
-    def immutable(self) -> list[str] | None:
+    def immutable_patterns(self) -> list[str] | None:
         """The patterns of immutable tags, from the older or newer fields; None: unchanged."""
         if self.immutable_tags_settings is not None:
-            on = self.immutable_tags_settings.enabled
-            given = self.immutable_tags_settings.rules
+            enabled = self.immutable_tags_settings.enabled
+            patterns = self.immutable_tags_settings.rules
         elif self.immutable_tags is not None:
-            said = self.immutable_tags_rules
-            on = self.immutable_tags
-            given = said.split(",") if isinstance(said, str) else said
+            legacy_rules = self.immutable_tags_rules
+            enabled = self.immutable_tags
+            patterns = legacy_rules.split(",") if isinstance(legacy_rules, str) else legacy_rules
         else:
             return None
-        return ([pattern for pattern in given if pattern] or [rules.EVERY]) if on else []
+        return (
+            ([pattern for pattern in patterns if pattern] or [rules.MATCH_ALL]) if enabled else []
+        )
 
 
 class _Privacy(msgspec.Struct, frozen=True):
@@ -67,23 +69,23 @@ class _Privacy(msgspec.Struct, frozen=True):
 
 
 def list_repositories(call: ApiCall, connection: Connection) -> Json:
-    part = call.part()
+    paging = call.parse_paging()
     ordering = _LIST_ORDER.get(call.query("ordering"), "updated")
-    namespace = call.text("namespace")
+    namespace = call.get_path_param("namespace")
     name = call.query("name")
     repositories, count = catalog.list_in_namespace(
-        connection, call.caller, namespace, words=name, ordering=ordering, **part.window
+        connection, call.caller, namespace, words=name, ordering=ordering, **paging.window
     )
     sizes = catalog.count_stored_bytes(connection, repositories)
     rows = [
         shapes.describe_listed_repository(repository, storage_size=sizes[repository.id])
         for repository in repositories
     ]
-    return call.page(part, count, rows)
+    return call.page(paging, count, rows)
 
 
 def create_repository(call: ApiCall, connection: Connection, given: _NewRepository) -> Json:
-    made = edits.create(
+    repository = edits.create(
         connection,
         call.caller,
         call.request.match_info.get("namespace") or given.namespace or call.caller.name,
@@ -91,20 +93,20 @@ def create_repository(call: ApiCall, connection: Connection, given: _NewReposito
         is_private=given.is_private,
         description=given.description,
         full_description=given.full_description or "",
-        plan=call.services.plan,
+        quotas=call.services.plan,
     )
-    seen = require_readable(connection, call.caller, made.namespace, made.name)
-    return _describe(call, connection, seen)
+    visible = require_readable(connection, call.caller, repository.namespace, repository.name)
+    return _describe(call, connection, visible)
 
 
 def get_repository(call: ApiCall, connection: Connection) -> Json:
-    return _describe(call, connection, call.see(connection))
+    return _describe(call, connection, call.require_readable(connection))
 
 
-def _describe(call: ApiCall, connection: Connection, seen: Seen) -> Json:
+def _describe(call: ApiCall, connection: Connection, visible: VisibleRepository) -> Json:
     """Return the repository's full object, with the caller's permissions."""
-    repository = seen.repository
-    level = seen.level
+    repository = visible.repository
+    level = visible.level
     size = catalog.count_stored_bytes(connection, [repository])[repository.id]
     immutable = rules.read_immutable(connection, repository.id)
     return {
@@ -126,37 +128,37 @@ def _describe(call: ApiCall, connection: Connection, seen: Seen) -> Json:
     }
 
 
-def edit_repository(call: ApiCall, connection: Connection, given: _Change) -> Json:
+def edit_repository(call: ApiCall, connection: Connection, given: _RepositoryChange) -> Json:
     """Rename, transfer and update the repository as requested, and return it."""
     path = call.repository
-    plan = call.services.plan
+    quotas = call.services.plan
     if given.name is not None:
         moves.rename(connection, call.caller, *path, to=given.name)
     if given.namespace is not None:
-        moves.transfer(connection, call.caller, *path, to=given.namespace, plan=plan)
-    repository = call.demand(connection).repository
+        moves.transfer(connection, call.caller, *path, to=given.namespace, quotas=quotas)
+    repository = call.require_right(connection).repository
     edits.edit(
         connection,
         repository,
         description=given.description,
         full_description=given.full_description,
         is_private=given.is_private,
-        plan=plan,
+        quotas=quotas,
     )
-    if given.immutable is not None:
-        rules.set_immutable(connection, repository.id, given.immutable)
+    if given.immutable_patterns is not None:
+        rules.set_immutable(connection, repository.id, given.immutable_patterns)
     return get_repository(call, connection)
 
 
 def set_privacy(call: ApiCall, connection: Connection, given: _Privacy) -> Json:
-    repository = call.demand(connection).repository
-    edits.edit(connection, repository, is_private=given.is_private, plan=call.services.plan)
+    repository = call.require_right(connection).repository
+    edits.edit(connection, repository, is_private=given.is_private, quotas=call.services.plan)
     return {}
 
 
 async def remove_repository(call: ApiCall) -> Json:
     """Delete the repository and its unfinished uploads; blobs are left to garbage collection."""
-    call.account()
+    call.require_account()
     uploads = await call.write(edits.remove, call.caller, *call.repository)
     await call.services.drop_uploads(uploads)
     return {}
@@ -164,63 +166,69 @@ async def remove_repository(call: ApiCall) -> Json:
 
 def set_star(call: ApiCall, connection: Connection) -> None:
     """Star the repository, or remove the star if the method is DELETE."""
-    edits.set_star(connection, call.caller, *call.repository, on=call.request.method != "DELETE")
+    edits.set_star(
+        connection, call.caller, *call.repository, starred=call.request.method != "DELETE"
+    )
 
 
 def list_tags(call: ApiCall, connection: Connection) -> Json:
-    part = call.part()
-    repository = call.see(connection).repository
+    paging = call.parse_paging()
+    repository = call.require_readable(connection).repository
     ordering = _TAG_ORDER.get(call.query("ordering"), "newest")
     listed_tags, count = tags.list_tags(
-        connection, repository.id, name=call.query("name"), ordering=ordering, **part.window
+        connection, repository.id, name=call.query("name"), ordering=ordering, **paging.window
     )
-    beside = attachments.list_for_tags(connection, repository.id, listed_tags)
-    rows = [shapes.describe_tag(repository, tag, beside[tag.name]) for tag in listed_tags]
-    return call.page(part, count, rows)
+    attachments_by_tag = attachments.list_for_tags(connection, repository.id, listed_tags)
+    rows = [
+        shapes.describe_tag(repository, tag, attachments_by_tag[tag.name]) for tag in listed_tags
+    ]
+    return call.page(paging, count, rows)
 
 
 def get_tag(call: ApiCall, connection: Connection) -> Json:
-    repository = call.see(connection).repository
-    tag = tags.get_tag(connection, repository.id, repository.path, call.text("tag"))
-    beside = attachments.list_for_tags(connection, repository.id, [tag])
-    return shapes.describe_tag(repository, tag, beside[tag.name])
+    repository = call.require_readable(connection).repository
+    tag = tags.get_tag(connection, repository.id, repository.path, call.get_path_param("tag"))
+    attachments_by_tag = attachments.list_for_tags(connection, repository.id, [tag])
+    return shapes.describe_tag(repository, tag, attachments_by_tag[tag.name])
 
 
 def remove_tag(call: ApiCall, connection: Connection) -> None:
-    repository = call.demand(connection, Right.DELETE_TAGS).repository
+    repository = call.require_right(connection, Right.DELETE_TAGS).repository
     services = call.services
-    edits.remove_tags(connection, repository, [call.text("tag")], services.plan, services.room)
+    edits.remove_tags(
+        connection, repository, [call.get_path_param("tag")], services.plan, services.room
+    )
 
 
 def search_repositories(call: ApiCall, connection: Connection) -> Json:
-    part = call.part()
+    paging = call.parse_paging()
     repositories, count = catalog.search(
-        connection, call.caller, call.query("query"), **part.window
+        connection, call.caller, call.query("query"), **paging.window
     )
-    linked = catalog.filter_automated(connection, repositories)
+    automated_ids = catalog.filter_automated(connection, repositories)
     rows = [
-        shapes.describe_search_result(repository, automated=repository.id in linked)
+        shapes.describe_search_result(repository, automated=repository.id in automated_ids)
         for repository in repositories
     ]
-    return call.page(part, count, rows)
+    return call.page(paging, count, rows)
 
 
 def search_index(call: ApiCall, connection: Connection) -> Json:
     """Serve `docker search`. Raises InvalidArgument unless `n` is from 1 to 100."""
-    asked = call.query("n", "25")
-    if not (asked.isdecimal() and len(asked) <= 3 and 1 <= int(asked) <= 100):
+    limit = call.query("n", "25")
+    if not (limit.isdecimal() and len(limit) <= 3 and 1 <= int(limit) <= 100):
         raise InvalidArgument("n must be a number from 1 to 100")
-    repositories, count = catalog.search(connection, call.caller, call.query("q"), limit=int(asked))
-    linked = catalog.filter_automated(connection, repositories)
+    repositories, count = catalog.search(connection, call.caller, call.query("q"), limit=int(limit))
+    automated_ids = catalog.filter_automated(connection, repositories)
     rows = [
-        shapes.describe_v1_search_result(repository, automated=repository.id in linked)
+        shapes.describe_v1_search_result(repository, automated=repository.id in automated_ids)
         for repository in repositories
     ]
     return {
         "num_results": count,
-        "num_pages": Paging(1, int(asked), count).last,
+        "num_pages": Paging(1, int(limit), count).last,
         "page": 1,
-        "page_size": int(asked),
+        "page_size": int(limit),
         "query": call.query("q"),
         "results": rows,
     }

@@ -15,8 +15,8 @@ from aiohttp import web
 from msgspec import Struct
 
 from sampan.errors import Internal, NotFound, SampanError, Unsupported
-from sampan.hub.accounts.names import RESERVED
-from sampan.hub.accounts.users import NOBODY
+from sampan.hub.accounts.names import RESERVED_NAMES
+from sampan.hub.accounts.users import ANONYMOUS
 from sampan.hub.api import account_endpoints as account
 from sampan.hub.api import audit_endpoints as audit
 from sampan.hub.api import build_endpoints as build
@@ -27,8 +27,8 @@ from sampan.hub.api import package_endpoints as package
 from sampan.hub.api import repository_endpoints as repo
 from sampan.hub.api import rule_endpoints as rule
 from sampan.hub.api import webhook_endpoints as webhook
-from sampan.hub.api.calls import ApiCall, answer, answer_error, authenticate
-from sampan.hub.audit.senders import identify
+from sampan.hub.api.calls import ApiCall, authenticate, make_error_response, make_json_response
+from sampan.hub.audit.senders import identify_actor
 from sampan.hub.services import HubServices
 
 log = logging.getLogger(__name__)
@@ -52,19 +52,19 @@ class ApiRoute(Struct, frozen=True):
     looks: bool = False
 
     @property
-    def body(self) -> type | None:
-        """The struct that the request's body is decoded into: the type of the handler's `given`."""
-        # Looked up by name: every handler must call its body parameter `given`.
-        shape: type | None = self.handler.__annotations__.get("given")
-        return shape
+    def body_type(self) -> type | None:
+        """The struct that the request's body is decoded into: the type of the handler's `args`."""
+        # Looked up by name: every handler must call its body parameter `args`.
+        annotation: type | None = self.handler.__annotations__.get("given")
+        return annotation
 
 
-async def refuse_unbuilt(call: ApiCall) -> web.StreamResponse:
+async def reject_unsupported(call: ApiCall) -> web.StreamResponse:
     """Raise Unsupported for a Docker Hub endpoint that this hub does not implement."""
     raise Unsupported(f"{call.request.method} {call.request.path} is not supported by this hub")
 
 
-async def refuse_unknown(call: ApiCall) -> web.StreamResponse:
+async def reject_unknown(call: ApiCall) -> web.StreamResponse:
     """Raise NotFound for a request that matches no endpoint."""
     raise NotFound(f"there is no {call.request.method} {call.request.path} here")
 
@@ -76,16 +76,18 @@ _TOKENS = "/v2/access-tokens"
 _GROUP = _ORG + "/groups/{group_name}"
 
 
-def _spell_both(methods: str, tail: str, handler: Handler, summary: str) -> list[ApiRoute]:
+def _make_repository_routes(
+    methods: str, suffix: str, handler: Handler, summary: str
+) -> list[ApiRoute]:
     """Make endpoints for the older and the newer spelling of a repository's path."""
     return [
-        ApiRoute(method, base + tail, handler, summary)
+        ApiRoute(method, base + suffix, handler, summary)
         for method in methods.split()
         for base in (_REPOSITORY, _NAMESPACED + "/{repository}")
     ]
 
 
-_RULED = _NAMESPACED + "/{repository}"
+_NAMESPACED_REPOSITORY = _NAMESPACED + "/{repository}"
 _RETENTION = "/v2/namespaces/{namespace}/retention"
 _ORG_TOKENS = _ORG + "/access-tokens"
 _MEMBER = _GROUP + "/members/{username}"
@@ -126,35 +128,49 @@ ENDPOINTS = [
     ApiRoute("PATCH", _TOKENS + "/{uuid}", account.edit_token, "Update an access token"),
     ApiRoute("DELETE", _TOKENS + "/{uuid}", account.remove_token, "Revoke a token", 204),
     ApiRoute("GET", "/v2/api_tokens", account.list_tokens, "List access tokens (old name)"),
-    ApiRoute("POST", "/v2/api_tokens", account.create_token_old, "Create a token (old name)", 201),
+    ApiRoute(
+        "POST", "/v2/api_tokens", account.create_legacy_token, "Create a token (old name)", 201
+    ),
     ApiRoute("GET", "/v1/search", repo.search_index, "Search, as `docker search` does"),
     ApiRoute("GET", "/v2/search/repositories", repo.search_repositories, "Search repositories"),
     ApiRoute("POST", "/v2/repositories", repo.create_repository, "Create a repository", 201),
     ApiRoute("GET", "/v2/repositories/{namespace}", repo.list_repositories, "List repositories"),
     ApiRoute("GET", _NAMESPACED, repo.list_repositories, "List repositories"),
     ApiRoute("POST", _NAMESPACED, repo.create_repository, "Create a repository", 201),
-    *_spell_both("GET HEAD", "", repo.get_repository, "One repository"),
-    *_spell_both("PATCH", "", repo.edit_repository, "Change a repository"),
+    *_make_repository_routes("GET HEAD", "", repo.get_repository, "One repository"),
+    *_make_repository_routes("PATCH", "", repo.edit_repository, "Change a repository"),
     ApiRoute("DELETE", _REPOSITORY, repo.remove_repository, "Remove a repository", 202),
     ApiRoute("PATCH", _REPOSITORY + "/privacy", repo.set_privacy, "Public or private"),
     ApiRoute("POST", _REPOSITORY + "/stars", repo.set_star, "Star a repository", 204),
     ApiRoute("DELETE", _REPOSITORY + "/stars", repo.set_star, "Remove the star", 204),
-    *_spell_both("GET HEAD", "/tags", repo.list_tags, "List tags"),
-    *_spell_both("GET HEAD", "/tags/{tag}", repo.get_tag, "One tag with its platforms"),
+    *_make_repository_routes("GET HEAD", "/tags", repo.list_tags, "List tags"),
+    *_make_repository_routes("GET HEAD", "/tags/{tag}", repo.get_tag, "One tag with its platforms"),
     ApiRoute("DELETE", _REPOSITORY + "/tags/{tag}", repo.remove_tag, "Remove a tag", 204),
-    ApiRoute("PATCH", _RULED + "/immutabletags", rule.set_immutable, "Set immutable tags"),
+    ApiRoute(
+        "PATCH", _NAMESPACED_REPOSITORY + "/immutabletags", rule.set_immutable, "Set immutable tags"
+    ),
     ApiRoute(
         "POST",
-        _RULED + "/immutabletags/verify",
+        _NAMESPACED_REPOSITORY + "/immutabletags/verify",
         rule.verify_immutable,
         "Tags matching a pattern",
         looks=True,
     ),
-    ApiRoute("GET", _RULED + "/retention", rule.get_retention, "Get the retention rule"),
-    ApiRoute("PUT", _RULED + "/retention", rule.set_retention, "Set the retention rule"),
-    ApiRoute("DELETE", _RULED + "/retention", rule.set_retention, "Remove the rule", 204),
     ApiRoute(
-        "POST", _RULED + "/retention/preview", rule.preview_retention, "Preview a rule", looks=True
+        "GET", _NAMESPACED_REPOSITORY + "/retention", rule.get_retention, "Get the retention rule"
+    ),
+    ApiRoute(
+        "PUT", _NAMESPACED_REPOSITORY + "/retention", rule.set_retention, "Set the retention rule"
+    ),
+    ApiRoute(
+        "DELETE", _NAMESPACED_REPOSITORY + "/retention", rule.set_retention, "Remove the rule", 204
+    ),
+    ApiRoute(
+        "POST",
+        _NAMESPACED_REPOSITORY + "/retention/preview",
+        rule.preview_retention,
+        "Preview a rule",
+        looks=True,
     ),
     ApiRoute("GET", _RETENTION, rule.get_namespace_retention, "Get the default rule"),
     ApiRoute("PUT", _RETENTION, rule.set_namespace_retention, "Set the default rule"),
@@ -170,10 +186,10 @@ ENDPOINTS = [
     ApiRoute("DELETE", _ORG_TOKENS + "/{uuid}", org_token.remove_token, "Revoke a token", 204),
     ApiRoute("POST", "/v2/invites/bulk", invitation.invite, "Invite people", 202),
     ApiRoute("GET", _ORG + "/invites", invitation.list_invitations, "Get open invitations"),
-    ApiRoute("DELETE", "/v2/invites/{id}", invitation.withdraw, "Withdraw an invitation", 204),
+    ApiRoute("DELETE", "/v2/invites/{id}", invitation.revoke, "Withdraw an invitation", 204),
     ApiRoute("PATCH", "/v2/invites/{id}/resend", invitation.resend, "Resend an invitation", 204),
     ApiRoute("PUT", "/v2/users/{username}/password", account.set_password, "New password", 204),
-    ApiRoute("DELETE", "/v2/users/{username}/2fa", account.turn_codes_off, "Turn 2FA off", 204),
+    ApiRoute("DELETE", "/v2/users/{username}/2fa", account.disable_two_factor, "Turn 2FA off", 204),
     ApiRoute("PATCH", _ORG, organisation.edit_organisation, "Set the 2FA requirement"),
     ApiRoute("GET", "/v2/search/packages", package.search_packages, "Images that have a package"),
     ApiRoute("GET", _REPOSITORY + "/tags/{tag}/packages", package.list_packages, "Get packages"),
@@ -193,7 +209,7 @@ ENDPOINTS = [
     ApiRoute("DELETE", _MEMBER, organisation.remove_team_member, "Remove from a team", 204),
 ]
 
-UNBUILT = (
+UNSUPPORTED_PATHS = (
     "/v2/orgs/{org_name}/settings",
     "/v2/scim/{rest:.*}",
 )
@@ -205,41 +221,51 @@ class HubApi:
     def __init__(self, services: HubServices) -> None:
         self._services = services
 
-    def routes(self) -> list[web.RouteDef]:
+    def make_routes(self) -> list[web.RouteDef]:
         routes = [
-            web.route("*", path, partial(self._run, ApiRoute("*", path, refuse_unbuilt, "")))
-            for path in UNBUILT
+            web.route(
+                "*", path, partial(self._dispatch, ApiRoute("*", path, reject_unsupported, ""))
+            )
+            for path in UNSUPPORTED_PATHS
         ]
         for endpoint in ENDPOINTS:
-            handler = partial(self._run, endpoint)
-            more = {"allow_head": False} if endpoint.method == "GET" else {}
-            routes.append(web.route(endpoint.method, endpoint.path + "{slash:/?}", handler, **more))
-        names = "|".join(sorted(RESERVED))
-        nothing = partial(self._run, ApiRoute("*", "", refuse_unknown, "", open=True))
-        routes.append(web.route("*", f"/v2/{{name:(?:{names})}}{{rest:(?:/.*)?}}", nothing))
+            handler = partial(self._dispatch, endpoint)
+            options = {"allow_head": False} if endpoint.method == "GET" else {}
+            routes.append(
+                web.route(endpoint.method, endpoint.path + "{slash:/?}", handler, **options)
+            )
+        names = "|".join(sorted(RESERVED_NAMES))
+        not_found = partial(self._dispatch, ApiRoute("*", "", reject_unknown, "", open=True))
+        routes.append(web.route("*", f"/v2/{{name:(?:{names})}}{{rest:(?:/.*)?}}", not_found))
         return routes
 
-    async def _run(self, endpoint: ApiRoute, request: web.Request) -> web.StreamResponse:
+    async def _dispatch(self, endpoint: ApiRoute, request: web.Request) -> web.StreamResponse:
         """Authenticate the request, call the endpoint's handler, and turn errors into responses."""
         services = self._services
         try:
-            caller = NOBODY if endpoint.open else await authenticate(request, services)
-            identify(caller.name, caller.token_id)
+            caller = ANONYMOUS if endpoint.open else await authenticate(request, services)
+            identify_actor(caller.name, caller.token_id)
             call = ApiCall(request, services, caller)
-            given: list[object] = [await call.body(endpoint.body)] if endpoint.body else []
+            args: list[object] = (
+                [await call.read_body(endpoint.body_type)] if endpoint.body_type else []
+            )
             writes = request.method not in {"GET", "HEAD"} and not endpoint.looks
             if writes and not iscoroutinefunction(endpoint.handler):
-                call.account()  # anonymous callers must not queue for the write lock
-            result = await call.run(endpoint.handler, *given, writes=writes)
+                call.require_account()  # anonymous callers must not queue for the write lock
+            result = await call.run_handler(endpoint.handler, *args, writes=writes)
             if result is None:
                 return web.Response(status=endpoint.success)
-            return result if isinstance(result, web.Response) else answer(result, endpoint.success)
+            return (
+                result
+                if isinstance(result, web.Response)
+                else make_json_response(result, endpoint.success)
+            )
         except SampanError as error:
-            return answer_error(error)
+            return make_error_response(error)
         except web.HTTPException:
             raise
         except ConnectionError:
             return web.Response(status=400)  # the client has disconnected
         except Exception:
             log.exception("request failed what=%s %s", request.method, request.path)
-            return answer_error(Internal("internal error"))
+            return make_error_response(Internal("internal error"))

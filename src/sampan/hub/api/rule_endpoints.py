@@ -6,49 +6,54 @@ from sqlalchemy import Connection
 from sampan.hub.api.calls import ApiCall, Json
 from sampan.hub.api.repository_endpoints import get_repository
 from sampan.hub.retention import rules, tidier
-from sampan.hub.retention.retention import Retention, check
+from sampan.hub.retention.retention import RetentionRule, check_rule
 
 
-class _Immutable(msgspec.Struct, frozen=True):
+class _ImmutableBody(msgspec.Struct, frozen=True):
     immutable_tags: bool
     immutable_tags_rules: list[str] = []
 
 
-class _Pattern(msgspec.Struct, frozen=True):
+class _PatternBody(msgspec.Struct, frozen=True):
     regex: str
 
 
-def set_immutable(call: ApiCall, connection: Connection, given: _Immutable) -> Json:
+def set_immutable(call: ApiCall, connection: Connection, given: _ImmutableBody) -> Json:
     """Set the immutable-tag patterns; enabling without patterns protects all tags."""
-    patterns = (given.immutable_tags_rules or [rules.EVERY]) if given.immutable_tags else []
-    rules.set_immutable(connection, call.demand(connection).repository.id, patterns)
+    patterns = (given.immutable_tags_rules or [rules.MATCH_ALL]) if given.immutable_tags else []
+    rules.set_immutable(connection, call.require_right(connection).repository.id, patterns)
     return get_repository(call, connection)
 
 
-def verify_immutable(call: ApiCall, connection: Connection, given: _Pattern) -> Json:
+def verify_immutable(call: ApiCall, connection: Connection, given: _PatternBody) -> Json:
     """List the tags that a pattern matches."""
-    repository = call.demand(connection).repository
-    return {"tags": rules.list_fitting(connection, repository.id, [given.regex])}
+    repository = call.require_right(connection).repository
+    return {"tags": rules.list_matching_tags(connection, repository.id, [given.regex])}
 
 
 def get_retention(call: ApiCall, connection: Connection) -> Json:
     """Describe the repository's retention rule, or else its namespace's."""
-    repository = call.demand(connection).repository
-    own = rules.read_retention(connection, repository.id)
+    repository = call.require_right(connection).repository
+    explicit = rules.read_retention(connection, repository.id)
     inherited = rules.read_namespace_retention(connection, repository.namespace)
-    return {"retention": own or inherited, "is_inherited": own is None and inherited is not None}
+    return {
+        "retention": explicit or inherited,
+        "is_inherited": explicit is None and inherited is not None,
+    }
 
 
-def set_retention(call: ApiCall, connection: Connection, given: Retention) -> Json | None:
+def set_retention(call: ApiCall, connection: Connection, given: RetentionRule) -> Json | None:
     """Set the repository's rule; DELETE removes it, so that the namespace's applies."""
     rule = None if call.request.method == "DELETE" else given
-    rules.set_retention(connection, call.demand(connection).repository.id, rule)
+    rules.set_retention(connection, call.require_right(connection).repository.id, rule)
     return {"retention": rule} if rule else None
 
 
-def preview_retention(call: ApiCall, connection: Connection, given: Retention) -> Json:
+def preview_retention(call: ApiCall, connection: Connection, given: RetentionRule) -> Json:
     """List the tags that a rule would remove and keep now, without changing anything."""
-    verdicts = tidier.preview(connection, call.demand(connection).repository.id, check(given))
+    verdicts = tidier.preview(
+        connection, call.require_right(connection).repository.id, check_rule(given)
+    )
     kept = [
         {"name": verdict.tag.name, "kept_by": verdict.kept_by}
         for verdict in verdicts
@@ -61,12 +66,16 @@ def preview_retention(call: ApiCall, connection: Connection, given: Retention) -
 
 
 def get_namespace_retention(call: ApiCall, connection: Connection) -> Json:
-    name = call.govern(connection, "namespace")
+    name = call.require_namespace_owner(connection, "namespace")
     return {"retention": rules.read_namespace_retention(connection, name)}
 
 
-def set_namespace_retention(call: ApiCall, connection: Connection, given: Retention) -> Json | None:
+def set_namespace_retention(
+    call: ApiCall, connection: Connection, given: RetentionRule
+) -> Json | None:
     """Set the namespace's rule; DELETE removes it."""
     rule = None if call.request.method == "DELETE" else given
-    rules.set_namespace_retention(connection, call.govern(connection, "namespace"), rule)
+    rules.set_namespace_retention(
+        connection, call.require_namespace_owner(connection, "namespace"), rule
+    )
     return {"retention": rule} if rule else None

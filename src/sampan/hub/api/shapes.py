@@ -15,7 +15,7 @@ from sampan.hub.accounts.repository_access import HubRepository
 from sampan.hub.accounts.teams import Team
 from sampan.hub.accounts.users import Account
 from sampan.hub.api.calls import Json
-from sampan.hub.repositories.attachments import Attached
+from sampan.hub.repositories.attachments import AttachedArtifact
 from sampan.hub.repositories.kinds import IMAGE
 from sampan.hub.repositories.tags import Tag, TagPlatform
 
@@ -24,9 +24,9 @@ def format_time(time_ns: int | None) -> str | None:
     """Format a time as RFC 3339, with microseconds and Z."""
     if time_ns is None:
         return None
-    whole, rest = divmod(time_ns, 10**9)
-    moment = datetime.fromtimestamp(whole, UTC)
-    return f"{moment:%Y-%m-%dT%H:%M:%S}.{rest // 1000:06d}Z"
+    seconds, nanoseconds = divmod(time_ns, 10**9)
+    timestamp = datetime.fromtimestamp(seconds, UTC)
+    return f"{timestamp:%Y-%m-%dT%H:%M:%S}.{nanoseconds // 1000:06d}Z"
 
 
 def describe_listed_repository(repository: HubRepository, *, storage_size: int) -> Json:
@@ -76,7 +76,7 @@ def describe_v1_search_result(repository: HubRepository, *, automated: bool) -> 
     }
 
 
-def describe_tag(repository: HubRepository, tag: Tag, attached: Sequence[Attached]) -> Json:
+def describe_tag(repository: HubRepository, tag: Tag, attached: Sequence[AttachedArtifact]) -> Json:
     return {
         "creator": 0,
         "id": 0,
@@ -100,7 +100,7 @@ def describe_tag(repository: HubRepository, tag: Tag, attached: Sequence[Attache
     }
 
 
-def _describe_attached(attachment: Attached) -> Json:
+def _describe_attached(attachment: AttachedArtifact) -> Json:
     """Return the API's object for an artifact attached to an image, such as a signature."""
     return {
         "content_type": attachment.kind.name,
@@ -129,9 +129,9 @@ def _describe_image(platform: TagPlatform, tag: Tag) -> Json:
     }
 
 
-def describe_account(account: Account, *, own: bool = False) -> Json:
-    """Describe an account; `own` adds the fields for its owner and administrators."""
-    shape: Json = {
+def describe_account(account: Account, *, include_private: bool = False) -> Json:
+    """Describe an account; `include_private` adds the fields for its owner and administrators."""
+    body: Json = {
         "id": str(account.id),
         "uuid": str(account.id),
         "username": account.name,
@@ -143,9 +143,9 @@ def describe_account(account: Account, *, own: bool = False) -> Json:
         "gravatar_url": "",
         "type": "User",
     }
-    if own:
-        shape |= {"email": account.email, "is_admin": account.is_admin}
-    return shape
+    if include_private:
+        body |= {"email": account.email, "is_admin": account.is_admin}
+    return body
 
 
 def describe_access_token(token: AccessToken, account: Account, *, value: str = "") -> Json:
@@ -170,7 +170,7 @@ def describe_access_token(token: AccessToken, account: Account, *, value: str = 
 
 def describe_organisation_token(token: OrganisationToken, *, value: str = "") -> Json:
     """Describe an organisation's token; `value` is given only when it was just created."""
-    shape = {
+    body = {
         "id": token.id,
         "label": token.label,
         "description": token.description,
@@ -189,7 +189,7 @@ def describe_organisation_token(token: OrganisationToken, *, value: str = "") ->
             for limit in token.limits
         ],
     }
-    return shape | ({"token": value} if value else {})
+    return body | ({"token": value} if value else {})
 
 
 def describe_organisation(organisation: Organisation) -> Json:

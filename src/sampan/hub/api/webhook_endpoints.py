@@ -9,7 +9,7 @@ from sqlalchemy import Connection
 from sampan.errors import InvalidArgument
 from sampan.hub.api.calls import ApiCall, Json
 from sampan.hub.api.shapes import format_time
-from sampan.hub.automation.rights import name_webhook_holder
+from sampan.hub.automation.rights import choose_webhook_holder
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.deliveries import Delivery
 from sampan.hub.automation.webhooks.hooks import Webhook
@@ -28,8 +28,8 @@ class _Pipeline(msgspec.Struct, frozen=True):
 
 
 def _get_webhook(call: ApiCall, connection: Connection) -> Webhook:
-    seen = call.demand(connection)
-    return hooks.get_by_name(connection, seen.repository.id, call.request.match_info["name"])
+    visible = call.require_right(connection)
+    return hooks.get_by_name(connection, visible.repository.id, call.request.match_info["name"])
 
 
 def describe_pipeline(webhook: Webhook) -> Json:
@@ -60,26 +60,26 @@ def describe_delivery(delivery: Delivery) -> Json:
 
 
 def list_all(call: ApiCall, connection: Connection) -> Json:
-    webhooks = hooks.list_webhooks(connection, call.demand(connection).repository.id)
-    return call.cut_page(webhooks, describe_pipeline)
+    webhooks = hooks.list_webhooks(connection, call.require_right(connection).repository.id)
+    return call.paginate(webhooks, describe_pipeline)
 
 
 def create(call: ApiCall, connection: Connection, given: _Pipeline) -> Json:
     """Create a webhook and return it with its secret. Exactly one target is required."""
     if len(given.webhooks) != 1:
         raise InvalidArgument("a webhook pipeline has exactly one webhook here")
-    seen = call.demand(connection)
+    visible = call.require_right(connection)
     target = given.webhooks[0]
-    made, secret = hooks.create(
+    webhook, secret = hooks.create(
         connection,
-        seen.repository.id,
+        visible.repository.id,
         name=given.name or target.name,
         url=target.hook_url,
-        creator=name_webhook_holder(seen, call.caller),
+        creator=choose_webhook_holder(visible, call.caller),
         sealer=call.services.automation.sealer,
         secret=given.secret,
     )
-    return describe_pipeline(made) | {"secret": secret}
+    return describe_pipeline(webhook) | {"secret": secret}
 
 
 def remove(call: ApiCall, connection: Connection) -> None:
@@ -91,18 +91,20 @@ def send_test(call: ApiCall, connection: Connection) -> Json:
     webhook = _get_webhook(call, connection)
     base = call.services.automation.config.url
     call.wake_automation()
-    return {"id": deliveries.add_test(connection, webhook, call.caller.name, base)}
+    return {"id": deliveries.enqueue_test(connection, webhook, call.caller.name, base)}
 
 
 def list_deliveries(call: ApiCall, connection: Connection) -> Json:
-    part = call.part()
+    paging = call.parse_paging()
     hook = _get_webhook(call, connection)
-    listed_deliveries, count = deliveries.list_deliveries(connection, hook.id, **part.window)
-    return call.page(part, count, map(describe_delivery, listed_deliveries))
+    listed_deliveries, count = deliveries.list_deliveries(connection, hook.id, **paging.window)
+    return call.page(paging, count, map(describe_delivery, listed_deliveries))
 
 
 def get_delivery(call: ApiCall, connection: Connection) -> Json:
-    delivery = deliveries.get(connection, _get_webhook(call, connection).id, call.text("delivery"))
+    delivery = deliveries.get(
+        connection, _get_webhook(call, connection).id, call.get_path_param("delivery")
+    )
     history = [
         {
             "number": attempt.number,
@@ -120,6 +122,8 @@ def get_delivery(call: ApiCall, connection: Connection) -> Json:
 
 def replay(call: ApiCall, connection: Connection) -> Json:
     """Queue a new delivery of the same payload and return its ID."""
-    delivery = deliveries.get(connection, _get_webhook(call, connection).id, call.text("delivery"))
+    delivery = deliveries.get(
+        connection, _get_webhook(call, connection).id, call.get_path_param("delivery")
+    )
     call.wake_automation()
     return {"id": deliveries.replay(connection, delivery)}

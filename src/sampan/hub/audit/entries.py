@@ -16,7 +16,7 @@ from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, Row, delete, func, insert, select, true, union_all
 
 from sampan.hub.accounts.schema import access_tokens, organisation_tokens
-from sampan.hub.audit.senders import AuditActor, get_sender
+from sampan.hub.audit.senders import AuditActor, get_actor
 from sampan.hub.db.schema import audit_log, namespaces, repositories
 
 # action -> label, description template
@@ -74,8 +74,8 @@ ACTIONS: dict[str, tuple[str, str]] = {
     "token.edit": ("Access token changed", "changed the access token “{label}” of {name}"),
     "token.delete": ("Access token revoked", "revoked the access token “{label}” of {name}"),
 }
-VALUE_MOST = 255
-_BATCH = 500
+MAX_VALUE_LENGTH = 255
+_BATCH_SIZE = 500
 
 
 class AuditEntry(Struct, frozen=True):
@@ -94,19 +94,19 @@ class AuditEntry(Struct, frozen=True):
     @property
     def description(self) -> str:
         _, text = ACTIONS.get(self.action, ("", self.action))
-        return text.format_map(_Missing({**self.data, "name": self.name}))
+        return text.format_map(_PlaceholderDict({**self.data, "name": self.name}))
 
     @property
     def time(self) -> str:
         return f"{datetime.fromtimestamp(self.time_ns // 10**9, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
-    def json(self) -> bytes:
+    def encode_json(self) -> bytes:
         """Encode the entry as one line of JSON."""
         names = ("time", "action", "namespace", "name", "actor", "address", "token", "data")
         return msgspec.json.encode({name: getattr(self, name) for name in names})
 
 
-class _Missing(dict[str, str]):
+class _PlaceholderDict(dict[str, str]):
     def __missing__(self, key: str) -> str:
         return "?"
 
@@ -121,7 +121,7 @@ class AuditFilter(Struct, frozen=True):
     from_ns: int = 0
     to_ns: int = 0
 
-    def condition(self) -> ColumnElement[bool]:
+    def to_condition(self) -> ColumnElement[bool]:
         """Return the SQL condition that selects the matching entries."""
         columns = audit_log.c
         condition: ColumnElement[bool] = true()
@@ -138,7 +138,7 @@ class AuditFilter(Struct, frozen=True):
         return condition & (columns.time_ns < self.to_ns) if self.to_ns else condition
 
 
-def note(
+def audit_action(
     connection: Connection,
     /,
     action: str,
@@ -148,32 +148,32 @@ def note(
     **data: object,
 ) -> None:
     """Add an entry about `name` to the audit log, attributed to `by` or the request's actor."""
-    asker = by or get_sender()
+    actor = by or get_actor()
     token = ""
-    if asker.token_id:
+    if actor.token_id:
         labels = [
-            select(table.c.label).filter_by(id=asker.token_id)
+            select(table.c.label).filter_by(id=actor.token_id)
             for table in (access_tokens, organisation_tokens)
         ]
-        token = connection.scalar(union_all(*labels)) or asker.token_id
-    said = {key: str(value)[:VALUE_MOST] for key, value in data.items()}
+        token = connection.scalar(union_all(*labels)) or actor.token_id
+    values = {key: str(value)[:MAX_VALUE_LENGTH] for key, value in data.items()}
     connection.execute(
         insert(audit_log).values(
             time_ns=time.time_ns(),
             action=action,
-            namespace=name.partition("/")[0][:VALUE_MOST],
-            name=name[:VALUE_MOST],
-            actor=asker.name[:VALUE_MOST],
-            address=asker.address[:64],
+            namespace=name.partition("/")[0][:MAX_VALUE_LENGTH],
+            name=name[:MAX_VALUE_LENGTH],
+            actor=actor.name[:MAX_VALUE_LENGTH],
+            address=actor.address[:64],
             token=token,
-            data=msgspec.json.encode(said).decode(),
+            data=msgspec.json.encode(values).decode(),
         )
     )
 
 
-def note_repository(connection: Connection, repository_id: int, action: str, **data: Any) -> None:
+def audit_repository(connection: Connection, repository_id: int, action: str, **data: Any) -> None:
     """Add an entry about a repository to the audit log."""
-    note(connection, action, get_repository_path(connection, repository_id), **data)
+    audit_action(connection, action, get_repository_path(connection, repository_id), **data)
 
 
 def get_repository_path(connection: Connection, repository_id: int) -> str:
@@ -186,31 +186,31 @@ def get_repository_path(connection: Connection, repository_id: int) -> str:
 
 
 def _make_entry(row: Row[Any]) -> AuditEntry:
-    facts = row._asdict()
-    return AuditEntry(**{**facts, "data": msgspec.json.decode(row.data, type=dict[str, str])})
+    values = row._asdict()
+    return AuditEntry(**{**values, "data": msgspec.json.decode(row.data, type=dict[str, str])})
 
 
 def list_entries(
-    connection: Connection, wanted: AuditFilter, *, limit: int = 25, offset: int = 0
+    connection: Connection, audit_filter: AuditFilter, *, limit: int = 25, offset: int = 0
 ) -> tuple[list[AuditEntry], int]:
     """Return one page of entries, newest first, and the total count.
 
     A namespace shows only entries since its creation: its name may have been somebody else's.
     """
-    condition = wanted.condition()
-    if wanted.namespace is not None:
-        made = select(namespaces.c.created_ns).filter_by(name=wanted.namespace)
-        condition &= audit_log.c.time_ns >= made.scalar_subquery()
+    condition = audit_filter.to_condition()
+    if audit_filter.namespace is not None:
+        created = select(namespaces.c.created_ns).filter_by(name=audit_filter.namespace)
+        condition &= audit_log.c.time_ns >= created.scalar_subquery()
     count = select(func.count()).select_from(audit_log).where(condition)
     query = select(audit_log).where(condition).order_by(audit_log.c.id.desc())
     rows = connection.execute(query.limit(limit).offset(offset))
     return [_make_entry(row) for row in rows], connection.execute(count).scalar_one()
 
 
-def list_after(connection: Connection, wanted: AuditFilter, after: int) -> list[AuditEntry]:
+def list_after(connection: Connection, audit_filter: AuditFilter, after: int) -> list[AuditEntry]:
     """Return the next batch of entries with ids above `after`, oldest first."""
-    later = wanted.condition() & (audit_log.c.id > after)
-    query = select(audit_log).where(later).order_by(audit_log.c.id).limit(_BATCH)
+    condition = audit_filter.to_condition() & (audit_log.c.id > after)
+    query = select(audit_log).where(condition).order_by(audit_log.c.id).limit(_BATCH_SIZE)
     return [_make_entry(row) for row in connection.execute(query)]
 
 
@@ -224,5 +224,5 @@ def group_actions() -> Iterator[tuple[str, list[tuple[str, str]]]]:
     for group in dict.fromkeys(action.partition(".")[0] for action in ACTIONS):
         yield (
             group,
-            [(name, said[0]) for name, said in ACTIONS.items() if name.startswith(group + ".")],
+            [(name, texts[0]) for name, texts in ACTIONS.items() if name.startswith(group + ".")],
         )

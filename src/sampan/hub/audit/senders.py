@@ -17,22 +17,22 @@ class AuditActor(Struct):
     token_id: str = ""
 
 
-_asker: ContextVar[AuditActor | None] = ContextVar("asker", default=None)
+_current_actor: ContextVar[AuditActor | None] = ContextVar("asker", default=None)
 
 
-def get_sender() -> AuditActor:
+def get_actor() -> AuditActor:
     """Return the sender of the current request; an empty one for commands and background work."""
-    return _asker.get() or AuditActor()
+    return _current_actor.get() or AuditActor()
 
 
-def identify(name: str, token_id: str = "") -> None:
+def identify_actor(name: str, token_id: str = "") -> None:
     """Record the verified name and access token of the current request's sender."""
-    actor = _asker.get()
+    actor = _current_actor.get()
     if actor is not None:
         actor.name = name
         actor.token_id = token_id
 
 
-def begin(address: str) -> None:
+def begin_request(address: str) -> None:
     """Set the current context's actor to an anonymous sender with this address."""
-    _asker.set(AuditActor(address))
+    _current_actor.set(AuditActor(address))

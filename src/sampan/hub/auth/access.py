@@ -22,7 +22,7 @@ from sampan.hub.accounts.repository_access import (
     MissingRight,
     RepositoryNotFound,
     filter_visible_paths,
-    read_standing,
+    read_access_context,
 )
 from sampan.hub.accounts.scopes import (
     ALL,
@@ -38,42 +38,43 @@ from sampan.hub.accounts.scopes import (
 from sampan.hub.accounts.signing import BadSignedToken, Claims, Signer
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.token_callers import find_caller
-from sampan.hub.accounts.users import NOBODY, Principal
-from sampan.hub.audit.senders import identify
+from sampan.hub.accounts.users import ANONYMOUS, Principal
+from sampan.hub.audit.senders import identify_actor
 from sampan.hub.auth.credentials import decode_basic, parse_authorization
-from sampan.hub.auth.grants import Creation, ensure_repository, list_allowed_actions
+from sampan.hub.auth.grants import CreationPolicy, ensure_repository, list_allowed_actions
 from sampan.hub.db.engine import HubDatabase
-from sampan.hub.v2.access import Action, Challenged
-from sampan.hub.v2.names import canonicalize, split
+from sampan.hub.v2.access import AuthChallenge, RegistryAction
+from sampan.hub.v2.names import canonicalize, split_repository
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
 
 SERVICE = "sampan-hub"
-RIGHT: dict[Action, Right] = {
+RIGHT_BY_ACTION: dict[RegistryAction, Right] = {
     "pull": Right.PULL,
     "push": Right.PUSH,
     "delete": Right.DELETE_TAGS,
 }
-_ASKED = {"pull": (PULL,), "push": (PULL, PUSH), "delete": (DELETE,)}  # to request in a scope
-_CATALOG = Grant(REGISTRY, CATALOG, (ALL,))
-_MISSING = "insufficient_scope"
-_INVALID = "invalid_token"
+# To request in a scope.
+_SCOPE_ACTIONS = {"pull": (PULL,), "push": (PULL, PUSH), "delete": (DELETE,)}
+_CATALOG_GRANT = Grant(REGISTRY, CATALOG, (ALL,))
+_INSUFFICIENT_SCOPE = "insufficient_scope"
+_INVALID_TOKEN = "invalid_token"
 
 
 class RegistryAccess(Collaborator, kw_only=True):
     """Implements RegistryAuthorizer (v2/access.py).
 
     Challenges point to `public_url`. They use the request's own address if `public_url` is empty or
-    the request is for `inner`, the only host that the build engine may reach.
+    the request is for `builder_host`, the only host that the build engine may reach.
     """
 
     database: HubDatabase
     workers: Workers
-    logins: Authenticator
+    authenticator: Authenticator
     signer: Signer
-    creation: Creation
+    creation: CreationPolicy
     public_url: str = ""
-    inner: str = ""
+    builder_host: str = ""
 
     async def authenticate(self, request: web.Request) -> str | None:
         """Return the caller's name, or None for an anonymous token.
@@ -84,102 +85,115 @@ class RegistryAccess(Collaborator, kw_only=True):
         if claims is not None:
             return claims.subject or None
         if caller.account is None:
-            raise self._challenge(request, ())
+            raise self._make_challenge(request, ())
         return caller.name
 
-    async def require(self, request: web.Request, repository: str, action: Action) -> str | None:
+    async def require(
+        self, request: web.Request, repository: str, action: RegistryAction
+    ) -> str | None:
         """Authorize the action and return the caller's name, or None if anonymous.
 
         Raises Challenged, TooManyAttempts, RepositoryNotFound or MissingRight. The first request of
-        a push also creates the repository, which can raise StorageFull or PrivateFull.
+        a push also creates the repository, which can raise StorageQuotaExceeded or
+        PrivateQuotaExceeded.
         """
-        asked = Grant(REPOSITORY, _spell_as_asked(request, repository), _ASKED[action])
-        claims, caller = await self._read_credentials(request, (asked,))
+        requested = Grant(
+            REPOSITORY, _get_requested_name(request, repository), _SCOPE_ACTIONS[action]
+        )
+        claims, caller = await self._read_credentials(request, (requested,))
         if claims is not None:
             if not _is_granted(claims, repository, action):
                 is_push = action == "push" or request.method == "HEAD"  # a push starts with HEAD
-                reason = _advise(request, asked.name, claims.subject) if is_push else ""
-                raise self._challenge(request, (asked,), error=_MISSING, reason=reason)
+                reason = (
+                    _format_push_hint(request, requested.name, claims.subject) if is_push else ""
+                )
+                raise self._make_challenge(
+                    request, (requested,), error=_INSUFFICIENT_SCOPE, reason=reason
+                )
             if claims.anew:
                 await self.database.read(
-                    lambda connection: self._decide(
+                    lambda connection: self._authorize(
                         connection, _find_caller(connection, claims), repository, action
                     )
                 )
             name = claims.subject or None
         elif caller.account is None:
-            raise self._challenge(request, (asked,))
+            raise self._make_challenge(request, (requested,))
         else:
-            await self.database.read(self._decide, caller, repository, action)
+            await self.database.read(self._authorize, caller, repository, action)
             name = caller.name
         if action == "push" and _can_create(request):
             await ensure_repository(self.database, repository, self.creation)
         return name
 
-    async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
+    async def filter_listable(
+        self, request: web.Request, repositories: Sequence[str]
+    ) -> frozenset[str]:
         """Return the repositories that the caller may see; challenge an anonymous caller."""
-        claims, caller = await self._read_credentials(request, (_CATALOG,))
+        claims, caller = await self._read_credentials(request, (_CATALOG_GRANT,))
         if claims is not None:
-            if _CATALOG not in claims.grants:
-                raise self._challenge(request, (_CATALOG,), error=_MISSING)
+            if _CATALOG_GRANT not in claims.grants:
+                raise self._make_challenge(request, (_CATALOG_GRANT,), error=_INSUFFICIENT_SCOPE)
             caller = await self.database.read(_find_caller, claims)
         if caller.account is None:
-            raise self._challenge(request, (_CATALOG,))
-        wanted = list(repositories)
-        return await self.database.read(filter_visible_paths, caller, wanted)
+            raise self._make_challenge(request, (_CATALOG_GRANT,))
+        paths = list(repositories)
+        return await self.database.read(filter_visible_paths, caller, paths)
 
     async def _read_credentials(
-        self, request: web.Request, asked: Sequence[Grant]
+        self, request: web.Request, requested: Sequence[Grant]
     ) -> tuple[Claims | None, Principal]:
-        """Return (claims, NOBODY) for a Bearer token, or (None, caller) otherwise.
+        """Return (claims, ANONYMOUS) for a Bearer token, or (None, caller) otherwise.
 
         Also sets the request's audit identity. Raises Challenged or TooManyAttempts.
         """
         try:
-            given = parse_authorization(request)
-            if given.scheme == "bearer":
-                claims = self.signer.check_registry(given.value, SERVICE)
-                identify(claims.subject, claims.token_id)
-                return claims, NOBODY
-            if given.scheme == "basic":
-                attempt = decode_basic(request, given.value)
-                caller = await self.workers.run(self.logins.check, attempt)
-                identify(caller.name, caller.token_id)
+            authorization = parse_authorization(request)
+            if authorization.scheme == "bearer":
+                claims = self.signer.verify_registry_token(authorization.value, SERVICE)
+                identify_actor(claims.subject, claims.token_id)
+                return claims, ANONYMOUS
+            if authorization.scheme == "basic":
+                attempt = decode_basic(request, authorization.value)
+                caller = await self.workers.run(self.authenticator.authenticate, attempt)
+                identify_actor(caller.name, caller.token_id)
                 return None, caller
         except TooManyAttempts:
             raise
         except BadSignedToken as error:
-            raise self._challenge(request, asked, error=_INVALID) from error
+            raise self._make_challenge(request, requested, error=_INVALID_TOKEN) from error
         except Unauthenticated as error:
-            raise self._challenge(request, asked) from error
-        return None, NOBODY
+            raise self._make_challenge(request, requested) from error
+        return None, ANONYMOUS
 
-    def _decide(
-        self, connection: Connection, caller: Principal, repository: str, action: Action
+    def _authorize(
+        self, connection: Connection, caller: Principal, repository: str, action: RegistryAction
     ) -> None:
         """Raise RepositoryNotFound or MissingRight unless the caller may do the action."""
-        stored_repository, facts = read_standing(connection, caller, *split(repository))
-        if stored_repository is None and list_allowed_actions(facts, (action,)):
+        stored_repository, context = read_access_context(
+            connection, caller, *split_repository(repository)
+        )
+        if stored_repository is None and list_allowed_actions(context, (action,)):
             return
-        decision = decide(facts, RIGHT[action])
+        decision = decide(context, RIGHT_BY_ACTION[action])
         if decision.allowed:
             return
         if decision.hidden or stored_repository is None:
             raise RepositoryNotFound(repository)
-        raise MissingRight(repository, RIGHT[action])
+        raise MissingRight(repository, RIGHT_BY_ACTION[action])
 
-    def _challenge(
-        self, request: web.Request, asked: Sequence[Grant], *, error: str = "", reason: str = ""
-    ) -> Challenged:
+    def _make_challenge(
+        self, request: web.Request, requested: Sequence[Grant], *, error: str = "", reason: str = ""
+    ) -> AuthChallenge:
         """Build the error that sends the client to the token endpoint for the `requested` scopes."""
-        fixed = "" if request.host == self.inner else self.public_url
-        base = fixed or f"{request.scheme}://{request.host}"
-        return Challenged(
-            make_challenge(f"{base}/token", SERVICE, asked, error=error, reason=reason)
+        public_url = "" if request.host == self.builder_host else self.public_url
+        base = public_url or f"{request.scheme}://{request.host}"
+        return AuthChallenge(
+            make_challenge(f"{base}/token", SERVICE, requested, error=error, reason=reason)
         )
 
 
-def _advise(request: web.Request, name: str, subject: str) -> str:
+def _format_push_hint(request: web.Request, name: str, subject: str) -> str:
     """Return a hint for a refused push: most people forgot their account in the image's name."""
     if not subject:
         return "requested access to the resource is denied: you are not logged in"
@@ -188,11 +202,11 @@ def _advise(request: web.Request, name: str, subject: str) -> str:
     host = "".join(
         character for character in request.host if character.isalnum() or character in ".:-[]"
     )
-    mine = f"{host}/{subject}/{name}"
-    return f"requested access to the resource is denied: name your own images {mine}"
+    suggestion = f"{host}/{subject}/{name}"
+    return f"requested access to the resource is denied: name your own images {suggestion}"
 
 
-def _spell_as_asked(request: web.Request, repository: str) -> str:
+def _get_requested_name(request: web.Request, repository: str) -> str:
     """Return the repository's name as the client wrote it, since clients compare it."""
     short = repository.removeprefix("library/")
     return short if request.path.startswith(f"/v2/{short}/") else repository
@@ -203,7 +217,7 @@ def _can_create(request: web.Request) -> bool:
     return request.method == "POST" or (request.method == "PUT" and "/manifests/" in request.path)
 
 
-def _is_granted(claims: Claims, repository: str, action: Action) -> bool:
+def _is_granted(claims: Claims, repository: str, action: RegistryAction) -> bool:
     return any(
         grant.type == REPOSITORY
         and canonicalize(grant.name) == repository
@@ -214,6 +228,6 @@ def _is_granted(claims: Claims, repository: str, action: Action) -> bool:
 
 def _find_caller(connection: Connection, claims: Claims) -> Principal:
     if claims.token_id:
-        return find_caller(connection, claims.subject, token_id=claims.token_id) or NOBODY
+        return find_caller(connection, claims.subject, token_id=claims.token_id) or ANONYMOUS
     account = users.find(connection, claims.subject) if claims.subject else None
     return Principal(account, TokenScope(claims.scope) if claims.scope else None)

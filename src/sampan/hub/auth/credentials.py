@@ -10,7 +10,7 @@ from sampan.errors import Unauthenticated
 from sampan.hub.accounts.logins import LoginAttempt
 
 
-class BadHeader(Unauthenticated):
+class MalformedAuthorization(Unauthenticated):
     def __init__(self) -> None:
         super().__init__("malformed Authorization header")
 
@@ -23,22 +23,22 @@ class Authorization(Struct, frozen=True):
 
 
 def parse_authorization(request: web.BaseRequest) -> Authorization:
-    """Parse the Authorization header. Raises BadHeader for an unknown scheme."""
+    """Parse the Authorization header. Raises MalformedAuthorization for an unknown scheme."""
     header = request.headers.get("Authorization", "").strip()
     if not header:
         return Authorization()
     scheme, _, value = header.partition(" ")
     if scheme.lower() not in {"basic", "bearer", "jwt"}:
-        raise BadHeader
+        raise MalformedAuthorization
     return Authorization(scheme.lower(), value.strip())
 
 
 def decode_basic(request: web.BaseRequest, value: str) -> LoginAttempt:
-    """Decode the value of Basic credentials. Raises BadHeader."""
+    """Decode the value of Basic credentials. Raises MalformedAuthorization."""
     try:
         name, colon, secret = base64.b64decode(value, validate=True).decode().partition(":")
     except (binascii.Error, UnicodeDecodeError, ValueError) as error:
-        raise BadHeader from error
+        raise MalformedAuthorization from error
     if not colon or "\0" in name:  # NUL cannot be used in a database query
-        raise BadHeader
+        raise MalformedAuthorization
     return LoginAttempt(name, secret, request.remote or "", f"{request.scheme}://{request.host}")

@@ -1,8 +1,8 @@
 """The token endpoint that the registry's challenge names.
 
     GET  /token?service=S&scope=X&scope=Y        Basic credentials or none: anonymous
-    POST /token  grant_type=password|refresh_token, service, scope, username, password,
-                 refresh_token, access_type=offline
+    POST /token  grant_type=password|issue_refresh_token, service, scope, username, password,
+                 issue_refresh_token, access_type=offline
 
 The token carries only the requested scopes that the caller is allowed. Requesting more is not an
 error here; the registry rejects the operation later. Invalid credentials are an error and never
@@ -19,9 +19,9 @@ from aiohttp import web
 from sampan.errors import SampanError, Unauthenticated, Unavailable
 from sampan.hub.accounts.logins import Authenticator, LoginAttempt
 from sampan.hub.accounts.scopes import parse_scopes
-from sampan.hub.accounts.signing import REGISTRY_LIFE_S, Signer
+from sampan.hub.accounts.signing import REGISTRY_TOKEN_TTL_S, Signer
 from sampan.hub.accounts.throttle import TooManyAttempts
-from sampan.hub.accounts.users import NOBODY, Principal
+from sampan.hub.accounts.users import ANONYMOUS, Principal
 from sampan.hub.auth.access import SERVICE
 from sampan.hub.auth.credentials import decode_basic, parse_authorization
 from sampan.hub.auth.grants import limit_grants
@@ -33,84 +33,84 @@ from sampan.lib.structs import Collaborator
 class TokenEndpoint(Collaborator):
     database: HubDatabase
     workers: Workers
-    logins: Authenticator
+    authenticator: Authenticator
     signer: Signer
 
-    def routes(self) -> list[web.RouteDef]:
+    def make_routes(self) -> list[web.RouteDef]:
         return [web.get("/token", self.get, allow_head=False), web.post("/token", self.post)]
 
     async def get(self, request: web.Request) -> web.Response:
         """Issue a registry token for the requested scopes, by Basic credentials or none."""
         if request.query.get("service", SERVICE) != SERVICE:
-            return _refuse(400, "unknown service")
+            return _make_error_response(400, "unknown service")
         try:
-            caller = await self._check_basic(request)
+            caller = await self._authenticate_basic(request)
         except SampanError as error:
-            return _answer_error(error)
+            return _convert_error(error)
         scopes = request.query.getall("scope", [])
         if caller.account and not scopes:  # `docker login`; other requests specify a scope
-            await self.workers.run(self.logins.note_login, caller)
+            await self.workers.run(self.authenticator.audit_login, caller)
         token = await self._issue_token(caller, scopes)
-        return _answer({"token": token, "access_token": token, **_describe_times()})
+        return _make_response({"token": token, "access_token": token, **_make_time_fields()})
 
     async def post(self, request: web.Request) -> web.Response:
         """Issue a registry token for an OAuth2 form with a password or a refresh token."""
         form = await request.post()
         fields = {key: value for key, value in form.items() if isinstance(value, str)}
         if fields.get("service", SERVICE) != SERVICE:
-            return _refuse(400, "unknown service")
+            return _make_error_response(400, "unknown service")
         try:
-            caller = await self._check_grant(request, fields)
+            caller = await self._authenticate_grant(request, fields)
         except SampanError as error:
-            return _answer_error(error)
+            return _convert_error(error)
         token = await self._issue_token(caller, [fields.get("scope", "")])
-        answer = {"access_token": token, "token": token, "scope": fields.get("scope", "")}
+        body = {"access_token": token, "token": token, "scope": fields.get("scope", "")}
         if fields.get("grant_type") == "refresh_token":
-            answer["refresh_token"] = fields["refresh_token"]
+            body["refresh_token"] = fields["refresh_token"]
         elif fields.get("access_type") == "offline":
-            answer["refresh_token"] = self.logins.refresh_token(caller)
-        return _answer({**answer, **_describe_times()})
+            body["refresh_token"] = self.authenticator.issue_refresh_token(caller)
+        return _make_response({**body, **_make_time_fields()})
 
-    async def _check_basic(self, request: web.Request) -> Principal:
+    async def _authenticate_basic(self, request: web.Request) -> Principal:
         """Return the caller that the Basic credentials prove, or ANONYMOUS if absent."""
-        given = parse_authorization(request)
-        if not given.scheme:
-            return NOBODY
-        if given.scheme != "basic":
+        authorization = parse_authorization(request)
+        if not authorization.scheme:
+            return ANONYMOUS
+        if authorization.scheme != "basic":
             raise Unauthenticated("the token endpoint takes Basic credentials")
-        attempt = decode_basic(request, given.value)
-        return await self.workers.run(self.logins.check, attempt)
+        attempt = decode_basic(request, authorization.value)
+        return await self.workers.run(self.authenticator.authenticate, attempt)
 
-    async def _check_grant(self, request: web.Request, fields: dict[str, str]) -> Principal:
+    async def _authenticate_grant(self, request: web.Request, fields: dict[str, str]) -> Principal:
         """Return the caller that the OAuth2 form's password or refresh token proves."""
         match fields.get("grant_type"):
             case "password":
                 attempt = LoginAttempt(
                     fields.get("username", ""), fields.get("password", ""), request.remote or ""
                 )
-                return await self.workers.run(self.logins.check, attempt)
+                return await self.workers.run(self.authenticator.authenticate, attempt)
             case "refresh_token":
                 token = fields.get("refresh_token", "")
-                return await self.workers.run(self.logins.by_refresh_token, token)
+                return await self.workers.run(self.authenticator.authenticate_refresh_token, token)
         raise Unauthenticated("unsupported grant_type")
 
     async def _issue_token(self, caller: Principal, scopes: list[str]) -> str:
         """Sign a registry token for those requested scopes that the caller is allowed."""
-        wanted = parse_scopes(scopes)
-        grants = await self.database.read(limit_grants, caller, wanted)
+        requested = parse_scopes(scopes)
+        grants = await self.database.read(limit_grants, caller, requested)
         scope = caller.scope.value if caller.scope else None
-        return self.signer.registry_token(
+        return self.signer.sign_registry_token(
             caller.name, SERVICE, grants, scope=scope, token_id=caller.token_id
         )
 
 
-def _describe_times() -> dict[str, Any]:
+def _make_time_fields() -> dict[str, Any]:
     """Return the fields `expires_in` and `issued_at` for a token that is issued now."""
     issued = datetime.fromtimestamp(int(time.time()), UTC)
-    return {"expires_in": REGISTRY_LIFE_S, "issued_at": issued.strftime("%Y-%m-%dT%H:%M:%SZ")}
+    return {"expires_in": REGISTRY_TOKEN_TTL_S, "issued_at": issued.strftime("%Y-%m-%dT%H:%M:%SZ")}
 
 
-def _answer(body: dict[str, Any]) -> web.Response:
+def _make_response(body: dict[str, Any]) -> web.Response:
     """Build a JSON response that must not be cached."""
     return web.Response(
         body=msgspec.json.encode(body),
@@ -119,18 +119,22 @@ def _answer(body: dict[str, Any]) -> web.Response:
     )
 
 
-def _answer_error(error: SampanError) -> web.Response:
+def _convert_error(error: SampanError) -> web.Response:
     """Convert the error to a 401, 429 or 503 response; re-raise other kinds of error."""
     if isinstance(error, TooManyAttempts):
-        return _refuse(429, error.message, {"Retry-After": str(error.wait_s)})
+        return _make_error_response(429, error.message, {"Retry-After": str(error.wait_s)})
     if isinstance(error, Unauthenticated):
-        return _refuse(401, error.message, {"WWW-Authenticate": 'Basic realm="sampan hub"'})
+        return _make_error_response(
+            401, error.message, {"WWW-Authenticate": 'Basic realm="sampan hub"'}
+        )
     if isinstance(error, Unavailable):
-        return _refuse(503, error.message)
+        return _make_error_response(503, error.message)
     raise error
 
 
-def _refuse(status: int, message: str, headers: dict[str, str] | None = None) -> web.Response:
+def _make_error_response(
+    status: int, message: str, headers: dict[str, str] | None = None
+) -> web.Response:
     """Build an error response. Docker prints `details`; other clients read `errors`."""
     codes = {400: "UNSUPPORTED", 401: "UNAUTHORIZED", 429: "TOOMANYREQUESTS", 503: "UNAVAILABLE"}
     body = {

@@ -17,18 +17,21 @@ from sampan.errors import Denied, InvalidArgument, Unavailable
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
-Resolve = Callable[[str, int], Awaitable[Sequence[str]]]
+ResolveFunction = Callable[[str, int], Awaitable[Sequence[str]]]
 
-RESOLVE_LIMIT_S = 10.0
+RESOLVE_TIMEOUT_S = 10.0
 # Azure's platform address is in a public range but is not an ordinary remote host.
-_METADATA = frozenset({ipaddress.ip_address("168.63.129.16")})
+_METADATA_ADDRESSES = frozenset({ipaddress.ip_address("168.63.129.16")})
 # IETF protocol assignments (used by a cloud metadata service), 6to4 relays and site-local IPv6.
 # Listed here because the standard library's tables differ between Python versions.
-_MORE = tuple(map(ipaddress.ip_network, ("192.0.0.0/24", "192.88.99.0/24", "fec0::/10")))
+_EXTRA_BLOCKED_NETWORKS = tuple(
+    map(ipaddress.ip_network, ("192.0.0.0/24", "192.88.99.0/24", "fec0::/10"))
+)
 _NAT64 = ipaddress.IPv6Network("64:ff9b::/96")
 _LOCAL_NAT64 = ipaddress.IPv6Network("64:ff9b:1::/48")
-_NOWHERE = IPv4Network("0.0.0.0/8")  # the result if no IPv4 address is embedded at that position
-_COMPATIBLE = ipaddress.IPv6Network("::/96")
+# The result if no IPv4 address is embedded at that position.
+_UNSPECIFIED_NETWORK = IPv4Network("0.0.0.0/8")
+_IPV4_COMPATIBLE = ipaddress.IPv6Network("::/96")
 
 
 def parse_network(text: str) -> Network:
@@ -63,25 +66,27 @@ class AddressGuard:
     """Checks user-supplied hosts. `allowed` lists networks that an administrator permitted."""
 
     def __init__(
-        self, allowed: Sequence[Network] = (), *, resolve: Resolve = resolve_with_system
+        self, allowed: Sequence[Network] = (), *, resolve: ResolveFunction = resolve_with_system
     ) -> None:
         self._allowed = tuple(allowed)
         self._resolve = resolve
 
-    def permits(self, address: Address) -> bool:
+    def is_permitted(self, address: Address) -> bool:
         """Return whether the address is public or in an allowed network."""
         if any(address in network for network in self._allowed):
             return True
-        inner = list_embedded_ipv4(address)
-        if inner:
-            told = [embedded for embedded in inner if embedded not in _NOWHERE]
-            return bool(told) and all(map(self.permits, told))
+        candidates = list_embedded_ipv4(address)
+        if candidates:
+            specified = [
+                embedded for embedded in candidates if embedded not in _UNSPECIFIED_NETWORK
+            ]
+            return bool(specified) and all(map(self.is_permitted, specified))
         return is_public(address)
 
-    async def choose(self, host: str, port: int) -> str:
+    async def resolve_permitted(self, host: str, port: int) -> str:
         """Resolve the host and return a permitted address. Raises AddressRefused, HostUnknown."""
         try:
-            async with asyncio.timeout(RESOLVE_LIMIT_S):
+            async with asyncio.timeout(RESOLVE_TIMEOUT_S):
                 addresses = await self._resolve(host.strip("[]"), port)
         except TimeoutError as error:
             raise HostUnknown(host, "timed out") from error
@@ -91,7 +96,7 @@ class AddressGuard:
         for text in addresses:
             # An address with a zone (fe80::1%eth0) is local, so it is never permitted.
             address = ipaddress.ip_address(text.partition("%")[0])
-            if "%" not in text and self.permits(address):
+            if "%" not in text and self.is_permitted(address):
                 return str(address)
         raise AddressRefused(host)
 
@@ -102,8 +107,8 @@ def is_public(address: Address) -> bool:
         and not address.is_multicast
         and not address.is_reserved
         and not address.is_unspecified
-        and address not in _METADATA
-        and not any(address in network for network in _MORE)
+        and address not in _METADATA_ADDRESSES
+        and not any(address in network for network in _EXTRA_BLOCKED_NETWORKS)
     )
 
 
@@ -119,7 +124,7 @@ def list_embedded_ipv4(address: Address) -> tuple[Address, ...]:
         return (address.teredo[1],)
     if address in _LOCAL_NAT64:
         return _list_translations(int(address))
-    if address in _NAT64 or (address in _COMPATIBLE and int(address) > 1):
+    if address in _NAT64 or (address in _IPV4_COMPATIBLE and int(address) > 1):
         return (IPv4Address(int(address) & 0xFFFFFFFF),)
     return ()
 
@@ -130,5 +135,5 @@ def _list_translations(bits: int) -> tuple[IPv4Address, ...]:
     All lengths are tried because the translator's prefix length is unknown.
     """
     without_u = (bits >> 64 << 56) | (bits & ((1 << 56) - 1))  # drop the reserved bits 64 to 71
-    places = [(without_u >> 120 - length - 32) & 0xFFFFFFFF for length in (48, 56, 64)]
-    return tuple(map(IPv4Address, (*places, bits & 0xFFFFFFFF)))
+    candidates = [(without_u >> 120 - length - 32) & 0xFFFFFFFF for length in (48, 56, 64)]
+    return tuple(map(IPv4Address, (*candidates, bits & 0xFFFFFFFF)))

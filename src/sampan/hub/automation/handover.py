@@ -22,7 +22,7 @@ from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.accounts.schema import accounts, organisation_members, organisation_tokens
 from sampan.hub.accounts.users import Account
-from sampan.hub.audit.entries import note_repository
+from sampan.hub.audit.entries import audit_repository
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_sources, webhooks
 from sampan.hub.db.schema import ORGANISATION, namespaces, repositories
@@ -30,10 +30,10 @@ from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-rows = organisation_tokens.c
+token_columns = organisation_tokens.c
 
 
-class Answer(StrEnum):
+class HandoverChoice(StrEnum):
     """The choice for webhooks and builds that a change would stop."""
 
     ASK = "ask"
@@ -41,7 +41,7 @@ class Answer(StrEnum):
     LEAVE = "leave"
 
 
-class Automated(Struct, frozen=True):
+class AutomationEntry(Struct, frozen=True):
     """A webhook, or a source of builds (`webhook_id` None), that acts in the name of `holder`."""
 
     repository_id: int
@@ -69,10 +69,10 @@ class Automated(Struct, frozen=True):
         return self.kind == ORGANISATION
 
 
-class WouldStop(Conflict):
+class AutomationWouldStop(Conflict):
     """Raised to undo a change that would stop webhooks or builds, so that the user is asked."""
 
-    def __init__(self, stopping: Sequence[Automated], tokens: Sequence[str]) -> None:
+    def __init__(self, stopping: Sequence[AutomationEntry], tokens: Sequence[str]) -> None:
         """Name what would stop, and the organisations' `tokens` that the person may know."""
         consequences = [
             f"{automation.title} of {automation.path} would stop" for automation in stopping
@@ -83,28 +83,28 @@ class WouldStop(Conflict):
         self.tokens = tokens
 
 
-def list_acting(
+def list_authorized(
     connection: Connection,
     *,
     namespace_id: int | None = None,
     repository_id: int | None = None,
     holder: str = "",
-) -> list[Automated]:
+) -> list[AutomationEntry]:
     """Return the working webhooks and sources, filtered by namespace, repository or holder."""
-    listed = list_automated(connection, namespace_id, repository_id, holder)
+    automations = list_automations(connection, namespace_id, repository_id, holder)
     return [
         automation
-        for automation in listed
+        for automation in automations
         if can_act(connection, automation.holder, automation.repository_id)
     ]
 
 
-def list_automated(
+def list_automations(
     connection: Connection,
     namespace_id: int | None = None,
     repository_id: int | None = None,
     holder: str = "",
-) -> list[Automated]:
+) -> list[AutomationEntry]:
     """Return the sources and active webhooks, also those whose holder has lost the right."""
     hooks = select(
         webhooks.c.repository_id,
@@ -142,76 +142,88 @@ def list_automated(
         query = query.where(repositories.c.id == repository_id)
     if holder:
         query = query.where(automated.c.holder == holder)
-    return [Automated(*row) for row in connection.execute(query)]
+    return [AutomationEntry(*row) for row in connection.execute(query)]
 
 
-def list_tokens(connection: Connection, maker: str, namespace_id: int | None) -> list[str]:
-    """Return the labels of tokens that `maker` made for organisations they still own."""
+def list_tokens_created_by(
+    connection: Connection, creator: str, namespace_id: int | None
+) -> list[str]:
+    """Return the labels of tokens that `creator` made for organisations they still own."""
     member = organisation_members.c
     person = namespaces.alias()
     query = (
-        select(namespaces.c.name + ": " + rows.label)
-        .join_from(organisation_tokens, namespaces, namespaces.c.id == rows.organisation_id)
-        .join(organisation_members, member.organisation_id == rows.organisation_id)
+        select(namespaces.c.name + ": " + token_columns.label)
+        .join_from(
+            organisation_tokens, namespaces, namespaces.c.id == token_columns.organisation_id
+        )
+        .join(organisation_members, member.organisation_id == token_columns.organisation_id)
         .join(accounts, accounts.c.id == member.account_id)
         .join(person, person.c.id == member.account_id)
-        .where(rows.creator == maker, person.c.name == maker, rows.is_active)
+        .where(token_columns.creator == creator, person.c.name == creator, token_columns.is_active)
         .where(member.role == OrgRole.OWNER, accounts.c.is_active)
     )
     if namespace_id is not None:
-        query = query.where(rows.organisation_id == namespace_id)
-    return list(connection.scalars(query.order_by(namespaces.c.name, rows.label)))
+        query = query.where(token_columns.organisation_id == namespace_id)
+    return list(connection.scalars(query.order_by(namespaces.c.name, token_columns.label)))
 
 
 def change_rights(
     connection: Connection,
     change: Callable[[], object],
-    answer: Answer,
+    choice: HandoverChoice,
     *,
     namespace_id: int | None = None,
     holder: str = "",
-) -> list[Automated]:
+) -> list[AutomationEntry]:
     """Call `change`, and return the webhooks and builds that it stops, auditing each.
 
     With TAKE, those in an organisation's repositories are handed over to it instead. With ASK,
     raises AutomationWouldStop if anything would stop or an organisation token created by `holder`
     would outlive the holder's ownership.
     """
-    acting = list_acting(connection, namespace_id=namespace_id, holder=holder)
-    tokens = list_tokens(connection, holder, namespace_id) if answer is Answer.ASK else []
+    authorized = list_authorized(connection, namespace_id=namespace_id, holder=holder)
+    tokens = (
+        list_tokens_created_by(connection, holder, namespace_id)
+        if choice is HandoverChoice.ASK
+        else []
+    )
     change()
-    tokens = tokens if tokens and not list_tokens(connection, holder, namespace_id) else []
+    tokens = (
+        tokens if tokens and not list_tokens_created_by(connection, holder, namespace_id) else []
+    )
     stopping = [
         automation
-        for automation in acting
+        for automation in authorized
         if not can_act(connection, automation.holder, automation.repository_id)
     ]
-    if (stopping or tokens) and answer is Answer.ASK:
-        raise WouldStop(stopping, tokens)
-    if answer is Answer.TAKE:
+    if (stopping or tokens) and choice is HandoverChoice.ASK:
+        raise AutomationWouldStop(stopping, tokens)
+    if choice is HandoverChoice.TAKE:
         for automation in stopping:
             if automation.can_be_taken:
                 hand_over(connection, automation, automation.namespace)
         stopping = [automation for automation in stopping if not automation.can_be_taken]
     for automation in stopping:
-        said = {"what": automation.title, "who": automation.holder}
-        note_repository(connection, automation.repository_id, "repo.stopped", **said)
+        audit_data = {"what": automation.title, "who": automation.holder}
+        audit_repository(connection, automation.repository_id, "repo.stopped", **audit_data)
         log.warning(
-            fields("stopped with the rights of its holder", repository=automation.path, **said)
+            fields(
+                "stopped with the rights of its holder", repository=automation.path, **audit_data
+            )
         )
     return stopping
 
 
-def hand_over(connection: Connection, what: Automated, holder: str) -> None:
+def hand_over(connection: Connection, automation: AutomationEntry, holder: str) -> None:
     """Make `holder` the account that a webhook or build source runs as, and audit the change."""
-    if what.webhook_id is None:
-        mine = build_sources.c.repository_id == what.repository_id
-        connection.execute(update(build_sources).where(mine).values(linked_by=holder))
+    if automation.webhook_id is None:
+        condition = build_sources.c.repository_id == automation.repository_id
+        connection.execute(update(build_sources).where(condition).values(linked_by=holder))
     else:
-        mine = webhooks.c.id == what.webhook_id
-        connection.execute(update(webhooks).where(mine).values(creator=holder))
-    said = {"what": what.title, "who": what.holder, "to": holder}
-    note_repository(connection, what.repository_id, "repo.taken", **said)
+        condition = webhooks.c.id == automation.webhook_id
+        connection.execute(update(webhooks).where(condition).values(creator=holder))
+    audit_data = {"what": automation.title, "who": automation.holder, "to": holder}
+    audit_repository(connection, automation.repository_id, "repo.taken", **audit_data)
 
 
 def change_member(
@@ -219,24 +231,26 @@ def change_member(
     organisation: Organisation,
     name: str,
     role: OrgRole | None,
-    answer: Answer,
-) -> list[Automated]:
+    choice: HandoverChoice,
+) -> list[AutomationEntry]:
     """Give an account a role in the organisation, or with None remove it; see `change_rights`."""
     account = users.get(connection, name)
     change = partial(organisations.remove_member, connection, organisation, account)
     if role is not None:
         change = partial(organisations.set_member, connection, organisation, account, role)
-    return change_rights(connection, change, answer, namespace_id=organisation.id, holder=name)
+    return change_rights(connection, change, choice, namespace_id=organisation.id, holder=name)
 
 
-def change_codes(
+def change_two_factor_required(
     connection: Connection,
     organisation: Organisation,
-    needed: bool,
-    answer: Answer,
+    required: bool,
+    choice: HandoverChoice,
     *,
     by: Account | None = None,
-) -> list[Automated]:
+) -> list[AutomationEntry]:
     """Set whether the organisation's members need two-factor codes; see `change_rights`."""
-    change = partial(organisations.require_codes, connection, organisation, needed, by=by)
-    return change_rights(connection, change, answer, namespace_id=organisation.id)
+    change = partial(
+        organisations.set_two_factor_required, connection, organisation, required, by=by
+    )
+    return change_rights(connection, change, choice, namespace_id=organisation.id)

@@ -23,14 +23,14 @@ from sampan.hub.automation.addresses import AddressGuard
 from sampan.lib.tls import client_context
 from sampan.lib.web.bodies import open_session, read_up_to
 
-LIMIT_S = 15.0
+TIMEOUT_S = 15.0
 EXCERPT_BYTES = 2048
-REDIRECTS = 2
-URL_MOST = 2048
-_FOLLOWED = frozenset({307, 308})  # the redirects that preserve the method
+MAX_REDIRECTS = 2
+MAX_URL_LENGTH = 2048
+_FOLLOWED_STATUSES = frozenset({307, 308})  # the redirects that preserve the method
 
 
-class BadTarget(InvalidArgument):
+class InvalidWebhookUrl(InvalidArgument):
     pass
 
 
@@ -48,65 +48,73 @@ class PostOutcome(Struct, frozen=True):
 
 
 def check_url(text: str) -> str:
-    """Validate a webhook URL and return it without surrounding whitespace. Raises BadTarget."""
+    """Validate a webhook URL and return it without surrounding whitespace.
+
+    Raises InvalidWebhookUrl.
+    """
     text = text.strip()
-    if not text.isprintable() or " " in text or len(text) > URL_MOST:
-        raise BadTarget("the address must be a URL without spaces")
+    if not text.isprintable() or " " in text or len(text) > MAX_URL_LENGTH:
+        raise InvalidWebhookUrl("the address must be a URL without spaces")
     try:
         parts = urlsplit(text)
         host = parts.hostname
         port = parts.port
     except ValueError as error:
-        raise BadTarget(f"the address isn't a URL: {error}") from error
+        raise InvalidWebhookUrl(f"the address isn't a URL: {error}") from error
     if parts.scheme not in {"http", "https"} or not host:
-        raise BadTarget("the address must begin with https:// or http:// and a host")
+        raise InvalidWebhookUrl("the address must begin with https:// or http:// and a host")
     if "@" in parts.netloc:
-        raise BadTarget("the address mustn't contain credentials")
+        raise InvalidWebhookUrl("the address mustn't contain credentials")
     if port == 0:
-        raise BadTarget("port 0 can't be connected to")
+        raise InvalidWebhookUrl("port 0 can't be connected to")
     return text
 
 
-class Poster:
-    """Sends webhooks, several at once. `trust` replaces the system's certificate authorities."""
+class WebhookSender:
+    """Sends webhooks, several at once.
+
+    `tls_context` replaces the system's certificate authorities.
+    """
 
     def __init__(
         self,
         guard: AddressGuard,
         *,
-        limit_s: float = LIMIT_S,
-        trust: ssl.SSLContext | None = None,
+        timeout_s: float = TIMEOUT_S,
+        tls_context: ssl.SSLContext | None = None,
     ) -> None:
         self._guard = guard
-        self._limit_s = limit_s
-        self._trust = trust
+        self._timeout_s = timeout_s
+        self._tls_context = tls_context
 
     async def post(self, url: str, body: bytes, headers: Mapping[str, str]) -> PostOutcome:
         """POST the body; report blocked addresses, timeouts and network errors in the result."""
         started = time.perf_counter_ns()
         status = 0
-        head = b""
+        excerpt = b""
         reason = ""
         try:
-            async with asyncio.timeout(self._limit_s):
-                status, head = await self._follow(url, body, headers)
+            async with asyncio.timeout(self._timeout_s):
+                status, excerpt = await self._post_following_redirects(url, body, headers)
         except TimeoutError:
-            reason = f"no answer within {self._limit_s:g} s"
+            reason = f"no answer within {self._timeout_s:g} s"
         except SampanError as error:
             reason = error.message
         except (aiohttp.ClientError, OSError, ValueError) as error:
             reason = _describe_error(error)
-        text = head.decode("utf-8", "replace").replace("\0", "\ufffd")
+        text = excerpt.decode("utf-8", "replace").replace("\0", "\ufffd")
         return PostOutcome(status, reason[:255], text, time.perf_counter_ns() - started)
 
-    async def _follow(self, url: str, body: bytes, headers: Mapping[str, str]) -> tuple[int, bytes]:
+    async def _post_following_redirects(
+        self, url: str, body: bytes, headers: Mapping[str, str]
+    ) -> tuple[int, bytes]:
         """POST the body, following redirects; return the status and a body excerpt."""
-        for _ in range(REDIRECTS + 1):
-            status, head, location = await self._post_once(check_url(url), body, headers)
-            if status not in _FOLLOWED or not location:
-                return status, head
+        for _ in range(MAX_REDIRECTS + 1):
+            status, excerpt, location = await self._post_once(check_url(url), body, headers)
+            if status not in _FOLLOWED_STATUSES or not location:
+                return status, excerpt
             url = _check_redirect(url, location)
-        raise BadTarget("too many redirects")
+        raise InvalidWebhookUrl("too many redirects")
 
     async def _post_once(
         self, url: str, body: bytes, headers: Mapping[str, str]
@@ -115,13 +123,13 @@ class Poster:
         parts = URL(url)
         host = parts.host or ""
         port = parts.port or 0
-        address = await self._guard.choose(host, port)
+        address = await self._guard.resolve_permitted(host, port)
         secure = parts.scheme == "https"
-        if secure and self._trust is None:  # loading the CAs earlier would slow startup
-            self._trust = await asyncio.to_thread(client_context)
+        if secure and self._tls_context is None:  # loading the CAs earlier would slow startup
+            self._tls_context = await asyncio.to_thread(client_context)
         connector = aiohttp.TCPConnector(force_close=True, limit=1)
         async with (
-            open_session(connector, aiohttp.ClientTimeout(total=self._limit_s)) as session,
+            open_session(connector, aiohttp.ClientTimeout(total=self._timeout_s)) as session,
             session.post(
                 parts.with_host(address),
                 data=body,
@@ -130,12 +138,12 @@ class Poster:
                     "Host": parts.authority if parts.explicit_port else _format_host(parts),
                 },
                 allow_redirects=False,
-                ssl=self._trust or True,
+                ssl=self._tls_context or True,
                 server_hostname=host if secure else None,
-            ) as answer,
+            ) as response,
         ):
-            head = await read_up_to(answer, EXCERPT_BYTES)
-            return answer.status, head, answer.headers.get("Location", "")
+            excerpt = await read_up_to(response, EXCERPT_BYTES)
+            return response.status, excerpt, response.headers.get("Location", "")
 
 
 def _format_host(url: URL) -> str:
@@ -144,12 +152,12 @@ def _format_host(url: URL) -> str:
 
 
 def _check_redirect(url: str, location: str) -> str:
-    """Return a redirect's target if it keeps the host and https. Raises BadTarget."""
+    """Return a redirect's target if it keeps the host and https. Raises InvalidWebhookUrl."""
     target = urljoin(url, location)
     old = urlsplit(url)
     new = urlsplit(target)
     if new.hostname != old.hostname or (old.scheme == "https" and new.scheme != "https"):
-        raise BadTarget("redirects to another host aren't followed")
+        raise InvalidWebhookUrl("redirects to another host aren't followed")
     return target
 
 

@@ -14,68 +14,68 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import users
-from sampan.hub.accounts.organisation_tokens import find_itself
+from sampan.hub.accounts.organisation_tokens import find_build_principal
 from sampan.hub.accounts.permissions import Level, OrgRole, Right, decide
 from sampan.hub.accounts.repository_access import (
     HubRepository,
     RepositoryNotFound,
-    Seen,
+    VisibleRepository,
     get_repository,
-    read_standing,
+    read_access_context,
 )
 from sampan.hub.accounts.users import Principal
 from sampan.hub.db.schema import ORGANISATION
 
 
-class LostRight(InvalidArgument):
+class HolderLostAccess(InvalidArgument):
     """The holder of a source may no longer change its repository."""
 
-    def __init__(self, who: str, path: str) -> None:
+    def __init__(self, holder: str, path: str) -> None:
         super().__init__(
-            f"{who} linked the source and may no longer change {path}: link it again to build it "
+            f"{holder} linked the source and may no longer change {path}: link it again to build it "
             "with your rights"
         )
 
 
-def name_source_holder(seen: Seen, caller: Principal) -> str:
+def choose_source_holder(visible: VisibleRepository, caller: Principal) -> str:
     """Return a new source's holder: the organisation if the caller owns it, else the caller."""
-    is_owner = seen.level is Level.OWNER and seen.repository.kind == ORGANISATION
-    return seen.repository.namespace if is_owner else caller.name
+    is_owner = visible.level is Level.OWNER and visible.repository.kind == ORGANISATION
+    return visible.repository.namespace if is_owner else caller.name
 
 
-def name_webhook_holder(seen: Seen, caller: Principal) -> str:
+def choose_webhook_holder(visible: VisibleRepository, caller: Principal) -> str:
     """Return a new webhook's holder: the organisation for owners and editors, else the caller."""
-    if seen.standing.org_role is OrgRole.EDITOR:
-        return seen.repository.namespace
-    return name_source_holder(seen, caller)
+    if visible.standing.org_role is OrgRole.EDITOR:
+        return visible.repository.namespace
+    return choose_source_holder(visible, caller)
 
 
-def get_actor(
-    connection: Connection, who: str, repository_id: int
+def require_holder(
+    connection: Connection, holder: str, repository_id: int
 ) -> tuple[Principal, HubRepository]:
     """Return `holder` as a caller, with the repository, if they may still change it.
 
-    Raises LostRight; RepositoryNotFound for a repository that has just been removed.
+    Raises HolderLostAccess; RepositoryNotFound for a repository that has just been removed.
     """
     repository = get_repository(connection, repository_id)
-    if who == repository.namespace and (owner := find_itself(connection, who)):
+    if holder == repository.namespace and (owner := find_build_principal(connection, holder)):
         return owner, repository
-    caller = Principal(users.find(connection, who))
-    _, facts = read_standing(connection, caller, repository.namespace, repository.name)
-    if not decide(facts, Right.EDIT).allowed:
-        raise LostRight(who, repository.path)
+    caller = Principal(users.find(connection, holder))
+    _, context = read_access_context(connection, caller, repository.namespace, repository.name)
+    if not decide(context, Right.EDIT).allowed:
+        raise HolderLostAccess(holder, repository.path)
     return caller, repository
 
 
-def find_lost_right(connection: Connection, who: str, repository_id: int) -> str:
-    """Return why `who` may no longer act for the repository, or "" if they may."""
+def explain_lost_access(connection: Connection, holder: str, repository_id: int) -> str:
+    """Return why `holder` may no longer act for the repository, or "" if they may."""
     try:
-        get_actor(connection, who, repository_id)
-    except (LostRight, RepositoryNotFound) as error:
+        require_holder(connection, holder, repository_id)
+    except (HolderLostAccess, RepositoryNotFound) as error:
         return error.message
     return ""
 
 
-def can_act(connection: Connection, who: str, repository_id: int) -> bool:
-    """Return whether the repository's webhooks and builds may still act in the name of `who`."""
-    return not find_lost_right(connection, who, repository_id)
+def can_act(connection: Connection, holder: str, repository_id: int) -> bool:
+    """Return whether the repository's webhooks and builds may still act in the name of `holder`."""
+    return not explain_lost_access(connection, holder, repository_id)

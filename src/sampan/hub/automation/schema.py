@@ -27,13 +27,13 @@ from sqlalchemy import (
 )
 
 from sampan.hub.db.migrations import SchemaPart
-from sampan.hub.db.schema import DIGEST_LENGTH, Identifier, make_reference, metadata
+from sampan.hub.db.schema import DIGEST_LENGTH, Identifier, make_foreign_key, metadata
 
 webhooks = Table(
     "webhooks",
     metadata,
     Column("id", Identifier, primary_key=True),
-    make_reference("repository_id", "repositories.id"),
+    make_foreign_key("repository_id", "repositories.id"),
     Column("name", String(100), nullable=False),
     Column("url", Text, nullable=False),
     Column("secret", Text, nullable=False),  # sealed
@@ -48,7 +48,7 @@ webhook_deliveries = Table(
     "webhook_deliveries",
     metadata,
     Column("id", String(36), primary_key=True),
-    make_reference("webhook_id", "webhooks.id"),
+    make_foreign_key("webhook_id", "webhooks.id"),
     Column("event", String(16), nullable=False),
     Column("tag", String(128), nullable=False),
     Column("payload", Text, nullable=False),
@@ -82,7 +82,7 @@ webhook_attempts = Table(
 build_sources = Table(
     "build_sources",
     metadata,
-    make_reference("repository_id", "repositories.id", primary_key=True),
+    make_foreign_key("repository_id", "repositories.id", primary_key=True),
     Column("url", Text, nullable=False),
     Column("trigger_id", String(36), nullable=False, unique=True),
     Column("trigger_secret", Text, nullable=False),  # sealed
@@ -100,7 +100,7 @@ build_rules = Table(
     "build_rules",
     metadata,
     Column("id", Identifier, primary_key=True),
-    make_reference("repository_id", "build_sources.repository_id"),
+    make_foreign_key("repository_id", "build_sources.repository_id"),
     Column("position", Integer, nullable=False),
     Column("source_type", String(8), nullable=False),
     Column("source", String(255), nullable=False),
@@ -115,7 +115,7 @@ build_rules = Table(
 build_source_refs = Table(
     "build_source_refs",
     metadata,
-    make_reference("repository_id", "build_sources.repository_id", primary_key=True),
+    make_foreign_key("repository_id", "build_sources.repository_id", primary_key=True),
     Column("ref", String(255), primary_key=True),
     Column("commit", String(64), nullable=False),
 )
@@ -124,7 +124,7 @@ builds = Table(
     "builds",
     metadata,
     Column("id", Identifier, primary_key=True),
-    make_reference("repository_id", "repositories.id"),
+    make_foreign_key("repository_id", "repositories.id"),
     Column("trigger", String(16), nullable=False),
     Column("requested_by", String(255), nullable=False, server_default=""),
     Column("source_type", String(8), nullable=False),
@@ -148,7 +148,7 @@ builds = Table(
 )
 
 
-def _give_to_organisations(connection: Connection) -> None:
+def _transfer_webhooks_to_organisations(connection: Connection) -> None:
     """Migrate: give webhooks that owners and editors made to their organisation."""
     connection.exec_driver_sql(
         "UPDATE webhooks SET creator = ("
@@ -162,7 +162,7 @@ def _give_to_organisations(connection: Connection) -> None:
     )
 
 
-PART = SchemaPart(
+SCHEMA_PART = SchemaPart(
     "automation",
     (
         webhooks,
@@ -173,5 +173,5 @@ PART = SchemaPart(
         build_source_refs,
         builds,
     ),
-    steps=(_give_to_organisations,),
+    steps=(_transfer_webhooks_to_organisations,),
 )

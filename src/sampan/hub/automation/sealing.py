@@ -15,7 +15,7 @@ from sampan.lib.atomicfile import write_atomic
 KEY_FILE = "sealing.key"
 
 
-class SealBroken(DataLoss):
+class UnsealFailed(DataLoss):
     def __init__(self) -> None:
         super().__init__("a stored secret can't be decrypted: was sealing.key replaced?")
 
@@ -30,12 +30,12 @@ class SecretSealer:
         """Encrypt a secret for storage in the database."""
         return self._fernet.encrypt(text.encode()).decode()
 
-    def open(self, sealed: str) -> str:
-        """Decrypt a secret. Raises SealBroken if the key is wrong or the data is corrupt."""
+    def unseal(self, sealed: str) -> str:
+        """Decrypt a secret. Raises UnsealFailed if the key is wrong or the data is corrupt."""
         try:
             return self._fernet.decrypt(sealed.encode()).decode()
         except InvalidToken as error:
-            raise SealBroken from error
+            raise UnsealFailed from error
 
 
 def load_sealer(root: Path) -> SecretSealer:

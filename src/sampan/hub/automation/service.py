@@ -15,22 +15,22 @@ from aiohttp import web
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unauthenticated
-from sampan.hub.accounts.repository_access import Seen
+from sampan.hub.accounts.repository_access import VisibleRepository
 from sampan.hub.accounts.users import Principal
 from sampan.hub.automation.addresses import AddressGuard, parse_network
 from sampan.hub.automation.builds import sources
 from sampan.hub.automation.builds.checkout import Checkout
-from sampan.hub.automation.builds.engine import Engine
+from sampan.hub.automation.builds.engine import BuildEngineClient
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.polling import Poller, enqueue_matching
 from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.runner import BuildRunner
 from sampan.hub.automation.builds.sources import GitBuildSource
-from sampan.hub.automation.builds.triggers import NotProven, PushedRef, read_trigger
-from sampan.hub.automation.builds.work import BuildTokens, BuildWork
-from sampan.hub.automation.outgoing import Poster
-from sampan.hub.automation.rights import LostRight, get_actor, name_source_holder
+from sampan.hub.automation.builds.triggers import InvalidTriggerSignature, PushedRef, parse_trigger
+from sampan.hub.automation.builds.work import AutomatedBuildExecutor, BuildTokens
+from sampan.hub.automation.outgoing import WebhookSender
+from sampan.hub.automation.rights import HolderLostAccess, choose_source_holder, require_holder
 from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.automation.webhooks.dispatch import WebhookDispatcher
 from sampan.hub.config import HubConfig
@@ -41,7 +41,7 @@ from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-TRIGGER_MOST_BYTES = 8 << 20
+MAX_TRIGGER_BYTES = 8 << 20
 
 
 class Automation:
@@ -57,23 +57,25 @@ class Automation:
         self._tokens = tokens
         self._webhook_guard = AddressGuard(tuple(map(parse_network, config.webhook_allow)))
         self.sealer = load_sealer(config.root)
-        folder = config.root / "builds"
-        folder.mkdir(exist_ok=True, mode=0o700)
-        self.logs = BuildLogs(folder, workers)
+        directory = config.root / "builds"
+        directory.mkdir(exist_ok=True, mode=0o700)
+        self.logs = BuildLogs(directory, workers)
         self.dispatcher: WebhookDispatcher | None = None
         self.runner: BuildRunner | None = None
         self._checkout = Checkout(
             guard=AddressGuard(tuple(map(parse_network, config.git_allow))),
-            folders=tuple(map(Path, config.git_folders)),
-            known_hosts=folder / "known_hosts",
+            directories=tuple(map(Path, config.git_folders)),
+            known_hosts=directory / "known_hosts",
             workers=workers,
         )
-        self._scratch = folder / "scratch"
+        self._scratch = directory / "scratch"
         tls = Path(config.builder_tls) if config.builder_tls else None
-        self._engine = Engine(config.builder, tls_folder=tls) if config.builder else None
+        self._engine = (
+            BuildEngineClient(config.builder, tls_directory=tls) if config.builder else None
+        )
 
     @property
-    def builds(self) -> bool:
+    def has_builder(self) -> bool:
         """Return whether an engine for automated builds is configured."""
         return self._engine is not None
 
@@ -82,17 +84,17 @@ class Automation:
         self.dispatcher = WebhookDispatcher(
             database=self.database,
             sealer=self.sealer,
-            sender=Poster(self._webhook_guard),
+            sender=WebhookSender(self._webhook_guard),
             base_url=self.config.url,
         )
         tasks.create_task(self.dispatcher.run())
         if self._engine is None:
             return
-        work = BuildWork(
+        executor = AutomatedBuildExecutor(
             registry=self.config.registry,
             registry_names=self.config.registry_names,
             scratch=self._scratch,
-            limit_s=self.config.build_limit_s,
+            timeout_s=self.config.build_limit_s,
             database=self.database,
             workers=self.workers,
             sealer=self.sealer,
@@ -102,17 +104,24 @@ class Automation:
             tokens=self._tokens,
         )
         self.runner = BuildRunner(
-            self.database, self.workers, work, self.logs, self._scratch, self.config.builds_at_once
+            self.database,
+            self.workers,
+            executor,
+            self.logs,
+            self._scratch,
+            self.config.builds_at_once,
         )
         poller = Poller(self.database, self.sealer, self._checkout, self._scratch, self.runner.wake)
         tasks.create_task(self.runner.run())
         tasks.create_task(poller.run())
 
-    def link(self, connection: Connection, seen: Seen, caller: Principal, url: str) -> None:
+    def link(
+        self, connection: Connection, visible: VisibleRepository, caller: Principal, url: str
+    ) -> None:
         """Link the repository to a git source, in the caller's or its organisation's name."""
-        remote = parse_remote(url, self._checkout.folders)
-        who = name_source_holder(seen, caller)
-        sources.link(connection, seen.repository.id, remote, who=who, sealer=self.sealer)
+        remote = parse_remote(url, self._checkout.directories)
+        holder = choose_source_holder(visible, caller)
+        sources.link(connection, visible.repository.id, remote, holder=holder, sealer=self.sealer)
 
     async def read_log(self, build_id: int, offset: int = 0, size: int = 8 << 20) -> bytes:
         return await self.workers.run(self.logs.read, build_id, offset, size)
@@ -128,59 +137,62 @@ class Automation:
         if self.runner is not None:
             self.runner.cancel(build_id)
 
-    def routes(self) -> list[web.RouteDef]:
-        return [web.post("/hooks/{trigger}", self._trigger)]
+    def make_routes(self) -> list[web.RouteDef]:
+        return [web.post("/hooks/{trigger}", self._handle_trigger)]
 
-    async def _trigger(self, request: web.Request) -> web.Response:
+    async def _handle_trigger(self, request: web.Request) -> web.Response:
         """Handle a git server's push webhook; respond with 202 if builds were queued."""
         try:
-            made = await self._take_trigger(request)
+            build_ids = await self._process_trigger(request)
         except (Unauthenticated, NotFound) as error:
             # Use the same response for both, so that trigger IDs cannot be enumerated.
             log.info(fields("trigger refused", reason=error.message, remote=request.remote))
-            return web.json_response({"detail": NotProven().message}, status=403)
+            return web.json_response({"detail": InvalidTriggerSignature().message}, status=403)
         except InvalidArgument as error:
             return web.json_response({"detail": error.message}, status=400)
         except SampanError as error:
             return web.json_response({"detail": error.message}, status=503)
-        return web.json_response({"builds": made}, status=202 if made else 200)
+        return web.json_response({"builds": build_ids}, status=202 if build_ids else 200)
 
-    async def _take_trigger(self, request: web.Request) -> list[int]:
+    async def _process_trigger(self, request: web.Request) -> list[int]:
         """Authenticate a git server's webhook, queue its builds, and return their IDs."""
         source = await self.database.read(sources.find_by_trigger, request.match_info["trigger"])
         if source is None:
-            raise sources.NoSource
+            raise sources.SourceNotLinked
         body = await _read_body(request)
-        pushed = read_trigger(request.headers, body, self.sealer.open(source.trigger_secret))
+        pushed = parse_trigger(request.headers, body, self.sealer.unseal(source.trigger_secret))
 
         try:
-            made = await self.database.write(_enqueue_pushed, source, pushed)
-        except LostRight as error:  # reveal nothing to a holder who lost access
+            build_ids = await self.database.write(_enqueue_pushed, source, pushed)
+        except HolderLostAccess as error:  # reveal nothing to a holder who lost access
             log.info(fields("trigger refused", reason=error.message, remote=request.remote))
-            raise NotProven from error
+            raise InvalidTriggerSignature from error
         self.wake()
-        return made
+        return build_ids
 
 
 def _enqueue_pushed(
     connection: Connection, source: GitBuildSource, pushed: list[PushedRef]
 ) -> list[int]:
-    """Record the pushed refs, queue matching builds and return their IDs. Raises LostRight."""
-    get_actor(connection, source.linked_by, source.repository_id)
-    made: list[int] = []
+    """Record the pushed refs, queue matching builds and return their IDs.
+
+    Raises HolderLostAccess.
+    """
+    require_holder(connection, source.linked_by, source.repository_id)
+    build_ids: list[int] = []
     for push in pushed:
-        sources.note_ref(connection, source.repository_id, push.ref.full, push.commit)
-        made += enqueue_matching(
+        sources.record_ref(connection, source.repository_id, push.ref.qualified_name, push.commit)
+        build_ids += enqueue_matching(
             connection, source.repository_id, push.ref, push.commit, Trigger.PUSH
         )
-    return made
+    return build_ids
 
 
 async def _read_body(request: web.Request) -> bytes:
-    """Read the request body. Raises InvalidArgument if it exceeds TRIGGER_MOST_BYTES."""
+    """Read the request body. Raises InvalidArgument if it exceeds MAX_TRIGGER_BYTES."""
     body = b""
-    async for piece in request.content.iter_chunked(65536):
-        body += piece
-        if len(body) > TRIGGER_MOST_BYTES:
-            raise InvalidArgument(f"a payload has at most {TRIGGER_MOST_BYTES} bytes")
+    async for chunk in request.content.iter_chunked(65536):
+        body += chunk
+        if len(body) > MAX_TRIGGER_BYTES:
+            raise InvalidArgument(f"a payload has at most {MAX_TRIGGER_BYTES} bytes")
     return body

@@ -10,17 +10,17 @@ from sampan.hub.commands.verbs import set_action
 from sampan.hub.config import make_parser, parse_duration_s
 from sampan.hub.db.engine import HubDatabase
 
-LOOK_EVERY_S = 1.0
+POLL_INTERVAL_S = 1.0
 
 
-def audit_entry(words: list[str]) -> int:
+def audit_entry(argv: list[str]) -> int:
     """Run `sampan hub audit` and return its exit status."""
-    return accounts.run(make_audit_parser(), words)
+    return accounts.run(make_audit_parser(), argv)
 
 
 def make_audit_parser() -> argparse.ArgumentParser:
     parser = make_parser("sampan hub audit", "Print the audit log as JSON lines")
-    set_action(parser, _print)
+    set_action(parser, _print_entries)
     parser.add_argument(
         "--since",
         type=parse_duration_s,
@@ -36,19 +36,19 @@ def make_audit_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _print(given: argparse.Namespace, database: HubDatabase) -> None:
+def _print_entries(args: argparse.Namespace, database: HubDatabase) -> None:
     """Print the matching audit entries as JSON lines; with --follow, keep printing new ones."""
-    since_ns = time.time_ns() - given.since * 10**9 if given.since else 0
-    wanted = AuditFilter(given.name, action=given.what, actor=given.actor, from_ns=since_ns)
-    last = 0
+    since_ns = time.time_ns() - args.since * 10**9 if args.since else 0
+    audit_filter = AuditFilter(args.name, action=args.what, actor=args.actor, from_ns=since_ns)
+    last_id = 0
     while True:
-        entries = database.read_now(list_after, wanted=wanted, after=last)
+        entries = database.read_now(list_after, audit_filter=audit_filter, after=last_id)
         for entry in entries:
-            sys.stdout.buffer.write(entry.json() + b"\n")
+            sys.stdout.buffer.write(entry.encode_json() + b"\n")
         sys.stdout.flush()
         if entries:
-            last = entries[-1].id
-        elif given.follow:
-            time.sleep(LOOK_EVERY_S)
+            last_id = entries[-1].id
+        elif args.follow:
+            time.sleep(POLL_INTERVAL_S)
         else:
             return

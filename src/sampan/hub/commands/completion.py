@@ -6,9 +6,9 @@ from sampan.hub import config
 from sampan.hub.commands import accounts, audit, copies, gc, logins, tag_rules
 
 
-def list_flags(words: list[str]) -> list[tuple[str, str]]:
+def list_flags(argv: list[str]) -> list[tuple[str, str]]:
     """Return name and help of the long flags that may follow `sampan hub ARGV`."""
-    makers = {
+    factories = {
         "audit": audit.make_audit_parser,
         "copy": copies.make_copy_parser,
         "gc": gc.make_gc_parser,
@@ -17,11 +17,11 @@ def list_flags(words: list[str]) -> list[tuple[str, str]]:
         "rules": tag_rules.make_rules_parser,
         "user": accounts.make_user_parser,
     }
-    parser = makers.get(words[0] if words else "", config.make_hub_parser)()
-    for word in words[1:2]:
+    parser = factories.get(argv[0] if argv else "", config.make_hub_parser)()
+    for subcommand in argv[1:2]:
         for action in parser._actions:  # noqa: SLF001 - argparse has no other way to ask
             if isinstance(action, argparse._SubParsersAction):  # noqa: SLF001 - as above
-                parser = action.choices.get(word, parser)
+                parser = action.choices.get(subcommand, parser)
     return [
         (name, action.help or "")
         for action in parser._actions  # noqa: SLF001 - as above

@@ -9,28 +9,30 @@ from sampan.hub.automation.sealing import load_sealer
 from sampan.hub.commands import accounts
 from sampan.hub.commands.verbs import (
     Columns,
-    Show,
-    add_format,
-    add_verb,
+    ListFormatter,
+    add_format_flags,
+    add_subcommand,
+    format_tab_separated,
     make_action,
     print_items,
-    show_plainly,
 )
-from sampan.hub.config import BadHubUsage, build, make_parser, parse_duration_s
+from sampan.hub.config import BadHubUsage, build_config, make_parser, parse_duration_s
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.replication import rules
 
 
-def copy_entry(words: list[str], show: Show = show_plainly) -> int:
+def copy_entry(argv: list[str], show: ListFormatter = format_tab_separated) -> int:
     """Run `sampan hub copy` and return its exit status. `show` formats listings."""
-    return accounts.run(make_copy_parser(show), words)
+    return accounts.run(make_copy_parser(show), argv)
 
 
-def make_copy_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
+def make_copy_parser(show: ListFormatter = format_tab_separated) -> argparse.ArgumentParser:
     """Build the parser of `sampan hub copy`, which replicates images between registries."""
     parser = make_parser("sampan hub copy", "Replicate images to and from other registries")
-    verbs = parser.add_subparsers(metavar="COMMAND", required=True)
-    add = add_verb(verbs, "add", _add, "create a replication rule and run it now", "the copy")
+    subparsers = parser.add_subparsers(metavar="COMMAND", required=True)
+    add = add_subcommand(
+        subparsers, "add", _add_copy_rule, "create a replication rule and run it now", "the copy"
+    )
     add.add_argument("source", metavar="FROM", help="crew/app, crew/*, docker.io/library/python")
     add.add_argument("target", metavar="TO", help="the destination, in the same form")
     add.add_argument("--tags", action="append", default=[], metavar="PATTERN",
@@ -45,42 +47,48 @@ def make_copy_parser(show: Show = show_plainly) -> argparse.ArgumentParser:
     add.add_argument("--at-push", action="store_true", help="repeat after each push to this hub")
     add.add_argument("--user", default="", metavar="NAME", help="account at the other registry")
     add.add_argument("--password-stdin", action="store_true", help="read its password from stdin")
-    add_format(add_verb(verbs, "list", _list_copy_rules, "list replication rules"), show)
-    add_verb(verbs, "log", _log, "show the log of the last run", "the copy")
-    add_verb(verbs, "run", _run_copy_rule_now, "run a replication rule now", "the copy")
-    add_verb(
-        verbs, "remove", _remove_copy_rule, "remove a rule, but keep the copied images", "the copy"
+    add_format_flags(
+        add_subcommand(subparsers, "list", _list_copy_rules, "list replication rules"), show
+    )
+    add_subcommand(subparsers, "log", _print_log, "show the log of the last run", "the copy")
+    add_subcommand(subparsers, "run", _run_copy_rule_now, "run a replication rule now", "the copy")
+    add_subcommand(
+        subparsers,
+        "remove",
+        _remove_copy_rule,
+        "remove a rule, but keep the copied images",
+        "the copy",
     )
     return parser
 
 
-def _add(given: argparse.Namespace, database: HubDatabase) -> None:
+def _add_copy_rule(args: argparse.Namespace, database: HubDatabase) -> None:
     """Add a rule that copies images to or from another registry, and print its name."""
-    if bool(given.user) != given.password_stdin:
+    if bool(args.user) != args.password_stdin:
         raise BadHubUsage("--user and --password-stdin must be used together")
     secret = ""
-    if given.user:
-        sealer = load_sealer(build(given).root)
+    if args.user:
+        sealer = load_sealer(build_config(args).root)
         secret = sealer.seal(sys.stdin.readline().rstrip("\r\n"))
-    wanted = rules.NewCopyRule(
-        name=given.name,
-        source=given.source,
-        target=given.target,
-        tags=given.tags,
-        every_s=given.every,
-        at_push=given.at_push,
-        username=given.user,
+    rule = rules.NewReplicationRule(
+        name=args.name,
+        source=args.source,
+        target=args.target,
+        tags=args.tags,
+        every_s=args.every,
+        at_push=args.at_push,
+        username=args.user,
         secret=secret,
     )
 
-    def work(connection: Connection) -> None:
-        rules.add(connection, wanted, rules.find_administrator(connection))
+    def add_rule(connection: Connection) -> None:
+        rules.add(connection, rule, rules.get_oldest_administrator(connection))
 
-    database.write_now(work)
-    sys.stdout.write(f"{given.name}\n")
+    database.write_now(add_rule)
+    sys.stdout.write(f"{args.name}\n")
 
 
-def _list_copy_rules(given: argparse.Namespace, database: HubDatabase) -> None:
+def _list_copy_rules(args: argparse.Namespace, database: HubDatabase) -> None:
     columns: Columns = {
         "Name": ("NAME", lambda rule: rule.name),
         "From": ("FROM", lambda rule: rule.source_text),
@@ -89,21 +97,21 @@ def _list_copy_rules(given: argparse.Namespace, database: HubDatabase) -> None:
         "Copied": ("COPIED", lambda rule: rule.copied),
         "Problem": ("PROBLEM", lambda rule: rule.problem),
     }
-    print_items(given, columns, database.read_now(rules.list_rules))
+    print_items(args, columns, database.read_now(rules.list_rules))
 
 
-def _log(given: argparse.Namespace, database: HubDatabase) -> None:
+def _print_log(args: argparse.Namespace, database: HubDatabase) -> None:
     """Print the log of the named copy rule's last run."""
-    rule = database.read_now(rules.get_rule, given.name)
+    rule = database.read_now(rules.get_rule, args.name)
     sys.stdout.write(f"{rule.log}\n" if rule.log else "")
 
 
 @make_action
-def _run_copy_rule_now(connection: Connection, given: argparse.Namespace) -> None:
+def _run_copy_rule_now(connection: Connection, args: argparse.Namespace) -> None:
     """Mark the rule as due; the running hub performs the replication."""
-    rules.run_now(connection, given.name)
+    rules.schedule_now(connection, args.name)
 
 
 @make_action
-def _remove_copy_rule(connection: Connection, given: argparse.Namespace) -> None:
-    rules.remove(connection, given.name)
+def _remove_copy_rule(connection: Connection, args: argparse.Namespace) -> None:
+    rules.remove(connection, args.name)

@@ -4,7 +4,7 @@ import argparse
 import sys
 
 from sampan.hub.commands import accounts
-from sampan.hub.config import add_storage_flags, build, make_parser
+from sampan.hub.config import add_storage_flags, build_config, make_parser
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.gc_settings import read_gc_settings
 from sampan.hub.resources import make_collector, open_storage
@@ -23,25 +23,27 @@ def make_gc_parser() -> argparse.ArgumentParser:
     return parser
 
 
-def entry(words: list[str]) -> int:
+def entry(argv: list[str]) -> int:
     """Run `sampan hub gc` and return its exit status."""
-    return accounts.run(make_gc_parser(), words)
+    return accounts.run(make_gc_parser(), argv)
 
 
-def _collect(given: argparse.Namespace, database: HubDatabase) -> None:
+def _collect(args: argparse.Namespace, database: HubDatabase) -> None:
     """Run one garbage collection, or only preview it, and print its counts."""
-    flags = {name: value for name, value in vars(given).items() if value is not None}
-    config = build(argparse.Namespace(**read_gc_settings(given.root) | flags))
+    flags = {name: value for name, value in vars(args).items() if value is not None}
+    config = build_config(argparse.Namespace(**read_gc_settings(args.root) | flags))
     logs.configure(config.log_level)
     collector = make_collector(config, database, open_storage(config))
-    counts = collector.preview() if given.dry_run else collector.collect()
-    word = "would remove" if given.dry_run else "removed"
+    counts = collector.preview() if args.dry_run else collector.collect()
+    label = "would remove" if args.dry_run else "removed"
     sys.stdout.write(
-        f"{word}: {counts.blobs} blobs ({counts.size_bytes} bytes), {counts.manifests} manifests, "
+        f"{label}: {counts.blobs} blobs ({counts.size_bytes} bytes), {counts.manifests} manifests, "
         f"{counts.links} links, {counts.uploads} uploads\n"
     )
-    if given.dry_run and counts.manifests:
+    if args.dry_run and counts.manifests:
         sys.stderr.write("not counted: the images and signatures that only these manifests keep\n")
-    if due := sum(map(len, database.read_now(tidier.list_going, "").values())):
+    if expired_count := sum(map(len, database.read_now(tidier.list_expired_tags, "").values())):
         advice = "`sampan hub rules apply` does"
-        sys.stderr.write(f"tags that no rule keeps: {due}; this command removes none ({advice})\n")
+        sys.stderr.write(
+            f"tags that no rule keeps: {expired_count}; this command removes none ({advice})\n"
+        )

@@ -7,37 +7,39 @@ from typing import TypeAlias
 
 from sqlalchemy import Connection
 
-from sampan.hub.config import HelpText, add_storage_flags
+from sampan.hub.config import HubHelpFormatter, add_storage_flags
 from sampan.hub.db.engine import HubDatabase
 
 Action = Callable[[argparse.Namespace, HubDatabase], None]
-Verbs: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"  # noqa: SLF001 - it has no other name
+Subparsers: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"  # noqa: SLF001 - it has no other name
 Columns = dict[str, tuple[str, Callable[..., object]]]  # template field -> heading, getter
 
 
-def show_plainly(columns: Columns, items: Sequence[object], _format: str) -> str:
+def format_tab_separated(columns: Columns, items: Sequence[object], _format: str) -> str:
     """Format a listing as tab-separated values, for callers without a table formatter."""
     lines = [[heading for heading, _ in columns.values()]]
     lines += [[str(value(item)) for _, value in columns.values()] for item in items]
     return "".join("\t".join(cells) + "\n" for cells in lines)
 
 
-Show = Callable[[Columns, Sequence[object], str], str]
+ListFormatter = Callable[[Columns, Sequence[object], str], str]
 
 
-def add_format(verb: argparse.ArgumentParser, show: Show) -> None:
+def add_format_flags(parser: argparse.ArgumentParser, show: ListFormatter) -> None:
     """Add `--format` and `--quiet` to a subcommand that lists something."""
-    verb.add_argument("--format", default="", metavar="FORMAT", help="table, json or a Go template")
-    verb.add_argument("-q", "--quiet", action="store_true", help="only names")
-    verb.set_defaults(show=show)
+    parser.add_argument(
+        "--format", default="", metavar="FORMAT", help="table, json or a Go template"
+    )
+    parser.add_argument("-q", "--quiet", action="store_true", help="only names")
+    parser.set_defaults(show=show)
 
 
-def print_items(given: argparse.Namespace, columns: Columns, items: Sequence[object]) -> None:
+def print_items(args: argparse.Namespace, columns: Columns, items: Sequence[object]) -> None:
     """Print the items in the format of --format, or only their names with --quiet."""
-    if given.quiet:
+    if args.quiet:
         columns = {"Name": columns["Name"]}
-    text = "{{.Name}}" if given.quiet else given.format
-    sys.stdout.write(given.show(columns, items, text))
+    template = "{{.Name}}" if args.quiet else args.format
+    sys.stdout.write(args.show(columns, items, template))
 
 
 def set_action(parser: argparse.ArgumentParser, action: Action) -> None:
@@ -46,28 +48,28 @@ def set_action(parser: argparse.ArgumentParser, action: Action) -> None:
     parser.set_defaults(action=action)
 
 
-def add_verb(
-    verbs: Verbs, name: str, action: Action, summary: str, named: str = ""
+def add_subcommand(
+    subparsers: Subparsers, name: str, action: Action, summary: str, name_help: str = ""
 ) -> argparse.ArgumentParser:
     """Add a subcommand and return its parser. `name_help` adds a NAME argument with that help."""
-    parser = verbs.add_parser(
+    parser = subparsers.add_parser(
         name,
         help=summary,
         description=summary[0].upper() + summary[1:],
         allow_abbrev=False,
-        formatter_class=HelpText,
+        formatter_class=HubHelpFormatter,
     )
     set_action(parser, action)
-    if named:
-        parser.add_argument("name", metavar="NAME", help=named)
+    if name_help:
+        parser.add_argument("name", metavar="NAME", help=name_help)
     return parser
 
 
 def make_action(change: Callable[[Connection, argparse.Namespace], object]) -> Action:
     """Return an action that runs `change` in a transaction, then prints the argument NAME."""
 
-    def act(given: argparse.Namespace, database: HubDatabase) -> None:
-        database.write_now(change, given)
-        sys.stdout.write(f"{given.name}\n")
+    def action(args: argparse.Namespace, database: HubDatabase) -> None:
+        database.write_now(change, args)
+        sys.stdout.write(f"{args.name}\n")
 
-    return act
+    return action

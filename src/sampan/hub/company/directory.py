@@ -21,8 +21,8 @@ from typing import Any, TypeVar
 from msgspec import Struct
 
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
-from sampan.hub.company.people import SUBJECT_MOST, Person
-from sampan.hub.company.settings import Ldap, split_server_url
+from sampan.hub.company.people import MAX_SUBJECT_LENGTH, Person
+from sampan.hub.company.settings import LdapSettings, split_server_url
 from sampan.lib.tls import client_context
 
 with warnings.catch_warnings():  # ldap3 uses older names of pyasn1's
@@ -35,18 +35,18 @@ with warnings.catch_warnings():  # ldap3 uses older names of pyasn1's
     except ModuleNotFoundError as error:
         raise Unsupported("the LDAP library is not installed", hint="pip install ldap3") from error
 
-Result = TypeVar("Result")
+T = TypeVar("T")
 
-AT_ONCE = 4
-TURN_S = 1.0  # maximum wait for a free slot
-REST_S = 15.0  # backoff after a connection failure
-PAGE = 500
-LOOKED_UP_AT_ONCE = 50  # in one filter
-_TOO_MANY = 4  # RFC 4511: sizeLimitExceeded
+MAX_CONCURRENT = 4
+SLOT_TIMEOUT_S = 1.0  # maximum wait for a free slot
+BACKOFF_S = 15.0  # backoff after a connection failure
+PAGE_SIZE = 500
+LOOKUP_BATCH_SIZE = 50  # in one filter
+_SIZE_LIMIT_EXCEEDED = 4  # RFC 4511: sizeLimitExceeded
 # RFC 4511: noSuchObject, invalidDNSyntax, inappropriateAuthentication, invalidCredentials,
 # insufficientAccessRights, unwillingToPerform
-_REFUSED = frozenset({32, 34, 48, 49, 50, 53})
-_IDS = ("entryUUID", "objectGUID")  # OpenLDAP and others; Active Directory
+_BIND_REJECTED_CODES = frozenset({32, 34, 48, 49, 50, 53})
+_ID_ATTRIBUTES = ("entryUUID", "objectGUID")  # OpenLDAP and others; Active Directory
 
 
 class LdapUnavailable(Unavailable):
@@ -73,34 +73,34 @@ class _Entry(Struct, frozen=True):
     dn: str
     values: Mapping[str, list[bytes]]
 
-    def texts(self, attribute: str) -> list[str]:
+    def get_values(self, attribute: str) -> list[str]:
         """Return all values of the LDAP attribute as text."""
         return [
             value.decode("utf-8", "replace") for value in self.values.get(attribute.lower(), [])
         ]
 
-    def text(self, attribute: str) -> str:
+    def get_first(self, attribute: str) -> str:
         """Return the LDAP attribute's first value, or ""."""
-        return next(iter(self.texts(attribute)), "")
+        return next(iter(self.get_values(attribute)), "")
 
     @property
     def subject(self) -> str:
         """The entry's stable ID: its UUID or GUID, or else its DN."""
-        if entry_uuid := self.text("entryUUID"):
+        if entry_uuid := self.get_first("entryUUID"):
             return entry_uuid
-        number = next(iter(self.values.get("objectguid", [])), b"")
-        return number.hex() or self.dn.lower()
+        guid = next(iter(self.values.get("objectguid", [])), b"")
+        return guid.hex() or self.dn.lower()
 
 
 class LdapDirectory:
     """A client of the directory. Blocking and thread-safe; `clock` is monotonic seconds."""
 
-    def __init__(self, settings: Ldap, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, settings: LdapSettings, clock: Callable[[], float] = time.monotonic) -> None:
         """Configure the client without connecting. Raises InvalidArgument for an unreadable CA."""
         self._settings = settings
         self._clock = clock
-        self._room = threading.BoundedSemaphore(AT_ONCE)
-        self._away_until_s = 0.0
+        self._semaphore = threading.BoundedSemaphore(MAX_CONCURRENT)
+        self._backoff_until_s = 0.0
         self._is_slow = False  # if set, do not wait for a slot: logins share a thread pool
         try:
             context = client_context(settings.ca)
@@ -123,21 +123,21 @@ class LdapDirectory:
             self._settings.bind_dn or not self._settings.template
         )
 
-    def check(self, name: str, password: str) -> Person | None:
+    def authenticate(self, name: str, password: str) -> Person | None:
         """Return the user, or None if the credentials are wrong. Raises LdapUnavailable."""
         if not name or not password or "\0" in name + password:
             return None
-        return self._ask(lambda: self._check(name, password))
+        return self._run_limited(lambda: self._authenticate(name, password))
 
     def find(self, name: str) -> Person | None:
         """Find the user who may sign in by this name. Raises LdapUnavailable."""
 
-        def work() -> Person | None:
+        def operation() -> Person | None:
             with self._connect_as_service() as service:
-                entry = self._find(service, name)
+                entry = self._find_entry(service, name)
                 return self._make_person(service, entry, name) if entry else None
 
-        return self._ask(work)
+        return self._run_limited(operation)
 
     def find_people(self, subjects: Sequence[str]) -> list[Person]:
         """Return the users among `subjects` who may sign in.
@@ -146,109 +146,121 @@ class LdapDirectory:
         also if the directory returns no users at all.
         """
 
-        def work() -> list[Person]:
+        def operation() -> list[Person]:
             with self._connect_as_service() as service:
                 entries = []
-                for start in range(0, len(subjects), LOOKED_UP_AT_ONCE):
-                    asked = subjects[start : start + LOOKED_UP_AT_ONCE]
-                    entries += self._look_up(service, asked)
-                if not entries and not self._has_anybody(service):
+                for start in range(0, len(subjects), LOOKUP_BATCH_SIZE):
+                    batch = subjects[start : start + LOOKUP_BATCH_SIZE]
+                    entries += self._look_up(service, batch)
+                if not entries and not self._has_any_user(service):
                     raise LdapUnavailable(
                         "the search returned no users: check base, filter and bind-dn"
                     )
                 return [self._make_person(service, entry, "") for entry in entries]
 
-        return self._ask(work)
+        return self._run_limited(operation)
 
     def _look_up(self, service: Any, subjects: Sequence[str]) -> list[_Entry]:
         """Search the entries of these subjects, halving the list if the server's limit is hit."""
         clauses = "".join(map(_make_clause, subjects))
-        entries = self._search(service, f"(&{self._everybody}(|{clauses}))", may_break_off=True)
-        if service.result["result"] != _TOO_MANY:
-            return [entry for entry in entries if entry.subject[:SUBJECT_MOST] in subjects]
+        entries = self._search(
+            service, f"(&{self._all_users_filter}(|{clauses}))", allow_truncated=True
+        )
+        if service.result["result"] != _SIZE_LIMIT_EXCEEDED:
+            return [entry for entry in entries if entry.subject[:MAX_SUBJECT_LENGTH] in subjects]
         if len(subjects) == 1:
             raise LdapUnavailable(service.result["description"])
         half = len(subjects) // 2
         return self._look_up(service, subjects[:half]) + self._look_up(service, subjects[half:])
 
-    def _has_anybody(self, service: Any) -> bool:
+    def _has_any_user(self, service: Any) -> bool:
         """Return whether the connection `service` can find at least one person."""
-        service.search(self._settings.base, self._everybody, size_limit=1)
+        service.search(self._settings.base, self._all_users_filter, size_limit=1)
         return bool(_read_entries(service.response))
 
     @property
-    def _everybody(self) -> str:
+    def _all_users_filter(self) -> str:
         """Return the LDAP filter that matches all people."""
         return self._settings.filter.replace("{name}", "*")
 
-    def _check(self, name: str, password: str) -> Person | None:
+    def _authenticate(self, name: str, password: str) -> Person | None:
         """Bind as the person with the password; return the person, or None if that fails."""
         settings = self._settings
         if settings.template:
             dn = settings.template.replace("{name}", escape_rdn(name))
-            with self._connect(dn, password) as own:
-                entry = self._read(own, dn, name) if own else None
-                return self._make_person(own, entry, name) if entry else None
+            with self._connect(dn, password) as user_connection:
+                entry = (
+                    self._read_user_entry(user_connection, dn, name) if user_connection else None
+                )
+                return self._make_person(user_connection, entry, name) if entry else None
         with self._connect_as_service() as service:
-            user_entry = self._find(service, name)
+            user_entry = self._find_entry(service, name)
             if user_entry is None:
                 return None
-            with self._connect(user_entry.dn, password) as own:
-                return self._make_person(service, user_entry, name) if own else None
+            with self._connect(user_entry.dn, password) as user_connection:
+                return self._make_person(service, user_entry, name) if user_connection else None
 
-    def _read(self, own: Any, dn: str, name: str) -> _Entry | None:
+    def _read_user_entry(self, user_connection: Any, dn: str, name: str) -> _Entry | None:
         """Read a person's entry over their own connection; it may show no attributes."""
         if self._settings.base:
-            return self._find(own, name)
-        own.search(dn, "(objectClass=*)", ldap3.BASE, attributes=self._attributes)
-        return next(iter(_read_entries(own.response)), _Entry(dn, {}))
+            return self._find_entry(user_connection, name)
+        user_connection.search(dn, "(objectClass=*)", ldap3.BASE, attributes=self._attributes)
+        return next(iter(_read_entries(user_connection.response)), _Entry(dn, {}))
 
-    def _find(self, connection: Any, name: str) -> _Entry | None:
+    def _find_entry(self, connection: Any, name: str) -> _Entry | None:
         """Return the entry that the filter finds for the name, if there is exactly one."""
-        asked = self._settings.filter.replace("{name}", escape_filter_chars(name))
-        entries = self._search(connection, asked)
+        search_filter = self._settings.filter.replace("{name}", escape_filter_chars(name))
+        entries = self._search(connection, search_filter)
         return entries[0] if len(entries) == 1 else None
 
     @property
     def _attributes(self) -> list[str]:
         """Return the names of the attributes to request for each entry."""
         settings = self._settings
-        wanted = (settings.name_attribute, settings.email_attribute, settings.full_name_attribute)
-        return [*wanted, settings.groups_attribute, *_IDS]
+        attributes = (
+            settings.name_attribute,
+            settings.email_attribute,
+            settings.full_name_attribute,
+        )
+        return [*attributes, settings.groups_attribute, *_ID_ATTRIBUTES]
 
     def _search(
-        self, connection: Any, asked: str, base: str = "", *, may_break_off: bool = False
+        self, connection: Any, search_filter: str, base: str = "", *, allow_truncated: bool = False
     ) -> list[_Entry]:
         """Return the entries that match `search_filter`. Raises LdapUnavailable.
 
-        With `may_break_off`, a result truncated by the server's size limit is accepted.
+        With `allow_truncated`, a result truncated by the server's size limit is accepted.
         """
         results = connection.extend.standard.paged_search(
             base or self._settings.base,
-            asked,
+            search_filter,
             attributes=self._attributes,
-            paged_size=PAGE,
+            paged_size=PAGE_SIZE,
             generator=False,
         )
-        if connection.result["result"] not in ({0, _TOO_MANY} if may_break_off else {0}):
+        if connection.result["result"] not in (
+            {0, _SIZE_LIMIT_EXCEEDED} if allow_truncated else {0}
+        ):
             raise LdapUnavailable(connection.result["description"])
         return _read_entries(results)
 
     def _make_person(self, connection: Any, entry: _Entry, name: str) -> Person:
         """Convert an entry to a Person, searching for its groups if `groups_base` is set."""
         settings = self._settings
-        groups = set(entry.texts(settings.groups_attribute))
+        groups = set(entry.get_values(settings.groups_attribute))
         if settings.groups_base:
-            own = entry.text(settings.name_attribute) or name
-            asked = settings.groups_filter.replace("{dn}", escape_filter_chars(entry.dn))
-            asked = asked.replace("{name}", escape_filter_chars(own))
-            groups |= {group.dn for group in self._search(connection, asked, settings.groups_base)}
+            username = entry.get_first(settings.name_attribute) or name
+            search_filter = settings.groups_filter.replace("{dn}", escape_filter_chars(entry.dn))
+            search_filter = search_filter.replace("{name}", escape_filter_chars(username))
+            groups |= {
+                group.dn for group in self._search(connection, search_filter, settings.groups_base)
+            }
         return Person(
             subject=entry.subject,
-            name=entry.text(settings.name_attribute) or name,
-            other_name=entry.text(settings.email_attribute),
-            email=entry.text(settings.email_attribute),
-            full_name=entry.text(settings.full_name_attribute),
+            name=entry.get_first(settings.name_attribute) or name,
+            other_name=entry.get_first(settings.email_attribute),
+            email=entry.get_first(settings.email_attribute),
+            full_name=entry.get_first(settings.full_name_attribute),
             groups=frozenset(
                 group_name for group in groups for group_name in _list_group_names(group)
             ),
@@ -281,7 +293,7 @@ class LdapDirectory:
                 connection.start_tls(read_server_info=False)
             if connection.bind(read_server_info=False):
                 yield connection
-            elif connection.result["result"] in _REFUSED:
+            elif connection.result["result"] in _BIND_REJECTED_CODES:
                 yield None
             else:
                 raise LdapUnavailable(connection.result["description"])
@@ -290,24 +302,25 @@ class LdapDirectory:
             if connection.socket is not None:  # ldap3 leaks the socket of a failed connection
                 connection.socket.close()
 
-    def _ask(self, work: Callable[[], Result]) -> Result:
-        """Run `work` under the concurrency limit, and back off if it fails to reach the server.
+    def _run_limited(self, operation: Callable[[], T]) -> T:
+        """Run `operation` under the concurrency limit, and back off if it fails to reach the
+        server.
 
         Raises LdapUnavailable on failure, during the backoff, or if no slot becomes free.
         """
-        if self._clock() < self._away_until_s:
+        if self._clock() < self._backoff_until_s:
             raise LdapUnavailable("a recent request got no response")
-        if not self._room.acquire(timeout=0 if self._is_slow else TURN_S):
+        if not self._semaphore.acquire(timeout=0 if self._is_slow else SLOT_TIMEOUT_S):
             self._is_slow = True
             raise LdapUnavailable("it is responding slowly, and other requests are waiting")
         try:
-            return work()
+            return operation()
         except (LDAPException, OSError) as error:
-            self._away_until_s = self._clock() + REST_S
+            self._backoff_until_s = self._clock() + BACKOFF_S
             raise LdapUnavailable(error) from error
         finally:
             self._is_slow = False
-            self._room.release()
+            self._semaphore.release()
 
 
 def _make_clause(subject: str) -> str:
@@ -317,14 +330,17 @@ def _make_clause(subject: str) -> str:
             return f"(entryUUID={escape_filter_chars(subject)})"
         return f"(objectGUID={escape_filter_chars(bytes.fromhex(subject))})"
     name, value, _ = parse_dn(subject)[0]
-    plain = re.split(r"(?:\\(?:[0-9a-f]{2}|.))+", value)  # a DN escapes other characters
-    return f"({name}={'*'.join(map(escape_filter_chars, plain))})"
+    segments = re.split(r"(?:\\(?:[0-9a-f]{2}|.))+", value)  # a DN escapes other characters
+    return f"({name}={'*'.join(map(escape_filter_chars, segments))})"
 
 
 def _read_entries(results: list[dict[str, Any]]) -> list[_Entry]:
     """Convert search results, leaving out references to other servers."""
     return [
-        _Entry(result["dn"], {name.lower(): v for name, v in result["raw_attributes"].items()})
+        _Entry(
+            result["dn"],
+            {name.lower(): values for name, values in result["raw_attributes"].items()},
+        )
         for result in results
         if result["type"] == "searchResEntry"
     ]

@@ -26,7 +26,7 @@ class DirectoryLookup(Protocol):
     @property
     def can_list(self) -> bool: ...
 
-    def check(self, name: str, password: str) -> Person | None: ...
+    def authenticate(self, name: str, password: str) -> Person | None: ...
 
     def find_people(self, subjects: Sequence[str]) -> list[Person]: ...
 
@@ -38,36 +38,36 @@ class LdapAuthenticator(Struct, frozen=True):
     rules: AdmissionRules
     database: HubDatabase
 
-    def is_for(self, account: Account | None) -> bool:
+    def is_responsible_for(self, account: Account | None) -> bool:
         """Return whether to try LDAP for this account; never for a local administrator."""
         if account is None or account.by_ldap or account.is_ownerless:
             return True
         return self.rules.link != "never" and not account.is_admin
 
-    def check(self, name: str, password: str) -> Account | None:
+    def authenticate(self, name: str, password: str) -> Account | None:
         """Verify the password with LDAP and return the account, or None if it is wrong.
 
         Creates or links the account if needed and updates its teams (`people.admit`). Raises
         Unavailable or Unauthenticated.
         """
-        person = self.directory.check(name, password)
+        person = self.directory.authenticate(name, password)
         if person is None:
             return None
         return self.database.write_now(people.admit, self.rules, person)
 
-    def look_around(self) -> None:
+    def synchronize(self) -> None:
         """Synchronize linked accounts and teams with LDAP, suspending users who were removed.
 
         Logs a warning and changes nothing if the directory is unavailable.
         """
-        asked = self.database.read_now(list_linked, self.rules.provider)
+        linked = self.database.read_now(list_linked, self.rules.provider)
         try:
-            there = self.directory.find_people(list(asked))
+            directory_users = self.directory.find_people(list(linked))
         except Unavailable as error:
             log.warning(fields("people not checked", reason=error.message))
             return
-        by_subject = dict.fromkeys(asked) | {
-            person.subject[: people.SUBJECT_MOST]: person for person in there
+        by_subject = dict.fromkeys(linked) | {
+            person.subject[: people.MAX_SUBJECT_LENGTH]: person for person in directory_users
         }
         changes = self.database.read_now(find_changes, self.rules, by_subject)
         for change in changes:  # separate transactions, so other writers are not blocked

@@ -27,17 +27,17 @@ from sampan.hub.accounts.login_tables import outside_logins
 from sampan.hub.accounts.users import Account
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.company import people
-from sampan.hub.company.oidc import NotSignedIn, OidcProvider
+from sampan.hub.company.oidc import OidcProvider, SsoLoginFailed
 from sampan.hub.company.people import AdmissionRules, Person
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-FRESH_NS = 12 * 3600 * 10**9
+REVALIDATE_AFTER_NS = 12 * 3600 * 10**9
 
 
-def keep_refresh_token(
+def store_refresh_token(
     connection: Connection,
     rules: AdmissionRules,
     account: Account,
@@ -47,13 +47,13 @@ def keep_refresh_token(
 ) -> None:
     """Store the encrypted refresh token. If `old` is given, replace only that value."""
     link = outside_logins.c
-    mine = (link.provider == rules.provider) & (link.account_id == account.id)
+    condition = (link.provider == rules.provider) & (link.account_id == account.id)
     if old:
-        mine &= link.refresh_token == old
-    connection.execute(update(outside_logins).where(mine).values(refresh_token=sealed))
+        condition &= link.refresh_token == old
+    connection.execute(update(outside_logins).where(condition).values(refresh_token=sealed))
 
 
-class Renewer(Struct, frozen=True):
+class OidcRevalidator(Struct, frozen=True):
     """Uses refresh tokens to check that users still exist at the provider. Not thread-safe."""
 
     provider: OidcProvider
@@ -61,43 +61,47 @@ class Renewer(Struct, frozen=True):
     sealer: SecretSealer
     database: HubDatabase
 
-    async def ask_again(self) -> None:
+    async def revalidate(self) -> None:
         """Revalidate users with a refresh token who were not seen for 12 hours.
 
         Discards rejected tokens. Stops with a warning if the provider is unavailable.
         """
         for link in await self.database.read(self._list_due):
             try:
-                old = self.sealer.open(link.refresh_token)
-                token, person = await self.provider.renew(old, link.subject)
+                old = self.sealer.unseal(link.refresh_token)
+                token, person = await self.provider.refresh(old, link.subject)
             except Unavailable as error:
                 log.warning(fields("people not checked", reason=error.message))
                 return
-            except (NotSignedIn, DataLoss) as error:
+            except (SsoLoginFailed, DataLoss) as error:
                 log.info(fields("refresh token over", subject=link.subject, reason=error.message))
-                await self._note(link, None, None)
+                await self._record_result(link, None, None)
             else:
-                await self._note(link, token, person)
+                await self._record_result(link, token, person)
 
     def _list_due(self, connection: Connection) -> list[Row[Any]]:
         """Return the provider's logins that have a refresh token and weren't seen lately."""
         link = outside_logins.c
-        mine = (link.provider == self.rules.provider) & (link.issuer == self.rules.issuer)
-        late = link.refresh_token.is_not(None) & (link.seen_ns < time.time_ns() - FRESH_NS)
-        return list(connection.execute(select(outside_logins).where(mine, late)))
+        condition = (link.provider == self.rules.provider) & (link.issuer == self.rules.issuer)
+        is_due = link.refresh_token.is_not(None) & (
+            link.seen_ns < time.time_ns() - REVALIDATE_AFTER_NS
+        )
+        return list(connection.execute(select(outside_logins).where(condition, is_due)))
 
-    async def _note(self, link: Row[Any], token: str | None, person: Person | None) -> None:
+    async def _record_result(
+        self, link: Row[Any], token: str | None, person: Person | None
+    ) -> None:
         """Store the new refresh token (None if rejected), and update the account and its teams."""
         sealed = self.sealer.seal(token) if token else None
 
-        def work(connection: Connection) -> None:
+        def store(connection: Connection) -> None:
             account = users.find_by_id(connection, link.account_id)
             if account is None:
                 return
-            keep_refresh_token(connection, self.rules, account, sealed, old=link.refresh_token)
+            store_refresh_token(connection, self.rules, account, sealed, old=link.refresh_token)
             if sealed:
-                people.note_seen(connection, self.rules.provider, account)
+                people.record_seen(connection, self.rules.provider, account)
             if person:
-                people.join_teams(connection, account, person.groups, self.rules.teams)
+                people.sync_teams(connection, account, person.groups, self.rules.teams)
 
-        await self.database.write(work)
+        await self.database.write(store)

@@ -15,11 +15,18 @@ import msgspec
 
 from sampan.errors import InvalidArgument
 
-FILE = "logins.toml"
-PORTS = {"smtp": 587, "smtps": 465, "smtp-plain": 25, "ldap": 389, "ldaps": 636, "ldap-plain": 389}
+LOGINS_FILE = "logins.toml"
+DEFAULT_PORTS = {
+    "smtp": 587,
+    "smtps": 465,
+    "smtp-plain": 25,
+    "ldap": 389,
+    "ldaps": 636,
+    "ldap-plain": 389,
+}
 
 
-class BadLogins(InvalidArgument):
+class InvalidLoginSettings(InvalidArgument):
     def __init__(self, path: Path, reason: object) -> None:
         super().__init__(f"{path}: {reason}")
 
@@ -28,7 +35,7 @@ class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     pass
 
 
-class Mail(_Table, frozen=True, kw_only=True):
+class MailSettings(_Table, frozen=True, kw_only=True):
     """`server`: smtp:// (STARTTLS), smtps:// (TLS) or smtp-plain:// (neither)."""
 
     server: str
@@ -39,10 +46,10 @@ class Mail(_Table, frozen=True, kw_only=True):
     ca: str = ""  # PEM file; defaults to the system CAs
 
 
-Link = Literal["name", "email", "never"]  # how a user is matched to an existing account
+LinkPolicy = Literal["name", "email", "never"]  # how a user is matched to an existing account
 
 
-class Oidc(_Table, frozen=True, kw_only=True):
+class OidcSettings(_Table, frozen=True, kw_only=True):
     issuer: str
     former_issuer: str = ""  # the same provider's address before it moved
     client_id: str
@@ -52,13 +59,13 @@ class Oidc(_Table, frozen=True, kw_only=True):
     scopes: tuple[str, ...] = ("openid", "profile", "email")
     name_claim: str = "preferred_username"
     groups_claim: str = "groups"
-    link: Link = "never"
+    link: LinkPolicy = "never"
     make_accounts: bool = True
     again_days: int = 30  # suspend account and tokens after this long without a sign-in; 0: never
     ca: str = ""
 
 
-class Ldap(_Table, frozen=True, kw_only=True):
+class LdapSettings(_Table, frozen=True, kw_only=True):
     """`server`: ldap:// (STARTTLS), ldaps:// (TLS) or ldap-plain:// (neither)."""
 
     server: str
@@ -74,7 +81,7 @@ class Ldap(_Table, frozen=True, kw_only=True):
     groups_attribute: str = "memberOf"
     groups_base: str = ""  # where groups list their members, if people have no such attribute
     groups_filter: str = "(|(member={dn})(uniqueMember={dn})(memberUid={name}))"
-    link: Link = "never"
+    link: LinkPolicy = "never"
     make_accounts: bool = True
     check_minutes: int = 15  # interval between checks for removed users
     again_days: int = 30  # as for oidc; counts only where there is no bind-dn to look people up
@@ -90,28 +97,28 @@ class TeamRule(_Table, frozen=True, kw_only=True):
 
 
 class LoginSettings(_Table, frozen=True, kw_only=True):
-    mail: Mail | None = None
-    oidc: Oidc | None = None
-    ldap: Ldap | None = None
+    mail: MailSettings | None = None
+    oidc: OidcSettings | None = None
+    ldap: LdapSettings | None = None
     teams: tuple[TeamRule, ...] = ()
 
 
-def load_logins(path: Path, *, must_exist: bool = True) -> LoginSettings:
-    """Read and check the file. Raises BadLogins, naming the file and the error."""
+def load_login_settings(path: Path, *, must_exist: bool = True) -> LoginSettings:
+    """Read and check the file. Raises InvalidLoginSettings, naming the file and the error."""
     try:
         text = path.read_bytes().decode("utf-8-sig")
     except FileNotFoundError:
         if must_exist:
-            raise BadLogins(path, "there is no such file") from None
+            raise InvalidLoginSettings(path, "there is no such file") from None
         return LoginSettings()
     except (OSError, UnicodeDecodeError) as error:
-        raise BadLogins(path, error) from error
+        raise InvalidLoginSettings(path, error) from error
     try:
         settings = msgspec.convert(tomllib.loads(text), LoginSettings)
         _check(settings)
         return _read_secrets(settings, path)
     except (tomllib.TOMLDecodeError, msgspec.ValidationError, InvalidArgument) as error:
-        raise BadLogins(path, error) from error
+        raise InvalidLoginSettings(path, error) from error
 
 
 def _check(settings: LoginSettings) -> None:
@@ -135,37 +142,37 @@ def _check(settings: LoginSettings) -> None:
 def _check_server(url: str, table: str, schemes: tuple[str, ...]) -> None:
     parts = urlsplit(url)
     if parts.scheme not in schemes or not parts.hostname or parts.path.strip("/"):
-        shapes = ", ".join(f"{scheme}://HOST[:PORT]" for scheme in schemes)
-        raise InvalidArgument(f"[{table}] server: {url!r} isn't one of {shapes}")
+        forms = ", ".join(f"{scheme}://HOST[:PORT]" for scheme in schemes)
+        raise InvalidArgument(f"[{table}] server: {url!r} isn't one of {forms}")
 
 
-def _check_ldap(ldap: Ldap) -> None:
+def _check_ldap(ldap: LdapSettings) -> None:
     _check_server(ldap.server, "ldap", ("ldap", "ldaps", "ldap-plain"))
     if bool(ldap.base) == bool(ldap.template):
         raise InvalidArgument("[ldap] specify a search base or a DN template")
-    where = "template" if ldap.template else "filter"
-    if "{name}" not in getattr(ldap, where):
+    setting = "template" if ldap.template else "filter"
+    if "{name}" not in getattr(ldap, setting):
         raise InvalidArgument(
-            f"[ldap] {where}: the placeholder {{name}} for the username is missing"
+            f"[ldap] {setting}: the placeholder {{name}} for the username is missing"
         )
 
 
 def split_server_url(url: str) -> tuple[str, str, int]:
     """Return scheme, host and port of a server's checked URL."""
     parts = urlsplit(url)
-    return parts.scheme, parts.hostname or "", parts.port or PORTS[parts.scheme]
+    return parts.scheme, parts.hostname or "", parts.port or DEFAULT_PORTS[parts.scheme]
 
 
 def _read_secrets(settings: LoginSettings, path: Path) -> LoginSettings:
     """Load the secrets stored in files; relative paths start at the directory of `path`."""
     changes = {}
     for table, name in (("mail", "password"), ("oidc", "client_secret"), ("ldap", "bind_password")):
-        part = getattr(settings, table)
-        file = getattr(part, f"{name}_file") if part else ""
+        section = getattr(settings, table)
+        file = getattr(section, f"{name}_file") if section else ""
         if file:
             try:
                 secret = (path.parent / file).read_text("utf-8-sig").strip("\r\n")
             except (OSError, UnicodeDecodeError) as error:
                 raise InvalidArgument(f"[{table}] {name}_file: {error}") from error
-            changes[table] = msgspec.structs.replace(part, **{name: secret})
+            changes[table] = msgspec.structs.replace(section, **{name: secret})
     return msgspec.structs.replace(settings, **changes)

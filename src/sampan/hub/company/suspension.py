@@ -24,7 +24,7 @@ from sampan.hub.company.settings import TeamRule
 from sampan.hub.db.schema import namespaces
 
 DAY_NS = 24 * 3600 * 10**9
-WARNED_DAYS = 3  # days between the warning and the suspension
+WARNING_DAYS = 3  # days between the warning and the suspension
 
 
 class AccountChange(Struct, frozen=True):
@@ -62,11 +62,11 @@ def find_changes(
         if person is None:
             differs = row.is_active
         else:
-            wanted = {
+            desired = {
                 rule.team for rule in rules.teams if rule.group.lower() in (person.groups or ())
             }
-            moved = wanted & mapped != members.get(row.account_id, set())
-            differs = row.is_gone or (row.is_active and moved)
+            teams_changed = desired & mapped != members.get(row.account_id, set())
+            differs = row.is_gone or (row.is_active and teams_changed)
         if differs:
             changes.append(AccountChange(row.account_id, person))
     return changes
@@ -82,13 +82,13 @@ def read_mapped_teams(
         .join(organisations, organisations.c.id == namespaces.c.id)
         .where(namespaces.c.name.in_(names))
     )
-    there = set(owners.scalars())
-    mapped = {rule.team for rule in rules if rule.team.partition("/")[0] in there}
+    existing = set(owners.scalars())
+    mapped = {rule.team for rule in rules if rule.team.partition("/")[0] in existing}
     rows = connection.execute(
         select(team_members.c.account_id, namespaces.c.name, teams.c.name.label("team"))
         .join(teams, teams.c.id == team_members.c.team_id)
         .join(namespaces, namespaces.c.id == teams.c.organisation_id)
-        .where(namespaces.c.name.in_(there))
+        .where(namespaces.c.name.in_(existing))
     )
     members: dict[int, set[str]] = {}
     for row in rows:
@@ -107,8 +107,8 @@ def apply_change(connection: Connection, rules: AdmissionRules, change: AccountC
             connection, rules.provider, account, "not in the company's directory any more"
         )
         return
-    people.note_seen(connection, rules.provider, account)
-    people.join_teams(connection, account, change.person.groups, rules.teams)
+    people.record_seen(connection, rules.provider, account)
+    people.sync_teams(connection, account, change.person.groups, rules.teams)
 
 
 def suspend_unseen(connection: Connection, provider: str, days: int) -> None:
@@ -117,28 +117,28 @@ def suspend_unseen(connection: Connection, provider: str, days: int) -> None:
         suspend_until_seen(connection, provider, account, f"no sign-in for {days} days")
 
 
-def warn_unseen(connection: Connection, provider: str, days: int) -> list[Account]:
-    """Return the accounts with usable access tokens that will be suspended in `WARNED_DAYS`.
+def mark_due_warnings(connection: Connection, provider: str, days: int) -> list[Account]:
+    """Return the accounts with usable access tokens that will be suspended in `WARNING_DAYS`.
 
     Marks them as warned, so each is returned once. The caller sends the warning.
     """
-    if days <= WARNED_DAYS:
+    if days <= WARNING_DAYS:
         return []
-    unseen = _list_unseen(connection, provider, days - WARNED_DAYS, ~outside_logins.c.is_warned)
+    unseen = _list_unseen(connection, provider, days - WARNING_DAYS, ~outside_logins.c.is_warned)
     unseen = [account for account in unseen if access_tokens.list_tokens(connection, account.id)[2]]
     ids = [account.id for account in unseen]
-    mine = (outside_logins.c.provider == provider) & outside_logins.c.account_id.in_(ids)
-    connection.execute(update(outside_logins).where(mine).values(is_warned=True))
+    condition = (outside_logins.c.provider == provider) & outside_logins.c.account_id.in_(ids)
+    connection.execute(update(outside_logins).where(condition).values(is_warned=True))
     return unseen
 
 
 def _list_unseen(
-    connection: Connection, provider: str, days: int, *more: ColumnElement[bool]
+    connection: Connection, provider: str, days: int, *conditions: ColumnElement[bool]
 ) -> list[Account]:
     """Return the active accounts that weren't seen for `days` and have no refresh token."""
     link = outside_logins.c
-    late = (link.seen_ns < time.time_ns() - days * DAY_NS) & link.refresh_token.is_(None)
-    unseen = select(link.account_id).where(link.provider == provider, late, *more)
+    is_overdue = (link.seen_ns < time.time_ns() - days * DAY_NS) & link.refresh_token.is_(None)
+    unseen = select(link.account_id).where(link.provider == provider, is_overdue, *conditions)
     return [
         account
         for account in users.list_by_ids(connection, unseen)
@@ -148,10 +148,14 @@ def _list_unseen(
     ]
 
 
-def suspend_until_seen(connection: Connection, provider: str, account: Account, why: str) -> None:
-    """Suspend an active account until `note_seen` is called for it."""
+def suspend_until_seen(
+    connection: Connection, provider: str, account: Account, reason: str
+) -> None:
+    """Suspend an active account until `record_seen` is called for it."""
     if not account.is_active:
         return
-    mine = (outside_logins.c.provider == provider) & (outside_logins.c.account_id == account.id)
-    connection.execute(update(outside_logins).where(mine).values(is_gone=True))
-    users.set_flags(connection, account.id, is_active=False, why=why)
+    condition = (outside_logins.c.provider == provider) & (
+        outside_logins.c.account_id == account.id
+    )
+    connection.execute(update(outside_logins).where(condition).values(is_gone=True))
+    users.set_flags(connection, account.id, is_active=False, reason=reason)

@@ -24,38 +24,38 @@ from sampan.oci.packages.gobinary import ELF, read_go
 from sampan.oci.packages.package import Package
 from sampan.store.trees.decompress import open_decompressed
 
-MOST_PACKAGES = 20_000
-MOST_BYTES = 100 << 30  # unpacked, of all layers
-SIZE_BYTES = 8
-_RELEASES = ("etc/os-release", "usr/lib/os-release")
-_WHITEOUT = ".wh."
-_OPAQUE = ".wh..wh..opq"
-_EXECUTABLE = 0o111
+MAX_PACKAGES = 20_000
+MAX_UNPACKED_BYTES = 100 << 30  # unpacked, of all layers
+LENGTH_PREFIX_BYTES = 8
+_OS_RELEASE_FILES = ("etc/os-release", "usr/lib/os-release")
+_WHITEOUT_PREFIX = ".wh."
+_OPAQUE_WHITEOUT = ".wh..wh..opq"
+_EXECUTABLE_BITS = 0o111
 
 
 class ScanLimitExceeded(DataLoss):
     """An image exceeds a limit of the scan."""
 
 
-class Contents(Struct):
+class ImageContents(Struct):
     release: dict[str, str] = field(default_factory=dict)
     packages: set[Package] = field(default_factory=set)
 
     def add(self, packages: Iterable[Package]) -> None:
-        """Add the packages. Raises ScanLimitExceeded above MOST_PACKAGES."""
+        """Add the packages. Raises ScanLimitExceeded above MAX_PACKAGES."""
         for package in packages:
             self.packages.add(package)
-            if len(self.packages) > MOST_PACKAGES:
-                raise ScanLimitExceeded(f"it has more than {MOST_PACKAGES} packages")
+            if len(self.packages) > MAX_PACKAGES:
+                raise ScanLimitExceeded(f"it has more than {MAX_PACKAGES} packages")
 
 
-class _Shadow(Struct):
+class _ShadowedPaths(Struct):
     """The paths that the layers read so far replace or hide in earlier ones."""
 
     names: set[str] = field(default_factory=set)
     below: set[str] = field(default_factory=set)  # opaque directories, hiding earlier content
 
-    def covers(self, name: str) -> bool:
+    def is_shadowed(self, name: str) -> bool:
         """Return whether a later layer replaces or hides the path or one of its parents."""
         if name in self.names:
             return True
@@ -63,66 +63,70 @@ class _Shadow(Struct):
         return any(str(parent) in self.names or str(parent) in self.below for parent in parents)
 
 
-def read_layers(layers: Iterable[AbstractContextManager[Readable]]) -> Contents:
+def read_layers(layers: Iterable[AbstractContextManager[Readable]]) -> ImageContents:
     """Return the release and packages of `layers`, given last layer first. Raises DataLoss."""
-    contents = Contents()
-    shadow = _Shadow()
-    unpacked = _Unpacked()
+    contents = ImageContents()
+    shadowed = _ShadowedPaths()
+    unpacked = _LimitedReader()
     for layer in layers:
         with layer as source:
             unpacked.source = open_decompressed(source)[1]
-            _read_layer(TarReader(unpacked), contents, shadow)
+            _read_layer(TarReader(unpacked), contents, shadowed)
     return contents
 
 
-class _Unpacked:
+class _LimitedReader:
     """A reader of the current layer (`source`) that limits the total of all layers."""
 
     source: Readable
 
     def __init__(self) -> None:
-        self._left = MOST_BYTES
+        self._remaining = MAX_UNPACKED_BYTES
 
     def read(self, size: int, /) -> Bytes:
         """Read up to `size` bytes; raise ScanLimitExceeded once the total passes the limit."""
-        piece = self.source.read(size)
-        self._left -= len(piece)
-        if self._left < 0:
-            raise ScanLimitExceeded(f"it has more than {MOST_BYTES >> 30} GB")
-        return piece
+        chunk = self.source.read(size)
+        self._remaining -= len(chunk)
+        if self._remaining < 0:
+            raise ScanLimitExceeded(f"it has more than {MAX_UNPACKED_BYTES >> 30} GB")
+        return chunk
 
 
-def _read_layer(reader: TarReader, contents: Contents, shadow: _Shadow) -> None:
-    """Add the packages in the layer's visible files to `contents`, and extend `shadow`."""
-    own = _Shadow()
+def _read_layer(reader: TarReader, contents: ImageContents, shadowed: _ShadowedPaths) -> None:
+    """Add the packages in the layer's visible files to `contents`, and extend `shadowed`."""
+    layer_paths = _ShadowedPaths()
     for entry in reader:
         name = entry.name.removeprefix("./").strip("/")
-        folder, _, last = name.rpartition("/")
-        if last == _OPAQUE:
-            own.below.add(folder or ".")
-        elif last.startswith(_WHITEOUT):
-            own.names.add(f"{folder}/{last[len(_WHITEOUT) :]}".lstrip("/"))
+        directory, _, basename = name.rpartition("/")
+        if basename == _OPAQUE_WHITEOUT:
+            layer_paths.below.add(directory or ".")
+        elif basename.startswith(_WHITEOUT_PREFIX):
+            layer_paths.names.add(f"{directory}/{basename[len(_WHITEOUT_PREFIX) :]}".lstrip("/"))
         elif entry.kind is TarKind.SYMLINK:
-            own.names.add(name)
+            layer_paths.names.add(name)
         elif (
             entry.kind is TarKind.REGULAR
-            and _is_of_interest(name, entry)
-            and not shadow.covers(name)
+            and _is_relevant(name, entry)
+            and not shadowed.is_shadowed(name)
         ):
-            own.names.add(name)
+            layer_paths.names.add(name)
             _read_file(reader, entry, name, contents)
-    shadow.names |= own.names
-    shadow.below |= own.below
+    shadowed.names |= layer_paths.names
+    shadowed.below |= layer_paths.below
 
 
-def _is_of_interest(name: str, entry: TarEntry) -> bool:
+def _is_relevant(name: str, entry: TarEntry) -> bool:
     """Return whether the file is an OS release file, a package list or an executable."""
-    return name in _RELEASES or bool(entry.mode & _EXECUTABLE) or find_reader(name) is not None
+    return (
+        name in _OS_RELEASE_FILES
+        or bool(entry.mode & _EXECUTABLE_BITS)
+        or find_reader(name) is not None
+    )
 
 
-def _read_file(reader: TarReader, entry: TarEntry, name: str, contents: Contents) -> None:
+def _read_file(reader: TarReader, entry: TarEntry, name: str, contents: ImageContents) -> None:
     """Add the file's OS release, listed packages or Go modules to `contents`."""
-    if name in _RELEASES:
+    if name in _OS_RELEASE_FILES:
         contents.release = contents.release or read_release(reader.read_all(LIMIT_BYTES))
     elif (read := find_reader(name)) is not None:
         if entry.size_bytes <= LIMIT_BYTES:
@@ -134,26 +138,26 @@ def _read_file(reader: TarReader, entry: TarEntry, name: str, contents: Contents
 
 
 def _read_rest(reader: TarReader) -> Iterator[bytes]:
-    while piece := reader.read():
-        yield bytes(piece)
+    while chunk := reader.read():
+        yield bytes(chunk)
 
 
-class _Sent:
+class _LayerReader:
     """One layer on standard input; `drain` skips the unread remainder."""
 
     def __init__(self, source: BinaryIO, size: int) -> None:
         self._source = source
-        self._left = size
+        self._remaining = size
 
     def read(self, size: int, /) -> bytes:
         """Read up to `size` bytes of the layer; raise DataLoss if the input ends early."""
-        piece = self._source.read(min(size, self._left))
-        self._left -= len(piece)
-        if not piece and self._left:
+        chunk = self._source.read(min(size, self._remaining))
+        self._remaining -= len(chunk)
+        if not chunk and self._remaining:
             raise DataLoss("a layer is truncated")
-        return piece
+        return chunk
 
-    def finish(self) -> None:
+    def drain(self) -> None:
         """Read and discard the rest of the layer."""
         while self.read(CHUNK):
             pass
@@ -161,10 +165,10 @@ class _Sent:
 
 def _receive_layers(source: BinaryIO) -> Iterator[AbstractContextManager[Readable]]:
     """Yield a reader for each length-prefixed layer in the stream."""
-    while head := source.read(SIZE_BYTES):
-        layer = _Sent(source, int.from_bytes(head, "big"))
+    while prefix := source.read(LENGTH_PREFIX_BYTES):
+        layer = _LayerReader(source, int.from_bytes(prefix, "big"))
         yield nullcontext(layer)
-        layer.finish()
+        layer.drain()
 
 
 if __name__ == "__main__":

@@ -20,34 +20,34 @@ import msgspec
 from sqlalchemy import Connection
 
 from sampan.hub.contents.search import (
-    FaultCount,
     Findings,
     InstalledPackage,
     ScanResult,
     Vulnerability,
-    check_nothing,
-    find_inventory,
+    VulnerabilityCount,
+    find_scan,
+    make_unchecked_findings,
 )
 from sampan.hub.contents.versions import (
-    Affected,
+    OsvAffected,
     find_fix,
+    get_ecosystem,
     is_version_affected,
-    name_ecosystem,
-    simplify,
+    normalize_ecosystem,
 )
 from sampan.lib.log import fields
 from sampan.oci.packages.databases import normalise_python
 
 log = logging.getLogger(__name__)
 
-INDEX = "known-faults.db"
-_FORMAT = b"names of PyPI normalised"
-_REPORT_BYTES = 16 << 20
-_COUNTS_KEPT = 20_000  # images
-_BATCH = 1000
-_SUMMARY = 300  # characters
+INDEX_FILE = "known-faults.db"
+_FORMAT_VERSION = b"names of PyPI normalised"
+_MAX_REPORT_BYTES = 16 << 20
+_MAX_CACHED_COUNTS = 20_000  # images
+_BATCH_SIZE = 1000
+_MAX_SUMMARY_LENGTH = 300  # characters
 _Row = tuple[str, str, str, str, str, str, bytes]
-_TABLES = """
+_SCHEMA_SQL = """
 CREATE TABLE reports (ecosystem TEXT, name TEXT, id TEXT, aliases TEXT, summary TEXT, severity TEXT,
                       affected BLOB);
 CREATE TABLE source (stamp TEXT);
@@ -59,7 +59,7 @@ class _Package(msgspec.Struct, frozen=True):
     name: str = ""
 
 
-class _Affected(Affected, frozen=True):
+class _Affected(OsvAffected, frozen=True):
     package: _Package = _Package()
 
 
@@ -77,35 +77,39 @@ class _Report(msgspec.Struct, frozen=True):
 _ByPackage = dict[InstalledPackage, list[Vulnerability]]
 
 
-class KnownFaults:
+class OsvIndex:
     """The index. All methods block; `find` may be called while `refresh` rebuilds it."""
 
     def __init__(self, source: Path, root: Path) -> None:
         self._source = source
-        self._index = root / INDEX
-        self._counts: dict[tuple[int, str], FaultCount] = {}  # by index mtime and digest
+        self._index = root / INDEX_FILE
+        self._counts: dict[tuple[int, str], VulnerabilityCount] = {}  # by index mtime and digest
 
     def refresh(self) -> None:
         """Rebuild the index if the reports have changed."""
-        stamp = _hash_files(self._source)
-        if self._read_stamp() == stamp:
+        fingerprint = _hash_files(self._source)
+        if self._read_fingerprint() == fingerprint:
             return
-        new = self._index.with_suffix(".new")
-        new.unlink(missing_ok=True)
-        with closing(sqlite3.connect(new)) as connection:
-            connection.executescript("PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF;" + _TABLES)
-            count = _fill(connection, self._source)
+        temporary = self._index.with_suffix(".new")
+        temporary.unlink(missing_ok=True)
+        with closing(sqlite3.connect(temporary)) as connection:
+            connection.executescript(
+                "PRAGMA journal_mode=OFF; PRAGMA synchronous=OFF;" + _SCHEMA_SQL
+            )
+            count = _insert_reports(connection, self._source)
             connection.execute("CREATE INDEX by_name ON reports (ecosystem, name)")
-            connection.execute("INSERT INTO source VALUES (?)", (stamp,))
+            connection.execute("INSERT INTO source VALUES (?)", (fingerprint,))
             connection.commit()
-        new.replace(self._index)
+        temporary.replace(self._index)
         log.info(fields("vulnerability reports read", source=self._source, reports=count))
 
     def find(self, inventory: ScanResult) -> Findings:
         """Return an image's vulnerabilities, and the package kinds that no report covers."""
         return self._look_up(inventory, {})
 
-    def count(self, connection: Connection, digests: Iterable[str]) -> dict[str, FaultCount]:
+    def count(
+        self, connection: Connection, digests: Iterable[str]
+    ) -> dict[str, VulnerabilityCount]:
         """Count the vulnerabilities of the images that were scanned, by their digests.
 
         Counts are cached until the index changes, and packages that the images share are looked up
@@ -115,50 +119,52 @@ class KnownFaults:
             built_ns = self._index.stat().st_mtime_ns
         except FileNotFoundError:
             return {}
-        if len(self._counts) > _COUNTS_KEPT:
+        if len(self._counts) > _MAX_CACHED_COUNTS:
             self._counts.clear()
-        answer = {}
-        known: dict[tuple[str, str], _ByPackage] = {}
+        counts = {}
+        cache: dict[tuple[str, str], _ByPackage] = {}
         for digest in digests:
             if counted := self._counts.get((built_ns, digest)):
-                answer[digest] = counted
-            elif (scan := find_inventory(connection, digest)) and not scan.problem:
+                counts[digest] = counted
+            elif (scan := find_scan(connection, digest)) and not scan.problem:
                 findings = self._look_up(
-                    scan, known.setdefault((scan.distribution, scan.release), {})
+                    scan, cache.setdefault((scan.distribution, scan.release), {})
                 )
-                counted = FaultCount(findings.count, bool(scan.packages) and not findings.unchecked)
-                answer[digest] = self._counts[built_ns, digest] = counted
-        return answer
+                counted = VulnerabilityCount(
+                    findings.count, bool(scan.packages) and not findings.unchecked
+                )
+                counts[digest] = self._counts[built_ns, digest] = counted
+        return counts
 
-    def _look_up(self, inventory: ScanResult, known: _ByPackage) -> Findings:
-        """Return the findings, adding the packages that it had to look up to `known`."""
+    def _look_up(self, inventory: ScanResult, cache: _ByPackage) -> Findings:
+        """Return the findings, adding the packages that it had to look up to `cache`."""
         if not self._index.exists():
-            return check_nothing(inventory)
+            return make_unchecked_findings(inventory)
         uri = f"{self._index.absolute().as_uri()}?mode=ro&immutable=1"
         with closing(sqlite3.connect(uri, uri=True)) as connection:
             by_package = {
-                package: known[package]
-                if package in known
-                else _find(connection, inventory, package)
+                package: cache[package]
+                if package in cache
+                else _find_vulnerabilities(connection, inventory, package)
                 for package in inventory.packages
             }
-            known |= by_package
+            cache |= by_package
             unchecked = [
                 kind
-                for kind in check_nothing(inventory).unchecked
+                for kind in make_unchecked_findings(inventory).unchecked
                 if not connection.execute(
                     "SELECT 1 FROM reports WHERE ecosystem = ? LIMIT 1",
-                    (name_ecosystem(kind, inventory.distribution, inventory.release),),
+                    (get_ecosystem(kind, inventory.distribution, inventory.release),),
                 ).fetchone()
             ]
-        faults = {
+        vulnerable = {
             package: vulnerabilities
             for package, vulnerabilities in by_package.items()
             if vulnerabilities
         }
-        return Findings(faults, tuple(unchecked))
+        return Findings(vulnerable, tuple(unchecked))
 
-    def _read_stamp(self) -> str:
+    def _read_fingerprint(self) -> str:
         """Return the fingerprint of the reports that the index was built from, or ""."""
         try:
             uri = f"{self._index.absolute().as_uri()}?mode=ro"
@@ -170,13 +176,13 @@ class KnownFaults:
 
 def _hash_files(source: Path) -> str:
     """Hash the files' names, sizes and times together with the index's format."""
-    total = hashlib.sha256(_FORMAT)
+    hasher = hashlib.sha256(_FORMAT_VERSION)
     for path in _list_files(source):
         file_stat = path.stat()
-        total.update(
+        hasher.update(
             f"{path}\0{file_stat.st_size}\0{file_stat.st_mtime_ns}\n".encode(errors="replace")
         )
-    return total.hexdigest()
+    return hasher.hexdigest()
 
 
 def _list_files(source: Path) -> Iterator[Path]:
@@ -184,43 +190,43 @@ def _list_files(source: Path) -> Iterator[Path]:
     if not source.is_dir():
         yield source
         return
-    for folder, folders, names in os.walk(source):
-        folders.sort()
+    for directory, directories, names in os.walk(source):
+        directories.sort()
         for name in sorted(names):
             if name.lower().endswith((".json", ".zip")):
-                yield Path(folder, name)
+                yield Path(directory, name)
 
 
-def _fill(connection: sqlite3.Connection, source: Path) -> int:
+def _insert_reports(connection: sqlite3.Connection, source: Path) -> int:
     """Insert all reports and return their number."""
     count = 0
     rows: list[_Row] = []
-    for where, data in _read(source):
+    for location, data in _read_reports(source):
         try:
             report = msgspec.json.decode(data, type=_Report)
         except (msgspec.MsgspecError, RecursionError) as error:
-            log.warning(fields("not a vulnerability report", file=where, reason=error))
+            log.warning(fields("not a vulnerability report", file=location, reason=error))
             continue
         count += 1
         rows += _make_rows(report)
-        if len(rows) >= _BATCH:
+        if len(rows) >= _BATCH_SIZE:
             connection.executemany("INSERT INTO reports VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
             rows = []
     connection.executemany("INSERT INTO reports VALUES (?, ?, ?, ?, ?, ?, ?)", rows)
     return count
 
 
-def _read(source: Path) -> Iterator[tuple[str, bytes]]:
+def _read_reports(source: Path) -> Iterator[tuple[str, bytes]]:
     """Yield the file name and the content of each report."""
     for path in _list_files(source):
         if path.suffix.lower() != ".zip":
-            if path.stat().st_size <= _REPORT_BYTES:
+            if path.stat().st_size <= _MAX_REPORT_BYTES:
                 yield str(path), path.read_bytes()
             continue
         try:
             with zipfile.ZipFile(path) as archive:
                 for member in archive.infolist():
-                    if member.filename.endswith(".json") and member.file_size <= _REPORT_BYTES:
+                    if member.filename.endswith(".json") and member.file_size <= _MAX_REPORT_BYTES:
                         yield f"{path}:{member.filename}", archive.read(member)
         except (zipfile.BadZipFile, EOFError, RuntimeError) as error:
             log.warning(fields("reports not read", file=path, reason=error))
@@ -230,20 +236,20 @@ def _make_rows(report: _Report) -> Iterator[_Row]:
     """Yield an index row for each package that a vulnerability report names, unless withdrawn."""
     if report.withdrawn:
         return
-    summary = (report.summary or report.details).strip().partition("\n")[0][:_SUMMARY]
+    summary = (report.summary or report.details).strip().partition("\n")[0][:_MAX_SUMMARY_LENGTH]
     severity = str(report.database_specific.get("severity") or "").lower()
     aliases = " ".join(dict.fromkeys([*report.aliases, *report.upstream]))
     for affected in report.affected:
-        rest = msgspec.json.encode(Affected(affected.ranges, affected.versions))
-        ecosystem = simplify(affected.package.ecosystem)
+        affected_json = msgspec.json.encode(OsvAffected(affected.ranges, affected.versions))
+        ecosystem = normalize_ecosystem(affected.package.ecosystem)
         name = _normalise(ecosystem, affected.package.name)
-        yield ecosystem, name, report.id, aliases, summary, severity, rest
+        yield ecosystem, name, report.id, aliases, summary, severity, affected_json
 
 
-def _find(
+def _find_vulnerabilities(
     connection: sqlite3.Connection, inventory: ScanResult, package: InstalledPackage
 ) -> list[Vulnerability]:
-    ecosystem = name_ecosystem(package.kind, inventory.distribution, inventory.release)
+    ecosystem = get_ecosystem(package.kind, inventory.distribution, inventory.release)
     if not ecosystem:
         return []
     version = package.origin_version
@@ -261,10 +267,10 @@ def _find(
             tuple(aliases.split()),
             summary,
             severity,
-            _find_fix(rest, ecosystem, version),
+            _find_fix(affected_json, ecosystem, version),
         )
-        for identifier, aliases, summary, severity, rest in rows
-        if is_version_affected(_decode(rest), ecosystem, version)
+        for identifier, aliases, summary, severity, affected_json in rows
+        if is_version_affected(_decode_affected(affected_json), ecosystem, version)
     }
     return list(vulnerabilities.values())
 
@@ -280,10 +286,10 @@ def _normalise(ecosystem: str, name: str) -> str:
             return name
 
 
-def _find_fix(rest: bytes, ecosystem: str, version: str) -> str:
+def _find_fix(affected_json: bytes, ecosystem: str, version: str) -> str:
     """Return the version that fixes `version`, or "" if there is none."""
-    return find_fix(_decode(rest), ecosystem, version)
+    return find_fix(_decode_affected(affected_json), ecosystem, version)
 
 
-def _decode(rest: bytes) -> Affected:
-    return msgspec.json.decode(rest, type=Affected)
+def _decode_affected(affected_json: bytes) -> OsvAffected:
+    return msgspec.json.decode(affected_json, type=OsvAffected)

@@ -17,9 +17,9 @@ import msgspec
 from sqlalchemy import Connection, delete, insert, select
 
 from sampan.errors import InvalidArgument, SampanError, Unavailable
-from sampan.hub.contents.layers import SIZE_BYTES, Contents, ScanLimitExceeded
-from sampan.hub.contents.schema import NAME_MOST, packages, scans
-from sampan.hub.contents.search import FaultFinder
+from sampan.hub.contents.layers import LENGTH_PREFIX_BYTES, ImageContents, ScanLimitExceeded
+from sampan.hub.contents.schema import MAX_NAME_LENGTH, packages, scans
+from sampan.hub.contents.search import VulnerabilityFinder
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import manifests
 from sampan.hub.storage.driver import StorageDriver
@@ -33,15 +33,15 @@ from sampan.oci.packages.package import Package
 
 log = logging.getLogger(__name__)
 
-AT_ONCE = 100  # images per query
-_MOST_LAYERS = 1000
-_READER = "sampan.hub.contents.layers"
-_CONFIGS = (
+BATCH_SIZE = 100  # images per query
+_MAX_LAYERS = 1000
+_READER_MODULE = "sampan.hub.contents.layers"
+_IMAGE_CONFIG_TYPES = (
     "application/vnd.oci.image.config.v1+json",
     "application/vnd.docker.container.image.v1+json",
 )
-SCAN_EVERY_S = 30.0
-REPORTS_EVERY_S = 600.0
+SCAN_INTERVAL_S = 30.0
+REPORT_REFRESH_INTERVAL_S = 600.0
 
 
 class _Layer(msgspec.Struct, frozen=True):
@@ -64,71 +64,77 @@ class Scanner(Collaborator):
         On cancellation the current image remains unscanned. Raises Unavailable if the storage is
         unreachable.
         """
-        await self.database.write(_forget_removed)
-        while waiting := await self.database.read(_list_waiting):
-            for digest, payload in waiting:
-                contents, problem = await self._read(digest, payload)
+        await self.database.write(_delete_orphaned_scans)
+        while unscanned := await self.database.read(_list_unscanned):
+            for digest, payload in unscanned:
+                contents, problem = await self._scan_image(digest, payload)
                 rows = await self.workers.run(_make_rows, digest, contents)
-                await self.database.write(partial(_keep, digest, contents.release, problem, rows))
+                await self.database.write(
+                    partial(_store_scan, digest, contents.release, problem, rows)
+                )
 
-    async def _read(self, digest: str, payload: bytes) -> tuple[Contents, str]:
+    async def _scan_image(self, digest: str, payload: bytes) -> tuple[ImageContents, str]:
         """Return an image's content, or empty content and the reason why it can't be read."""
         try:
             layers = msgspec.json.decode(payload, type=_Manifest).layers
-            if len(layers) > _MOST_LAYERS:
-                raise ScanLimitExceeded(f"it has more than {_MOST_LAYERS} layers")
-            feed = partial(self._send, layers[::-1])
-            answer = await run_reader(_READER, workers=self.workers, feed=feed)
-            return msgspec.json.decode(answer, type=Contents), ""
+            if len(layers) > _MAX_LAYERS:
+                raise ScanLimitExceeded(f"it has more than {_MAX_LAYERS} layers")
+            feed = partial(self._send_layers, layers[::-1])
+            output = await run_reader(_READER_MODULE, workers=self.workers, feed=feed)
+            return msgspec.json.decode(output, type=ImageContents), ""
         except Unavailable:  # storage is unreachable: retry in the next round
             raise
         except (SampanError, msgspec.MsgspecError, OSError, EOFError) as error:
             reason = error.message if isinstance(error, SampanError) else str(error)
             log.warning(fields("image not scanned", digest=digest, reason=reason))
-            return Contents(), _clean(reason)
+            return ImageContents(), _sanitize(reason)
 
-    def _send(self, layers: Sequence[_Layer], reader: BinaryIO) -> None:
+    def _send_layers(self, layers: Sequence[_Layer], reader: BinaryIO) -> None:
         """Write the layers to the reader's process. Blocks."""
         for layer in layers:
             if size := self.storage.find_size(layer.digest):
-                reader.write(size.to_bytes(SIZE_BYTES, "big"))
+                reader.write(size.to_bytes(LENGTH_PREFIX_BYTES, "big"))
                 with self.storage.open(layer.digest, 0, size) as source:
-                    while piece := source.read(CHUNK):
-                        reader.write(piece)
+                    while chunk := source.read(CHUNK):
+                        reader.write(chunk)
 
 
-def _list_waiting(connection: Connection) -> list[tuple[str, bytes]]:
+def _list_unscanned(connection: Connection) -> list[tuple[str, bytes]]:
     """Return digest and manifest of the newest unscanned images; artifacts have no packages."""
-    unseen = ~select(scans.c.digest).where(scans.c.digest == manifests.c.digest).exists()
+    is_unscanned = ~select(scans.c.digest).where(scans.c.digest == manifests.c.digest).exists()
     query = (
         select(manifests.c.digest, manifests.c.payload)
-        .where(manifests.c.artifact_type.in_(_CONFIGS), manifests.c.os != "unknown", unseen)
+        .where(
+            manifests.c.artifact_type.in_(_IMAGE_CONFIG_TYPES),
+            manifests.c.os != "unknown",
+            is_unscanned,
+        )
         .order_by(manifests.c.pushed_ns.desc())
-        .limit(AT_ONCE)
+        .limit(BATCH_SIZE)
     )
     return list(
         {row.digest: (row.digest, row.payload) for row in connection.execute(query)}.values()
     )
 
 
-def _forget_removed(connection: Connection) -> None:
+def _delete_orphaned_scans(connection: Connection) -> None:
     """Delete the scans of images whose manifests no longer exist."""
     # manifests have no index by digest alone: NOT EXISTS would read all of them for each scan
     removed = select(scans.c.digest).except_(select(manifests.c.digest))
     connection.execute(delete(scans).where(scans.c.digest.in_(removed)))
 
 
-def _make_rows(digest: str, contents: Contents) -> list[dict[str, object]]:
+def _make_rows(digest: str, contents: ImageContents) -> list[dict[str, object]]:
     """Make a row for each package, leaving out those whose texts a database would refuse."""
-    named = {
+    unique = {
         (package.kind, package.name, package.version): package
         for package in sorted(contents.packages)
-        if all(text == _clean(text) for text in _list_texts(package))
+        if all(text == _sanitize(text) for text in _list_texts(package))
     }
-    return [_make_row(digest, number, package) for number, package in enumerate(named.values())]
+    return [_make_row(digest, number, package) for number, package in enumerate(unique.values())]
 
 
-def _keep(
+def _store_scan(
     digest: str,
     release: Mapping[str, str],
     problem: str,
@@ -142,9 +148,9 @@ def _keep(
         insert(scans).values(
             digest=digest,
             scanned_ns=time.time_ns(),
-            distribution=_clean(release.get("ID", "")),
-            release=_clean(release.get("VERSION_ID", "")),
-            title=_clean(release.get("PRETTY_NAME", "")),
+            distribution=_sanitize(release.get("ID", "")),
+            release=_sanitize(release.get("VERSION_ID", "")),
+            title=_sanitize(release.get("PRETTY_NAME", "")),
             problem=problem,
         )
     )
@@ -152,9 +158,9 @@ def _keep(
         connection.execute(insert(packages), rows)
 
 
-def _clean(text: str) -> str:
+def _sanitize(text: str) -> str:
     """Remove unprintable characters and shorten the text to fit its column."""
-    return "".join(filter(str.isprintable, text))[:NAME_MOST]
+    return "".join(filter(str.isprintable, text))[:MAX_NAME_LENGTH]
 
 
 def _make_row(digest: str, number: int, package: Package) -> dict[str, object]:
@@ -175,39 +181,39 @@ def _list_texts(package: Package) -> tuple[str, ...]:
     return package.name, package.version, package.origin, package.origin_version
 
 
-class Watch:
+class ScanService:
     """Scans new images and reads changed reports, using its own thread pool."""
 
     def __init__(
-        self, database: HubDatabase, storage: StorageDriver, *, known_faults: str, root: Path
+        self, database: HubDatabase, storage: StorageDriver, *, reports_path: str, root: Path
     ) -> None:
         self._workers = Workers(2)
         self._scanner = Scanner(database, storage, self._workers)
         self._refresh = None
-        self.faults: FaultFinder | None = None
-        if known_faults:
-            if not Path(known_faults).exists():
-                raise InvalidArgument(f"--known-faults: {known_faults} doesn't exist")
-            from sampan.hub.contents.osv_index import KnownFaults  # half a second of imports
+        self.faults: VulnerabilityFinder | None = None
+        if reports_path:
+            if not Path(reports_path).exists():
+                raise InvalidArgument(f"--known-faults: {reports_path} doesn't exist")
+            from sampan.hub.contents.osv_index import OsvIndex  # half a second of imports
 
-            faults = KnownFaults(Path(known_faults), root)
-            self.faults = faults
-            self._refresh = faults.refresh
+            index = OsvIndex(Path(reports_path), root)
+            self.faults = index
+            self._refresh = index.refresh
 
-    async def scan(self) -> None:
+    async def run_scanner(self) -> None:
         """Scan new images for packages at intervals, until cancelled."""
         await repeat(
             self._scanner.scan_new,
-            every_s=SCAN_EVERY_S,
-            first_after_s=SCAN_EVERY_S / 10,
+            every_s=SCAN_INTERVAL_S,
+            first_after_s=SCAN_INTERVAL_S / 10,
             complaint="images not looked into",
         )
 
-    async def read_reports(self) -> None:
+    async def run_report_refresh(self) -> None:
         """Refresh the index of vulnerability reports, if any, at intervals until cancelled."""
         if self._refresh is not None:
             await repeat(
                 partial(self._workers.run, self._refresh),
-                every_s=REPORTS_EVERY_S,
+                every_s=REPORT_REFRESH_INTERVAL_S,
                 complaint="vulnerability reports not read",
             )

@@ -10,16 +10,16 @@ from sqlalchemy import BigInteger, Column, ForeignKey, Index, Integer, String, T
 from sampan.hub.db.migrations import SchemaPart
 from sampan.hub.db.schema import DIGEST_LENGTH, metadata
 
-NAME_MOST = 255  # maximum length of a name or version; no real package exceeds it
+MAX_NAME_LENGTH = 255  # maximum length of a name or version; no real package exceeds it
 
 scans = Table(
     "scans",
     metadata,
     Column("digest", String(DIGEST_LENGTH), primary_key=True),
     Column("scanned_ns", BigInteger, nullable=False),
-    Column("distribution", String(NAME_MOST), nullable=False),  # ID in os-release
-    Column("release", String(NAME_MOST), nullable=False),  # VERSION_ID in os-release
-    Column("title", String(NAME_MOST), nullable=False),
+    Column("distribution", String(MAX_NAME_LENGTH), nullable=False),  # ID in os-release
+    Column("release", String(MAX_NAME_LENGTH), nullable=False),  # VERSION_ID in os-release
+    Column("title", String(MAX_NAME_LENGTH), nullable=False),
     Column("problem", Text, nullable=False),
 )
 
@@ -34,12 +34,13 @@ packages = Table(
     ),
     Column("number", Integer, primary_key=True),
     Column("kind", String(16), nullable=False),
-    Column("name", String(NAME_MOST), nullable=False),
-    Column("version", String(NAME_MOST), nullable=False),
-    Column("origin", String(NAME_MOST), nullable=False),  # the source package, or the name again
-    Column("origin_version", String(NAME_MOST), nullable=False),
+    Column("name", String(MAX_NAME_LENGTH), nullable=False),
+    Column("version", String(MAX_NAME_LENGTH), nullable=False),
+    # The source package, or the name again.
+    Column("origin", String(MAX_NAME_LENGTH), nullable=False),
+    Column("origin_version", String(MAX_NAME_LENGTH), nullable=False),
     Index("packages_by_name", "name", "version"),
     Index("packages_by_origin", "origin", "version"),
 )
 
-PART = SchemaPart("contents", (scans, packages))
+SCHEMA_PART = SchemaPart("contents", (scans, packages))

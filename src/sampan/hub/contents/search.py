@@ -18,7 +18,7 @@ from sampan.hub.db.schema import (
     tags,
 )
 
-PAGE = 50
+PAGE_SIZE = 50
 
 
 class InstalledPackage(Struct, frozen=True):
@@ -61,31 +61,37 @@ class Findings(Struct, frozen=True):
     def count(self) -> int:
         """The number of distinct vulnerabilities."""
         return len(
-            {fault.id for package_faults in self.faults.values() for fault in package_faults}
+            {
+                vulnerability.id
+                for vulnerabilities in self.faults.values()
+                for vulnerability in vulnerabilities
+            }
         )
 
 
-class FaultCount(Struct, frozen=True):
+class VulnerabilityCount(Struct, frozen=True):
     """The number of an image's vulnerabilities; `is_complete` if reports cover all its packages."""
 
     count: int
     is_complete: bool
 
 
-class FaultFinder(Protocol):
+class VulnerabilityFinder(Protocol):
     """Looks up vulnerabilities for pages and the API; blocks."""
 
     def find(self, inventory: ScanResult) -> Findings: ...
 
-    def count(self, connection: Connection, digests: Iterable[str]) -> dict[str, FaultCount]: ...
+    def count(
+        self, connection: Connection, digests: Iterable[str]
+    ) -> dict[str, VulnerabilityCount]: ...
 
 
-def check_nothing(inventory: ScanResult) -> Findings:
+def make_unchecked_findings(inventory: ScanResult) -> Findings:
     """Return the findings for a hub without reports: every kind of package is unchecked."""
     return Findings({}, tuple(sorted({package.kind for package in inventory.packages})))
 
 
-class Hit(Struct, frozen=True):
+class PackageHit(Struct, frozen=True):
     """A package found in an image, with a tag that leads to the image."""
 
     namespace: str
@@ -109,7 +115,7 @@ _COLUMNS = (
 )
 
 
-def find_inventory(connection: Connection, digest: str) -> ScanResult | None:
+def find_scan(connection: Connection, digest: str) -> ScanResult | None:
     """Return an image's scan, or None if not scanned yet. Does not check permissions."""
     row = connection.execute(select(scans).filter_by(digest=digest)).first()
     if row is None:
@@ -127,30 +133,35 @@ def find_inventory(connection: Connection, digest: str) -> ScanResult | None:
 
 
 def find_images(
-    connection: Connection, caller: Principal, words: str, *, limit: int = PAGE, offset: int = 0
-) -> tuple[Sequence[Hit], int]:
+    connection: Connection,
+    caller: Principal,
+    query: str,
+    *,
+    limit: int = PAGE_SIZE,
+    offset: int = 0,
+) -> tuple[Sequence[PackageHit], int]:
     """Return one page of images that have a package, and the total count.
 
     `query` is the package's name and, optionally, a version prefix.
     """
-    wanted = _match(words)
-    if wanted is None:
+    condition = _match_package(query)
+    if condition is None:
         return (), 0
-    leads = _select_tagged_images()
-    order = (namespaces.c.name, repositories.c.name, leads.c.pushed_ns.desc(), leads.c.tag)
+    tagged = _select_tagged_images()
+    order = (namespaces.c.name, repositories.c.name, tagged.c.pushed_ns.desc(), tagged.c.tag)
     # one pass finds the page and the count; manifests are read for the page alone
     page = (
         select(
             namespaces.c.name.label("namespace"),
             repositories.c.name.label("repository"),
-            leads,
+            tagged,
             packages.c.number,
             func.count().over().label("total"),
         )
-        .join_from(packages, leads, leads.c.digest == packages.c.digest)
-        .join(repositories, repositories.c.id == leads.c.repository_id)
+        .join_from(packages, tagged, tagged.c.digest == packages.c.digest)
+        .join(repositories, repositories.c.id == tagged.c.repository_id)
         .join(namespaces)
-        .where(wanted, match_visible(caller), ~repositories.c.is_pending)
+        .where(condition, match_visible(caller), ~repositories.c.is_pending)
         .order_by(*order, packages.c.digest, packages.c.number)
         .limit(limit)
         .offset(offset)
@@ -159,7 +170,7 @@ def find_images(
     return [_read_hit(connection, row) for row in rows], rows[0].total if rows else 0
 
 
-def _read_hit(connection: Connection, row: Row[Any]) -> Hit:
+def _read_hit(connection: Connection, row: Row[Any]) -> PackageHit:
     details = select(*manifests.c["os", "architecture", "variant"], *_COLUMNS[:3])
     *platform, kind, name, version = connection.execute(
         details.join(packages, packages.c.digest == manifests.c.digest).where(
@@ -168,28 +179,32 @@ def _read_hit(connection: Connection, row: Row[Any]) -> Hit:
             packages.c.number == row.number,
         )
     ).one()
-    shown = "/".join(filter(None, platform))
-    return Hit(row.namespace, row.repository, row.tag, row.digest, shown, kind, name, version)
+    platform_text = "/".join(filter(None, platform))
+    return PackageHit(
+        row.namespace, row.repository, row.tag, row.digest, platform_text, kind, name, version
+    )
 
 
-def _match(words: str) -> ColumnElement[bool] | None:
+def _match_package(query: str) -> ColumnElement[bool] | None:
     """Build an SQL condition on the package or source package name; None for an empty query.
 
     Accepts queries such as `openssl`, `openssl 3.0`, `openssl=3.0` and `libssl*`.
     """
-    given = words.replace("==", "=").replace("=", " ").split()
-    if not given:
+    terms = query.replace("==", "=").replace("=", " ").split()
+    if not terms:
         return None
-    name = given[0]
-    version = given[1] if len(given) > 1 else ""
+    name = terms[0]
+    version = terms[1] if len(terms) > 1 else ""
     names = (packages.c.name, packages.c.origin)
     if name.endswith("*"):
-        wanted = or_(*(column.startswith(name[:-1], autoescape=True) for column in names))
+        condition = or_(*(column.startswith(name[:-1], autoescape=True) for column in names))
     else:
-        wanted = or_(*(column == spelling for column in names for spelling in {name, name.lower()}))
+        condition = or_(
+            *(column == spelling for column in names for spelling in {name, name.lower()})
+        )
     if version:
-        wanted &= packages.c.version.startswith(version, autoescape=True)
-    return wanted
+        condition &= packages.c.version.startswith(version, autoescape=True)
+    return condition
 
 
 def _select_tagged_images() -> Subquery:

@@ -34,16 +34,16 @@ from sampan.lib.sqlitespare import CHECKPOINT_PAGES, keep_spare_pages, reserve_l
 log = logging.getLogger(__name__)
 
 Result = TypeVar("Result")
-Given = ParamSpec("Given")
-Work = Callable[Concatenate[Connection, Given], Result]
+P = ParamSpec("Given")
+TransactionFunction = Callable[Concatenate[Connection, P], Result]
 
 BUSY_TIMEOUT_S = 30
-ATTEMPTS = 4
-SPARE_EVERY = 200  # transactions
+MAX_ATTEMPTS = 4
+WRITES_PER_RESERVATION = 200  # transactions
 # serialization_failure, deadlock_detected, admin_shutdown, crash_shutdown
-_AGAIN = frozenset({"40001", "40P01", "57P01", "57P02"})
-_IMMEDIATE = "sampan_immediate"
-_WRITING = 0x73616D70616E  # advisory lock key: arbitrary, but the same for all writers
+_RETRYABLE_SQLSTATES = frozenset({"40001", "40P01", "57P01", "57P02"})
+_IMMEDIATE_OPTION = "sampan_immediate"
+_WRITE_LOCK_KEY = 0x73616D70616E  # advisory lock key: arbitrary, but the same for all writers
 
 
 class DatabaseUnavailable(Unavailable):
@@ -51,7 +51,7 @@ class DatabaseUnavailable(Unavailable):
         super().__init__(f"the database can't be used: {error.orig}")
 
 
-class SharedConnections(Unsupported):
+class TransactionPoolerUnsupported(Unsupported):
     def __init__(self) -> None:
         super().__init__(
             "the database is behind a connection pooler in transaction mode",
@@ -70,66 +70,66 @@ class HubDatabase:
     def __init__(self, url: str, workers: Workers) -> None:
         self._workers = workers
         self._engine = _make_engine(url)
-        self._turn = asyncio.Lock()  # writers wait here without holding a worker thread
-        self._writer = threading.Lock()
-        self._written = 0  # transactions
+        self._async_write_lock = asyncio.Lock()  # writers wait here without holding a worker thread
+        self._write_lock = threading.Lock()
+        self._write_count = 0  # transactions
 
     @property
     def is_sqlite(self) -> bool:
         return self._engine.dialect.name == "sqlite"
 
     async def read(
-        self, work: Work[Given, Result], /, *args: Given.args, **named: Given.kwargs
+        self, work: TransactionFunction[P, Result], /, *args: P.args, **kwargs: P.kwargs
     ) -> Result:
         """Run `work` in a read transaction in a worker thread. See `read_now`."""
         return await self._workers.run(
-            self.read_now, lambda connection: work(connection, *args, **named)
+            self.read_now, lambda connection: work(connection, *args, **kwargs)
         )
 
     async def write(
-        self, work: Work[Given, Result], /, *args: Given.args, **named: Given.kwargs
+        self, work: TransactionFunction[P, Result], /, *args: P.args, **kwargs: P.kwargs
     ) -> Result:
         """Wait for earlier writers, then run `work` in a worker thread. See `write_now`."""
-        async with self._turn:
+        async with self._async_write_lock:
             return await self._workers.run(
-                self.write_now, lambda connection: work(connection, *args, **named)
+                self.write_now, lambda connection: work(connection, *args, **kwargs)
             )
 
     def read_now(
-        self, work: Work[Given, Result], /, *args: Given.args, **named: Given.kwargs
+        self, work: TransactionFunction[P, Result], /, *args: P.args, **kwargs: P.kwargs
     ) -> Result:
         """Run `work` in a read transaction in this thread, retrying transient errors.
 
         Raises DatabaseUnavailable, or InvalidArgument for text that the database rejects.
         """
         return self._run_with_retries(
-            lambda connection: work(connection, *args, **named), writes=False
+            lambda connection: work(connection, *args, **kwargs), writes=False
         )
 
     def write_now(
-        self, work: Work[Given, Result], /, *args: Given.args, **named: Given.kwargs
+        self, work: TransactionFunction[P, Result], /, *args: P.args, **kwargs: P.kwargs
     ) -> Result:
         """Run `work` under the write lock in this thread and commit, retrying transient errors.
 
         Raises DatabaseUnavailable, or InvalidArgument for text that the database rejects.
         """
-        with self._writer:
-            self._written += 1
-            if self._written % SPARE_EVERY == 0:
-                self._keep_spare_pages()
+        with self._write_lock:
+            self._write_count += 1
+            if self._write_count % WRITES_PER_RESERVATION == 0:
+                self._reserve_pages()
             return self._run_with_retries(
-                lambda connection: work(connection, *args, **named), writes=True
+                lambda connection: work(connection, *args, **kwargs), writes=True
             )
 
-    def keep_spare(self) -> None:
+    def reserve_space(self) -> None:
         """Reserve pages and log space, so that SQLite can still delete rows on a full disk."""
-        with self._writer:
-            self._keep_spare_pages()
+        with self._write_lock:
+            self._reserve_pages()
         path = self._engine.url.database
         if self.is_sqlite and path and Path(f"{path}-wal").exists():
             reserve_log(Path(path))
 
-    def _keep_spare_pages(self) -> None:
+    def _reserve_pages(self) -> None:
         """Keep free pages in an SQLite file, so that removals work on a full disk."""
         if not self.is_sqlite:
             return
@@ -141,13 +141,13 @@ class HubDatabase:
         finally:
             connection.close()
 
-    def _run_with_retries(self, work: Work[[], Result], *, writes: bool) -> Result:
+    def _run_with_retries(self, work: TransactionFunction[[], Result], *, writes: bool) -> Result:
         """Run a transaction, retrying after a deadlock or a lost connection."""
-        for attempt in range(1, ATTEMPTS + 1):
+        for attempt in range(1, MAX_ATTEMPTS + 1):
             try:
                 return self._run_once(work, writes=writes)
             except (OperationalError, InterfaceError) as error:
-                if attempt == ATTEMPTS or not _is_worth_repeating(error):
+                if attempt == MAX_ATTEMPTS or not _is_retryable(error):
                     raise DatabaseUnavailable(error) from error
             except DataError as error:  # PostgreSQL only; SQLite accepts such text
                 raise InvalidArgument(
@@ -155,24 +155,25 @@ class HubDatabase:
                 ) from error
         raise AssertionError
 
-    def _run_once(self, work: Work[[], Result], *, writes: bool) -> Result:
+    def _run_once(self, work: TransactionFunction[[], Result], *, writes: bool) -> Result:
         """Run `work` in one transaction, which takes the write lock if `writes`."""
         with self._engine.connect() as connection:
             if writes:
-                connection = connection.execution_options(**{_IMMEDIATE: True})
+                connection = connection.execution_options(**{_IMMEDIATE_OPTION: True})
             with connection.begin():
                 if writes and not self.is_sqlite:
-                    connection.exec_driver_sql(f"SELECT pg_advisory_xact_lock({_WRITING})")
+                    connection.exec_driver_sql(f"SELECT pg_advisory_xact_lock({_WRITE_LOCK_KEY})")
                 return work(connection)
 
-    def connect_alone(self) -> Connection:
+    def connect_unpooled(self) -> Connection:
         """Open an unpooled autocommit connection for locks. The caller must close it."""
         connection = self._engine.connect().execution_options(isolation_level="AUTOCOMMIT")
         connection.detach()
         return connection
 
-    def check_connections(self) -> None:
-        """Raise SharedConnections if the database is behind a pooler in transaction mode.
+    def check_no_pooler(self) -> None:
+        """Raise TransactionPoolerUnsupported if the database is behind a pooler in transaction
+        mode.
 
         Behind such a pooler, closing a connection would not release its locks. The pooler is
         detected by its reuse of one server process for consecutive clients.
@@ -181,12 +182,12 @@ class HubDatabase:
             return
         query = "SELECT pg_backend_pid()"
         try:
-            with self.connect_alone() as held:
-                mine = held.exec_driver_sql(query).scalar_one()
-                if mine == self.read_now(
+            with self.connect_unpooled() as unpooled:
+                backend_pid = unpooled.exec_driver_sql(query).scalar_one()
+                if backend_pid == self.read_now(
                     lambda connection: connection.exec_driver_sql(query).scalar_one()
                 ):
-                    raise SharedConnections
+                    raise TransactionPoolerUnsupported
         except OperationalError as error:
             raise DatabaseUnavailable(error) from error
 
@@ -228,7 +229,7 @@ def _open_postgresql(url: sqlalchemy.URL) -> Engine:
 def _open_sqlite(url: sqlalchemy.URL) -> Engine:
     """Create the SQLite engine, first restricting the database files to their owner."""
     if url.database and not url.database.startswith((":memory:", "file:")):
-        _close_to_others(Path(url.database).resolve())
+        _restrict_permissions(Path(url.database).resolve())
     engine = sqlalchemy.create_engine(
         url,
         poolclass=sqlalchemy.pool.QueuePool,
@@ -242,7 +243,7 @@ def _open_sqlite(url: sqlalchemy.URL) -> Engine:
     return engine
 
 
-def _close_to_others(path: Path) -> None:
+def _restrict_permissions(path: Path) -> None:
     """Make the database's files private to their owner: they hold password hashes.
 
     SQLite gives the files that it makes later the database's mode.
@@ -250,14 +251,17 @@ def _close_to_others(path: Path) -> None:
     with suppress(OSError):  # SQLite reports a clearer error if the file cannot be created
         # O_EXCL: closing an existing file would release this process's locks on it
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600))
-    for name in (path, *(path.with_name(path.name + end) for end in ("-wal", "-shm", "-journal"))):
+    for file in (
+        path,
+        *(path.with_name(path.name + suffix) for suffix in ("-wal", "-shm", "-journal")),
+    ):
         try:
-            if name.stat().st_mode & 0o077:
-                name.chmod(0o600)
+            if file.stat().st_mode & 0o077:
+                file.chmod(0o600)
         except FileNotFoundError:
             continue
         except OSError as error:
-            log.warning(fields("others may read the database", file=name, reason=error))
+            log.warning(fields("others may read the database", file=file, reason=error))
 
 
 def _prepare_sqlite(connection: Any, _record: object) -> None:
@@ -268,10 +272,13 @@ def _prepare_sqlite(connection: Any, _record: object) -> None:
 
 
 def _begin_sqlite(connection: Connection) -> None:
-    immediate = connection.get_execution_options().get(_IMMEDIATE)
+    immediate = connection.get_execution_options().get(_IMMEDIATE_OPTION)
     connection.exec_driver_sql("BEGIN IMMEDIATE" if immediate else "BEGIN")
 
 
-def _is_worth_repeating(error: DBAPIError) -> bool:
+def _is_retryable(error: DBAPIError) -> bool:
     """Return whether the error is transient, so that the transaction can be retried."""
-    return error.connection_invalidated or getattr(error.orig, "sqlstate", None) in _AGAIN
+    return (
+        error.connection_invalidated
+        or getattr(error.orig, "sqlstate", None) in _RETRYABLE_SQLSTATES
+    )

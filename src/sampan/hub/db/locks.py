@@ -21,33 +21,33 @@ from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-SWEEP, JOBS = 0x73616D0001, 0x73616D0002  # advisory lock keys; must never change
+SWEEP_LOCK_KEY, JOBS_LOCK_KEY = 0x73616D0001, 0x73616D0002  # advisory lock keys; must never change
 
 
-LOOK_EVERY_S = 3.0
+POLL_INTERVAL_S = 3.0
 
 
 @contextmanager
-def hold(database: HubDatabase, number: int) -> Iterator[None]:
+def hold_advisory_lock(database: HubDatabase, key: int) -> Iterator[None]:
     """Hold an advisory lock, blocking until no other process has it."""
-    with database.connect_alone() as connection:
-        connection.exec_driver_sql(f"SELECT pg_advisory_lock({number})")
+    with database.connect_unpooled() as connection:
+        connection.exec_driver_sql(f"SELECT pg_advisory_lock({key})")
         yield
 
 
 class AdvisoryLock:
     """A long-lived PostgreSQL advisory lock. Methods block; one caller at a time."""
 
-    def __init__(self, database: HubDatabase, number: int) -> None:
+    def __init__(self, database: HubDatabase, key: int) -> None:
         self._database = database
-        self._number = number
+        self._key = key
         self._connection: Connection | None = None
 
-    def take(self) -> bool:
+    def try_acquire(self) -> bool:
         """Try to acquire the lock; return False if it is taken or the database is unreachable."""
         try:
-            self._connection = self._database.connect_alone()
-            query = f"SELECT pg_try_advisory_lock({self._number})"
+            self._connection = self._database.connect_unpooled()
+            query = f"SELECT pg_try_advisory_lock({self._key})"
             if self._connection.exec_driver_sql(query).scalar_one():
                 return True
         except DBAPIError as error:
@@ -73,8 +73,8 @@ class AdvisoryLock:
             connection.close()
 
 
-async def take_turns(
-    turn: AdvisoryLock, workers: Workers, start: Callable[[TaskGroup], None]
+async def run_while_leader(
+    lock: AdvisoryLock, workers: Workers, start: Callable[[TaskGroup], None]
 ) -> None:
     """Run the jobs whenever this hub holds the lock, until cancelled.
 
@@ -82,16 +82,16 @@ async def take_turns(
     """
     try:
         while True:
-            if await workers.run(turn.take):
+            if await workers.run(lock.try_acquire):
                 log.info("this hub does the jobs")
                 async with tasks_beside() as tasks:
                     start(tasks)
-                    while await workers.run(turn.is_held):  # noqa: ASYNC110 - nobody tells
-                        await asyncio.sleep(LOOK_EVERY_S)
-                turn.release()
-            await asyncio.sleep(LOOK_EVERY_S)
+                    while await workers.run(lock.is_held):  # noqa: ASYNC110 - nobody tells
+                        await asyncio.sleep(POLL_INTERVAL_S)
+                lock.release()
+            await asyncio.sleep(POLL_INTERVAL_S)
     finally:
-        turn.release()
+        lock.release()
 
 
 class SweepLock:
@@ -110,7 +110,11 @@ class SweepLock:
         descriptor = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX)
-            with hold(self._database, SWEEP) if self._database else nullcontext():
+            with (
+                hold_advisory_lock(self._database, SWEEP_LOCK_KEY)
+                if self._database
+                else nullcontext()
+            ):
                 yield
         finally:
             os.close(descriptor)

@@ -23,7 +23,7 @@ from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-Step = Callable[[Connection], None]
+MigrationStep = Callable[[Connection], None]
 
 _metadata = MetaData()
 _versions = Table(
@@ -39,18 +39,18 @@ class SchemaPart(Struct, frozen=True):
 
     name: str
     tables: tuple[Table, ...]
-    steps: tuple[Step, ...] = ()
+    steps: tuple[MigrationStep, ...] = ()
 
 
 class NewerSchema(Conflict):
-    def __init__(self, part: str, stored_version: int, known: int) -> None:
+    def __init__(self, part: str, stored_version: int, latest_version: int) -> None:
         super().__init__(
             f"the database was written by a newer version of Sampan: {part} is at version "
-            f"{stored_version}, this program knows {known}"
+            f"{stored_version}, this program knows {latest_version}"
         )
 
 
-def make_step(*statements: str) -> Step:
+def make_step(*statements: str) -> MigrationStep:
     """Return a step that runs these statements of SQL."""
 
     def run(connection: Connection) -> None:
@@ -75,21 +75,21 @@ def migrate(database: HubDatabase, parts: Sequence[SchemaPart]) -> None:
             if stored.get(part.name, 0) > len(part.steps):
                 raise NewerSchema(part.name, stored[part.name], len(part.steps))
         for part in parts:
-            _bring_up(connection, part, stored.get(part.name))
+            _migrate_part(connection, part, stored.get(part.name))
 
-    database.check_connections()
+    database.check_no_pooler()
     database.write_now(run)
 
 
-def _bring_up(connection: Connection, part: SchemaPart, stored_version: int | None) -> None:
+def _migrate_part(connection: Connection, part: SchemaPart, stored_version: int | None) -> None:
     """Create a part's tables, or run the steps that follow the version `stored_version`."""
-    known = len(part.steps)
+    latest_version = len(part.steps)
     if stored_version is None:
         for table in part.tables:
             table.create(connection)
-        connection.execute(insert(_versions).values(part=part.name, version=known))
+        connection.execute(insert(_versions).values(part=part.name, version=latest_version))
         return
     for number, step in enumerate(part.steps[stored_version:], start=stored_version + 1):
         step(connection)
         log.info(fields("database upgraded", part=part.name, version=number))
-    connection.execute(update(_versions).filter_by(part=part.name).values(version=known))
+    connection.execute(update(_versions).filter_by(part=part.name).values(version=latest_version))

@@ -10,28 +10,35 @@ from sampan.hub.db.schema import namespaces
 Record = TypeVar("Record", bound=Struct)
 
 
-def make_record(kind: type[Record], row: Row[*tuple[Any, ...]], **values: object) -> Record:
+def make_record(record_type: type[Record], row: Row[*tuple[Any, ...]], **values: object) -> Record:
     """Fill a record from the row's columns of the same names, or from `values`."""
-    facts = row._asdict() | values
-    return kind(**{name: facts[name] for name in kind.__struct_fields__})
+    columns = row._asdict() | values
+    return record_type(**{name: columns[name] for name in record_type.__struct_fields__})
 
 
-def find_record(connection: Connection, kind: type[Record], query: Select[Any]) -> Record | None:
+def find_record(
+    connection: Connection, record_type: type[Record], query: Select[Any]
+) -> Record | None:
     row = connection.execute(query).first()
-    return None if row is None else make_record(kind, row)
+    return None if row is None else make_record(record_type, row)
 
 
 def get_record(
-    connection: Connection, kind: type[Record], query: Select[Any], missing: type[Exception]
+    connection: Connection,
+    record_type: type[Record],
+    query: Select[Any],
+    error_type: type[Exception],
 ) -> Record:
     """Return the query's first row as a record, or raise `error_type`."""
-    if (record := find_record(connection, kind, query)) is None:
-        raise missing
+    if (record := find_record(connection, record_type, query)) is None:
+        raise error_type
     return record
 
 
-def list_records(connection: Connection, kind: type[Record], query: Select[Any]) -> list[Record]:
-    return [make_record(kind, row) for row in connection.execute(query)]
+def list_records(
+    connection: Connection, record_type: type[Record], query: Select[Any]
+) -> list[Record]:
+    return [make_record(record_type, row) for row in connection.execute(query)]
 
 
 def has_rows(connection: Connection, query: Select[Any]) -> bool:
@@ -39,15 +46,15 @@ def has_rows(connection: Connection, query: Select[Any]) -> bool:
 
 
 def count_rows(connection: Connection, query: Select[Any]) -> int:
-    counted = query.with_only_columns(func.count(), maintain_column_froms=True).order_by(None)
-    return int(connection.scalars(counted).one())
+    count_query = query.with_only_columns(func.count(), maintain_column_froms=True).order_by(None)
+    return int(connection.scalars(count_query).one())
 
 
 def list_page(
-    connection: Connection, kind: type[Record], query: Select[Any], limit: int, offset: int
+    connection: Connection, record_type: type[Record], query: Select[Any], limit: int, offset: int
 ) -> tuple[list[Record], int]:
     """Return one page of the query as records, and the number of all its rows."""
-    records = list_records(connection, kind, query.limit(limit).offset(offset))
+    records = list_records(connection, record_type, query.limit(limit).offset(offset))
     return records, count_rows(connection, query)
 
 

@@ -37,7 +37,7 @@ from sqlalchemy import (
 from sqlalchemy.types import TypeEngine
 
 from sampan.hub.db.migrations import SchemaPart, make_step
-from sampan.hub.retention.pattern_migration import renew_rules
+from sampan.hub.retention.pattern_migration import migrate_tag_rules
 
 metadata = MetaData()  # of all parts of the hub: accounts and webhooks add theirs
 
@@ -56,7 +56,7 @@ def _make_sorted_text(length: int) -> TypeEngine[str]:
     return String(length).with_variant(String(length, collation="C"), "postgresql")
 
 
-def make_reference(
+def make_foreign_key(
     name: str, target: str, *, primary_key: bool = False, nullable: bool = False
 ) -> Column[int]:
     """Make a foreign key column whose rows are deleted with the row that they refer to."""
@@ -107,9 +107,9 @@ repositories = Table(
 former_names = Table(
     "former_names",
     metadata,
-    make_reference("namespace_id", "namespaces.id"),
+    make_foreign_key("namespace_id", "namespaces.id"),
     Column("name", _make_sorted_text(255), nullable=False),
-    make_reference("repository_id", "repositories.id"),
+    make_foreign_key("repository_id", "repositories.id"),
     PrimaryKeyConstraint("namespace_id", "name"),
     Index("former_names_by_repository", "repository_id"),
 )
@@ -127,7 +127,7 @@ blobs = Table(
 repository_blobs = Table(
     "repository_blobs",
     metadata,
-    make_reference("repository_id", "repositories.id", primary_key=True),
+    make_foreign_key("repository_id", "repositories.id", primary_key=True),
     Column("digest", String(DIGEST_LENGTH), ForeignKey("blobs.digest"), primary_key=True),
     Column("touched_ns", BigInteger, nullable=False),
     _make_released_flag(),
@@ -137,7 +137,7 @@ repository_blobs = Table(
 manifests = Table(
     "manifests",
     metadata,
-    make_reference("repository_id", "repositories.id", primary_key=True),
+    make_foreign_key("repository_id", "repositories.id", primary_key=True),
     _make_digest_column(primary_key=True),
     Column("media_type", String(255), nullable=False),
     Column("size", BigInteger, nullable=False),  # of the manifest itself
@@ -159,7 +159,7 @@ manifests = Table(
 manifest_references = Table(
     "manifest_references",
     metadata,
-    make_reference("repository_id", "repositories.id", primary_key=True),
+    make_foreign_key("repository_id", "repositories.id", primary_key=True),
     _make_digest_column("manifest_digest", primary_key=True),
     Column("kind", String(16), primary_key=True),  # BLOB or MANIFEST
     _make_digest_column("target_digest", primary_key=True),
@@ -174,7 +174,7 @@ manifest_references = Table(
 tags = Table(
     "tags",
     metadata,
-    make_reference("repository_id", "repositories.id", primary_key=True),
+    make_foreign_key("repository_id", "repositories.id", primary_key=True),
     Column("name", _make_sorted_text(128), primary_key=True),
     _make_digest_column(),
     Column("pusher", String(255)),
@@ -190,7 +190,7 @@ uploads = Table(
     "uploads",
     metadata,
     Column("id", String(64), primary_key=True),
-    make_reference("repository_id", "repositories.id"),
+    make_foreign_key("repository_id", "repositories.id"),
     Column("started_ns", BigInteger, nullable=False),
     Index("uploads_by_repository", "repository_id"),
 )
@@ -200,7 +200,7 @@ push_events = Table(
     metadata,
     # increasing; consumers track the ID or delete the row
     Column("id", Identifier, primary_key=True),
-    make_reference("repository_id", "repositories.id"),
+    make_foreign_key("repository_id", "repositories.id"),
     Column("tag", String(128), nullable=False),
     _make_digest_column(),
     Column("media_type", String(255), nullable=False),
@@ -274,7 +274,7 @@ def _add_audit_log(connection: Connection) -> None:
     connection.exec_driver_sql("CREATE INDEX audit_log_by_time ON audit_log (time_ns)")
 
 
-PART = SchemaPart(
+SCHEMA_PART = SchemaPart(
     "registry",
     (
         namespaces,
@@ -289,5 +289,12 @@ PART = SchemaPart(
         push_events,
         audit_log,
     ),
-    steps=(_ADD_QUOTA, _ADD_PENDING, _add_former_names, _ADD_RULES, _add_audit_log, renew_rules),
+    steps=(
+        _ADD_QUOTA,
+        _ADD_PENDING,
+        _add_former_names,
+        _ADD_RULES,
+        _add_audit_log,
+        migrate_tag_rules,
+    ),
 )

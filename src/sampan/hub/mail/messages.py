@@ -4,15 +4,15 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from sampan.hub.accounts.throttle import Hourly, TooManyAttempts, make_address_key
+from sampan.hub.accounts.throttle import HourlyLimiter, TooManyAttempts, make_address_key
 from sampan.hub.accounts.users import Account
 
-LETTERS_PER_HOUR = 10  # to one address
-REQUESTS_PER_HOUR = 30  # password reset requests per client address
-CAUSED_PER_HOUR = 100  # per account, because users choose the recipients
+EMAILS_PER_RECIPIENT_HOUR = 10  # to one address
+RESET_REQUESTS_PER_HOUR = 30  # password reset requests per client address
+EMAILS_PER_ACCOUNT_HOUR = 100  # per account, because users choose the recipients
 
 
-class Letter(Struct, frozen=True):
+class Email(Struct, frozen=True):
     to: str
     subject: str
     text: str
@@ -21,17 +21,17 @@ class Letter(Struct, frozen=True):
 class MailQueue(Protocol):
     """Queues an email for delivery: see outbox.py."""
 
-    def post(self, letter: Letter) -> None: ...
+    def enqueue(self, email: Email) -> None: ...
 
 
-class LetterWriter(Struct, frozen=True):
+class EmailComposer(Struct, frozen=True):
     """Composes emails. Secret links use `base_url`, because a request's host is untrusted."""
 
     base_url: str
 
-    def confirmation(self, account: Account, secret: str) -> Letter:
+    def compose_confirmation(self, account: Account, secret: str) -> Email:
         """Compose the email with the link that confirms the account's address."""
-        return Letter(
+        return Email(
             account.email,
             "Confirm your email address",
             f"Hello {account.name},\n\n"
@@ -40,9 +40,9 @@ class LetterWriter(Struct, frozen=True):
             f"If you have no account at {self.base_url}, ignore this email.\n",
         )
 
-    def new_password(self, account: Account, secret: str) -> Letter:
+    def compose_password_reset(self, account: Account, secret: str) -> Email:
         """Compose the email with the link that resets the account's password."""
-        return Letter(
+        return Email(
             account.email,
             "Reset your password",
             f"Hello {account.name},\n\n"
@@ -51,9 +51,9 @@ class LetterWriter(Struct, frozen=True):
             "If you didn't request this, ignore this email: nothing has changed.\n",
         )
 
-    def company_password(self, account: Account) -> Letter:
+    def compose_sso_password_notice(self, account: Account) -> Email:
         """Compose the email saying that the identity provider manages the password."""
-        return Letter(
+        return Email(
             account.email,
             "Your password",
             f"Hello {account.name},\n\n"
@@ -61,9 +61,9 @@ class LetterWriter(Struct, frozen=True):
             "be changed at your company's identity provider.\n",
         )
 
-    def sign_in_again(self, account: Account, days: int) -> Letter:
+    def compose_suspension_warning(self, account: Account, days: int) -> Email:
         """Compose the warning that access tokens stop working in `days` without a sign-in."""
-        return Letter(
+        return Email(
             account.email,
             f"Sign in to {self.base_url} again",
             f"Hello {account.name},\n\n"
@@ -72,49 +72,53 @@ class LetterWriter(Struct, frozen=True):
             f"{self.base_url}/login\n",
         )
 
-    def invitation(self, email: str, secret: str, *, organisation: str, inviter: str) -> Letter:
-        place = f"the organisation {organisation} at {self.base_url}"
-        return Letter(
+    def compose_invitation(
+        self, email: str, secret: str, *, organisation: str, inviter: str
+    ) -> Email:
+        destination = f"the organisation {organisation} at {self.base_url}"
+        return Email(
             email,
             f"Invitation to {organisation or self.base_url}",
             "Hello,\n\n"
             f"{inviter or 'an administrator'} invites you to "
-            f"{place if organisation else self.base_url}, a container registry.\n"
+            f"{destination if organisation else self.base_url}, a container registry.\n"
             "To join, open this link within seven days:\n\n"
-            f"{self.invitation_url(secret)}\n",
+            f"{self.make_invitation_url(secret)}\n",
         )
 
-    def invitation_url(self, secret: str) -> str:
+    def make_invitation_url(self, secret: str) -> str:
         return f"{self.base_url}/invitation/{secret}"
 
 
-class Post:
+class Mailer:
     """Sends emails within hourly limits; without an outbox it sends none."""
 
-    def __init__(self, writer: LetterWriter, outbox: MailQueue | None = None) -> None:
-        self.writer = writer
+    def __init__(self, composer: EmailComposer, outbox: MailQueue | None = None) -> None:
+        self.composer = composer
         self._outbox = outbox
-        self._room = Hourly(LETTERS_PER_HOUR)
-        self._requests = Hourly(REQUESTS_PER_HOUR)
-        self._caused = Hourly(CAUSED_PER_HOUR)
+        self._recipient_limiter = HourlyLimiter(EMAILS_PER_RECIPIENT_HOUR)
+        self._reset_limiter = HourlyLimiter(RESET_REQUESTS_PER_HOUR)
+        self._account_limiter = HourlyLimiter(EMAILS_PER_ACCOUNT_HOUR)
 
     @property
-    def is_on(self) -> bool:
+    def is_enabled(self) -> bool:
         """Return whether a mail server is configured."""
         return self._outbox is not None
 
-    def send(self, letter: Letter) -> None:
+    def send(self, email: Email) -> None:
         """Queue an email, or drop it silently if its recipient has had too many this hour."""
-        if self._outbox is not None and not self._room.take(letter.to.lower()):
-            self._outbox.post(letter)
+        if self._outbox is not None and not self._recipient_limiter.acquire(email.to.lower()):
+            self._outbox.enqueue(email)
 
-    def count_request(self, address: str) -> None:
+    def charge_reset_request(self, address: str) -> None:
         """Count a request for a new password from this address. Raises TooManyAttempts."""
-        if wait_s := self._requests.take(make_address_key(address)):
-            raise TooManyAttempts(wait_s=wait_s, what="too many password reset requests")
+        if wait_s := self._reset_limiter.acquire(make_address_key(address)):
+            raise TooManyAttempts(wait_s=wait_s, reason="too many password reset requests")
 
-    def count_caused(self, name: str, number: int = 1) -> None:
+    def charge_account(self, name: str, count: int = 1) -> None:
         """Count emails that an account is about to trigger. Raises TooManyAttempts."""
-        waits = [self._caused.take(name) for _ in range(number if self.is_on else 0)]
+        waits = [
+            self._account_limiter.acquire(name) for _ in range(count if self.is_enabled else 0)
+        ]
         if wait_s := max(waits, default=0.0):
-            raise TooManyAttempts(wait_s=wait_s, what="too many emails sent on your behalf")
+            raise TooManyAttempts(wait_s=wait_s, reason="too many emails sent on your behalf")

@@ -16,8 +16,8 @@ from email.message import EmailMessage
 from email.utils import formatdate, make_msgid, parseaddr
 
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.hub.company.settings import Mail, split_server_url
-from sampan.hub.mail.messages import Letter
+from sampan.hub.company.settings import MailSettings, split_server_url
+from sampan.hub.mail.messages import Email
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
@@ -25,10 +25,10 @@ from sampan.lib.tls import client_context
 
 log = logging.getLogger(__name__)
 
-LIMIT_S = 10.0  # for each SMTP operation
-PAUSES_S = (0.0, 30.0, 300.0)
-WAITING_MOST = 1000
-AT_ONCE = 4
+SMTP_TIMEOUT_S = 10.0  # for each SMTP operation
+ATTEMPT_DELAYS_S = (0.0, 30.0, 300.0)
+MAX_QUEUED = 1000
+MAX_CONCURRENT = 4
 
 
 class MailFailed(Unavailable):
@@ -39,68 +39,70 @@ class MailFailed(Unavailable):
 class Outbox:
     """Delivers emails in the background while `run` runs. Use it on the event loop."""
 
-    def __init__(self, settings: Mail, pauses_s: tuple[float, ...] = PAUSES_S) -> None:
+    def __init__(
+        self, settings: MailSettings, delays_s: tuple[float, ...] = ATTEMPT_DELAYS_S
+    ) -> None:
         """Create the queue without connecting. Raises InvalidArgument for an unreadable CA."""
         self._settings = settings
-        self._pauses_s = pauses_s
+        self._delays_s = delays_s
         self._tls = _make_tls_context(settings)
-        self._waiting: asyncio.Queue[Letter] = asyncio.Queue(WAITING_MOST)
-        self._places = asyncio.Semaphore(WAITING_MOST)  # deliveries in progress
-        self._workers = Workers(AT_ONCE)  # separate threads isolate a slow mail server
+        self._queue: asyncio.Queue[Email] = asyncio.Queue(MAX_QUEUED)
+        self._semaphore = asyncio.Semaphore(MAX_QUEUED)  # deliveries in progress
+        self._workers = Workers(MAX_CONCURRENT)  # separate threads isolate a slow mail server
 
-    def post(self, letter: Letter) -> None:
+    def enqueue(self, email: Email) -> None:
         """Queue an email; if the queue is full, drop it and log that."""
         try:
-            self._waiting.put_nowait(letter)
+            self._queue.put_nowait(email)
         except asyncio.QueueFull:
-            log.warning(fields("email lost", reason="too many wait", to=letter.to))
+            log.warning(fields("email lost", reason="too many wait", to=email.to))
 
     async def run(self) -> None:
         """Deliver the queued emails, several at once, until cancelled."""
         async with TaskGroup() as group:
             while True:
-                await self._places.acquire()
-                delivery = group.create_task(self._deliver(await self._waiting.get()))
-                delivery.add_done_callback(lambda _: self._places.release())
+                await self._semaphore.acquire()
+                delivery = group.create_task(self._deliver(await self._queue.get()))
+                delivery.add_done_callback(lambda _: self._semaphore.release())
 
-    async def _deliver(self, letter: Letter) -> None:
+    async def _deliver(self, email: Email) -> None:
         """Send the email, retrying after delays; log each failure."""
-        for pause_s in self._pauses_s:
-            await asyncio.sleep(pause_s)
+        for delay_s in self._delays_s:
+            await asyncio.sleep(delay_s)
             try:
-                await self._workers.run(send, self._settings, self._tls, letter)
+                await self._workers.run(send, self._settings, self._tls, email)
             except MailFailed as error:
-                log.warning(fields("email not sent", to=letter.to, reason=error.message))
+                log.warning(fields("email not sent", to=email.to, reason=error.message))
             else:
                 return
 
 
-def _make_tls_context(settings: Mail) -> ssl.SSLContext:
+def _make_tls_context(settings: MailSettings) -> ssl.SSLContext:
     try:
         return client_context(settings.ca)
     except OSError as error:
         raise InvalidArgument(f"[mail] ca: {error}") from error
 
 
-def send_now(settings: Mail, letter: Letter) -> None:
+def send_now(settings: MailSettings, email: Email) -> None:
     """Deliver an email without the queue. Blocks. Raises MailFailed, InvalidArgument."""
-    send(settings, _make_tls_context(settings), letter)
+    send(settings, _make_tls_context(settings), email)
 
 
-def send(settings: Mail, tls: ssl.SSLContext, letter: Letter) -> None:
+def send(settings: MailSettings, tls: ssl.SSLContext, email: Email) -> None:
     """Deliver an email to the mail server. Blocks. Raises MailFailed."""
     scheme, host, port = split_server_url(settings.server)
     try:
         if scheme == "smtps":
-            server: smtplib.SMTP = smtplib.SMTP_SSL(host, port, timeout=LIMIT_S, context=tls)
+            server: smtplib.SMTP = smtplib.SMTP_SSL(host, port, timeout=SMTP_TIMEOUT_S, context=tls)
         else:
-            server = smtplib.SMTP(host, port, timeout=LIMIT_S)
+            server = smtplib.SMTP(host, port, timeout=SMTP_TIMEOUT_S)
         with server:
             if scheme == "smtp":
                 server.starttls(context=tls)
             if settings.user:
                 server.login(settings.user, settings.password)
-            server.send_message(make_message(settings, letter))
+            server.send_message(make_message(settings, email))
     except smtplib.SMTPNotSupportedError as error:
         hint = " (use smtp-plain:// to connect without encryption)" if scheme == "smtp" else ""
         raise MailFailed(f"{error}{hint}") from error
@@ -108,15 +110,15 @@ def send(settings: Mail, tls: ssl.SSLContext, letter: Letter) -> None:
         raise MailFailed(error) from error
 
 
-def make_message(settings: Mail, letter: Letter) -> EmailMessage:
+def make_message(settings: MailSettings, email: Email) -> EmailMessage:
     """Build the MIME message. Raises ValueError for an address that no header can hold."""
     name, sender = parseaddr(settings.sender)
     message = EmailMessage()
     message["From"] = Address(name, addr_spec=sender)
-    message["To"] = Address(addr_spec=letter.to)
-    message["Subject"] = letter.subject
+    message["To"] = Address(addr_spec=email.to)
+    message["Subject"] = email.subject
     message["Date"] = formatdate(localtime=False)
     message["Message-ID"] = make_msgid(domain=sender.rpartition("@")[2])
     message["Auto-Submitted"] = "auto-generated"  # RFC 3834: suppress auto-replies
-    message.set_content(letter.text)
+    message.set_content(email.text)
     return message

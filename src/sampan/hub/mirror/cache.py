@@ -20,15 +20,15 @@ from pathlib import Path
 import msgspec
 
 from sampan.hub.storage.filesystem import FilesystemDriver
-from sampan.hub.v2.disk_reserve import DiskFull, has_room
+from sampan.hub.v2.disk_reserve import DiskFull, has_space
 from sampan.hub.v2.names import compute_digest, get_algorithm
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-SPARE_BYTES = 256 << 20  # disk space left free, because pushes have priority over the cache
-LEFT_SHARE = 0.9  # evict down to this share of the quota, so not every download evicts
+MIN_FREE_BYTES = 256 << 20  # disk space left free, because pushes have priority over the cache
+EVICTION_TARGET_RATIO = 0.9  # evict down to this share of the quota, so not every download evicts
 
 
 class CachedReference(msgspec.Struct, frozen=True):
@@ -52,37 +52,37 @@ class MirrorCacheStore:
         self._names = root / "names"
         self._names.mkdir(exist_ok=True, mode=0o700)
         self._quota = quota
-        self._changing = threading.Lock()
+        self._lock = threading.Lock()
         self._size = sum(blob.size for blob in self.blobs.list())
 
     def find(self, name: str) -> tuple[CachedReference, bytes] | None:
         """Return a cached manifest and mark it as used; None if it is missing or damaged."""
         try:
-            named = msgspec.json.decode(self._locate_name(name).read_bytes(), type=CachedReference)
-            payload = self._locate_blob(named.digest).read_bytes()
+            cached = msgspec.json.decode(self._locate_name(name).read_bytes(), type=CachedReference)
+            payload = self._locate_blob(cached.digest).read_bytes()
         except (OSError, msgspec.MsgspecError):
             return None
-        if compute_digest(payload, get_algorithm(named.digest)) != named.digest:
+        if compute_digest(payload, get_algorithm(cached.digest)) != cached.digest:
             return None
-        self.touch(named.digest)
-        return named, payload
+        self.touch(cached.digest)
+        return cached, payload
 
-    def keep(self, name: str, named: CachedReference, payload: bytes | None = None) -> None:
+    def keep(self, name: str, cached: CachedReference, payload: bytes | None = None) -> None:
         """Cache a resolved reference, and its manifest if `payload` is given. Raises DiskFull."""
         if payload is not None:
-            self.make_room(len(payload))
+            self.ensure_space(len(payload))
             descriptor, path = tempfile.mkstemp(dir=self.staging)
             with os.fdopen(descriptor, "wb") as out:
                 out.write(payload)
-            self.put(named.digest, Path(path))
-        place = self._locate_name(name)
-        place.parent.mkdir(exist_ok=True, mode=0o700)
-        write_atomic(place, msgspec.json.encode(named), durable=False)
+            self.put(cached.digest, Path(path))
+        name_path = self._locate_name(name)
+        name_path.parent.mkdir(exist_ok=True, mode=0o700)
+        write_atomic(name_path, msgspec.json.encode(cached), durable=False)
 
     def put(self, digest: str, staged: Path) -> None:
         """Move a staged file, whose digest the caller has checked, into the cache."""
         size = staged.stat().st_size
-        with self._changing:
+        with self._lock:
             before = self.blobs.find_size(digest) or 0
             self.blobs.put(digest, staged)
             self._size += size - before
@@ -99,39 +99,39 @@ class MirrorCacheStore:
         with suppress(FileNotFoundError):  # evicted concurrently
             os.utime(self._locate_blob(digest))
 
-    def make_room(self, more: int) -> None:
-        """Remove old blobs until `more` bytes fit. Raises DiskFull if they don't."""
-        self.tidy(more)
-        if not has_room(self.root, more):
+    def ensure_space(self, extra_bytes: int) -> None:
+        """Remove old blobs until `extra_bytes` bytes fit. Raises DiskFull if they don't."""
+        self.evict_if_needed(extra_bytes)
+        if not has_space(self.root, extra_bytes):
             raise DiskFull
 
-    def tidy(self, more: int = 0) -> None:
-        """Evict the least recently used blobs unless `more` bytes still fit in the cache."""
-        with self._changing:
-            if not self._has_room_for(more, 1.0):
-                self._remove_oldest(more)
+    def evict_if_needed(self, extra_bytes: int = 0) -> None:
+        """Evict the least recently used blobs unless `extra_bytes` bytes still fit in the cache."""
+        with self._lock:
+            if not self._has_space_for(extra_bytes, 1.0):
+                self._evict_oldest(extra_bytes)
 
-    def _has_room_for(self, more: int, share: float) -> bool:
-        """Return whether `more` bytes fit on the disk and within `share` of the quota."""
-        within = not self._quota or self._size + more <= self._quota * share
-        return within and has_room(self.root, more + SPARE_BYTES)
+    def _has_space_for(self, extra_bytes: int, ratio: float) -> bool:
+        """Return whether `extra_bytes` bytes fit on the disk and within `ratio` of the quota."""
+        within_quota = not self._quota or self._size + extra_bytes <= self._quota * ratio
+        return within_quota and has_space(self.root, extra_bytes + MIN_FREE_BYTES)
 
-    def _remove_oldest(self, more: int) -> None:
-        """Evict the oldest blobs until `more` bytes fit, and the names that point to them."""
+    def _evict_oldest(self, extra_bytes: int) -> None:
+        """Evict the oldest blobs until `extra_bytes` bytes fit, and the names that point to them."""
         before = self._size
         for blob in sorted(self.blobs.list(), key=lambda blob: blob.modified_ns):
-            if self._has_room_for(more, LEFT_SHARE):
+            if self._has_space_for(extra_bytes, EVICTION_TARGET_RATIO):
                 break
             self.blobs.remove(blob.digest)
             self._size -= blob.size
-        for place in self._names.glob("*/*"):
+        for name_path in self._names.glob("*/*"):
             try:
-                named = msgspec.json.decode(place.read_bytes(), type=CachedReference)
-                is_kept = self.blobs.find_size(named.digest) is not None
+                cached = msgspec.json.decode(name_path.read_bytes(), type=CachedReference)
+                has_blob = self.blobs.find_size(cached.digest) is not None
             except (OSError, msgspec.MsgspecError):
-                is_kept = False
-            if not is_kept:
-                place.unlink(missing_ok=True)
+                has_blob = False
+            if not has_blob:
+                name_path.unlink(missing_ok=True)
         if self._size < before:
             log.info(fields("mirrored images removed", size_bytes=before - self._size))
 

@@ -30,7 +30,7 @@ from sampan.lib.structs import Collaborator
 from sampan.registry.failures import BlobCorrupt
 from sampan.registry.fetcher import stream_blob
 
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 
 
 class Download:
@@ -40,19 +40,19 @@ class Download:
         self.size: int | None = None  # None until the upstream reports it
         self.path: Path | None = None
         self.is_done = False
-        self._shown = 0
+        self._readable_bytes = 0
         self._failure: SampanError | None = None
         self._changed = asyncio.Condition()
 
-    async def change(self, set_facts: Callable[[], None]) -> None:
-        """Call `set_facts` and wake all tasks waiting for this download."""
+    async def update(self, mutate: Callable[[], None]) -> None:
+        """Call `mutate` and wake all tasks waiting for this download."""
         async with self._changed:
-            set_facts()
+            mutate()
             self._changed.notify_all()
 
-    def show(self, end: int) -> None:
+    def publish(self, end: int) -> None:
         """Let clients read the file up to `end`."""
-        self._shown = end
+        self._readable_bytes = end
 
     def end(self, failure: SampanError | None) -> None:
         """Mark the download as done, with its failure if any. Does not wake waiters."""
@@ -68,15 +68,15 @@ class Download:
 
     async def wait_beyond(self, position: int) -> int:
         """Wait until more than `position` may be read, and return the readable end."""
-        await self.wait(lambda: self._shown > position)
-        return self._shown
+        await self.wait(lambda: self._readable_bytes > position)
+        return self._readable_bytes
 
 
-class Downloads(Collaborator):
+class DownloadManager(Collaborator):
     """The downloads in progress, by registry, repository and digest."""
 
-    remote: UpstreamClient
-    shelf: MirrorCacheStore
+    client: UpstreamClient
+    cache: MirrorCacheStore
     workers: Workers
     _running: dict[tuple[str, str, str], Download] = field(default_factory=dict)
 
@@ -93,49 +93,49 @@ class Downloads(Collaborator):
         """Fetch the blob unless it is cached, then report the outcome to the waiting clients."""
         failure: SampanError | None = None
         try:
-            if await self.workers.run(self.shelf.find_size, digest) is None:
+            if await self.workers.run(self.cache.find_size, digest) is None:
                 await self._fetch(download, upstream, name, digest)
         except Exception as error:  # noqa: BLE001 - the boundary of the task: told to its clients
-            failure = convert_error(error, what=f"mirror {upstream.name}/{name} {digest}")
+            failure = convert_error(error, operation=f"mirror {upstream.name}/{name} {digest}")
         finally:
             del self._running[upstream.name, name, digest]
-        await download.change(lambda: download.end(failure))
+        await download.update(lambda: download.end(failure))
 
     async def _fetch(self, download: Download, upstream: Upstream, name: str, digest: str) -> None:
         """Download the blob into the cache, reporting progress and verifying its digest."""
-        repository, descriptor = await self.remote.find_blob(upstream, name, digest)
+        repository, descriptor = await self.client.stat_blob(upstream, name, digest)
         size = descriptor.size
-        await self.workers.run(self.shelf.make_room, size)
-        number, text = tempfile.mkstemp(dir=self.shelf.staging)
-        path = Path(text)
-        hashed = make_hasher(get_algorithm(digest))
+        await self.workers.run(self.cache.ensure_space, size)
+        fd, temp_name = tempfile.mkstemp(dir=self.cache.staging)
+        path = Path(temp_name)
+        hasher = make_hasher(get_algorithm(digest))
 
-        def write(piece: bytes) -> None:
-            out.write(piece)
+        def write(data: bytes) -> None:
+            out.write(data)
             out.flush()  # clients read it from the file
-            hashed.update(piece)
+            hasher.update(data)
 
         def begin() -> None:
             download.size = size
             download.path = path
 
         try:
-            with os.fdopen(number, "wb") as out:
-                await download.change(begin)
+            with os.fdopen(fd, "wb") as out:
+                await download.update(begin)
                 end = 0
                 async with aclosing(stream_blob(repository, descriptor)) as chunks:
-                    waiting = bytearray()
+                    buffer = bytearray()
                     async for chunk in chunks:
-                        waiting += chunk
+                        buffer += chunk
                         end += len(chunk)
-                        if len(waiting) >= PIECE_BYTES and end < size:
-                            await self.workers.run(write, bytes(waiting))
-                            waiting.clear()
-                            await download.change(partial(download.show, end))
-                await self.workers.run(write, bytes(waiting))
-            if f"{get_algorithm(digest)}:{hashed.hexdigest()}" != digest:
+                        if len(buffer) >= CHUNK_BYTES and end < size:
+                            await self.workers.run(write, bytes(buffer))
+                            buffer.clear()
+                            await download.update(partial(download.publish, end))
+                await self.workers.run(write, bytes(buffer))
+            if f"{get_algorithm(digest)}:{hasher.hexdigest()}" != digest:
                 raise BlobCorrupt(digest=digest)
-            await self.workers.run(self.shelf.put, digest, path)
-            await download.change(lambda: download.show(size))
+            await self.workers.run(self.cache.put, digest, path)
+            await download.update(lambda: download.publish(size))
         finally:
             await self.workers.run(path.unlink, missing_ok=True)

@@ -28,13 +28,13 @@ from sampan.registry.failures import BlobCorrupt, ErrorAnswer, NoBasicCredential
 
 log = logging.getLogger(__name__)
 
-PATIENCE_S = 10.0  # upstream timeout when a cached copy is available
-REST_S = 60.0
+REVALIDATION_TIMEOUT_S = 10.0  # upstream timeout when a cached copy is available
+BACKOFF_S = 60.0
 
-Kept = tuple[CachedReference, bytes]
+CachedManifest = tuple[CachedReference, bytes]
 
 
-class UpstreamBusy(RegistryFailure):
+class UpstreamRateLimited(RegistryFailure):
     code = "TOOMANYREQUESTS"
     status = 429
 
@@ -51,86 +51,92 @@ class UpstreamFailed(RegistryFailure):
         super().__init__(f"{name} is unavailable, and this mirror has no cached copy")
 
 
-def is_refusal(error: SampanError) -> bool:
+def is_missing_or_forbidden(error: SampanError) -> bool:
     """Return whether upstream answered that the content is missing or forbidden."""
     if isinstance(error, NoBasicCredentials):
         return True
     return isinstance(error, ErrorAnswer) and (is_missing(error) or error.status in {401, 403})
 
 
-def explain(upstream: Upstream, error: SampanError | TimeoutError) -> SampanError:
+def convert_upstream_error(upstream: Upstream, error: SampanError | TimeoutError) -> SampanError:
     """Log upstream's failure, and return the error that the client gets instead."""
     log.warning(fields("mirror: upstream failed", upstream=upstream.name, reason=error))
     if isinstance(error, ErrorAnswer) and error.status == 429:
-        return UpstreamBusy(upstream.name, error.retry_after_s)
+        return UpstreamRateLimited(upstream.name, error.retry_after_s)
     if isinstance(error, (ErrorAnswer, Unreachable, TimeoutError)):
         return UpstreamFailed(upstream.name)
     return error
 
 
-class Manifests(Collaborator):
+class MirrorManifestCache(Collaborator):
     """The cache of manifests. A tag is fresh for `age_s`; `clock` is Unix time."""
 
-    remote: UpstreamClient
-    shelf: MirrorCacheStore
+    client: UpstreamClient
+    cache: MirrorCacheStore
     workers: Workers
     age_s: int
     clock: Callable[[], float] = time.time
-    _asking: KeyedLocks = field(default_factory=KeyedLocks)
-    _resting: dict[str, float] = field(default_factory=dict)  # end of backoff, by registry
+    _locks: KeyedLocks = field(default_factory=KeyedLocks)
+    _backoff_until: dict[str, float] = field(default_factory=dict)  # end of backoff, by registry
 
-    async def get(self, upstream: Upstream, name: str, reference: str) -> Kept:
+    async def get(self, upstream: Upstream, name: str, reference: str) -> CachedManifest:
         """Return a manifest from the cache or upstream; serve a stale copy if the upstream fails.
 
-        Raises ManifestUnknown, UpstreamBusy or UpstreamFailed.
+        Raises ManifestUnknown, UpstreamRateLimited or UpstreamFailed.
         """
         key = f"{upstream.name}/{name}@{reference}"
-        async with self._asking.hold(key):  # concurrent requests share one upstream lookup
-            kept = await self.workers.run(self.shelf.find, key)
-            if kept is not None and self._is_good(upstream, kept[0], reference):
-                return kept
+        async with self._locks.hold(key):  # concurrent requests share one upstream lookup
+            cached = await self.workers.run(self.cache.find, key)
+            if cached is not None and self._can_serve_cached(upstream, cached[0], reference):
+                return cached
             try:
-                if kept is None:
+                if cached is None:
                     return await self._fetch(upstream, name, reference, key)
-                async with asyncio.timeout(PATIENCE_S):
-                    return await self._renew(upstream, name, reference, key, kept)
+                async with asyncio.timeout(REVALIDATION_TIMEOUT_S):
+                    return await self._revalidate(upstream, name, reference, key, cached)
             except (SampanError, TimeoutError) as error:
-                if isinstance(error, SampanError) and is_refusal(error):
+                if isinstance(error, SampanError) and is_missing_or_forbidden(error):
                     log.info(fields("mirror: refused", image=key, reason=error.message))
                     raise ManifestUnknown(name, reference) from error
-                if kept is None:
-                    raise explain(upstream, error) from error
+                if cached is None:
+                    raise convert_upstream_error(upstream, error) from error
                 reason = str(error) or "no answer"
                 log.warning(fields("mirror: answered with a copy", image=key, reason=reason))
-                self._resting[upstream.name] = self.clock() + REST_S
-                return kept
+                self._backoff_until[upstream.name] = self.clock() + BACKOFF_S
+                return cached
 
-    def _is_good(self, upstream: Upstream, named: CachedReference, reference: str) -> bool:
+    def _can_serve_cached(
+        self, upstream: Upstream, resolved: CachedReference, reference: str
+    ) -> bool:
         """Return whether the cached reference may be served without asking the upstream."""
         now = self.clock()
-        is_fresh = 0 <= now - named.asked_s < self.age_s
-        return is_digest(reference) or is_fresh or now < self._resting.get(upstream.name, 0.0)
+        is_fresh = 0 <= now - resolved.asked_s < self.age_s
+        return is_digest(reference) or is_fresh or now < self._backoff_until.get(upstream.name, 0.0)
 
-    async def _renew(
-        self, upstream: Upstream, name: str, reference: str, key: str, kept: Kept
-    ) -> Kept:
+    async def _revalidate(
+        self, upstream: Upstream, name: str, reference: str, key: str, cached: CachedManifest
+    ) -> CachedManifest:
         """Ask the upstream for the tag's digest; refetch the manifest if it changed."""
-        named, payload = kept
-        if await self.remote.ask_digest(upstream, name, reference) != named.digest:
+        resolved, payload = cached
+        if await self.client.resolve_digest(upstream, name, reference) != resolved.digest:
             return await self._fetch(upstream, name, reference, key)
-        named = CachedReference(named.digest, named.media_type, self.clock())
-        await self.workers.run(self.shelf.keep, key, named)
-        return named, payload
+        resolved = CachedReference(resolved.digest, resolved.media_type, self.clock())
+        await self.workers.run(self.cache.keep, key, resolved)
+        return resolved, payload
 
-    async def _fetch(self, upstream: Upstream, name: str, reference: str, key: str) -> Kept:
+    async def _fetch(
+        self, upstream: Upstream, name: str, reference: str, key: str
+    ) -> CachedManifest:
         """Fetch, verify and cache a manifest. Raises BlobCorrupt on a digest mismatch."""
-        payload, media_type, told = await self.remote.read_manifest(upstream, name, reference)
-        wanted = reference if is_digest(reference) else told
-        digest = compute_digest(payload, get_algorithm(wanted) if wanted else "sha256")
-        if wanted and digest != wanted:
-            raise BlobCorrupt(digest=wanted)
-        named = CachedReference(digest, media_type, self.clock())
-        await self.workers.run(self.shelf.keep, key, named, payload)
+        payload, media_type, reported_digest = await self.client.read_manifest(
+            upstream, name, reference
+        )
+        expected = reference if is_digest(reference) else reported_digest
+        digest = compute_digest(payload, get_algorithm(expected) if expected else "sha256")
+        if expected and digest != expected:
+            raise BlobCorrupt(digest=expected)
+        resolved = CachedReference(digest, media_type, self.clock())
+        await self.workers.run(self.cache.keep, key, resolved, payload)
         if not is_digest(reference):  # clients request the digest next
-            await self.workers.run(self.shelf.keep, f"{upstream.name}/{name}@{digest}", named)
-        return named, payload
+            await self.workers.run(self.cache.keep, f"{upstream.name}/{name}@{digest}", resolved)
+        return resolved, payload

@@ -28,16 +28,20 @@ from msgspec import Struct
 from sampan.errors import Cancelled, SampanError
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mirror.cache import MirrorCacheStore
-from sampan.hub.mirror.downloads import Download, Downloads
-from sampan.hub.mirror.manifests import Manifests, explain, is_refusal
-from sampan.hub.mirror.settings import Upstream, expand
+from sampan.hub.mirror.downloads import Download, DownloadManager
+from sampan.hub.mirror.manifests import (
+    MirrorManifestCache,
+    convert_upstream_error,
+    is_missing_or_forbidden,
+)
+from sampan.hub.mirror.settings import Upstream, expand_name
 from sampan.hub.mirror.upstreams import UpstreamClient
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import (
-    API_VERSION,
+    API_VERSION_HEADERS,
     BlobUnknown,
     NameUnknown,
-    NotOffered,
+    OperationUnsupported,
     convert_error,
     make_error_response,
 )
@@ -49,7 +53,12 @@ from sampan.hub.v2.names import (
     is_digest,
     parse_path,
 )
-from sampan.hub.v2.serving import BlobSender, answer_not_modified, is_known, send_pieces
+from sampan.hub.v2.serving import (
+    BlobSender,
+    is_not_modified,
+    make_not_modified_response,
+    send_chunks,
+)
 from sampan.lib.concurrency.tasks import TaskGroup, repeat, tasks_beside
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
@@ -61,9 +70,9 @@ log = logging.getLogger(__name__)
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
-TIDY_S = 60.0
+EVICTION_INTERVAL_S = 60.0
 PREFIX = "mirror"
-OFFICIAL = "library/"
+OFFICIAL_PREFIX = "library/"
 
 
 class MirrorRequest(Struct, frozen=True):
@@ -91,26 +100,31 @@ class Mirror:
         self._upstreams = {upstream.name: upstream for upstream in upstreams}
         self._database = database
         self._workers = workers
-        self._shelf = MirrorCacheStore(root / PREFIX, quota)
-        self._remote = UpstreamClient(upstreams, read_proxies(os.environ))
-        self._manifests = Manifests(self._remote, self._shelf, workers, age_s=age_s)
-        self._downloads = Downloads(self._remote, self._shelf, workers)
-        self._sender = BlobSender(self._shelf.blobs, workers)
-        self._undo = AsyncExitStack()
+        self._cache = MirrorCacheStore(root / PREFIX, quota)
+        self._client = UpstreamClient(upstreams, read_proxies(os.environ))
+        self._manifests = MirrorManifestCache(self._client, self._cache, workers, age_s=age_s)
+        self._downloads = DownloadManager(self._client, self._cache, workers)
+        self._sender = BlobSender(self._cache.blobs, workers)
+        self._exit_stack = AsyncExitStack()
         self._tasks: TaskGroup
 
     async def __aenter__(self) -> Self:
-        self._undo.push_async_callback(self._remote.close)
-        self._tasks = await self._undo.enter_async_context(tasks_beside())
-        tidy = partial(self._workers.run, self._shelf.tidy)
-        complaint = "mirrored images not tidied"
+        self._exit_stack.push_async_callback(self._client.close)
+        self._tasks = await self._exit_stack.enter_async_context(tasks_beside())
+        evict = partial(self._workers.run, self._cache.evict_if_needed)
+        error_message = "mirrored images not tidied"
         self._tasks.create_task(
-            repeat(tidy, every_s=TIDY_S, first_after_s=TIDY_S, complaint=complaint)
+            repeat(
+                evict,
+                every_s=EVICTION_INTERVAL_S,
+                first_after_s=EVICTION_INTERVAL_S,
+                complaint=error_message,
+            )
         )
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._undo.aclose()
+        await self._exit_stack.aclose()
 
     @property
     def middleware(self) -> "Callable[..., Awaitable[web.StreamResponse]]":
@@ -118,28 +132,28 @@ class Mirror:
 
         @web.middleware
         async def mirror(request: web.Request, handler: Handler) -> web.StreamResponse:
-            asked = self.find(request)
-            if asked is None or (asked.is_guess and await self._is_own(asked.name)):
+            mirrored = self.match_request(request)
+            if mirrored is None or (mirrored.is_guess and await self._is_local(mirrored.name)):
                 return await handler(request)
             try:
-                return await self._answer(request, asked)
+                return await self._handle(request, mirrored)
             except ConnectionError as error:
                 return make_error_response(Cancelled(str(error) or "client went away"))
             except Exception as error:  # noqa: BLE001 - the boundary of a request
-                if asked.is_guess:
+                if mirrored.is_guess:
                     return await handler(request)
                 return make_error_response(
-                    convert_error(error, what=f"{request.method} {request.path}")
+                    convert_error(error, operation=f"{request.method} {request.path}")
                 )
 
         return mirror
 
-    def find(self, request: web.Request) -> MirrorRequest | None:
+    def match_request(self, request: web.Request) -> MirrorRequest | None:
         """Return what a request asks of a mirrored registry; None if it is for the hub itself."""
         path = request.path
-        named = request.query.get("ns", "")
+        upstream_name = request.query.get("ns", "")
         if path.startswith(f"/{PREFIX}/"):
-            named, _, rest = path.removeprefix(f"/{PREFIX}/").partition("/")
+            upstream_name, _, rest = path.removeprefix(f"/{PREFIX}/").partition("/")
             path = f"/{rest}"
         if not path.startswith("/v2"):
             return None
@@ -147,17 +161,19 @@ class Mirror:
             target = parse_path(path)
         except SampanError:
             return None
-        if named:
-            upstream = self._upstreams.get(named)
+        if upstream_name:
+            upstream = self._upstreams.get(upstream_name)
             return (
-                MirrorRequest(upstream, expand(upstream, target.name), target) if upstream else None
+                MirrorRequest(upstream, expand_name(upstream, target.name), target)
+                if upstream
+                else None
             )
         prefix, _, rest = target.name.partition("/")
         if prefix == PREFIX:
             first, _, name = rest.partition("/")
             upstream = self._upstreams.get(first)
             return (
-                MirrorRequest(upstream, expand(upstream, name), target)
+                MirrorRequest(upstream, expand_name(upstream, name), target)
                 if upstream and name
                 else None
             )
@@ -166,98 +182,108 @@ class Mirror:
             RegistryResource.MANIFEST,
             RegistryResource.BLOB,
         }
-        if upstream is None or not is_read or not target.repository.startswith(OFFICIAL):
+        if upstream is None or not is_read or not target.repository.startswith(OFFICIAL_PREFIX):
             return None
         return MirrorRequest(upstream, target.repository, target, is_guess=True)
 
-    async def _is_own(self, name: str) -> bool:
+    async def _is_local(self, name: str) -> bool:
         """Return whether the hub itself has a repository of this name."""
         repository_id = await self._database.read(repositories.find_id, name)
         return repository_id is not None
 
-    async def _answer(self, request: web.Request, asked: MirrorRequest) -> web.StreamResponse:
+    async def _handle(self, request: web.Request, mirrored: MirrorRequest) -> web.StreamResponse:
         if request.method not in {"GET", "HEAD"}:
-            raise NotOffered("a mirror is for pulling only")
-        if asked.target.resource is RegistryResource.BASE:
-            return web.json_response({}, headers=API_VERSION)
-        if asked.target.resource is RegistryResource.MANIFEST:
-            return await self._send_manifest(request, asked)
-        if asked.target.resource is RegistryResource.BLOB:
-            return await self._send_blob(request, asked)
-        if asked.target.resource is RegistryResource.TAGS:
-            return await self._send_list(request, asked, "tags/list", "application/json")
-        if asked.target.resource is RegistryResource.REFERRERS:
-            path = f"referrers/{check_digest(asked.target.item)}"
-            return await self._send_list(request, asked, path, mediatypes.OCI_INDEX)
-        raise NotOffered("a mirror is for pulling only")
+            raise OperationUnsupported("a mirror is for pulling only")
+        if mirrored.target.resource is RegistryResource.BASE:
+            return web.json_response({}, headers=API_VERSION_HEADERS)
+        if mirrored.target.resource is RegistryResource.MANIFEST:
+            return await self._send_manifest(request, mirrored)
+        if mirrored.target.resource is RegistryResource.BLOB:
+            return await self._send_blob(request, mirrored)
+        if mirrored.target.resource is RegistryResource.TAGS:
+            return await self._send_list(request, mirrored, "tags/list", "application/json")
+        if mirrored.target.resource is RegistryResource.REFERRERS:
+            path = f"referrers/{check_digest(mirrored.target.item)}"
+            return await self._send_list(request, mirrored, path, mediatypes.OCI_INDEX)
+        raise OperationUnsupported("a mirror is for pulling only")
 
     async def _send_list(
-        self, request: web.Request, asked: MirrorRequest, path: str, media_type: str
+        self, request: web.Request, mirrored: MirrorRequest, path: str, media_type: str
     ) -> web.Response:
         """Pass on upstream's list of tags or referrers; lists aren't cached."""
         query = {name: value for name, value in request.query.items() if name != "ns"}
         if query:
             path += f"?{urlencode(query)}"
         try:
-            payload, more = await self._remote.read_list(asked.upstream, asked.name, path)
+            payload, next_query = await self._client.read_list(
+                mirrored.upstream, mirrored.name, path
+            )
         except SampanError as error:
-            if is_refusal(error):
-                raise NameUnknown(asked.name) from error
-            raise explain(asked.upstream, error) from error
-        headers = {**API_VERSION, "Content-Type": media_type, "X-Content-Type-Options": "nosniff"}
-        if more:
-            named = f"&ns={asked.upstream.name}" if "ns" in request.query else ""
-            headers["Link"] = f'<{request.rel_url.raw_path}?{more}{named}>; rel="next"'
+            if is_missing_or_forbidden(error):
+                raise NameUnknown(mirrored.name) from error
+            raise convert_upstream_error(mirrored.upstream, error) from error
+        headers = {
+            **API_VERSION_HEADERS,
+            "Content-Type": media_type,
+            "X-Content-Type-Options": "nosniff",
+        }
+        if next_query:
+            ns_param = f"&ns={mirrored.upstream.name}" if "ns" in request.query else ""
+            headers["Link"] = f'<{request.rel_url.raw_path}?{next_query}{ns_param}>; rel="next"'
         return web.Response(body=payload, headers=headers)
 
     async def _send_manifest(
-        self, request: web.Request, asked: MirrorRequest
+        self, request: web.Request, mirrored: MirrorRequest
     ) -> web.StreamResponse:
-        item = asked.target.item
+        item = mirrored.target.item
         reference = check_digest(item) if is_digest(item) else check_tag(item)
-        named, payload = await self._manifests.get(asked.upstream, asked.name, reference)
-        if is_known(request, named.digest):
-            return answer_not_modified(named.digest)
+        cached, payload = await self._manifests.get(mirrored.upstream, mirrored.name, reference)
+        if is_not_modified(request, cached.digest):
+            return make_not_modified_response(cached.digest)
         headers = {
-            **API_VERSION,
-            "Content-Type": named.media_type,
-            "Docker-Content-Digest": named.digest,
-            "ETag": f'"{named.digest}"',
+            **API_VERSION_HEADERS,
+            "Content-Type": cached.media_type,
+            "Docker-Content-Digest": cached.digest,
+            "ETag": f'"{cached.digest}"',
             "X-Content-Type-Options": "nosniff",  # the web pages have the same origin
         }
         return web.Response(body=payload, headers=headers)
 
-    async def _send_blob(self, request: web.Request, asked: MirrorRequest) -> web.StreamResponse:
+    async def _send_blob(self, request: web.Request, mirrored: MirrorRequest) -> web.StreamResponse:
         """Serve a blob from the cache, or stream it while it is downloaded into the cache.
 
         A range request waits for the complete download. HEAD does not start a download.
         """
-        digest = check_digest(asked.target.item)
-        size = await self._workers.run(self._shelf.find_size, digest)
+        digest = check_digest(mirrored.target.item)
+        size = await self._workers.run(self._cache.find_size, digest)
         if size is not None:
             return await self._sender.send(request, digest, size)
         try:
             if request.method == "HEAD":
-                _, blob = await self._remote.find_blob(asked.upstream, asked.name, digest)
+                _, blob = await self._client.stat_blob(mirrored.upstream, mirrored.name, digest)
                 return await self._sender.send(request, digest, blob.size)
-            download = self._downloads.join(self._tasks, asked.upstream, asked.name, digest)
+            download = self._downloads.join(self._tasks, mirrored.upstream, mirrored.name, digest)
             await download.wait(lambda: download.path is not None)
         except SampanError as error:
-            if is_refusal(error):
+            if is_missing_or_forbidden(error):
                 raise BlobUnknown(digest) from error
-            raise explain(asked.upstream, error) from error
-        file = None if "Range" in request.headers else await self._workers.run(_open, download)
+            raise convert_upstream_error(mirrored.upstream, error) from error
+        file = (
+            None if "Range" in request.headers else await self._workers.run(_open_partial, download)
+        )
         if file is not None:
             with file:
-                return await _send_meanwhile(request, digest, download, file, self._workers)
+                return await _stream_while_downloading(
+                    request, digest, download, file, self._workers
+                )
         await download.wait(lambda: False)
-        size = await self._workers.run(self._shelf.find_size, digest)
+        size = await self._workers.run(self._cache.find_size, digest)
         if size is None:
             raise BlobUnknown(digest)
         return await self._sender.send(request, digest, size)
 
 
-def _open(download: Download) -> BinaryIO | None:
+def _open_partial(download: Download) -> BinaryIO | None:
     """Open the download's file; None once the download has finished."""
     try:
         return download.path.open("rb") if download.path else None
@@ -265,12 +291,12 @@ def _open(download: Download) -> BinaryIO | None:
         return None
 
 
-async def _send_meanwhile(
+async def _stream_while_downloading(
     request: web.Request, digest: str, download: Download, file: BinaryIO, workers: Workers
 ) -> web.StreamResponse:
     """Stream a blob during its download; abort the connection if the download fails."""
     assert download.size is not None
-    response = web.StreamResponse(headers=API_VERSION)
+    response = web.StreamResponse(headers=API_VERSION_HEADERS)
     response.headers["Content-Type"] = "application/octet-stream"
     response.headers["Docker-Content-Digest"] = digest
     response.headers["X-Content-Type-Options"] = "nosniff"
@@ -280,7 +306,7 @@ async def _send_meanwhile(
     try:
         while position < download.size:
             end = await download.wait_beyond(position)
-            position += await send_pieces(request, response, file, end - position, workers)
+            position += await send_chunks(request, response, file, end - position, workers)
     except SampanError as error:
         log.warning(fields("mirror: download interrupted", digest=digest, reason=error.message))
         if request.transport is not None:

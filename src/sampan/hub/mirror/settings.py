@@ -16,7 +16,7 @@ from sampan.errors import InvalidArgument
 from sampan.registry.keychain import ANONYMOUS, Credentials, from_config_file
 from sampan.registry.settings import HUB_DOMAIN, RegistrySettings, check_mirror, registry_host
 
-_NAME = re.compile(r"[a-z0-9]+(?:[.-][a-z0-9]+)*")
+_NAME_PATTERN = re.compile(r"[a-z0-9]+(?:[.-][a-z0-9]+)*")
 
 
 class Upstream(Struct, frozen=True):
@@ -34,7 +34,7 @@ class Upstream(Struct, frozen=True):
 def parse_upstream(text: str) -> Upstream:
     """Parse `NAME` or `NAME=URL`. Raises InvalidArgument."""
     name, equals, url = text.partition("=")
-    if not _NAME.fullmatch(name):
+    if not _NAME_PATTERN.fullmatch(name):
         raise InvalidArgument(f"--mirror: {name!r} is not a valid name: use docker.io, or NAME=URL")
     if not equals:
         if "." not in name:
@@ -51,28 +51,28 @@ def parse_upstreams(texts: Iterable[str]) -> tuple[Upstream, ...]:
     """Parse the `--mirror` values. Raises InvalidArgument for invalid or duplicate entries."""
     upstreams = tuple(map(parse_upstream, texts))
     names = [upstream.name for upstream in upstreams]
-    if twice := next((name for name in names if names.count(name) > 1), None):
-        raise InvalidArgument(f"--mirror: {twice} is given twice")
+    if duplicate := next((name for name in names if names.count(name) > 1), None):
+        raise InvalidArgument(f"--mirror: {duplicate} is given twice")
     return upstreams
 
 
 def add_credentials(upstreams: Iterable[Upstream], file: Path) -> tuple[Upstream, ...]:
     """Return the registries with their credentials from a config.json. Raises InvalidArgument."""
     try:
-        known = from_config_file(file.read_bytes())
+        by_registry = from_config_file(file.read_bytes())
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"--mirror-credentials: can't use {file}: {error}") from error
     authenticated = []
     for upstream in upstreams:
-        own = known.get(upstream.name) or known.get(upstream.host)
-        if own is not None and own.anonymous:
+        credentials = by_registry.get(upstream.name) or by_registry.get(upstream.host)
+        if credentials is not None and credentials.anonymous:
             raise InvalidArgument(
                 f"--mirror-credentials: {file} has no password for {upstream.name}"
             )
-        authenticated.append(replace(upstream, credentials=own or ANONYMOUS))
+        authenticated.append(replace(upstream, credentials=credentials or ANONYMOUS))
     return tuple(authenticated)
 
 
-def expand(upstream: Upstream, name: str) -> str:
+def expand_name(upstream: Upstream, name: str) -> str:
     """Put `library/` before a name of docker.io that has no slash."""
     return f"library/{name}" if upstream.name == HUB_DOMAIN and "/" not in name else name

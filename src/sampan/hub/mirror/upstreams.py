@@ -19,23 +19,25 @@ from sampan.registry.resolver import ACCEPT, MAX_MANIFEST_BYTES, ask_digest
 from sampan.registry.settings import RegistryEndpoint, RegistrySettings
 from sampan.registry.transport import read_capped
 
-ATTEMPTS = 2  # clients also retry
+MAX_ATTEMPTS = 2  # clients also retry
 MAX_LIST_BYTES = 16 << 20
-BYTES = "application/octet-stream"
+OCTET_STREAM = "application/octet-stream"
 
 
 class UpstreamClient:
     """A client of the mirrored registries. Raises the registry client's errors."""
 
     def __init__(self, upstreams: Iterable[Upstream], proxies: Proxies) -> None:
-        plain = tuple(upstream.host for upstream in upstreams if upstream.url.startswith("http://"))
-        settings = RegistrySettings(insecure=plain, max_attempts=ATTEMPTS, proxies=proxies)
+        http_hosts = tuple(
+            upstream.host for upstream in upstreams if upstream.url.startswith("http://")
+        )
+        settings = RegistrySettings(insecure=http_hosts, max_attempts=MAX_ATTEMPTS, proxies=proxies)
         self._registries = Registries(settings)
 
     async def close(self) -> None:
         await self._registries.close()
 
-    async def open(self, upstream: Upstream, name: str) -> Repository:
+    async def open_repository(self, upstream: Upstream, name: str) -> Repository:
         insecure = upstream.url.startswith("http://")
         endpoint = RegistryEndpoint(upstream.url, upstream.host, insecure, mirror=True)
         return Repository(
@@ -47,16 +49,16 @@ class UpstreamClient:
             challenges=await self._registries.discover(endpoint),
         )
 
-    async def ask_digest(self, upstream: Upstream, name: str, tag: str) -> str:
+    async def resolve_digest(self, upstream: Upstream, name: str, tag: str) -> str:
         """Return a tag's digest, or "" if unknown. Uses HEAD, which doesn't count as a pull."""
-        repository = await self.open(upstream, name)
+        repository = await self.open_repository(upstream, name)
         return await ask_digest(repository, tag, insist=True) or ""
 
     async def read_manifest(
         self, upstream: Upstream, name: str, reference: str
     ) -> tuple[bytes, str, str]:
         """Return a manifest's bytes, its media type, and the digest that upstream names, or ""."""
-        repository = await self.open(upstream, name)
+        repository = await self.open_repository(upstream, name)
         async with repository.request("GET", f"manifests/{reference}", headers=ACCEPT) as response:
             payload = await read_capped(response, MAX_MANIFEST_BYTES)
             media_type = response.headers.get("Content-Type", "").partition(";")[0]
@@ -68,20 +70,20 @@ class UpstreamClient:
 
     async def read_list(self, upstream: Upstream, name: str, path: str) -> tuple[bytes, str]:
         """Return a page of tags or referrers, and the query for the next page, or ""."""
-        repository = await self.open(upstream, name)
+        repository = await self.open_repository(upstream, name)
         async with repository.request("GET", path) as response:
             payload = await read_capped(response, MAX_LIST_BYTES)
-            more = response.links.get("next")
-            return payload, URL(str(more["url"])).raw_query_string if more else ""
+            next_link = response.links.get("next")
+            return payload, URL(str(next_link["url"])).raw_query_string if next_link else ""
 
-    async def find_blob(
+    async def stat_blob(
         self, upstream: Upstream, name: str, digest: str
     ) -> tuple[Repository, Descriptor]:
         """Ask the upstream for the blob's size; return the repository and the descriptor."""
-        repository = await self.open(upstream, name)
+        repository = await self.open_repository(upstream, name)
         async with repository.request("HEAD", f"blobs/{digest}") as response:
             size = response.headers.get("Content-Length", "")
         if not (size.isascii() and size.isdecimal()):
             raise InvalidArgument(f"{upstream.name} didn't report the size of {digest}")
-        descriptor = Descriptor(mediaType=BYTES, digest=parse_digest(digest), size=int(size))
+        descriptor = Descriptor(mediaType=OCTET_STREAM, digest=parse_digest(digest), size=int(size))
         return repository, descriptor

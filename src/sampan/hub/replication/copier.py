@@ -18,8 +18,8 @@ from sampan.registry.pusher import BlobPusher
 from sampan.registry.referrers import Referrers, add_referrers, list_referrers, name_listing
 from sampan.registry.resolver import ManifestBlob, ask_digest, fetch_manifest
 
-_MOST_DEPTH = 4  # nesting of indexes and referrers
-_SUFFIXES = (".sig", ".att", ".sbom")
+_MAX_DEPTH = 4  # nesting of indexes and referrers
+_COSIGN_SUFFIXES = (".sig", ".att", ".sbom")
 
 
 class _Document(msgspec.Struct, frozen=True):
@@ -28,7 +28,7 @@ class _Document(msgspec.Struct, frozen=True):
     config: Descriptor | None = None
 
 
-class Copier:
+class ImageReplicator:
     def __init__(
         self,
         source: Repository,
@@ -41,7 +41,7 @@ class Copier:
         self._pusher = BlobPusher(target, workers)
         self._list_children = list_children
         self._finished_children: set[str] = set()
-        self._looked_at: set[str] = set()  # digests whose referrers were copied
+        self._visited: set[str] = set()  # digests whose referrers were copied
 
     async def copy_tag(self, tag: str) -> bool:
         """Copy a tag with its signatures; return False if the target already had the tag.
@@ -52,17 +52,17 @@ class Copier:
         if subject and name_listing(subject) == tag:  # the target may have a list of its own
             referrers = await list_referrers(self._source, subject)
             if referrers.by_tag and referrers.entries:
-                return await self._copy_referrers(subject, referrers, _MOST_DEPTH)
-        digest = await _ask_digest(self._source, tag)
-        is_new = not digest or digest != await _ask_digest(self._target, tag)
+                return await self._copy_referrers(subject, referrers, _MAX_DEPTH)
+        digest = await _resolve_digest(self._source, tag)
+        is_new = not digest or digest != await _resolve_digest(self._target, tag)
         if is_new:
             manifest = await fetch_manifest(self._source, tag)
             digest = manifest.descriptor.digest
-            await self._copy_content(manifest, _MOST_DEPTH)
+            await self._copy_content(manifest, _MAX_DEPTH)
             await self._pusher.put_manifest(tag, manifest.data, manifest.descriptor.mediaType)
-        await self._copy_referrers(digest, await list_referrers(self._source, digest), _MOST_DEPTH)
+        await self._copy_referrers(digest, await list_referrers(self._source, digest), _MAX_DEPTH)
         if not find_subject_digest(tag):
-            await self._copy_tagged(digest)
+            await self._copy_cosign_tags(digest)
             await self._copy_child_signatures(digest)
         return is_new
 
@@ -71,8 +71,8 @@ class Copier:
         for child in await self._list_children(digest):
             if child not in self._finished_children:
                 referrers = await list_referrers(self._source, child)
-                await self._copy_referrers(child, referrers, _MOST_DEPTH)
-                await self._copy_tagged(child)
+                await self._copy_referrers(child, referrers, _MAX_DEPTH)
+                await self._copy_cosign_tags(child)
                 self._finished_children.add(child)
 
     async def _copy_referrers(self, digest: str, referrers: Referrers, depth: int) -> bool:
@@ -80,29 +80,31 @@ class Copier:
         is_new = False
         for referrer in referrers.entries if depth else ():
             is_new |= await self._copy_manifest(referrer, 1)
-            if referrer.digest in self._looked_at:
+            if referrer.digest in self._visited:
                 continue
-            self._looked_at.add(referrer.digest)
-            deeper = await list_referrers(self._source, referrer.digest)
-            is_new |= await self._copy_referrers(referrer.digest, deeper, depth - 1)
+            self._visited.add(referrer.digest)
+            nested = await list_referrers(self._source, referrer.digest)
+            is_new |= await self._copy_referrers(referrer.digest, nested, depth - 1)
         if referrers.entries:
             await add_referrers(self._target, digest, referrers.entries)
         return is_new
 
-    async def _copy_tagged(self, digest: str) -> None:
+    async def _copy_cosign_tags(self, digest: str) -> None:
         """Copy cosign's signatures and attestations, whose tags are made of the image's digest."""
-        for suffix in _SUFFIXES:
+        for suffix in _COSIGN_SUFFIXES:
             tag = digest.replace(":", "-") + suffix
-            if await _ask_digest(self._source, tag):
+            if await _resolve_digest(self._source, tag):
                 await self.copy_tag(tag)
 
-    async def _copy_manifest(self, wanted: Descriptor, depth: int) -> bool:
+    async def _copy_manifest(self, descriptor: Descriptor, depth: int) -> bool:
         """Copy a manifest with its content; return False if the target had it already."""
-        if await self._pusher.has_manifest(wanted.digest):
+        if await self._pusher.has_manifest(descriptor.digest):
             return False
-        manifest = await fetch_manifest(self._source, wanted.digest)
+        manifest = await fetch_manifest(self._source, descriptor.digest)
         await self._copy_content(manifest, depth)
-        await self._pusher.put_manifest(wanted.digest, manifest.data, manifest.descriptor.mediaType)
+        await self._pusher.put_manifest(
+            descriptor.digest, manifest.data, manifest.descriptor.mediaType
+        )
         return True
 
     async def _copy_content(self, manifest: ManifestBlob, depth: int) -> None:
@@ -116,14 +118,14 @@ class Copier:
             if not (child.urls or await self._pusher.has_blob(child.digest)):
                 await self._copy_blob(child)
 
-    async def _copy_blob(self, wanted: Descriptor) -> None:
+    async def _copy_blob(self, descriptor: Descriptor) -> None:
         def read() -> AsyncGenerator[bytes, None]:
-            return stream_blob(self._source, wanted)
+            return stream_blob(self._source, descriptor)
 
-        await self._pusher.upload_stream(wanted.digest, wanted.size, read, lambda _: None)
+        await self._pusher.upload_stream(descriptor.digest, descriptor.size, read, lambda _: None)
 
 
-async def _ask_digest(repository: Repository, tag: str) -> str:
+async def _resolve_digest(repository: Repository, tag: str) -> str:
     """Return a tag's digest, or "" if unknown. Uses HEAD, which doesn't count as a pull."""
     try:
         return await ask_digest(repository, tag, insist=True) or ""

@@ -13,11 +13,11 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 from sampan.hub.retention.patterns import matches_any
 
-_NAME = re.compile(r"[a-z0-9._/-]*(?:\*[a-z0-9._/-]*)?")
-_HTTP = ("http://", "https://")
+_NAME_PATTERN = re.compile(r"[a-z0-9._/-]*(?:\*[a-z0-9._/-]*)?")
+_SCHEME_PREFIXES = ("http://", "https://")
 
 
-class CopySide(Struct, frozen=True):
+class ReplicationSide(Struct, frozen=True):
     """One side of a copy; `host` is "" for this hub, and `name` may have one `*`."""
 
     host: str
@@ -25,7 +25,7 @@ class CopySide(Struct, frozen=True):
     scheme: str = ""
 
     @property
-    def is_here(self) -> bool:
+    def is_local(self) -> bool:
         """Return whether this side is on this hub rather than in another registry."""
         return not self.host
 
@@ -35,20 +35,22 @@ class CopySide(Struct, frozen=True):
 
     def match(self, name: str) -> str | None:
         """Return the part of `name` matched by `*` ("" without `*`), or None if no match."""
-        before, star, after = self.name.partition("*")
+        prefix, star, suffix = self.name.partition("*")
         if not star:
             return "" if name == self.name else None
-        fits = len(name) > len(before + after) and name.startswith(before) and name.endswith(after)
-        return name[len(before) : len(name) - len(after)] if fits else None
+        matches = (
+            len(name) > len(prefix + suffix) and name.startswith(prefix) and name.endswith(suffix)
+        )
+        return name[len(prefix) : len(name) - len(suffix)] if matches else None
 
-    def fill(self, rest: str) -> str:
-        """Return the repository name with its `*` replaced by `rest`."""
-        return self.name.replace("*", rest)
+    def expand(self, wildcard_text: str) -> str:
+        """Return the repository name with its `*` replaced by `wildcard_text`."""
+        return self.name.replace("*", wildcard_text)
 
 
-def parse_place(text: str) -> CopySide:
+def parse_side(text: str) -> ReplicationSide:
     """Parse `[[SCHEME://]HOST/]NAME`, where NAME may contain one `*`. Raises InvalidArgument."""
-    scheme = next((scheme for scheme in _HTTP if text.startswith(scheme)), "")
+    scheme = next((scheme for scheme in _SCHEME_PREFIXES if text.startswith(scheme)), "")
     rest = text.removeprefix(scheme).strip("/")
     first, slash, name = rest.partition("/")
     is_host = scheme or set(".:") & set(first) or (slash and first == "localhost")
@@ -56,24 +58,24 @@ def parse_place(text: str) -> CopySide:
     name = name if host else rest
     if host == "docker.io" and "/" not in name:
         name = f"library/{name}"
-    if not name or not _NAME.fullmatch(name):
+    if not name or not _NAME_PATTERN.fullmatch(name):
         raise InvalidArgument(
             f"{text!r} is not a valid repository or pattern",
             hint="write crew/app, crew/* or reg.example/team/*",
         )
-    return CopySide(host, name, scheme.removesuffix("://"))
+    return ReplicationSide(host, name, scheme.removesuffix("://"))
 
 
-def check_pair(source: CopySide, target: CopySide) -> None:
+def check_pair(source: ReplicationSide, target: ReplicationSide) -> None:
     """Raise InvalidArgument unless exactly one side is this hub and both or neither have `*`."""
-    if source.is_here == target.is_here:
-        where = "both are on this hub" if source.is_here else "neither is on this hub"
-        raise InvalidArgument(f"exactly one side must be another registry: {where}")
+    if source.is_local == target.is_local:
+        reason = "both are on this hub" if source.is_local else "neither is on this hub"
+        raise InvalidArgument(f"exactly one side must be another registry: {reason}")
     if source.is_pattern != target.is_pattern:
         raise InvalidArgument("* must be used on both sides or on neither")
 
 
-def is_tag_wanted(patterns: Iterable[str], tag: str) -> bool:
+def is_tag_selected(patterns: Iterable[str], tag: str) -> bool:
     """Return whether the tag matches one of the patterns; without patterns all tags do."""
-    given = list(patterns)
-    return not given or matches_any(tag, given)
+    pattern_list = list(patterns)
+    return not pattern_list or matches_any(tag, pattern_list)

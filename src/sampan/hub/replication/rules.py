@@ -21,17 +21,17 @@ from sampan.errors import AlreadyExists, InvalidArgument, NotFound
 from sampan.hub.accounts.schema import accounts
 from sampan.hub.db.rows import has_rows, make_record
 from sampan.hub.db.schema import namespaces
-from sampan.hub.replication.names import CopySide, check_pair, parse_place
+from sampan.hub.replication.names import ReplicationSide, check_pair, parse_side
 from sampan.hub.replication.schema import copies
 from sampan.hub.retention.retention import check_patterns
 from sampan.lib.concurrency.clock import LOOK_NS
 
-CLAIM_NS = 300 * 10**9  # a hub that does not renew its claim for this long is presumed dead
-LOG_MOST = 64 << 10  # characters
-LEAST_EVERY_S = 60
+CLAIM_TTL_NS = 300 * 10**9  # a hub that does not renew its claim for this long is presumed dead
+MAX_LOG_LENGTH = 64 << 10  # characters
+MIN_INTERVAL_S = 60
 
 
-class NewCopyRule(Struct, frozen=True, kw_only=True):
+class NewReplicationRule(Struct, frozen=True, kw_only=True):
     """A rule to create; `secret` is the sealed password for the other registry."""
 
     name: str
@@ -44,11 +44,11 @@ class NewCopyRule(Struct, frozen=True, kw_only=True):
     secret: str = ""
 
 
-class CopyRule(Struct, frozen=True, kw_only=True):
+class ReplicationRule(Struct, frozen=True, kw_only=True):
     id: int
     name: str
-    source: CopySide
-    target: CopySide
+    source: ReplicationSide
+    target: ReplicationSide
     source_text: str
     target_text: str
     tags: tuple[str, ...]
@@ -73,38 +73,38 @@ class CopyRule(Struct, frozen=True, kw_only=True):
         return "failed" if self.problem else "done"
 
 
-class CopyNotFound(NotFound):
+class ReplicationRuleNotFound(NotFound):
     def __init__(self, name: str) -> None:
         super().__init__(f"no such copy: {name}")
 
 
-def add(connection: Connection, wanted: NewCopyRule, creator: str) -> None:
+def add(connection: Connection, rule: NewReplicationRule, creator: str) -> None:
     """Create a rule, which is due immediately. Raises InvalidArgument, AlreadyExists."""
-    name = wanted.name.strip()
+    name = rule.name.strip()
     if not 1 <= len(name) <= 100 or not name.isprintable():
         raise InvalidArgument("a copy's name has 1 to 100 characters")
-    source = parse_place(wanted.source)
-    target = parse_place(wanted.target)
+    source = parse_side(rule.source)
+    target = parse_side(rule.target)
     check_pair(source, target)
-    if wanted.every_s and wanted.every_s < LEAST_EVERY_S:
-        raise InvalidArgument(f"the minimum replication interval is {LEAST_EVERY_S}s")
-    if wanted.at_push and not source.is_here:
+    if rule.every_s and rule.every_s < MIN_INTERVAL_S:
+        raise InvalidArgument(f"the minimum replication interval is {MIN_INTERVAL_S}s")
+    if rule.at_push and not source.is_local:
         raise InvalidArgument(
             "only pushes to this hub can trigger replication: specify an interval instead"
         )
-    check_patterns(wanted.tags)
+    check_patterns(rule.tags)
     if connection.execute(select(copies.c.id).filter_by(name=name)).first():
         raise AlreadyExists(f"the replication rule {name} already exists")
     connection.execute(
         insert(copies).values(
             name=name,
-            source=wanted.source,
-            target=wanted.target,
-            tags="\n".join(tag.strip() for tag in wanted.tags if tag.strip()),
-            every_s=wanted.every_s,
-            at_push=wanted.at_push,
-            username=wanted.username,
-            secret=wanted.secret,
+            source=rule.source,
+            target=rule.target,
+            tags="\n".join(tag.strip() for tag in rule.tags if tag.strip()),
+            every_s=rule.every_s,
+            at_push=rule.at_push,
+            username=rule.username,
+            secret=rule.secret,
             creator=creator,
             is_active=True,
             due_ns=time.time_ns(),
@@ -113,88 +113,94 @@ def add(connection: Connection, wanted: NewCopyRule, creator: str) -> None:
 
 
 def remove(connection: Connection, name: str) -> None:
-    """Delete the copy rule with this name, or raise CopyNotFound."""
+    """Delete the copy rule with this name, or raise ReplicationRuleNotFound."""
     if not connection.execute(delete(copies).filter_by(name=name)).rowcount:
-        raise CopyNotFound(name)
+        raise ReplicationRuleNotFound(name)
 
 
-def run_now(connection: Connection, name: str) -> None:
-    """Make the rule due; a running hub starts it within seconds. Raises CopyNotFound."""
-    change = update(copies).filter_by(name=name).values(due_ns=time.time_ns())
-    if not connection.execute(change).rowcount:
-        raise CopyNotFound(name)
+def schedule_now(connection: Connection, name: str) -> None:
+    """Make the rule due; a running hub starts it within seconds. Raises ReplicationRuleNotFound."""
+    statement = update(copies).filter_by(name=name).values(due_ns=time.time_ns())
+    if not connection.execute(statement).rowcount:
+        raise ReplicationRuleNotFound(name)
 
 
-def list_rules(connection: Connection) -> list[CopyRule]:
+def list_rules(connection: Connection) -> list[ReplicationRule]:
     return [_make_rule(row) for row in connection.execute(select(copies).order_by(copies.c.name))]
 
 
-def get_rule(connection: Connection, name: str) -> CopyRule:
-    """Return the replication rule. Raises CopyNotFound."""
+def get_rule(connection: Connection, name: str) -> ReplicationRule:
+    """Return the replication rule. Raises ReplicationRuleNotFound."""
     row = connection.execute(select(copies).filter_by(name=name)).first()
     if row is None:
-        raise CopyNotFound(name)
+        raise ReplicationRuleNotFound(name)
     return _make_rule(row)
 
 
-def is_due(connection: Connection) -> bool:
+def has_due_rule(connection: Connection) -> bool:
     """Return whether any copy rule is due and can be claimed."""
-    return has_rows(connection, select(copies.c.id).where(_is_claimable(time.time_ns())).limit(1))
+    return has_rows(
+        connection, select(copies.c.id).where(_match_claimable(time.time_ns())).limit(1)
+    )
 
 
-def _is_claimable(now: int) -> ColumnElement[bool]:
+def _match_claimable(now: int) -> ColumnElement[bool]:
     """Return a condition on `copies`: the rule is due, and no hub is running it."""
     claimed_ns = copies.c.claimed_ns
     due_ns = copies.c.due_ns
-    free = or_(claimed_ns.is_(None), ~claimed_ns.between(now - CLAIM_NS, now + CLAIM_NS))
-    by_wrong_clock = (due_ns - now - LOOK_NS) // 10**9 > copies.c.every_s
-    return copies.c.is_active & ((due_ns <= now) | by_wrong_clock) & free
+    is_unclaimed = or_(
+        claimed_ns.is_(None), ~claimed_ns.between(now - CLAIM_TTL_NS, now + CLAIM_TTL_NS)
+    )
+    is_skewed = (due_ns - now - LOOK_NS) // 10**9 > copies.c.every_s
+    return copies.c.is_active & ((due_ns <= now) | is_skewed) & is_unclaimed
 
 
-def claim_due(connection: Connection) -> CopyRule | None:
+def claim_due(connection: Connection) -> ReplicationRule | None:
     """Claim the most overdue rule for this hub and clear its log; return None if none is due."""
     now = time.time_ns()
-    due = _is_claimable(now)
+    due = _match_claimable(now)
     row = connection.execute(select(copies).where(due).order_by(copies.c.due_ns).limit(1)).first()
     if row is None:
         return None
-    taken = connection.execute(
+    result = connection.execute(
         update(copies)
         .where(copies.c.id == row.id, due)
         .values(
             claimed_ns=now, begun_ns=now, due_ns=now, log=""
         )  # still due, in case this hub dies
     )
-    return _make_rule(row) if taken.rowcount else None
+    return _make_rule(row) if result.rowcount else None
 
 
-def renew(connection: Connection, rule: CopyRule, log: str) -> bool:
+def renew_claim(connection: Connection, rule: ReplicationRule, log: str) -> bool:
     """Extend the claim and store the log so far; return False if the rule was removed."""
-    values = {"claimed_ns": time.time_ns(), "log": log[-LOG_MOST:]}
+    values = {"claimed_ns": time.time_ns(), "log": log[-MAX_LOG_LENGTH:]}
     return bool(connection.execute(update(copies).filter_by(id=rule.id).values(values)).rowcount)
 
 
-def end(connection: Connection, rule: CopyRule, *, copied: int, problem: str, log: str) -> None:
+def finish_run(
+    connection: Connection, rule: ReplicationRule, *, copied: int, problem: str, log: str
+) -> None:
     """Record a run's result, release the claim and schedule the next run.
 
     The interval counts from the start of this run. A run requested in the meantime remains due.
     """
-    following = copies.c.begun_ns + rule.every_s * 10**9 if rule.every_s else null()
+    next_due = copies.c.begun_ns + rule.every_s * 10**9 if rule.every_s else null()
     connection.execute(
         update(copies)
         .filter_by(id=rule.id)
         .values(
             claimed_ns=None,
-            due_ns=case((copies.c.due_ns > copies.c.begun_ns, copies.c.due_ns), else_=following),
+            due_ns=case((copies.c.due_ns > copies.c.begun_ns, copies.c.due_ns), else_=next_due),
             ended_ns=time.time_ns(),
             copied=copied,
             problem=problem,
-            log=log[-LOG_MOST:],
+            log=log[-MAX_LOG_LENGTH:],
         )
     )
 
 
-def find_administrator(connection: Connection) -> str:
+def get_oldest_administrator(connection: Connection) -> str:
     """Return the oldest active administrator, as whom CLI-created rules run. Raises NotFound."""
     query = (
         select(namespaces.c.name)
@@ -208,14 +214,14 @@ def find_administrator(connection: Connection) -> str:
     return str(administrator)
 
 
-def _make_rule(row: Row[tuple[object, ...]]) -> CopyRule:
+def _make_rule(row: Row[tuple[object, ...]]) -> ReplicationRule:
     return make_record(
-        CopyRule,
+        ReplicationRule,
         row,
-        source=parse_place(row.source),
-        target=parse_place(row.target),
+        source=parse_side(row.source),
+        target=parse_side(row.target),
         source_text=row.source,
         target_text=row.target,
         tags=tuple(row.tags.splitlines()),
-        is_running=row.claimed_ns is not None and row.claimed_ns > time.time_ns() - CLAIM_NS,
+        is_running=row.claimed_ns is not None and row.claimed_ns > time.time_ns() - CLAIM_TTL_NS,
     )

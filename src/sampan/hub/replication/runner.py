@@ -26,9 +26,9 @@ from sampan.hub.db.schema import (
     tags,
 )
 from sampan.hub.replication import rules
-from sampan.hub.replication.copier import Copier
-from sampan.hub.replication.names import CopySide, is_tag_wanted
-from sampan.hub.replication.rules import CopyRule
+from sampan.hub.replication.copier import ImageReplicator
+from sampan.hub.replication.names import ReplicationSide, is_tag_selected
+from sampan.hub.replication.rules import ReplicationRule
 from sampan.hub.retention.retention import find_subject_digest
 from sampan.hub.v2.repositories import find_id
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
@@ -45,25 +45,25 @@ from sampan.registry.settings import RegistrySettings
 
 log = logging.getLogger(__name__)
 
-LOOK_EVERY_S = 5.0
+POLL_INTERVAL_S = 5.0
 RENEW_S = 60.0
 
-_CATALOG = "registry:catalog:*"
+_CATALOG_SCOPE = "registry:catalog:*"
 
-MakeToken = Callable[[str, str, str], str]  # account, repository, actions
+TokenFactory = Callable[[str, str, str], str]  # account, repository, actions
 
 
 class _Catalog(msgspec.Struct, frozen=True):
     repositories: list[str] | None = None
 
 
-class Runner(Collaborator):
+class ReplicationRunner(Collaborator):
     """Runs copy rules. `local_address` is the HOST:PORT at which this hub reaches itself."""
 
     database: HubDatabase
     sealer: SecretSealer
-    own: str
-    make_token: MakeToken
+    local_address: str
+    make_token: TokenFactory
     proxies: Proxies
     _workers: Workers = field(default_factory=lambda: Workers(2))
 
@@ -71,109 +71,118 @@ class Runner(Collaborator):
         """Start each rule in its own task when it becomes due, until cancelled."""
         async with TaskGroup() as tasks:
             start = partial(self.start_due, tasks)
-            await repeat(start, every_s=LOOK_EVERY_S, complaint="copies not made")
+            await repeat(start, every_s=POLL_INTERVAL_S, complaint="copies not made")
 
     async def start_due(self, tasks: TaskGroup) -> None:
         """Start a task for each copy rule that is due by its schedule or after a push."""
-        for name in await self.database.read(_find_pushed):
-            await self.database.write(rules.run_now, name=name)
-        while await self.database.read(rules.is_due):
+        for name in await self.database.read(_list_triggered_by_push):
+            await self.database.write(rules.schedule_now, name=name)
+        while await self.database.read(rules.has_due_rule):
             if (rule := await self.database.write(rules.claim_due)) is not None:
                 tasks.create_task(self._try_rule(rule))
 
-    async def _try_rule(self, rule: CopyRule) -> None:
+    async def _try_rule(self, rule: ReplicationRule) -> None:
         """Run the copy rule, and log unexpected errors instead of raising them."""
         try:
             await self._run_rule(rule)
         except Exception:  # the rule is due again once its claim expires
             log.exception("copy broke rule=%s", rule.name)
 
-    async def _run_rule(self, rule: CopyRule) -> None:
+    async def _run_rule(self, rule: ReplicationRule) -> None:
         """Copy the rule's images while renewing its claim, then store the result and the log."""
-        journal = _Journal()
+        run_log = _RunLog()
         problem = ""
-        renewal = asyncio.create_task(self._renew(rule, journal))
+        renewal = asyncio.create_task(self._renew_claim(rule, run_log))
         try:
-            await self._copy(rule, journal)
+            await self._copy(rule, run_log)
         except SampanError as error:
             problem = error.message
-            journal.add(problem)
+            run_log.add(problem)
         except (msgspec.MsgspecError, OSError) as error:
             problem = f"invalid response: {error}"
-            journal.add(problem)
+            run_log.add(problem)
         finally:
             renewal.cancel()
-        problem = problem or journal.problem
+        problem = problem or run_log.problem
         await self.database.write(
-            rules.end, rule, copied=journal.copied, problem=problem, log=journal.text
+            rules.finish_run, rule, copied=run_log.copied, problem=problem, log=run_log.text
         )
-        log.info(fields("copied", rule=rule.name, tags=journal.copied, problem=problem or None))
+        log.info(fields("copied", rule=rule.name, tags=run_log.copied, problem=problem or None))
 
-    async def _renew(self, rule: CopyRule, journal: "_Journal") -> None:
+    async def _renew_claim(self, rule: ReplicationRule, run_log: "_RunLog") -> None:
         """Store the log and extend the rule's claim every few seconds, until cancelled."""
         while True:
             await asyncio.sleep(RENEW_S / 30)
-            await self.database.write(rules.renew, rule, journal.text)
+            await self.database.write(rules.renew_claim, rule, run_log.text)
 
-    async def _copy(self, rule: CopyRule, journal: "_Journal") -> None:
-        http = tuple(place.host for place in (rule.source, rule.target) if place.scheme == "http")
-        registries = Registries(RegistrySettings(insecure=(*http, self.own), proxies=self.proxies))
+    async def _copy(self, rule: ReplicationRule, run_log: "_RunLog") -> None:
+        http_hosts = tuple(
+            side.host for side in (rule.source, rule.target) if side.scheme == "http"
+        )
+        registries = Registries(
+            RegistrySettings(insecure=(*http_hosts, self.local_address), proxies=self.proxies)
+        )
         try:
             names = await self._list_names(registries, rule)
             if not names:
-                journal.add(f"no repository matches {rule.source_text}")
+                run_log.add(f"no repository matches {rule.source_text}")
             for source, target in names:
-                await self._copy_repository(registries, rule, source, target, journal)
+                await self._copy_repository(registries, rule, source, target, run_log)
         finally:
             await registries.close()
 
     async def _copy_repository(
-        self, registries: Registries, rule: CopyRule, source: str, target: str, journal: "_Journal"
+        self,
+        registries: Registries,
+        rule: ReplicationRule,
+        source: str,
+        target: str,
+        run_log: "_RunLog",
     ) -> None:
         """Copy the selected tags of one repository; a failing tag doesn't stop the others."""
         reference = self._make_reference(rule.source, source)
         remote_tags = await ManifestResolver(registries).tags(
             reference, credentials=self._make_credentials(rule, rule.source, source, PULL)
         )
-        wanted = [tag for tag in remote_tags if is_tag_wanted(rule.tags, tag)]
-        if not wanted:
-            journal.add(f"{source}: no such tags")
+        selected = [tag for tag in remote_tags if is_tag_selected(rule.tags, tag)]
+        if not selected:
+            run_log.add(f"{source}: no such tags")
             return
-        own_name = source if rule.source.is_here else target
-        copier = Copier(
-            await self._open(registries, rule, rule.source, source, PULL),
-            await self._open(registries, rule, rule.target, target, PUSH),
+        local_name = source if rule.source.is_local else target
+        copier = ImageReplicator(
+            await self._open_repository(registries, rule, rule.source, source, PULL),
+            await self._open_repository(registries, rule, rule.target, target, PUSH),
             self._workers,
-            lambda digest: self.database.read(_list_children, own_name, digest),
+            lambda digest: self.database.read(_list_children, local_name, digest),
         )
-        for tag in wanted:
+        for tag in selected:
             try:
                 is_new = await copier.copy_tag(tag)
             except SampanError as error:
-                journal.fail(f"{source}:{tag}: {error.message}")
+                run_log.record_failure(f"{source}:{tag}: {error.message}")
             else:
-                journal.note(f"{source}:{tag}", target, is_new=is_new)
+                run_log.record_tag(f"{source}:{tag}", target, is_new=is_new)
 
     async def _list_names(
-        self, registries: Registries, rule: CopyRule
+        self, registries: Registries, rule: ReplicationRule
     ) -> Sequence[tuple[str, str]]:
         """Return the source and target name of each repository that the rule covers."""
         if not rule.source.is_pattern:
             return [(rule.source.name, rule.target.name)]
-        if rule.source.is_here:
+        if rule.source.is_local:
             names = await self.database.read(_list_repositories)
         else:
             names = await self._read_catalog(registries, rule)
         pairs = ((name, rule.source.match(name)) for name in names)
-        return [(name, rule.target.fill(rest)) for name, rest in pairs if rest is not None]
+        return [(name, rule.target.expand(rest)) for name, rest in pairs if rest is not None]
 
-    async def _read_catalog(self, registries: Registries, rule: CopyRule) -> list[str]:
+    async def _read_catalog(self, registries: Registries, rule: ReplicationRule) -> list[str]:
         """Return the names of all repositories in the rule's source registry."""
-        repository = await self._open(registries, rule, rule.source, "catalog", PULL)
+        repository = await self._open_repository(registries, rule, rule.source, "catalog", PULL)
         names: list[str] = []
         path = f"/v2/_catalog?n={PAGE_ENTRIES}"
         try:
-            async for _, page in read_pages(repository, path, scopes=(_CATALOG,)):
+            async for _, page in read_pages(repository, path, scopes=(_CATALOG_SCOPE,)):
                 names += msgspec.json.decode(page.body, type=_Catalog).repositories or []
         except (SampanError, msgspec.MsgspecError) as error:
             raise InvalidArgument(
@@ -182,29 +191,34 @@ class Runner(Collaborator):
             ) from error
         return names
 
-    async def _open(
-        self, registries: Registries, rule: CopyRule, place: CopySide, name: str, actions: str
+    async def _open_repository(
+        self,
+        registries: Registries,
+        rule: ReplicationRule,
+        side: ReplicationSide,
+        name: str,
+        actions: str,
     ) -> Repository:
-        """Return a client for the repository `name` at `place`, authorised for `actions`."""
-        credentials = self._make_credentials(rule, place, name, actions)
+        """Return a client for the repository `name` at `side`, authorised for `actions`."""
+        credentials = self._make_credentials(rule, side, name, actions)
         return await registries.repository(
-            self._make_reference(place, name), credentials, actions=actions
+            self._make_reference(side, name), credentials, actions=actions
         )
 
-    def _make_reference(self, place: CopySide, name: str) -> Reference:
-        return Reference(place.host or self.own, name)
+    def _make_reference(self, side: ReplicationSide, name: str) -> Reference:
+        return Reference(side.host or self.local_address, name)
 
     def _make_credentials(
-        self, rule: CopyRule, place: CopySide, name: str, actions: str
+        self, rule: ReplicationRule, side: ReplicationSide, name: str, actions: str
     ) -> Credentials:
-        if place.is_here:
+        if side.is_local:
             return Credentials(registry_token=self.make_token(rule.creator, name, actions))
         if not rule.username:
             return ANONYMOUS
-        return Credentials(username=rule.username, password=self.sealer.open(rule.secret))
+        return Credentials(username=rule.username, password=self.sealer.unseal(rule.secret))
 
 
-class _Journal:
+class _RunLog:
     """The log and the result of one run, as shown on the rule's page."""
 
     def __init__(self) -> None:
@@ -219,12 +233,12 @@ class _Journal:
     def add(self, line: str) -> None:
         self._lines.append(line)
 
-    def note(self, what: str, target: str, *, is_new: bool) -> None:
-        """Log that `what` was copied to `target` (and count it), or was there already."""
+    def record_tag(self, source: str, target: str, *, is_new: bool) -> None:
+        """Log that `source` was copied to `target` (and count it), or was there already."""
         self.copied += is_new
-        self.add(f"{what} {'copied to' if is_new else 'is the same in'} {target}")
+        self.add(f"{source} {'copied to' if is_new else 'is the same in'} {target}")
 
-    def fail(self, line: str) -> None:
+    def record_failure(self, line: str) -> None:
         """Log the line, and keep it as the run's problem if it is the first."""
         self.problem = self.problem or line
         self.add(line)
@@ -245,13 +259,17 @@ def _list_children(connection: Connection, name: str, digest: str) -> list[str]:
     return list(connection.scalars(query))
 
 
-def _find_pushed(connection: Connection) -> list[str]:
+def _list_triggered_by_push(connection: Connection) -> list[str]:
     """Return the names of rules that run at a push, if a tag has moved since their last start."""
-    waiting = (rule for rule in rules.list_rules(connection) if rule.at_push)
-    return [rule.name for rule in waiting if not rule.is_running and _has_moved(connection, rule)]
+    push_rules = (rule for rule in rules.list_rules(connection) if rule.at_push)
+    return [
+        rule.name
+        for rule in push_rules
+        if not rule.is_running and _has_changed_source(connection, rule)
+    ]
 
 
-def _has_moved(connection: Connection, rule: CopyRule) -> bool:
+def _has_changed_source(connection: Connection, rule: ReplicationRule) -> bool:
     """Return whether a selected tag or a signature was pushed since the rule's last run began."""
     query = (
         select(repositories.c.id, namespaces.c.name + "/" + repositories.c.name)
@@ -267,12 +285,12 @@ def _has_moved(connection: Connection, rule: CopyRule) -> bool:
     )
 
 
-def _has_new_push(connection: Connection, rule: CopyRule, repository_id: int) -> bool:
+def _has_new_push(connection: Connection, rule: ReplicationRule, repository_id: int) -> bool:
     pushed = select(tags.c.name).where(
         tags.c.repository_id == repository_id, tags.c.pushed_ns > rule.begun_ns
     )
     names = connection.scalars(pushed).all()
-    if any(is_tag_wanted(rule.tags, name) or find_subject_digest(name) for name in names):
+    if any(is_tag_selected(rule.tags, name) or find_subject_digest(name) for name in names):
         return True
     referrers = select(manifests.c.digest).where(
         manifests.c.repository_id == repository_id,

@@ -8,7 +8,7 @@ from sqlalchemy import BigInteger, Boolean, Column, Integer, String, Table, Text
 
 from sampan.hub.db.migrations import SchemaPart
 from sampan.hub.db.schema import Identifier, metadata
-from sampan.hub.retention.pattern_migration import renew_copies
+from sampan.hub.retention.pattern_migration import migrate_replication_rules
 
 copies = Table(
     "copies",
@@ -34,4 +34,4 @@ copies = Table(
     sqlite_autoincrement=True,
 )
 
-PART = SchemaPart("copies", (copies,), steps=(renew_copies,))
+SCHEMA_PART = SchemaPart("copies", (copies,), steps=(migrate_replication_rules,))

@@ -2,8 +2,8 @@
 
 There are three ways to attach something: a manifest with a subject; cosign's tags, made of the
 image's digest (`sha256-....sig`); BuildKit's manifests for an unknown platform in an index. A page
-of tags takes few queries and finds at most `MOST` of each way. Manifests larger than
-`PAYLOAD_BYTES` are classified by their artifactType alone.
+of tags takes few queries and finds at most `MAX_RESULTS` of each way. Manifests larger than
+`MAX_PAYLOAD_BYTES` are classified by their artifactType alone.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,16 +17,16 @@ from sampan.hub.repositories import kinds
 from sampan.hub.repositories.tags import Tag
 from sampan.hub.retention.retention import find_subject_digest
 
-MOST = 200
-PAYLOAD_BYTES = 32 << 10
-_SUFFIXES = (".sig", ".att", ".sbom")
+MAX_RESULTS = 200
+MAX_PAYLOAD_BYTES = 32 << 10
+_COSIGN_SUFFIXES = (".sig", ".att", ".sbom")
 _PREDICATE_KEYS = (
     *("in-toto.io/predicate-type", "predicateType"),  # BuildKit's and cosign's layers
     "dev.sigstore.bundle.predicateType",  # a bundle's manifest
 )
 
 
-class Attached(msgspec.Struct, frozen=True):
+class AttachedArtifact(msgspec.Struct, frozen=True):
     """One attached statement; a manifest may hold several."""
 
     kind: kinds.ArtifactKind
@@ -39,11 +39,13 @@ class Attached(msgspec.Struct, frozen=True):
     image_tag: str
     in_index: bool = False
 
-    def fetch(self, where: str) -> str:
-        """Return the command that fetches or verifies this statement in the repository `where`."""
+    def fetch(self, repository: str) -> str:
+        """Return the command that fetches or verifies this statement in the repository
+        `repository`.
+        """
         return kinds.format_pull_command(
             self.kind,
-            where,
+            repository,
             tag=self.image_tag if self.in_index else self.tag,
             digest=self.digest,
             subject=self.subject,
@@ -51,97 +53,107 @@ class Attached(msgspec.Struct, frozen=True):
         )
 
 
-class _Part(msgspec.Struct, frozen=True):
+class _Layer(msgspec.Struct, frozen=True):
     media_type: str = msgspec.field(default="", name="mediaType")
     annotations: dict[str, str] | None = None
 
 
 class _Document(msgspec.Struct, frozen=True):
-    layers: list[_Part] | None = None
+    layers: list[_Layer] | None = None
     annotations: dict[str, str] | None = None
 
 
 def list_for_tags(
     connection: Connection, repository_id: int, listed_tags: Sequence[Tag]
-) -> dict[str, list[Attached]]:
+) -> dict[str, list[AttachedArtifact]]:
     """Return the attachments of each tag, by its name, without those of single platforms."""
-    return _find(
+    return _list_attachments(
         connection, repository_id, listed_tags, {tag.digest: tag.digest for tag in listed_tags}
     )
 
 
-def list_for_image(connection: Connection, repository_id: int, tag: Tag) -> list[Attached]:
+def list_for_image(connection: Connection, repository_id: int, tag: Tag) -> list[AttachedArtifact]:
     """Return the attachments of a tag and of all its platforms."""
     digests = {tag.digest, *(platform.digest for platform in tag.platforms)}
-    return _find(connection, repository_id, [tag], dict.fromkeys(digests, tag.digest))[tag.name]
+    return _list_attachments(connection, repository_id, [tag], dict.fromkeys(digests, tag.digest))[
+        tag.name
+    ]
 
 
-def _find(
+def _list_attachments(
     connection: Connection, repository_id: int, listed_tags: Sequence[Tag], images: dict[str, str]
-) -> dict[str, list[Attached]]:
+) -> dict[str, list[AttachedArtifact]]:
     """Return attachments by tag name; `images` maps each subject's digest to its tag's digest."""
-    mine = manifests.c.repository_id == repository_id
+    in_repository = manifests.c.repository_id == repository_id
     by_digest: dict[str, list[tuple[Row[Any], str, str]]] = {}
     if images:
-        for row in _list_manifests(connection, mine & manifests.c.subject_digest.in_(images)):
+        for row in _list_manifests(
+            connection, in_repository & manifests.c.subject_digest.in_(images)
+        ):
             entry = (row, row.subject_digest, "")
             by_digest.setdefault(images[row.subject_digest], []).append(entry)
-        for row in _list_tagged(connection, repository_id, images):
+        for row in _list_cosign_tagged(connection, repository_id, images):
             subject = find_subject_digest(row.tag)
             by_digest.setdefault(images[subject], []).append((row, subject, row.tag))
-    held = list(dict.fromkeys(digest for tag in listed_tags for digest in tag.attestations))[:MOST]
-    inside = _list_manifests(connection, mine & manifests.c.digest.in_(held)) if held else ()
-    in_index = {row.digest: row for row in inside}
-    answer: dict[str, list[Attached]] = {}
+    attestations = list(
+        dict.fromkeys(digest for tag in listed_tags for digest in tag.attestations)
+    )[:MAX_RESULTS]
+    attestation_rows = (
+        _list_manifests(connection, in_repository & manifests.c.digest.in_(attestations))
+        if attestations
+        else ()
+    )
+    in_index = {row.digest: row for row in attestation_rows}
+    attachments: dict[str, list[AttachedArtifact]] = {}
     for tag in listed_tags:
-        answer[tag.name] = [
+        attachments[tag.name] = [
             statement
             for row, subject, name in by_digest.get(tag.digest, ())
             for statement in _list_statements(row, tag, subject, name)
         ]
         for digest in tag.attestations:
             if digest in in_index:
-                answer[tag.name] += _list_statements(
+                attachments[tag.name] += _list_statements(
                     in_index[digest], tag, tag.digest, "", in_index=True
                 )
-    return answer
+    return attachments
 
 
-_PAYLOAD = case((manifests.c.size <= PAYLOAD_BYTES, manifests.c.payload), else_=null())
+_PAYLOAD = case((manifests.c.size <= MAX_PAYLOAD_BYTES, manifests.c.payload), else_=null())
 _COLUMNS: tuple[ColumnElement[Any], ...] = (
     *(manifests.c.digest, manifests.c.subject_digest, manifests.c.artifact_type),
     *(manifests.c.image_size, manifests.c.pushed_ns, _PAYLOAD.label("payload")),
 )
 
 
-def _list_manifests(connection: Connection, wanted: ColumnElement[bool]) -> Sequence[Row[Any]]:
-    query = select(*_COLUMNS).where(wanted).order_by(manifests.c.pushed_ns.desc())
-    return connection.execute(query.limit(MOST)).all()
+def _list_manifests(connection: Connection, condition: ColumnElement[bool]) -> Sequence[Row[Any]]:
+    query = select(*_COLUMNS).where(condition).order_by(manifests.c.pushed_ns.desc())
+    return connection.execute(query.limit(MAX_RESULTS)).all()
 
 
-def _list_tagged(
+def _list_cosign_tagged(
     connection: Connection, repository_id: int, images: Iterable[str]
 ) -> Sequence[Row[Any]]:
     """Return the manifests that cosign's tags attach to these images."""
-    names = [image.replace(":", "-") + suffix for image in images for suffix in _SUFFIXES]
-    same = (manifests.c.repository_id == tags.c.repository_id) & (
+    names = [image.replace(":", "-") + suffix for image in images for suffix in _COSIGN_SUFFIXES]
+    join_condition = (manifests.c.repository_id == tags.c.repository_id) & (
         manifests.c.digest == tags.c.digest
     )
     query = (
         select(tags.c.name.label("tag"), *_COLUMNS)
-        .join(manifests, same)
+        .join(manifests, join_condition)
         .where(tags.c.repository_id == repository_id, tags.c.name.in_(names))
         .order_by(tags.c.pushed_ns.desc())
     )
-    return connection.execute(query.limit(MOST)).all()
+    return connection.execute(query.limit(MAX_RESULTS)).all()
 
 
 def _list_statements(
     row: Row[Any], tag: Tag, subject: str, name: str, *, in_index: bool = False
-) -> list[Attached]:
+) -> list[AttachedArtifact]:
     """Return one attachment of the image `subject` for each kind in the manifest's row."""
     return [
-        Attached(
+        AttachedArtifact(
             kind=kind,
             artifact_type=row.artifact_type,
             digest=row.digest,
@@ -164,18 +176,18 @@ def read_kinds(
         document = msgspec.json.decode(payload or b"{}", type=_Document)
     except msgspec.MsgspecError:
         document = _Document()
-    own = _find_predicate(document.annotations)
+    manifest_predicate = _find_predicate(document.annotations)
     recognised = [
         kinds.refine(
-            kinds.recognise(artifact_type, (layer.media_type,), tag=tag),
-            _find_predicate(layer.annotations) or own,
+            kinds.classify(artifact_type, (layer.media_type,), tag=tag),
+            _find_predicate(layer.annotations) or manifest_predicate,
         )
-        for layer in document.layers or [_Part()]
+        for layer in document.layers or [_Layer()]
     ]
     return list(dict.fromkeys(recognised))
 
 
 def _find_predicate(annotations: dict[str, str] | None) -> str:
     """Return the attestation's predicate type from the annotations, or ""."""
-    said = annotations or {}
-    return next((said[key] for key in _PREDICATE_KEYS if key in said), "")
+    values = annotations or {}
+    return next((values[key] for key in _PREDICATE_KEYS if key in values), "")

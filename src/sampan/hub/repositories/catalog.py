@@ -8,7 +8,7 @@ from sqlalchemy import ColumnElement, Connection, case, false, func, or_, select
 
 from sampan.hub.accounts.repository_access import (
     HubRepository,
-    match_involved,
+    match_shared_with,
     match_visible,
     select_repositories,
 )
@@ -18,8 +18,8 @@ from sampan.hub.automation.schema import build_sources
 from sampan.hub.db.rows import has_rows, list_page
 from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs, tags
 
-PAGE = 25
-BEST = "best"
+PAGE_SIZE = 25
+BEST_MATCH = "best"
 _NAME = repositories.c.name
 _PATH = namespaces.c.name + "/" + _NAME
 ORDERINGS: dict[str, tuple[ColumnElement[Any], ...]] = {
@@ -50,13 +50,15 @@ def list_in_namespace(
     *,
     words: str = "",
     ordering: str = "updated",
-    limit: int = PAGE,
+    limit: int = PAGE_SIZE,
     offset: int = 0,
 ) -> RepositoryPage:
-    wanted = namespaces.c.name == namespace
+    condition = namespaces.c.name == namespace
     if words:
-        wanted &= _NAME.contains(words, autoescape=True)
-    return _list_visible(connection, caller, wanted, _make_order(ordering, words), (limit, offset))
+        condition &= _NAME.contains(words, autoescape=True)
+    return _list_visible(
+        connection, caller, condition, _make_order(ordering, words), (limit, offset)
+    )
 
 
 def search(
@@ -64,18 +66,20 @@ def search(
     caller: Principal,
     words: str,
     *,
-    ordering: str = BEST,
-    limit: int = PAGE,
+    ordering: str = BEST_MATCH,
+    limit: int = PAGE_SIZE,
     offset: int = 0,
 ) -> RepositoryPage:
     """Find the repositories that have every word in their name, namespace or short description."""
-    wanted: ColumnElement[bool] = repositories.c.id.is_not(None)
+    condition: ColumnElement[bool] = repositories.c.id.is_not(None)
     for word in words.lower().split()[:8]:
-        wanted &= or_(
+        condition &= or_(
             _PATH.contains(word, autoescape=True),
             func.lower(repositories.c.description).contains(word, autoescape=True),
         )
-    return _list_visible(connection, caller, wanted, _make_order(ordering, words), (limit, offset))
+    return _list_visible(
+        connection, caller, condition, _make_order(ordering, words), (limit, offset)
+    )
 
 
 def list_for_account(
@@ -84,24 +88,28 @@ def list_for_account(
     *,
     words: str = "",
     ordering: str = "updated",
-    limit: int = PAGE,
+    limit: int = PAGE_SIZE,
     offset: int = 0,
 ) -> RepositoryPage:
     """List the caller's own repositories and those that they have a role in."""
     if caller.account is None:
         return [], 0
-    wanted = or_(repositories.c.namespace_id == caller.id, match_involved(caller.account))
+    condition = or_(repositories.c.namespace_id == caller.id, match_shared_with(caller.account))
     if words:
-        wanted &= _PATH.contains(words.lower(), autoescape=True)
-    return _list_visible(connection, caller, wanted, _make_order(ordering, words), (limit, offset))
+        condition &= _PATH.contains(words.lower(), autoescape=True)
+    return _list_visible(
+        connection, caller, condition, _make_order(ordering, words), (limit, offset)
+    )
 
 
-def list_starred(connection: Connection, caller: Principal, *, limit: int = PAGE) -> RepositoryPage:
+def list_starred(
+    connection: Connection, caller: Principal, *, limit: int = PAGE_SIZE
+) -> RepositoryPage:
     if caller.id is None:
         return [], 0
-    mine = select(stars.c.repository_id).filter_by(account_id=caller.id)
-    wanted = repositories.c.id.in_(mine)
-    return _list_visible(connection, caller, wanted, ORDERINGS["updated"], (limit, 0))
+    starred_ids = select(stars.c.repository_id).filter_by(account_id=caller.id)
+    condition = repositories.c.id.in_(starred_ids)
+    return _list_visible(connection, caller, condition, ORDERINGS["updated"], (limit, 0))
 
 
 def _make_order(ordering: str, words: str) -> Sequence[ColumnElement[Any]]:
@@ -111,7 +119,7 @@ def _make_order(ordering: str, words: str) -> Sequence[ColumnElement[Any]]:
     recent push. Without search words, it sorts by the last update.
     """
     term = "-".join(words.lower().split())
-    if ordering != BEST or not term:
+    if ordering != BEST_MATCH or not term:
         return ORDERINGS.get(ordering, ORDERINGS["updated"])
     rank = case(
         (("/" + _PATH).endswith(f"/{term}", autoescape=True), 0),
@@ -126,18 +134,18 @@ def _make_order(ordering: str, words: str) -> Sequence[ColumnElement[Any]]:
 def _list_visible(
     connection: Connection,
     caller: Principal,
-    wanted: ColumnElement[bool],
+    condition: ColumnElement[bool],
     order: Sequence[ColumnElement[Any]],
-    part: tuple[int, int],
+    window: tuple[int, int],
 ) -> RepositoryPage:
     """Return the `window` (limit, offset) of matching repositories that the caller may read."""
-    query = select_repositories().where(wanted, match_visible(caller))
+    query = select_repositories().where(condition, match_visible(caller))
     query = query.order_by(*order, repositories.c.id)
-    return list_page(connection, HubRepository, query, *part)
+    return list_page(connection, HubRepository, query, *window)
 
 
 def find_last_pushes(
-    connection: Connection, listed: Iterable[HubRepository]
+    connection: Connection, listed_repositories: Iterable[HubRepository]
 ) -> dict[int, LastPush]:
     """Return each repository's newest tag, excluding cosign tags, by repository ID."""
     other = tags.alias()
@@ -149,23 +157,27 @@ def find_last_pushes(
         .correlate(repositories)
         .scalar_subquery()
     )
-    mine = repositories.c.id.in_([repository.id for repository in listed])
-    names = connection.execute(select(repositories.c.id, newest).where(mine))
+    condition = repositories.c.id.in_([repository.id for repository in listed_repositories])
+    names = connection.execute(select(repositories.c.id, newest).where(condition))
     keys = [(tags.c.repository_id == key) & (tags.c.name == name) for key, name in names if name]
     rows = connection.execute(select(tags).where(or_(false(), *keys)))
     return {row.repository_id: LastPush(row.name, row.pusher, row.pushed_ns) for row in rows}
 
 
-def filter_automated(connection: Connection, listed: Iterable[HubRepository]) -> frozenset[int]:
+def filter_automated(
+    connection: Connection, listed_repositories: Iterable[HubRepository]
+) -> frozenset[int]:
     """Return the ids of the repositories that are built from a source."""
-    ids = [repository.id for repository in listed]
+    ids = [repository.id for repository in listed_repositories]
     linked = select(build_sources.c.repository_id).where(build_sources.c.repository_id.in_(ids))
     return frozenset(connection.scalars(linked))
 
 
-def count_stored_bytes(connection: Connection, listed: Iterable[HubRepository]) -> dict[int, int]:
+def count_stored_bytes(
+    connection: Connection, listed_repositories: Iterable[HubRepository]
+) -> dict[int, int]:
     """Return the size of each repository's blobs, by its id."""
-    ids = [repository.id for repository in listed]
+    ids = [repository.id for repository in listed_repositories]
     rows = connection.execute(
         select(repository_blobs.c.repository_id, func.sum(blobs.c.size).label("size"))
         .join(blobs, blobs.c.digest == repository_blobs.c.digest)
@@ -178,5 +190,5 @@ def count_stored_bytes(connection: Connection, listed: Iterable[HubRepository]) 
 def has_starred(connection: Connection, caller: Principal, repository_id: int) -> bool:
     if caller.id is None:
         return False
-    mine = (stars.c.account_id == caller.id) & (stars.c.repository_id == repository_id)
-    return has_rows(connection, select(stars.c.account_id).where(mine))
+    condition = (stars.c.account_id == caller.id) & (stars.c.repository_id == repository_id)
+    return has_rows(connection, select(stars.c.account_id).where(condition))

@@ -12,7 +12,7 @@ from sqlalchemy import Connection, delete, func, insert, select, update
 from sampan.errors import Denied, NotFound
 from sampan.hub.accounts.names import check_description, check_overview
 from sampan.hub.accounts.permissions import Right
-from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, find_quota
+from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private_quota, find_quota
 from sampan.hub.accounts.repository_access import (
     HubRepository,
     get_repository,
@@ -21,13 +21,13 @@ from sampan.hub.accounts.repository_access import (
 )
 from sampan.hub.accounts.schema import stars
 from sampan.hub.accounts.users import Principal
-from sampan.hub.audit.entries import note
+from sampan.hub.audit.entries import audit_action
 from sampan.hub.db.schema import repositories, uploads
-from sampan.hub.repositories.moves import check_name_is_free
-from sampan.hub.retention.rules import check_removal
+from sampan.hub.repositories.moves import claim_name
+from sampan.hub.retention.rules import check_tags_removable
 from sampan.hub.v2 import manifests
 from sampan.hub.v2 import repositories as registry
-from sampan.hub.v2.disk_reserve import DiskRoom
+from sampan.hub.v2.disk_reserve import DiskSpaceMonitor
 
 
 class TagNotFound(NotFound):
@@ -44,20 +44,20 @@ def create(
     is_private: bool,
     description: str = "",
     full_description: str = "",
-    plan: DefaultQuotas,
+    quotas: DefaultQuotas,
 ) -> HubRepository:
     """Create a repository after checking the caller's permission.
 
-    Raises BadName, AlreadyExists, MissingRight, NamespaceNotFound or PrivateFull.
+    Raises InvalidField, AlreadyExists, MissingRight, NamespaceNotFound or PrivateQuotaExceeded.
     """
     path = f"{namespace}/{name}"
-    check_name_is_free(connection, caller, namespace, name)
+    claim_name(connection, caller, namespace, name)
     if is_private:
-        check_private(connection, namespace, plan)
-    made = registry.ensure(connection, path, is_private=is_private)
+        check_private_quota(connection, namespace, quotas)
+    repository_id = registry.ensure(connection, path, is_private=is_private)
     connection.execute(
         update(repositories)
-        .filter_by(id=made)
+        .filter_by(id=repository_id)
         .values(
             is_pending=False,
             is_private=is_private,  # a push may have created a pending row
@@ -65,8 +65,8 @@ def create(
             full_description=check_overview(full_description),
         )
     )
-    note(connection, "repo.create", path)
-    return get_repository(connection, made)
+    audit_action(connection, "repo.create", path)
+    return get_repository(connection, repository_id)
 
 
 def edit(
@@ -76,7 +76,7 @@ def edit(
     description: str | None = None,
     full_description: str | None = None,
     is_private: bool | None = None,
-    plan: DefaultQuotas,
+    quotas: DefaultQuotas,
 ) -> None:
     """Change the settings that aren't None, with audit entries. Does not check permissions.
 
@@ -88,15 +88,15 @@ def edit(
     if full_description is not None:
         values["full_description"] = check_overview(full_description)
     if is_private and not repository.is_private:
-        check_private(connection, repository.namespace, plan)
+        check_private_quota(connection, repository.namespace, quotas)
     if is_private is not None:
         values["is_private"] = is_private
     connection.execute(update(repositories).filter_by(id=repository.id).values(**values))
     if description is not None or full_description is not None:
-        note(connection, "repo.edit", repository.path)
+        audit_action(connection, "repo.edit", repository.path)
     if is_private not in {None, repository.is_private}:
         visibility = "private" if is_private else "public"
-        note(connection, "repo.change_privacy", repository.path, visibility=visibility)
+        audit_action(connection, "repo.change_privacy", repository.path, visibility=visibility)
 
 
 def remove(connection: Connection, caller: Principal, namespace: str, name: str) -> list[str]:
@@ -106,10 +106,10 @@ def remove(connection: Connection, caller: Principal, namespace: str, name: str)
     RepositoryNotFound or MissingRight.
     """
     repository = require_right(connection, caller, namespace, name, Right.DELETE).repository
-    under_way = select(uploads.c.id).filter_by(repository_id=repository.id)
-    ids = list(connection.scalars(under_way))
+    unfinished = select(uploads.c.id).filter_by(repository_id=repository.id)
+    ids = list(connection.scalars(unfinished))
     connection.execute(delete(repositories).filter_by(id=repository.id))
-    note(connection, "repo.delete", repository.path)
+    audit_action(connection, "repo.delete", repository.path)
     return ids
 
 
@@ -117,29 +117,31 @@ def remove_tags(
     connection: Connection,
     repository: HubRepository,
     names: Sequence[str],
-    plan: DefaultQuotas,
-    room: DiskRoom,
+    quotas: DefaultQuotas,
+    disk_space: DiskSpaceMonitor,
 ) -> None:
     """Delete tags, releasing their content immediately under a quota or when disk space is low.
 
     Raises TagNotFound, or Denied for an immutable tag.
     """
-    check_removal(connection, repository.id, names)
-    releases_now = room.is_short() or find_quota(connection, repository.namespace, plan) is not None
+    check_tags_removable(connection, repository.id, names)
+    release_now = (
+        disk_space.is_low() or find_quota(connection, repository.namespace, quotas) is not None
+    )
     for name in names:
-        if not manifests.remove_tag(connection, repository.id, name, releases_now=releases_now):
+        if not manifests.remove_tag(connection, repository.id, name, release_now=release_now):
             raise TagNotFound(repository.path, name)
 
 
 def set_star(
-    connection: Connection, caller: Principal, namespace: str, name: str, *, on: bool
+    connection: Connection, caller: Principal, namespace: str, name: str, *, starred: bool
 ) -> None:
     """Add or remove the caller's star. Raises RepositoryNotFound, Denied."""
     repository_id = require_readable(connection, caller, namespace, name).repository.id
-    if not caller.may_write or caller.is_organisation:  # checked second, to keep hidden ones hidden
+    if not caller.can_write or caller.is_organisation:  # checked second, to keep hidden ones hidden
         raise Denied("this access token can't star repositories")
     connection.execute(delete(stars).filter_by(repository_id=repository_id, account_id=caller.id))
-    if on:
+    if starred:
         connection.execute(
             insert(stars).values(
                 repository_id=repository_id, account_id=caller.id, starred_ns=time.time_ns()

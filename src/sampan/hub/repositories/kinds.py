@@ -44,14 +44,14 @@ ATTESTATION = ArtifactKind(
 )
 
 # BuildKit attestations are in the image index, where only buildx looks for them.
-_INSPECT = "docker buildx imagetools inspect {where}{reference}"
-_IN_INDEX = {
-    SBOM: _INSPECT + " --format '{{{{ json .SBOM }}}}'",
-    PROVENANCE: _INSPECT + " --format '{{{{ json .Provenance }}}}'",
+_INSPECT_COMMAND = "docker buildx imagetools inspect {where}{reference}"
+_IN_INDEX_COMMANDS = {
+    SBOM: _INSPECT_COMMAND + " --format '{{{{ json .SBOM }}}}'",
+    PROVENANCE: _INSPECT_COMMAND + " --format '{{{{ json .Provenance }}}}'",
 }
 
 # Media type prefixes, because most media types end in a version.
-_TYPES = (
+_KIND_BY_MEDIA_TYPE = (
     ("application/vnd.cncf.helm.", HELM),
     ("application/vnd.wasm.", WASM),
     ("application/vnd.module.wasm.", WASM),
@@ -71,54 +71,54 @@ _TYPES = (
     ("application/spdx", SBOM),
     ("text/spdx", SBOM),
 )
-_PREDICATES = (
+_KIND_BY_PREDICATE = (
     ("https://spdx.dev/", SBOM),
     ("https://cyclonedx.org/", SBOM),
     ("https://slsa.dev/provenance", PROVENANCE),
     ("https://sigstore.dev/cosign/sign/", SIGNATURE),
 )
-_IMAGES = frozenset(
+_IMAGE_CONFIG_TYPES = frozenset(
     {
         "application/vnd.oci.image.config.v1+json",
         "application/vnd.docker.container.image.v1+json",
     }
 )
-_SAY_NOTHING = _IMAGES | {
+_GENERIC_TYPES = _IMAGE_CONFIG_TYPES | {
     "",
     "application/vnd.oci.empty.v1+json",
     "application/vnd.unknown.config.v1+json",
 }
-_SUFFIXES = {".sig": SIGNATURE, ".att": ATTESTATION, ".sbom": SBOM}
+_KIND_BY_TAG_SUFFIX = {".sig": SIGNATURE, ".att": ATTESTATION, ".sbom": SBOM}
 
 
-def is_told_by_layers(artifact_type: str) -> bool:
+def is_generic_type(artifact_type: str) -> bool:
     """Return whether this artifact type is so general that the layers decide the kind."""
-    return artifact_type in _SAY_NOTHING
+    return artifact_type in _GENERIC_TYPES
 
 
-def recognise(artifact_type: str, layers: Iterable[str] = (), *, tag: str = "") -> ArtifactKind:
+def classify(artifact_type: str, layers: Iterable[str] = (), *, tag: str = "") -> ArtifactKind:
     """Classify a manifest by its artifact type, its layers' media types, or its tag."""
     for media_type in (artifact_type, *layers):
-        for start, kind in _TYPES:
-            if media_type.startswith(start):
+        for prefix, kind in _KIND_BY_MEDIA_TYPE:
+            if media_type.startswith(prefix):
                 return kind
-    if find_subject_digest(tag) and (by_name := _SUFFIXES.get(tag[tag.find(".") :])):
+    if find_subject_digest(tag) and (by_name := _KIND_BY_TAG_SUFFIX.get(tag[tag.find(".") :])):
         return by_name
-    return IMAGE if artifact_type in _IMAGES else ARTIFACT
+    return IMAGE if artifact_type in _IMAGE_CONFIG_TYPES else ARTIFACT
 
 
 def refine(kind: ArtifactKind, predicate: str) -> ArtifactKind:
     """Narrow an attestation down to SBOM, provenance or signature by its predicate."""
     if kind is ATTESTATION:
-        for start, stated in _PREDICATES:
-            if predicate.startswith(start):
-                return stated
+        for prefix, refined in _KIND_BY_PREDICATE:
+            if predicate.startswith(prefix):
+                return refined
     return kind
 
 
 def format_pull_command(
     kind: ArtifactKind,
-    where: str,
+    repository: str,
     *,
     tag: str = "",
     digest: str = "",
@@ -129,11 +129,11 @@ def format_pull_command(
 
     With `in_index`, `tag` and `digest` refer to the index that contains the artifact.
     """
-    wanted = _IN_INDEX.get(kind, _INSPECT) if in_index else kind.command
-    if ("{version}" in wanted and not tag) or ("{subject}" in wanted and not subject):
-        wanted = ARTIFACT.command
-    return wanted.format(
-        where=where,
+    template = _IN_INDEX_COMMANDS.get(kind, _INSPECT_COMMAND) if in_index else kind.command
+    if ("{version}" in template and not tag) or ("{subject}" in template and not subject):
+        template = ARTIFACT.command
+    return template.format(
+        where=repository,
         reference=f":{tag}" if tag else f"@{digest}" if digest else "",
         version=tag.replace("_", "+"),  # tags have no +, so Helm writes _
         subject=subject,

@@ -12,18 +12,22 @@ from sampan.errors import AlreadyExists, NotFound
 from sampan.hub.accounts import limits
 from sampan.hub.accounts.names import check_repository
 from sampan.hub.accounts.permissions import Right, decide
-from sampan.hub.accounts.quota_settings import DefaultQuotas, check_private, check_storage
+from sampan.hub.accounts.quota_settings import (
+    DefaultQuotas,
+    check_private_quota,
+    check_storage_quota,
+)
 from sampan.hub.accounts.repository_access import (
     HubRepository,
     MissingRight,
-    read_standing,
+    read_access_context,
     require_right,
 )
 from sampan.hub.accounts.schema import access_tokens, collaborators, organisation_tokens, team_roles
 from sampan.hub.accounts.users import Principal
-from sampan.hub.audit.entries import note
+from sampan.hub.audit.entries import audit_action
 from sampan.hub.automation import handover
-from sampan.hub.automation.rights import can_act, name_source_holder
+from sampan.hub.automation.rights import can_act, choose_source_holder
 from sampan.hub.db.schema import former_names, namespaces, repositories
 from sampan.hub.v2.repositories import ensure_namespace
 
@@ -39,14 +43,14 @@ def rename(
     """Rename a repository within its namespace.
 
     Tokens limited to the old name also get access to the new name. Raises RepositoryNotFound,
-    MissingRight, BadName, AlreadyExists.
+    MissingRight, InvalidField, AlreadyExists.
     """
     repository = require_right(connection, caller, namespace, name, Right.EDIT).repository
     if to == repository.name:
         return repository
     require_right(connection, caller, namespace, name, Right.DELETE)
-    check_name_is_free(connection, caller, repository.namespace, to)
-    note(connection, "repo.rename", repository.path, to=to)
+    claim_name(connection, caller, repository.namespace, to)
+    audit_action(connection, "repo.rename", repository.path, to=to)
     _extend_limits(connection, repository.path, f"{repository.namespace}/{to}")
     return _move(connection, caller, repository, repository.namespace, to)
 
@@ -54,11 +58,13 @@ def rename(
 def _extend_limits(connection: Connection, old_path: str, new_path: str) -> None:
     """Give the tokens that name a repository the same scope under its new name."""
     for table in (access_tokens, organisation_tokens):
-        naming = table.c.limits.contains(f'"{old_path}"', autoescape=True)
-        for row in connection.execute(select(table.c.id, table.c.limits).where(naming)).all():
-            given = limits.load(row.limits)
-            added = [replace(limit, path=new_path) for limit in given if limit.path == old_path]
-            stored = limits.store(list(dict.fromkeys([*given, *added])))
+        names_old_path = table.c.limits.contains(f'"{old_path}"', autoescape=True)
+        for row in connection.execute(
+            select(table.c.id, table.c.limits).where(names_old_path)
+        ).all():
+            current = limits.decode_limits(row.limits)
+            added = [replace(limit, path=new_path) for limit in current if limit.path == old_path]
+            stored = limits.encode_limits(list(dict.fromkeys([*current, *added])))
             connection.execute(update(table).filter_by(id=row.id).values(limits=stored))
 
 
@@ -69,35 +75,35 @@ def transfer(
     name: str,
     *,
     to: str,
-    plan: DefaultQuotas,
+    quotas: DefaultQuotas,
 ) -> HubRepository:
     """Transfer a repository to a namespace in which the caller may create repositories.
 
     Team roles are removed. Webhooks and builds continue, on behalf of the new owner if their holder
     has lost permission. Raises RepositoryNotFound, MissingRight, NamespaceNotFound, AlreadyExists,
-    PrivateFull or StorageFull.
+    PrivateQuotaExceeded or StorageQuotaExceeded.
     """
     repository = require_right(connection, caller, namespace, name, Right.EDIT).repository
     if to == repository.namespace:
         return repository
     require_right(connection, caller, namespace, name, Right.DELETE)
-    check_name_is_free(connection, caller, to, repository.name)
+    claim_name(connection, caller, to, repository.name)
     ensure_namespace(connection, to)  # `library` is open to administrators before it has a row
     if repository.is_private:
-        check_private(connection, to, plan)
-    acting = handover.list_acting(connection, repository_id=repository.id)
+        check_private_quota(connection, to, quotas)
+    automations = handover.list_authorized(connection, repository_id=repository.id)
     moved = _move(connection, caller, repository, to, repository.name)
     for path in (repository.path, moved.path):  # in both owners' audit logs
-        note(connection, "repo.transfer", path, before=repository.path, to=to)
+        audit_action(connection, "repo.transfer", path, before=repository.path, to=to)
     connection.execute(delete(team_roles).filter_by(repository_id=repository.id))
-    mine = collaborators.c.repository_id == repository.id
+    condition = collaborators.c.repository_id == repository.id
     owner = collaborators.c.account_id == moved.namespace_id
-    connection.execute(delete(collaborators).where(mine, owner))
-    check_storage(connection, to, plan)
-    holder = name_source_holder(
+    connection.execute(delete(collaborators).where(condition, owner))
+    check_storage_quota(connection, to, quotas)
+    holder = choose_source_holder(
         require_right(connection, caller, to, moved.name, Right.EDIT), caller
     )
-    for automation in acting:
+    for automation in automations:
         if not can_act(connection, automation.holder, repository.id):
             handover.hand_over(connection, automation, holder)
     return moved
@@ -121,25 +127,23 @@ def _move(
     return require_right(connection, caller, namespace, name, Right.PULL).repository
 
 
-def check_name_is_free(
-    connection: Connection, caller: Principal, namespace: str, name: str
-) -> None:
+def claim_name(connection: Connection, caller: Principal, namespace: str, name: str) -> None:
     """Check that the name is available and that the caller may create the repository.
 
-    If the name is an alias left by a rename or transfer, deletes the alias. Raises BadName,
+    If the name is an alias left by a rename or transfer, deletes the alias. Raises InvalidField,
     MissingRight, NamespaceNotFound or AlreadyExists.
     """
     check_repository(name)
     path = f"{namespace}/{name}"
-    repository, facts = read_standing(connection, caller, namespace, name)
+    repository, context = read_access_context(connection, caller, namespace, name)
     owner = select(namespaces.c.id).filter_by(name=namespace)
     if (
         repository is not None and repository.path != path
     ):  # an alias can be reused, but its target's permissions must not apply
-        mine = former_names.c.namespace_id == owner.scalar_subquery()
-        connection.execute(delete(former_names).where(mine, former_names.c.name == name))
-        repository, facts = read_standing(connection, caller, namespace, name)
-    if not decide(facts, Right.CREATE).allowed:
+        condition = former_names.c.namespace_id == owner.scalar_subquery()
+        connection.execute(delete(former_names).where(condition, former_names.c.name == name))
+        repository, context = read_access_context(connection, caller, namespace, name)
+    if not decide(context, Right.CREATE).allowed:
         if connection.execute(owner).first() is None:
             raise NamespaceNotFound(namespace)
         raise MissingRight(path, Right.CREATE)

@@ -12,20 +12,20 @@ from sqlalchemy import ColumnElement, Connection, Select, func, select, true
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.accounts.quota_settings import (
     DefaultQuotas,
-    count_private,
+    count_private_repositories,
     count_used_bytes,
     find_quota,
 )
 from sampan.hub.accounts.users import Account
 from sampan.hub.db.schema import blobs, namespaces, repositories, repository_blobs
-from sampan.hub.v2.pulls import DAYS, get_today, pull_days
+from sampan.hub.v2.pulls import HISTORY_DAYS, get_today, pull_days
 
-LARGEST = 8
-FEW_LINKS = 5000  # repository-blob links; summing this many takes about 30 ms
-RECOUNT_EVERY_S = 600.0
+TOP_COUNT = 8
+MAX_LIVE_COUNT_LINKS = 5000  # repository-blob links; summing this many takes about 30 ms
+RECOUNT_INTERVAL_S = 600.0
 
 
-class StorageShares(Struct, frozen=True):
+class StorageBreakdown(Struct, frozen=True):
     """The largest owners and repositories with their bytes, as they were at `counted_ns`.
 
     `used` has the bytes that count against the quota, for each owner with many blobs.
@@ -51,18 +51,18 @@ class OwnerUsage(Struct, frozen=True):
     private_most: int | None
 
 
-class StorageCensus:
+class StorageUsageCache:
     """Computes storage usage: on request for few blobs, otherwise from the last `recount`."""
 
     def __init__(self) -> None:
-        self._last: StorageShares | None = None
+        self._cached: StorageBreakdown | None = None
 
-    def read(self, connection: Connection) -> StorageShares | None:
+    def read(self, connection: Connection) -> StorageBreakdown | None:
         """Return the breakdown; None in a large hub before its first count."""
-        return self._last if _has_many_links(connection, true()) else self.recount(connection)
+        return self._cached if _has_many_links(connection, true()) else self.recount(connection)
 
-    def read_holdings(
-        self, connection: Connection, owner: Account | Organisation, plan: DefaultQuotas
+    def read_owner_usage(
+        self, connection: Connection, owner: Account | Organisation, quotas: DefaultQuotas
     ) -> OwnerUsage:
         """Return the owner's usage and quotas, using the cached size if it has many blobs."""
         name = owner.name
@@ -70,23 +70,25 @@ class StorageCensus:
         counted_ns = None
         if not _has_many_links(connection, namespaces.c.name == name):
             used = count_used_bytes(connection, name)
-        elif self._last:
-            used = self._last.used.get(name)
-            counted_ns = self._last.counted_ns
-        quota = find_quota(connection, name, plan)
-        private = count_private(connection, owner.id)
-        return OwnerUsage(name, used, counted_ns, quota, private, plan.private_repositories)
+        elif self._cached:
+            used = self._cached.used.get(name)
+            counted_ns = self._cached.counted_ns
+        quota = find_quota(connection, name, quotas)
+        private = count_private_repositories(connection, owner.id)
+        return OwnerUsage(name, used, counted_ns, quota, private, quotas.private_repositories)
 
-    def recount(self, connection: Connection) -> StorageShares:
+    def recount(self, connection: Connection) -> StorageBreakdown:
         """Recompute, cache and return the storage usage."""
-        large = _select_links().group_by(namespaces.c.name).having(func.count() > FEW_LINKS)
-        self._last = StorageShares(
+        large = (
+            _select_links().group_by(namespaces.c.name).having(func.count() > MAX_LIVE_COUNT_LINKS)
+        )
+        self._cached = StorageBreakdown(
             _list_largest_owners(connection),
             _list_largest_repositories(connection),
             {name: count_used_bytes(connection, name) for name in connection.scalars(large).all()},
             time.time_ns(),
         )
-        return self._last
+        return self._cached
 
 
 def _select_links() -> Select[str]:
@@ -94,8 +96,10 @@ def _select_links() -> Select[str]:
     return select(namespaces.c.name).join(repositories).join(repository_blobs)
 
 
-def _has_many_links(connection: Connection, wanted: ColumnElement[bool]) -> bool:
-    return bool(connection.scalar(_select_links().where(wanted).offset(FEW_LINKS).limit(1)))
+def _has_many_links(connection: Connection, condition: ColumnElement[bool]) -> bool:
+    return bool(
+        connection.scalar(_select_links().where(condition).offset(MAX_LIVE_COUNT_LINKS).limit(1))
+    )
 
 
 def list_pulls(connection: Connection, repository_id: int | None = None) -> list[tuple[date, int]]:
@@ -105,7 +109,7 @@ def list_pulls(connection: Connection, repository_id: int | None = None) -> list
     if repository_id is not None:
         query = query.where(pull_days.c.repository_id == repository_id)
     pulls_by_day = {day: int(pulls) for day, pulls in connection.execute(query)}
-    days = range(today - DAYS + 1, today + 1)
+    days = range(today - HISTORY_DAYS + 1, today + 1)
     return [(date.fromordinal(day), pulls_by_day.get(day, 0)) for day in days]
 
 
@@ -123,14 +127,14 @@ def _list_largest_repositories(connection: Connection) -> list[tuple[str, int]]:
         .join(namespaces)
         .where(~repositories.c.is_pending)
         .order_by(sizes.c.size.desc())
-        .limit(LARGEST)
+        .limit(TOP_COUNT)
     )
     return [(path, int(size)) for path, size in rows]
 
 
 def _list_largest_owners(connection: Connection) -> list[tuple[str, int]]:
     """Return the names and sizes of the owners with the most bytes; a shared layer counts once."""
-    held = (
+    links = (
         select(repositories.c.namespace_id, repository_blobs.c.digest)
         .join_from(repository_blobs, repositories)
         .distinct()
@@ -139,10 +143,10 @@ def _list_largest_owners(connection: Connection) -> list[tuple[str, int]]:
     size = func.sum(blobs.c.size)
     rows = connection.execute(
         select(namespaces.c.name, size)
-        .join_from(held, blobs, blobs.c.digest == held.c.digest)
-        .join(namespaces, namespaces.c.id == held.c.namespace_id)
+        .join_from(links, blobs, blobs.c.digest == links.c.digest)
+        .join(namespaces, namespaces.c.id == links.c.namespace_id)
         .group_by(namespaces.c.name)
         .order_by(size.desc())
-        .limit(LARGEST)
+        .limit(TOP_COUNT)
     )
     return [(name, int(size)) for name, size in rows]

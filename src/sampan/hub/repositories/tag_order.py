@@ -2,13 +2,13 @@
 
 import re
 
-_VERSION = re.compile(r"v?([0-9]+(?:\.[0-9]+)*)([-_].*)?")
-_NUMBER = re.compile(r"[0-9]+")
+_VERSION_PATTERN = re.compile(r"v?([0-9]+(?:\.[0-9]+)*)([-_].*)?")
+_NUMBER_PATTERN = re.compile(r"[0-9]+")
 
 
 def make_version_key(name: str) -> tuple[tuple[int, ...], bool, str, str]:
     """Return a sort key: other names come before versions, and a suffix before its release."""
-    match = _VERSION.fullmatch(name)
+    match = _VERSION_PATTERN.fullmatch(name)
     if match is None:
         return (), False, _pad_numbers(name), name
     numbers, suffix = match.groups()
@@ -16,4 +16,4 @@ def make_version_key(name: str) -> tuple[tuple[int, ...], bool, str, str]:
 
 
 def _pad_numbers(text: str) -> str:
-    return _NUMBER.sub(lambda number: number[0].zfill(20), text) if text else ""
+    return _NUMBER_PATTERN.sub(lambda number: number[0].zfill(20), text) if text else ""

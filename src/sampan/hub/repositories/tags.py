@@ -6,8 +6,8 @@ build tools put into an index (platform unknown/unknown) are not platforms of th
 `attachments.py`.
 
 A page of tags needs only a few queries and bounded memory, although users can push 4 MiB indexes
-with thousands of entries. Indexes are read up to a total of `PAYLOADS_BYTES`, with at most
-`PLATFORMS_MOST` platforms each. If an index is not read, its platforms appear only on the tag's own
+with thousands of entries. Indexes are read up to a total of `MAX_PAGE_PAYLOAD_BYTES`, with at most
+`MAX_PLATFORMS` platforms each. If an index is not read, its platforms appear only on the tag's own
 page.
 """
 
@@ -20,16 +20,16 @@ from sqlalchemy import Column, ColumnElement, Connection, Row, func, or_, select
 from sampan.hub.db.schema import manifests, tags
 from sampan.hub.repositories import kinds
 from sampan.hub.repositories.edits import TagNotFound
-from sampan.hub.repositories.history import Layer
+from sampan.hub.repositories.history import ManifestLayerInfo
 from sampan.hub.repositories.tag_order import make_version_key
 from sampan.hub.retention.retention import find_subject_digest
 
-PAYLOADS_BYTES = 8 << 20  # index bytes read for one page of tags
-PLATFORMS_MOST = 100  # of one tag
-ALIASES_MOST = 3  # per tag in a list
-_IN_ONE_QUERY = 1000  # parameters
+MAX_PAGE_PAYLOAD_BYTES = 8 << 20  # index bytes read for one page of tags
+MAX_PLATFORMS = 100  # of one tag
+MAX_ALIASES = 3  # per tag in a list
+_MAX_QUERY_PARAMETERS = 1000  # parameters
 
-INDEXES = frozenset(
+INDEX_TYPES = frozenset(
     {
         "application/vnd.oci.image.index.v1+json",
         "application/vnd.docker.distribution.manifest.list.v2+json",
@@ -42,9 +42,9 @@ ORDERINGS = {
     "-name": tags.c.name.desc(),
     "pulled": tags.c.pulled_ns.desc().nulls_last(),
 }
-_BY_VERSION = ("version", "-version")
+_VERSION_ORDERINGS = ("version", "-version")
 
-_OF_PLATFORMS: tuple[Column[Any], ...] = (
+_PLATFORM_COLUMNS: tuple[Column[Any], ...] = (
     *(manifests.c.digest, manifests.c.os, manifests.c.architecture, manifests.c.variant),
     *(manifests.c.image_size, manifests.c.pushed_ns),
 )
@@ -90,10 +90,10 @@ class Tag(msgspec.Struct, frozen=True):
         first = self.platforms[0] if self.platforms else None
         return next((platform for platform in self.platforms if platform.digest == digest), first)
 
-    def fetch(self, where: str, *, short: bool = False) -> str:
-        """Return the command that pulls the tag from `where`; `short` leaves out `latest`."""
+    def fetch(self, repository: str, *, short: bool = False) -> str:
+        """Return the command that pulls the tag from `repository`; `short` leaves out `latest`."""
         name = "" if short and self.name == "latest" and self.kind is kinds.IMAGE else self.name
-        return kinds.format_pull_command(self.kind, where, tag=name, subject=self.subject)
+        return kinds.format_pull_command(self.kind, repository, tag=name, subject=self.subject)
 
 
 class ImageDetails(msgspec.Struct, frozen=True):
@@ -101,7 +101,7 @@ class ImageDetails(msgspec.Struct, frozen=True):
 
     platform: TagPlatform
     config_digest: str
-    layers: tuple[Layer, ...]
+    layers: tuple[ManifestLayerInfo, ...]
 
 
 class _Descriptor(msgspec.Struct, frozen=True, rename="camel"):
@@ -119,7 +119,7 @@ class _Manifest(msgspec.Struct, frozen=True):
     manifests: list[_Descriptor] | None = None
 
 
-class _Read(msgspec.Struct, frozen=True):
+class _ManifestSummary(msgspec.Struct, frozen=True):
     """The parts of a manifest that a list of tags shows."""
 
     artifact_type: str
@@ -128,7 +128,7 @@ class _Read(msgspec.Struct, frozen=True):
     layers: tuple[str, ...]  # media types
 
 
-_NOTHING = _Read("", (), (), ())
+_EMPTY_SUMMARY = _ManifestSummary("", (), (), ())
 
 
 def list_tags(
@@ -145,57 +145,57 @@ def list_tags(
 
     `attached` selects only attachments such as signatures (True) or excludes them (False).
     """
-    wanted = tags.c.repository_id == repository_id
+    condition = tags.c.repository_id == repository_id
     if attached is not None:
-        wanted &= _is_attached(repository_id) if attached else ~_is_attached(repository_id)
+        condition &= _match_attached(repository_id) if attached else ~_match_attached(repository_id)
     if name:
-        wanted &= tags.c.name.contains(name, autoescape=True)
-    count = connection.execute(select(func.count()).select_from(tags).where(wanted)).scalar_one()
+        condition &= tags.c.name.contains(name, autoescape=True)
+    count = connection.execute(select(func.count()).select_from(tags).where(condition)).scalar_one()
     if not limit:
         return [], count
-    names = select(tags.c.name).where(wanted)
-    if ordering in _BY_VERSION:
-        every = connection.scalars(names).all()
-        ordered = sorted(every, key=make_version_key, reverse=ordering == "-version")
+    names = select(tags.c.name).where(condition)
+    if ordering in _VERSION_ORDERINGS:
+        all_names = connection.scalars(names).all()
+        ordered = sorted(all_names, key=make_version_key, reverse=ordering == "-version")
         return _list_by_name(connection, repository_id, ordered[offset : offset + limit]), count
     names = names.order_by(ORDERINGS.get(ordering, ORDERINGS["newest"]), tags.c.name)
-    chosen = connection.scalars(names.limit(limit).offset(offset)).all()
-    return _list_by_name(connection, repository_id, chosen), count
+    page_names = connection.scalars(names.limit(limit).offset(offset)).all()
+    return _list_by_name(connection, repository_id, page_names), count
 
 
 def find_aliases(
     connection: Connection, repository_id: int, listed_tags: Sequence[Tag]
 ) -> dict[str, tuple[list[str], int]]:
     """Return for each tag's name the newest other tags of its image, and the number of the rest."""
-    place = func.row_number().over(partition_by=tags.c.digest, order_by=tags.c.pushed_ns.desc())
+    rank = func.row_number().over(partition_by=tags.c.digest, order_by=tags.c.pushed_ns.desc())
     count = func.count().over(partition_by=tags.c.digest)
-    same = (
-        select(tags.c.digest, tags.c.name, place.label("place"), count.label("total"))
+    ranked = (
+        select(tags.c.digest, tags.c.name, rank.label("place"), count.label("total"))
         .where(tags.c.repository_id == repository_id)
         .where(tags.c.digest.in_({tag.digest for tag in listed_tags}))
         .subquery()
     )
-    first = select(same).where(same.c.place <= ALIASES_MOST + 1).order_by(same.c.place)
+    first = select(ranked).where(ranked.c.place <= MAX_ALIASES + 1).order_by(ranked.c.place)
     rows = connection.execute(first).all()
-    answer = {}
+    aliases = {}
     for tag in listed_tags:
         others = [row for row in rows if row.digest == tag.digest and row.name != tag.name]
-        names = [row.name for row in others[:ALIASES_MOST]]
-        answer[tag.name] = names, others[0].total - 1 - len(names) if others else 0
-    return answer
+        names = [row.name for row in others[:MAX_ALIASES]]
+        aliases[tag.name] = names, others[0].total - 1 - len(names) if others else 0
+    return aliases
 
 
-def _list_by_name(connection: Connection, repository_id: int, chosen: Sequence[str]) -> list[Tag]:
+def _list_by_name(connection: Connection, repository_id: int, names: Sequence[str]) -> list[Tag]:
     """Return the named tags in the given order.
 
     Callers sort only the names, which is several times faster than sorting whole rows.
     """
-    wanted = (tags.c.repository_id == repository_id) & tags.c.name.in_(chosen)
-    rows = {row.name: row for row in connection.execute(_select_tags().where(wanted))}
-    return _make_tags(connection, repository_id, [rows[name] for name in chosen if name in rows])
+    condition = (tags.c.repository_id == repository_id) & tags.c.name.in_(names)
+    rows = {row.name: row for row in connection.execute(_select_tags().where(condition))}
+    return _make_tags(connection, repository_id, [rows[name] for name in names if name in rows])
 
 
-def _is_attached(repository_id: int) -> ColumnElement[bool]:
+def _match_attached(repository_id: int) -> ColumnElement[bool]:
     """Return a condition on `tags`: the name is made of a digest, or the manifest has a subject."""
     referrers = select(manifests.c.digest).where(
         manifests.c.repository_id == repository_id, manifests.c.subject_digest.is_not(None)
@@ -209,8 +209,8 @@ def _is_attached(repository_id: int) -> ColumnElement[bool]:
 
 def find_newest(connection: Connection, repository_id: int) -> Tag | None:
     """Return the tag to pull: `latest`, or else the newest that isn't a signature or the like."""
-    mine = (tags.c.repository_id == repository_id) & ~tags.c.name.like("sha256-%")
-    names = select(tags.c.name).where(mine, ~_is_attached(repository_id)).limit(1)
+    condition = (tags.c.repository_id == repository_id) & ~tags.c.name.like("sha256-%")
+    names = select(tags.c.name).where(condition, ~_match_attached(repository_id)).limit(1)
     best = names.order_by((tags.c.name == "latest").desc(), tags.c.pushed_ns.desc())
     newest = _list_by_name(connection, repository_id, connection.scalars(best).all())
     return newest[0] if newest else None
@@ -238,7 +238,7 @@ def _select_tags() -> Any:
         manifests.c.size,
         manifests.c.artifact_type,
         manifests.c.subject_digest,
-        *_OF_PLATFORMS,
+        *_PLATFORM_COLUMNS,
     ).join(
         manifests,
         (manifests.c.repository_id == tags.c.repository_id) & (manifests.c.digest == tags.c.digest),
@@ -246,16 +246,16 @@ def _select_tags() -> Any:
 
 
 def _make_tags(connection: Connection, repository_id: int, rows: Sequence[Row[Any]]) -> list[Tag]:
-    read = _read(connection, repository_id, rows)
+    summaries = _read_summaries(connection, repository_id, rows)
     children = _read_children(
-        connection, repository_id, (manifest.images for manifest in read.values())
+        connection, repository_id, (manifest.images for manifest in summaries.values())
     )
-    return [_make_tag(row, read.get(row.digest, _NOTHING), children) for row in rows]
+    return [_make_tag(row, summaries.get(row.digest, _EMPTY_SUMMARY), children) for row in rows]
 
 
-def _make_tag(row: Row[Any], read: _Read, children: Mapping[str, Row[Any]]) -> Tag:
-    artifact_type = row.artifact_type or read.artifact_type
-    is_image = row.media_type in INDEXES and (read.images or not artifact_type)
+def _make_tag(row: Row[Any], summary: _ManifestSummary, children: Mapping[str, Row[Any]]) -> Tag:
+    artifact_type = row.artifact_type or summary.artifact_type
+    is_image = row.media_type in INDEX_TYPES and (summary.images or not artifact_type)
     return Tag(
         name=row.name,
         digest=row.digest,
@@ -263,65 +263,71 @@ def _make_tag(row: Row[Any], read: _Read, children: Mapping[str, Row[Any]]) -> T
         pusher=row.tag_pusher or "",
         pushed_ns=row.tag_pushed_ns,
         pulled_ns=row.pulled_ns,
-        platforms=_make_platforms(row, read.images, children),
-        kind=kinds.IMAGE if is_image else kinds.recognise(artifact_type, read.layers, tag=row.name),
+        platforms=_make_platforms(row, summary.images, children),
+        kind=kinds.IMAGE
+        if is_image
+        else kinds.classify(artifact_type, summary.layers, tag=row.name),
         artifact_type=artifact_type,
         subject=row.subject_digest or find_subject_digest(row.name),
-        attestations=read.attestations,
+        attestations=summary.attestations,
     )
 
 
-def _read(connection: Connection, repository_id: int, rows: Sequence[Row[Any]]) -> dict[str, _Read]:
-    """Decode indexes and manifests classified by their layers, up to PAYLOADS_BYTES in total."""
-    sizes = {row.digest: row.size for row in rows if _must_read(row)}
-    wanted: list[str] = []
+def _read_summaries(
+    connection: Connection, repository_id: int, rows: Sequence[Row[Any]]
+) -> dict[str, _ManifestSummary]:
+    """Decode indexes and manifests classified by their layers, up to MAX_PAGE_PAYLOAD_BYTES in
+    total.
+    """
+    sizes = {row.digest: row.size for row in rows if _needs_payload(row)}
+    digests: list[str] = []
     total = 0
     for digest, size in sizes.items():
         total += size
-        if wanted and total > PAYLOADS_BYTES:
+        if digests and total > MAX_PAGE_PAYLOAD_BYTES:
             break
-        wanted.append(digest)
-    if not wanted:
+        digests.append(digest)
+    if not digests:
         return {}
     payload_rows = connection.execute(
         select(manifests.c.digest, manifests.c.payload).where(
-            manifests.c.repository_id == repository_id, manifests.c.digest.in_(wanted)
+            manifests.c.repository_id == repository_id, manifests.c.digest.in_(digests)
         )
     )
-    return {row.digest: _read_payload(row.payload) for row in payload_rows}
+    return {row.digest: _summarize_payload(row.payload) for row in payload_rows}
 
 
-def _must_read(row: Row[Any]) -> bool:
+def _needs_payload(row: Row[Any]) -> bool:
     """Return whether describing the row's manifest needs its payload, as for an index."""
-    return row.media_type in INDEXES or (
-        not row.architecture and kinds.is_told_by_layers(row.artifact_type)
+    return row.media_type in INDEX_TYPES or (
+        not row.architecture and kinds.is_generic_type(row.artifact_type)
     )
 
 
-def _read_payload(payload: bytes) -> _Read:
+def _summarize_payload(payload: bytes) -> _ManifestSummary:
     """Extract artifact type, images, attestations and layer types from a manifest's JSON."""
     document = _decode(payload)
-    held = document.manifests or ()
-    return _Read(
+    children = document.manifests or ()
+    return _ManifestSummary(
         document.artifact_type or "",
-        [child for child in held if _is_image(child)][:PLATFORMS_MOST],
-        tuple(child.digest for child in held if not _is_image(child))[:PLATFORMS_MOST],
-        tuple(layer.media_type for layer in document.layers or ())[:PLATFORMS_MOST],
+        [child for child in children if _is_image(child)][:MAX_PLATFORMS],
+        tuple(child.digest for child in children if not _is_image(child))[:MAX_PLATFORMS],
+        tuple(layer.media_type for layer in document.layers or ())[:MAX_PLATFORMS],
     )
 
 
 def _read_children(
-    connection: Connection, repository_id: int, listed: Iterable[Sequence[_Descriptor]]
+    connection: Connection, repository_id: int, indexes: Iterable[Sequence[_Descriptor]]
 ) -> dict[str, Row[Any]]:
     """Return the rows of the manifests that the indexes list, by digest."""
-    digests = list(dict.fromkeys(child.digest for index in listed for child in index))
+    digests = list(dict.fromkeys(child.digest for index in indexes for child in index))
     children: dict[str, Row[Any]] = {}
-    for start in range(0, len(digests), _IN_ONE_QUERY):
+    for start in range(0, len(digests), _MAX_QUERY_PARAMETERS):
         rows = connection.execute(
             # Omit the payloads: there may be thousands, of several megabytes each.
-            select(*_OF_PLATFORMS).where(
+            select(*_PLATFORM_COLUMNS).where(
                 manifests.c.repository_id == repository_id,
-                manifests.c.digest.in_(digests[start : start + _IN_ONE_QUERY]),
+                manifests.c.digest.in_(digests[start : start + _MAX_QUERY_PARAMETERS]),
             )
         )
         children |= {row.digest: row for row in rows}
@@ -333,7 +339,7 @@ def _make_platforms(
     images: Sequence[_Descriptor],
     children: Mapping[str, Row[Any]],
 ) -> tuple[TagPlatform, ...]:
-    if row.media_type not in INDEXES:
+    if row.media_type not in INDEX_TYPES:
         return (_make_platform(row, None),)
     return tuple(
         _make_platform(children[image.digest], image.platform)
@@ -342,13 +348,13 @@ def _make_platforms(
     )
 
 
-def _make_platform(row: Row[Any], said: Mapping[str, Any] | None) -> TagPlatform:
+def _make_platform(row: Row[Any], declared: Mapping[str, Any] | None) -> TagPlatform:
     """Build a tag's platform from a manifest's row; the index's `declared` values win."""
-    said = said or {}
+    declared = declared or {}
     return TagPlatform(
-        os=str(said.get("os") or row.os),
-        architecture=str(said.get("architecture") or row.architecture),
-        variant=str(said.get("variant") or row.variant),
+        os=str(declared.get("os") or row.os),
+        architecture=str(declared.get("architecture") or row.architecture),
+        variant=str(declared.get("variant") or row.variant),
         digest=row.digest,
         size=row.image_size,
         pushed_ns=row.pushed_ns,
@@ -381,6 +387,6 @@ def get_image(connection: Connection, repository_id: int, platform: TagPlatform)
     )
 
 
-def _make_layer(said: _Descriptor) -> Layer:
-    title = (said.annotations or {}).get("org.opencontainers.image.title", "")
-    return Layer(said.digest, said.size, said.media_type, title)
+def _make_layer(descriptor: _Descriptor) -> ManifestLayerInfo:
+    title = (descriptor.annotations or {}).get("org.opencontainers.image.title", "")
+    return ManifestLayerInfo(descriptor.digest, descriptor.size, descriptor.media_type, title)

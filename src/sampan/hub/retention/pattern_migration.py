@@ -12,26 +12,26 @@ from collections.abc import Callable
 import msgspec
 from sqlalchemy import Connection, text
 
-_SHELL = re.compile(r"(?:[\w./*?-]|\[!?[^\]\[\\!]+\])+", re.ASCII)
-_DOT_FOR_ANY = re.compile(r"(?<![0-9])\.[*?]")
-_AFTER_LETTER = re.compile(r"(?:[\w-]+\*)+[\w-]*", re.ASCII)
+_GLOB_PATTERN = re.compile(r"(?:[\w./*?-]|\[!?[^\]\[\\!]+\])+", re.ASCII)
+_REGEX_WILDCARD = re.compile(r"(?<![0-9])\.[*?]")
+_STAR_AFTER_WORD = re.compile(r"(?:[\w-]+\*)+[\w-]*", re.ASCII)
 
 
-def _is_shell(pattern: str) -> bool:
+def _is_glob(pattern: str) -> bool:
     """Return whether the tag pattern reads as a shell glob, not a regular expression."""
-    return bool(_SHELL.fullmatch(pattern)) and not _DOT_FOR_ANY.search(pattern)
+    return bool(_GLOB_PATTERN.fullmatch(pattern)) and not _REGEX_WILDCARD.search(pattern)
 
 
-def _keep_expression(pattern: str, *, protects: bool) -> str:
+def _convert_regex(pattern: str, *, protects: bool) -> str:
     """Rewrite an old regex that would now read as a glob; if it `protects`, it may be kept."""
-    if not _is_shell(pattern) or set(pattern).isdisjoint("*?!"):
+    if not _is_glob(pattern) or set(pattern).isdisjoint("*?!"):
         return pattern
-    return pattern if protects and _AFTER_LETTER.fullmatch(pattern) else f"/^{pattern}$/"
+    return pattern if protects and _STAR_AFTER_WORD.fullmatch(pattern) else f"/^{pattern}$/"
 
 
-def _keep_shell(pattern: str) -> str:
+def _convert_glob(pattern: str) -> str:
     """Rewrite an old glob as a /regex/ if it would no longer be read as a glob."""
-    if _is_shell(pattern):
+    if _is_glob(pattern):
         return pattern
     converted = []
     for part in re.findall(r"\[!?[^\]]+\]|.", pattern):
@@ -42,44 +42,46 @@ def _keep_shell(pattern: str) -> str:
     return f"/^{''.join(converted)}$/"
 
 
-def _renew_rule(stored: str) -> str:
+def _migrate_rule(stored: str) -> str:
     """Migrate the tag patterns in a retention rule's JSON to the current syntax."""
     rule = msgspec.json.decode(stored)
     for name in {"keep", "only"} & rule.keys():
-        rule[name] = [_keep_expression(pattern, protects=name == "keep") for pattern in rule[name]]
+        rule[name] = [_convert_regex(pattern, protects=name == "keep") for pattern in rule[name]]
     return msgspec.json.encode(rule).decode()
 
 
-def _renew_immutable(stored: str) -> str:
+def _migrate_immutable(stored: str) -> str:
     """Migrate a JSON list of immutable tags' patterns to the current syntax."""
-    patterns = [_keep_expression(pattern, protects=True) for pattern in msgspec.json.decode(stored)]
+    patterns = [_convert_regex(pattern, protects=True) for pattern in msgspec.json.decode(stored)]
     return msgspec.json.encode(patterns).decode()
 
 
-def _renew_tags(stored: str) -> str:
+def _migrate_tags(stored: str) -> str:
     """Migrate a replication rule's tag patterns, one per line, to the current syntax."""
-    return "\n".join(map(_keep_shell, stored.splitlines()))
+    return "\n".join(map(_convert_glob, stored.splitlines()))
 
 
-def renew_rules(connection: Connection) -> None:
+def migrate_tag_rules(connection: Connection) -> None:
     """Migrate all retention and immutable-tag patterns to the current syntax."""
-    for table, column, renew in (
-        ("namespaces", "retention", _renew_rule),
-        ("repositories", "retention", _renew_rule),
-        ("repositories", "immutable_tags", _renew_immutable),
+    for table, column, convert in (
+        ("namespaces", "retention", _migrate_rule),
+        ("repositories", "retention", _migrate_rule),
+        ("repositories", "immutable_tags", _migrate_immutable),
     ):
-        _renew(connection, table, column, renew)
+        _migrate_column(connection, table, column, convert)
 
 
-def renew_copies(connection: Connection) -> None:
+def migrate_replication_rules(connection: Connection) -> None:
     """Migrate the tag patterns of all replication rules to the current syntax."""
-    _renew(connection, "copies", "tags", _renew_tags)
+    _migrate_column(connection, "copies", "tags", _migrate_tags)
 
 
-def _renew(connection: Connection, table: str, column: str, renew: Callable[[str], str]) -> None:
-    """Rewrite every non-null value of the table's column with `renew`."""
+def _migrate_column(
+    connection: Connection, table: str, column: str, convert: Callable[[str], str]
+) -> None:
+    """Rewrite every non-null value of the table's column with `convert`."""
     query = f"SELECT id, {column} FROM {table} WHERE {column} IS NOT NULL"  # noqa: S608 - names above
-    change = text(f"UPDATE {table} SET {column} = :value WHERE id = :id")  # noqa: S608
+    statement = text(f"UPDATE {table} SET {column} = :value WHERE id = :id")  # noqa: S608
     for key, stored in connection.exec_driver_sql(query).all():
-        if (value := renew(stored)) != stored:
-            connection.execute(change, {"value": value, "id": key})
+        if (value := convert(stored)) != stored:
+            connection.execute(statement, {"value": value, "id": key})

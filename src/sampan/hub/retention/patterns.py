@@ -19,13 +19,13 @@ from sampan.errors import InvalidArgument
 if TYPE_CHECKING:
     import re2
 
-LONGEST = 200
-_SHELL = re.compile(r"(?:[\w./*?-]|\[!?[^\]\[\\!]+\])+", re.ASCII)
-_DOT_FOR_ANY = re.compile(r"(?<![0-9])\.[*?]")  # v.* is an expression, 3.* is not
-_FEW = re.compile(r"(?<!\\)\w\*", re.ASCII)  # v* in an expression: v, vv, vvv
-_STRANGE = re.compile(r"[/:,;@#%&=~'\"<> ]")
-_SYNTAX = re.compile(r"\{\d*,\d*\}|\(\?[\w<>!=:]+")  # regex syntax that uses those characters
-_PLAIN = re.compile(r"[\w.-]+", re.ASCII)
+MAX_PATTERN_LENGTH = 200
+_GLOB_PATTERN = re.compile(r"(?:[\w./*?-]|\[!?[^\]\[\\!]+\])+", re.ASCII)
+_REGEX_WILDCARD = re.compile(r"(?<![0-9])\.[*?]")  # v.* is an expression, 3.* is not
+_REPEATED_CHARACTER = re.compile(r"(?<!\\)\w\*", re.ASCII)  # v* in an expression: v, vv, vvv
+_NON_TAG_CHARACTER = re.compile(r"[/:,;@#%&=~'\"<> ]")
+_REGEX_SYNTAX = re.compile(r"\{\d*,\d*\}|\(\?[\w<>!=:]+")  # regex syntax that uses those characters
+_LITERAL_PATTERN = re.compile(r"[\w.-]+", re.ASCII)
 
 
 class BadTagPattern(InvalidArgument):
@@ -33,17 +33,17 @@ class BadTagPattern(InvalidArgument):
         super().__init__(f"{text!r} {reason}", hint=hint)
 
 
-def is_expression(text: str) -> bool:
+def is_delimited_regex(text: str) -> bool:
     """Return whether the text is enclosed in slashes."""
     return len(text) > 2 and text.startswith("/") and text.endswith("/")
 
 
-def is_shell(text: str) -> bool:
+def is_glob(text: str) -> bool:
     """Return whether the text is a glob rather than a regular expression."""
-    return bool(_SHELL.fullmatch(text)) and not _DOT_FOR_ANY.search(text)
+    return bool(_GLOB_PATTERN.fullmatch(text)) and not _REGEX_WILDCARD.search(text)
 
 
-def translate_shell(text: str) -> str:
+def glob_to_regex(text: str) -> str:
     """Translate a glob into a regular expression for whole names."""
     parts = []
     for part in re.findall(r"\[!?[^\]]+\]|.", text):
@@ -54,8 +54,8 @@ def translate_shell(text: str) -> str:
     return f"^{''.join(parts)}$"
 
 
-def compile_expression(expression: str, *, given: str = "") -> "re2._Regexp[str]":
-    """Compile an expression with RE2. Raises BadTagPattern, which quotes `given`."""
+def compile_regex(expression: str, *, original: str = "") -> "re2._Regexp[str]":
+    """Compile an expression with RE2. Raises BadTagPattern, which quotes `original`."""
     import re2  # it takes longer to load than the rest of the registry's rules
 
     options = re2.Options()
@@ -64,49 +64,57 @@ def compile_expression(expression: str, *, given: str = "") -> "re2._Regexp[str]
         return re2.compile(expression, options=options)
     except re2.error as error:
         reason = error.args[0]
-        said = reason.decode("utf-8", "replace") if isinstance(reason, bytes) else str(reason)
-        raise BadTagPattern(given or expression, f"isn't a regular expression: {said}") from error
+        message = reason.decode("utf-8", "replace") if isinstance(reason, bytes) else str(reason)
+        raise BadTagPattern(
+            original or expression, f"isn't a regular expression: {message}"
+        ) from error
 
 
 @lru_cache(maxsize=1000)
 def _compile(text: str) -> "re2._Regexp[str]":
     """Compile a tag pattern: a /regex/, a shell glob or a bare regular expression."""
-    if is_expression(text):
-        return compile_expression(text[1:-1], given=text)
-    if is_shell(text):
-        return compile_expression(translate_shell(text), given=text)
-    is_looked_for = text.startswith("^") or text.endswith("$")
-    return compile_expression(text if is_looked_for else f"^(?:{text})$", given=text)
+    if is_delimited_regex(text):
+        return compile_regex(text[1:-1], original=text)
+    if is_glob(text):
+        return compile_regex(glob_to_regex(text), original=text)
+    is_anchored = text.startswith("^") or text.endswith("$")
+    return compile_regex(text if is_anchored else f"^(?:{text})$", original=text)
 
 
 def matches_any(name: str, patterns: Iterable[str]) -> bool:
     """Return whether the name matches one of the patterns. Raises BadTagPattern."""
     return any(
-        name == pattern if _PLAIN.fullmatch(pattern) else bool(_compile(pattern).search(name))
+        name == pattern
+        if _LITERAL_PATTERN.fullmatch(pattern)
+        else bool(_compile(pattern).search(name))
         for pattern in patterns
     )
 
 
 def check_pattern(text: str) -> None:
     """Raise BadTagPattern if the pattern is invalid, cannot match a tag or is a likely mistake."""
-    if not 1 <= len(text) <= LONGEST:
-        raise BadTagPattern(text, f"is not a valid pattern: it must have 1 to {LONGEST} characters")
+    if not 1 <= len(text) <= MAX_PATTERN_LENGTH:
+        raise BadTagPattern(
+            text, f"is not a valid pattern: it must have 1 to {MAX_PATTERN_LENGTH} characters"
+        )
     if not text.isprintable():  # rules are shown on terminals, too
         raise BadTagPattern(text, "has control characters")
-    strange = None if is_expression(text) else _STRANGE.search(_SYNTAX.sub("", text))
-    if strange:
-        hint = "use a separate pattern or flag for each" if strange[0] in ",;" else ""
-        raise BadTagPattern(text, f"matches nothing: tags can't contain {strange[0]!r}", hint=hint)
+    invalid = (
+        None if is_delimited_regex(text) else _NON_TAG_CHARACTER.search(_REGEX_SYNTAX.sub("", text))
+    )
+    if invalid:
+        hint = "use a separate pattern or flag for each" if invalid[0] in ",;" else ""
+        raise BadTagPattern(text, f"matches nothing: tags can't contain {invalid[0]!r}", hint=hint)
     _compile(text)
-    if is_expression(text) or not is_shell(text):
-        if few := _FEW.search(text):
-            letter = few[0][0]
+    if is_delimited_regex(text) or not is_glob(text):
+        if repeated := _REPEATED_CHARACTER.search(text):
+            letter = repeated[0][0]
             reason = (
-                f"is probably a mistake: {few[0]} in a regular expression matches {letter}, "
+                f"is probably a mistake: {repeated[0]} in a regular expression matches {letter}, "
                 f"{letter * 2}, {letter * 3}"
             )
             raise BadTagPattern(
-                text, reason, hint=f"did you mean {text.replace(few[0], letter + '.*')}?"
+                text, reason, hint=f"did you mean {text.replace(repeated[0], letter + '.*')}?"
             )
     elif text[0] in ".-":
         raise BadTagPattern(

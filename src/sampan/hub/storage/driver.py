@@ -47,7 +47,7 @@ class StorageDriver(Protocol):
         """Return the blob's file, without checking that it exists; None for a remote storage."""
         ...
 
-    def sign_address(self, digest: str) -> str | None:
+    def presign_url(self, digest: str) -> str | None:
         """Return a short-lived presigned download URL, or None if the driver has no URLs."""
         ...
 

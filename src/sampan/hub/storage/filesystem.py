@@ -26,8 +26,8 @@ class FilesystemDriver:
 
     def put(self, digest: str, staged: Path) -> None:
         """Move the staged file into the store as the blob `digest`, durably."""
-        place = self._locate(digest)
-        self._make_folder(place.parent)
+        path = self._locate(digest)
+        self._ensure_directory(path.parent)
         descriptor = os.open(staged, os.O_RDWR | os.O_CLOEXEC)
         try:
             os.utime(descriptor)  # garbage collection reads the mtime as the time of storage
@@ -35,15 +35,15 @@ class FilesystemDriver:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
-        staged.rename(place)
-        fsync_dir(place.parent)
+        staged.rename(path)
+        fsync_dir(path.parent)
 
-    def _make_folder(self, folder: Path) -> None:
+    def _ensure_directory(self, directory: Path) -> None:
         """Create the directory if it is missing, and fsync its parents."""
-        if folder.is_dir():
+        if directory.is_dir():
             return
-        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        fsync_dir(folder.parent)
+        directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+        fsync_dir(directory.parent)
         fsync_dir(self._blobs)
 
     def find_size(self, digest: str) -> int | None:
@@ -55,7 +55,7 @@ class FilesystemDriver:
     def local_path(self, digest: str) -> Path | None:
         return self._locate(digest)
 
-    def sign_address(self, digest: str) -> str | None:
+    def presign_url(self, digest: str) -> str | None:
         """Return None, because files have no signed URL to redirect clients to."""
         return None
 
@@ -63,24 +63,24 @@ class FilesystemDriver:
     def open(self, digest: str, start: int, end: int) -> Iterator[BinaryIO]:
         """Open the blob's file at the offset `start`; reading doesn't stop at `end`."""
         try:
-            opened = self._locate(digest).open("rb")
+            file = self._locate(digest).open("rb")
         except FileNotFoundError:
             raise BlobMissing(digest) from None
-        with opened:
-            opened.seek(start)
-            yield opened
+        with file:
+            file.seek(start)
+            yield file
 
     def remove(self, digest: str) -> None:
         self._locate(digest).unlink(missing_ok=True)
 
     def list(self) -> Iterator[StoredBlob]:
         for algorithm in sorted(self._blobs.iterdir()):
-            for folder in sorted(algorithm.iterdir()):
-                for file in folder.iterdir():
+            for directory in sorted(algorithm.iterdir()):
+                for file in directory.iterdir():
                     with suppress(FileNotFoundError):  # removed meanwhile
-                        status = file.stat()
+                        file_stat = file.stat()
                         digest = f"{algorithm.name}:{file.name}"
-                        yield StoredBlob(digest, status.st_size, status.st_mtime_ns)
+                        yield StoredBlob(digest, file_stat.st_size, file_stat.st_mtime_ns)
 
     def _locate(self, digest: str) -> Path:
         algorithm, _, encoded = digest.partition(":")

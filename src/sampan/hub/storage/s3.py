@@ -19,13 +19,13 @@ from sampan.errors import InvalidArgument, Unavailable, Unsupported
 from sampan.hub.storage.driver import BlobMissing, StoredBlob
 
 PART_BYTES = 16 << 20  # S3 takes parts of 5 MiB to 5 GiB, at most 10,000
-PARTS_AT_ONCE = 4
-CONNECTIONS = 32  # pulls hold one each while they run
-SIGNED_S = 1200  # a download must start within this time, but may finish later
-_MISSING = frozenset({"404", "NoSuchKey", "NotFound"})
+MAX_CONCURRENT_PARTS = 4
+MAX_CONNECTIONS = 32  # pulls hold one each while they run
+PRESIGNED_URL_TTL_S = 1200  # a download must start within this time, but may finish later
+_NOT_FOUND_CODES = frozenset({"404", "NoSuchKey", "NotFound"})
 
 
-class StoreFailed(Unavailable):
+class ObjectStoreFailed(Unavailable):
     def __init__(self, error: Exception) -> None:
         super().__init__(f"the object store can't be used: {error}")
 
@@ -47,7 +47,7 @@ class S3Driver:
         """Upload the staged file as the blob `digest`, then delete the file."""
         with self._translate_errors():
             self._client.upload_file(
-                str(staged), self._bucket, self._name_blob(digest), Config=self._transfer
+                str(staged), self._bucket, self._make_blob_key(digest), Config=self._transfer
             )
         staged.unlink(missing_ok=True)
 
@@ -55,7 +55,7 @@ class S3Driver:
         try:
             with self._translate_errors(digest):
                 response = self._client.head_object(
-                    Bucket=self._bucket, Key=self._name_blob(digest)
+                    Bucket=self._bucket, Key=self._make_blob_key(digest)
                 )
         except BlobMissing:
             return None
@@ -65,14 +65,14 @@ class S3Driver:
         """Return None, because blobs in a bucket have no local file."""
         return None
 
-    def sign_address(self, digest: str) -> str | None:
+    def presign_url(self, digest: str) -> str | None:
         """Return a presigned URL from which clients can download the blob for a while."""
         with self._translate_errors():
             return str(
                 self._client.generate_presigned_url(
                     "get_object",
-                    Params={"Bucket": self._bucket, "Key": self._name_blob(digest)},
-                    ExpiresIn=SIGNED_S,
+                    Params={"Bucket": self._bucket, "Key": self._make_blob_key(digest)},
+                    ExpiresIn=PRESIGNED_URL_TTL_S,
                 )
             )
 
@@ -80,7 +80,9 @@ class S3Driver:
     def open(self, digest: str, start: int, end: int) -> Iterator[BinaryIO]:
         with self._translate_errors(digest):
             response = self._client.get_object(
-                Bucket=self._bucket, Key=self._name_blob(digest), Range=f"bytes={start}-{end - 1}"
+                Bucket=self._bucket,
+                Key=self._make_blob_key(digest),
+                Range=f"bytes={start}-{end - 1}",
             )
         body = response["Body"]
         try:
@@ -90,7 +92,7 @@ class S3Driver:
 
     def remove(self, digest: str) -> None:
         with self._translate_errors():
-            self._client.delete_object(Bucket=self._bucket, Key=self._name_blob(digest))
+            self._client.delete_object(Bucket=self._bucket, Key=self._make_blob_key(digest))
 
     def list(self) -> Iterator[StoredBlob]:
         for key, size, modified in self._list_objects(self._prefix):
@@ -110,56 +112,58 @@ class S3Driver:
                         stored_object["LastModified"],
                     )
 
-    def put_piece(self, upload: str, start: int, staged: Path) -> None:
+    def put_chunk(self, upload: str, start: int, staged: Path) -> None:
         """Store an upload's bytes from `start` on, for other hubs: see v2/shared_uploads.py."""
         with staged.open("rb") as file, self._translate_errors():
             file.seek(start)
             self._client.upload_fileobj(
-                file, self._bucket, self._name_piece(upload, start), Config=self._transfer
+                file, self._bucket, self._make_chunk_key(upload, start), Config=self._transfer
             )
 
-    def list_pieces(self, upload: str) -> Sequence[tuple[int, int]]:
+    def list_chunks(self, upload: str) -> Sequence[tuple[int, int]]:
         """Return the start and end offsets of the upload's chunks in the bucket."""
-        prefix = self._name_piece(upload)
+        prefix = self._make_chunk_key(upload)
         starts = (
             (int(key.removeprefix(prefix)), size) for key, size, _ in self._list_objects(prefix)
         )
         return [(start, start + size) for start, size in starts]
 
     @contextmanager
-    def open_piece(self, upload: str, start: int) -> Iterator[BinaryIO]:
+    def open_chunk(self, upload: str, start: int) -> Iterator[BinaryIO]:
         with self._translate_errors():
             response = self._client.get_object(
-                Bucket=self._bucket, Key=self._name_piece(upload, start)
+                Bucket=self._bucket, Key=self._make_chunk_key(upload, start)
             )
         with closing(response["Body"]) as body:
             yield body
 
-    def remove_pieces(self, upload: str) -> None:
-        for start, _ in self.list_pieces(upload):
+    def remove_chunks(self, upload: str) -> None:
+        for start, _ in self.list_chunks(upload):
             with self._translate_errors():
-                self._client.delete_object(Bucket=self._bucket, Key=self._name_piece(upload, start))
+                self._client.delete_object(
+                    Bucket=self._bucket, Key=self._make_chunk_key(upload, start)
+                )
 
-    def _name_piece(self, upload: str, start: int | None = None) -> str:
+    def _make_chunk_key(self, upload: str, start: int | None = None) -> str:
         """Return the object key of the upload's chunk at `start`, or the prefix of all."""
-        place = self._prefix.removesuffix("blobs/") + f"uploads/{upload}/"
-        return place if start is None else f"{place}{start:015}"
+        prefix = self._prefix.removesuffix("blobs/") + f"uploads/{upload}/"
+        return prefix if start is None else f"{prefix}{start:015}"
 
-    def _name_blob(self, digest: str) -> str:
+    def _make_blob_key(self, digest: str) -> str:
         """Return the blob's object key in the bucket."""
         algorithm, _, encoded = digest.partition(":")
         return f"{self._prefix}{algorithm}/{encoded[:2]}/{encoded}"
 
     @contextmanager
     def _translate_errors(self, digest: str = "") -> Iterator[None]:
-        """Turn boto3's errors into StoreFailed, or BlobMissing if `digest` isn't there."""
+        """Turn boto3's errors into ObjectStoreFailed, or BlobMissing if `digest` isn't there."""
         try:
             yield
         except self._errors as error:
-            answer: dict[str, Any] = getattr(error, "response", {})
-            if digest and answer.get("Error", {}).get("Code") in _MISSING:
+            response: dict[str, Any] = getattr(error, "response", {})
+            if digest and response.get("Error", {}).get("Code") in _NOT_FOUND_CODES:
                 raise BlobMissing(digest) from error
-            raise StoreFailed(error) from error
+            raise ObjectStoreFailed(error) from error
 
 
 def _make_client(endpoint: str, region: str) -> tuple[Any, Any, tuple[type[Exception], ...]]:
@@ -179,7 +183,7 @@ def _make_client(endpoint: str, region: str) -> tuple[Any, Any, tuple[type[Excep
             "the library for S3 is not installed", hint="pip install boto3"
         ) from error
     settings = Config(
-        max_pool_connections=CONNECTIONS,
+        max_pool_connections=MAX_CONNECTIONS,
         retries={"mode": "standard", "max_attempts": 4},
         request_checksum_calculation="when_required",  # non-AWS stores reject newer checksums
         response_checksum_validation="when_required",
@@ -195,6 +199,6 @@ def _make_client(endpoint: str, region: str) -> tuple[Any, Any, tuple[type[Excep
     transfer = TransferConfig(
         multipart_threshold=PART_BYTES,
         multipart_chunksize=PART_BYTES,
-        max_concurrency=PARTS_AT_ONCE,
+        max_concurrency=MAX_CONCURRENT_PARTS,
     )
     return client, transfer, (Boto3Error, BotoCoreError, ClientError)

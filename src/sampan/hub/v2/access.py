@@ -13,10 +13,10 @@ from aiohttp import web
 
 from sampan.errors import Unauthenticated
 
-Action = Literal["pull", "push", "delete"]
+RegistryAction = Literal["pull", "push", "delete"]
 
 
-class Challenged(Unauthenticated):
+class AuthChallenge(Unauthenticated):
     """401 with `challenge` as the value of WWW-Authenticate."""
 
     def __init__(self, challenge: str, message: str = "authentication required") -> None:
@@ -24,21 +24,25 @@ class Challenged(Unauthenticated):
         self.challenge = challenge
 
 
-class Access(Protocol):
+class RegistryAuthorizer(Protocol):
     """Checks permissions, on the event loop and before the request body is read."""
 
     async def authenticate(self, request: web.Request) -> str | None:
         """Return the name of the caller of `GET /v2/`, None if anonymous. Raises Challenged."""
         ...
 
-    async def require(self, request: web.Request, repository: str, action: Action) -> str | None:
+    async def require(
+        self, request: web.Request, repository: str, action: RegistryAction
+    ) -> str | None:
         """Authorize the action and return the caller's name, or None if anonymous.
 
         Raises Challenged, Denied or NotFound if the action is not allowed.
         """
         ...
 
-    async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
+    async def filter_listable(
+        self, request: web.Request, repositories: Sequence[str]
+    ) -> frozenset[str]:
         """Return the repositories that the caller may see in the catalog. Raises Challenged."""
         ...
 
@@ -49,8 +53,12 @@ class AllowAll:
     async def authenticate(self, request: web.Request) -> str | None:
         return None
 
-    async def require(self, request: web.Request, repository: str, action: Action) -> str | None:
+    async def require(
+        self, request: web.Request, repository: str, action: RegistryAction
+    ) -> str | None:
         return None
 
-    async def may_list(self, request: web.Request, repositories: Sequence[str]) -> frozenset[str]:
+    async def filter_listable(
+        self, request: web.Request, repositories: Sequence[str]
+    ) -> frozenset[str]:
         return frozenset(repositories)

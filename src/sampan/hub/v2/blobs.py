@@ -21,7 +21,7 @@ from msgspec import Struct, field
 from sqlalchemy import Connection, delete, exists, select, update
 
 from sampan.errors import Unavailable
-from sampan.hub.accounts.quota_settings import StorageFull
+from sampan.hub.accounts.quota_settings import StorageQuotaExceeded
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.locks import SweepLock
 from sampan.hub.db.rows import has_rows
@@ -38,13 +38,14 @@ from sampan.hub.db.schema import (
 from sampan.hub.db.schema import repositories as repository_rows
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import repositories
-from sampan.hub.v2.errors import BlobUnknown, NameUnknown, NotOffered
+from sampan.hub.v2.errors import BlobUnknown, NameUnknown, OperationUnsupported
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
 
-RENEW_SHARE = 4  # a lease is renewed once a quarter of it has elapsed
+LEASE_RENEWAL_DIVISOR = 4  # a lease is renewed once a quarter of it has elapsed
 
-Check = Callable[[Connection], None]  # at the end of a transaction; raises to roll it back
+# At the end of a transaction; raises to roll it back.
+TransactionCheck = Callable[[Connection], None]
 
 
 class VerifiedUpload(Struct, frozen=True, kw_only=True):
@@ -62,7 +63,7 @@ class BlobBeingRemoved(Unavailable):
         super().__init__(f"blob {digest} is being removed: try again")
 
 
-class Blobs(Collaborator, kw_only=True):
+class BlobService(Collaborator, kw_only=True):
     """Commits blobs and links them to repositories. `lease_s` is the garbage collection's."""
 
     database: HubDatabase
@@ -72,10 +73,10 @@ class Blobs(Collaborator, kw_only=True):
     lease_s: int
     _committing: Counter[str] = field(default_factory=Counter)
 
-    async def get_size(self, repository: str, digest: str, *, renews: bool) -> int:
+    async def get_size(self, repository: str, digest: str, *, renew_lease: bool) -> int:
         """Return the size of a blob that the repository may read. Raises BlobUnknown.
 
-        With `renews` the blob's lease is renewed and its bytes must be in the storage, since a
+        With `renew_lease` the blob's lease is renewed and its bytes must be in the storage, since a
         push may now rely on it.
         """
 
@@ -88,10 +89,10 @@ class Blobs(Collaborator, kw_only=True):
         link = await self.database.read(repositories.find_link, repository, digest)
         if link is None:
             raise BlobUnknown(digest)
-        is_old = link.touched_ns < time.time_ns() - self.lease_s * 10**9 // RENEW_SHARE
-        if renews and (is_old or link.is_released) and not await self.database.write(renew):
+        is_old = link.touched_ns < time.time_ns() - self.lease_s * 10**9 // LEASE_RENEWAL_DIVISOR
+        if renew_lease and (is_old or link.is_released) and not await self.database.write(renew):
             raise BlobUnknown(digest)
-        if renews and not await self._is_stored(digest, link.size):
+        if renew_lease and not await self._is_stored(digest, link.size):
             raise BlobUnknown(digest)
         return link.size
 
@@ -99,58 +100,62 @@ class Blobs(Collaborator, kw_only=True):
         """Return whether the storage has the whole blob: after a restore, a row is no proof."""
         return await self.workers.run(self.storage.find_size, digest) == size
 
-    async def commit(self, wanted: VerifiedUpload, staged: Path, check: Check) -> None:
+    async def commit(self, upload: VerifiedUpload, staged: Path, check: TransactionCheck) -> None:
         """Move a verified file into storage and link the blob to the repository.
 
         Raises NameUnknown if the repository was removed in the meantime, BlobBeingRemoved if
         garbage collection is deleting the blob, and whatever `check` raises.
         """
-        self._committing[wanted.digest] += 1
+        self._committing[upload.digest] += 1
         try:
-            await self._commit(wanted, staged, check)
-        except (NameUnknown, StorageFull):
+            await self._commit(upload, staged, check)
+        except (NameUnknown, StorageQuotaExceeded):
             # A concurrent commit of the same digest may still need the stored data.
-            if self._committing[wanted.digest] == 1:
-                await self.workers.run(self._take_away, wanted.digest)
+            if self._committing[upload.digest] == 1:
+                await self.workers.run(self._discard_unpublished, upload.digest)
             raise
         finally:
-            self._committing[wanted.digest] -= 1
-            if not self._committing[wanted.digest]:
-                del self._committing[wanted.digest]
+            self._committing[upload.digest] -= 1
+            if not self._committing[upload.digest]:
+                del self._committing[upload.digest]
 
-    async def _commit(self, wanted: VerifiedUpload, staged: Path, check: Check) -> None:
+    async def _commit(self, upload: VerifiedUpload, staged: Path, check: TransactionCheck) -> None:
         """Store the staged upload as a blob and link it; `check` can veto the link."""
-        digest = wanted.digest
-        state = await self.database.write(_claim, wanted)
+        digest = upload.digest
+        state = await self.database.write(_claim, upload)
         if state == DELETING:
             await self.workers.run(self._wait_for_sweep)
-            state = await self.database.write(_claim, wanted)
+            state = await self.database.write(_claim, upload)
         if state == DELETING:
             raise BlobBeingRemoved(digest)
-        await self.workers.run(self._keep, digest, staged, wanted.size, is_known=state == LIVE)
+        await self.workers.run(self._store, digest, staged, upload.size, is_live=state == LIVE)
 
         def publish(connection: Connection) -> bool:
-            is_published = _publish(connection, wanted)
+            is_published = _publish(connection, upload)
             check(connection)
             return is_published
 
         if not await self.database.write(publish):
             raise BlobBeingRemoved(digest)
 
-    def _take_away(self, digest: str) -> None:
+    def _discard_unpublished(self, digest: str) -> None:
         """Remove a blob that was claimed and never published, in the steps that gc takes."""
         linked = exists().where(repository_blobs.c.digest == blobs.c.digest)
-        mine = (blobs.c.digest == digest) & (blobs.c.state == ARRIVING) & ~linked
-        mark = update(blobs).where(mine).values(state=DELETING)
+        is_abandoned = (blobs.c.digest == digest) & (blobs.c.state == ARRIVING) & ~linked
+        mark = update(blobs).where(is_abandoned).values(state=DELETING)
         with self.sweep.hold():
             if not self.database.write_now(lambda connection: connection.execute(mark).rowcount):
                 return
             self.storage.remove(digest)
-            gone = delete(blobs).filter_by(digest=digest, state=DELETING)
-            self.database.write_now(lambda connection: connection.execute(gone))
+            delete_row = delete(blobs).filter_by(digest=digest, state=DELETING)
+            self.database.write_now(lambda connection: connection.execute(delete_row))
 
     async def mount(
-        self, ensure: repositories.Ensure, digest: str, source: str, check: Check
+        self,
+        ensure: repositories.EnsureRepository,
+        digest: str,
+        source: str,
+        check: TransactionCheck,
     ) -> bool:
         """Link a blob from the repository `source` into another repository.
 
@@ -158,7 +163,7 @@ class Blobs(Collaborator, kw_only=True):
         `source` or from storage. Raises whatever `check` raises.
         """
 
-        def run(connection: Connection) -> bool:
+        def link_blob(connection: Connection) -> bool:
             if not repositories.touch_blob(connection, digest):
                 return False
             if repositories.find_link(connection, source, digest) is None:
@@ -170,33 +175,33 @@ class Blobs(Collaborator, kw_only=True):
         link = await self.database.read(repositories.find_link, source, digest)
         if link is None or not await self._is_stored(digest, link.size):
             return False
-        return await self.database.write(run)
+        return await self.database.write(link_blob)
 
     async def unlink(self, repository: str, digest: str) -> None:
         """Unlink the blob from the repository, leaving its data to garbage collection.
 
-        Raises NameUnknown, BlobUnknown, or NotOffered if a manifest in the repository references
-        the blob.
+        Raises NameUnknown, BlobUnknown, or OperationUnsupported if a manifest in the repository
+        references the blob.
         """
 
-        def run(connection: Connection) -> None:
+        def unlink_blob(connection: Connection) -> None:
             repository_id = repositories.get_id(connection, repository)
             if not repositories.touch_link(connection, repository_id, digest):
                 raise BlobUnknown(digest)
-            needed = {"repository_id": repository_id, "target_digest": digest, "kind": BLOB}
-            if has_rows(connection, select(manifest_references).filter_by(**needed)):
-                raise NotOffered(
+            reference = {"repository_id": repository_id, "target_digest": digest, "kind": BLOB}
+            if has_rows(connection, select(manifest_references).filter_by(**reference)):
+                raise OperationUnsupported(
                     "blob is referenced by a manifest of this repository", digest=digest
                 )
             connection.execute(
                 delete(repository_blobs).filter_by(repository_id=repository_id, digest=digest)
             )
 
-        await self.database.write(run)
+        await self.database.write(unlink_blob)
 
-    def _keep(self, digest: str, staged: Path, size: int, *, is_known: bool) -> None:
+    def _store(self, digest: str, staged: Path, size: int, *, is_live: bool) -> None:
         """Move the staged file into the storage, or delete it if the blob is there already."""
-        if is_known and self.storage.find_size(digest) == size:
+        if is_live and self.storage.find_size(digest) == size:
             staged.unlink(missing_ok=True)
         else:  # a repeated push also restores a known blob that is missing from storage
             self.storage.put(digest, staged)
@@ -207,11 +212,11 @@ class Blobs(Collaborator, kw_only=True):
             pass
 
 
-def _claim(connection: Connection, wanted: VerifiedUpload) -> str:
+def _claim(connection: Connection, upload: VerifiedUpload) -> str:
     """Insert or touch the blob's row and return its state. Raises NameUnknown."""
-    _check_there(connection, wanted)
-    digest = wanted.digest
-    size = wanted.size
+    _check_repository_exists(connection, upload)
+    digest = upload.digest
+    size = upload.size
     now = time.time_ns()
     connection.execute(
         repositories.get_dialect_insert(connection)(blobs)
@@ -227,23 +232,23 @@ def _claim(connection: Connection, wanted: VerifiedUpload) -> str:
     return str(row.state)
 
 
-def _publish(connection: Connection, wanted: VerifiedUpload) -> bool:
+def _publish(connection: Connection, upload: VerifiedUpload) -> bool:
     """Make the blob live and link it; return False if gc has begun to remove it."""
-    _check_there(connection, wanted)
+    _check_repository_exists(connection, upload)
     changed = connection.execute(
         update(blobs)
-        .where(blobs.c.digest == wanted.digest, blobs.c.state != DELETING)
-        .values(state=LIVE, size=wanted.size, touched_ns=time.time_ns())
+        .where(blobs.c.digest == upload.digest, blobs.c.state != DELETING)
+        .values(state=LIVE, size=upload.size, touched_ns=time.time_ns())
     ).rowcount
     if not changed:
         return False
-    repositories.link(connection, wanted.repository_id, wanted.digest)
-    if wanted.upload:
-        connection.execute(delete(uploads).filter_by(id=wanted.upload))
+    repositories.link(connection, upload.repository_id, upload.digest)
+    if upload.upload:
+        connection.execute(delete(uploads).filter_by(id=upload.upload))
     return True
 
 
-def _check_there(connection: Connection, wanted: VerifiedUpload) -> None:
+def _check_repository_exists(connection: Connection, upload: VerifiedUpload) -> None:
     """Raise NameUnknown if the repository was removed meanwhile."""
-    if not has_rows(connection, select(repository_rows).filter_by(id=wanted.repository_id)):
-        raise NameUnknown(wanted.repository)
+    if not has_rows(connection, select(repository_rows).filter_by(id=upload.repository_id)):
+        raise NameUnknown(upload.repository)

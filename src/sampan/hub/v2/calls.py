@@ -7,30 +7,30 @@ from sqlalchemy import Connection
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import repositories
-from sampan.hub.v2.access import Access, Action
-from sampan.hub.v2.blobs import Blobs
-from sampan.hub.v2.disk_reserve import DiskRoom
+from sampan.hub.v2.access import RegistryAction, RegistryAuthorizer
+from sampan.hub.v2.blobs import BlobService
+from sampan.hub.v2.disk_reserve import DiskSpaceMonitor
 from sampan.hub.v2.names import RequestTarget
 from sampan.hub.v2.pulls import PullCounts
-from sampan.hub.v2.quotas import Quotas
+from sampan.hub.v2.quotas import QuotaTracker
 from sampan.hub.v2.serving import BlobSender
 from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.concurrency.workers import Workers
 
 
-class RegistryParts(Struct, frozen=True):
+class RegistryServices(Struct, frozen=True):
     """The services that the registry's endpoints use; created once, by the hub's wiring."""
 
-    access: Access
+    access: RegistryAuthorizer
     database: HubDatabase
     storage: StorageDriver
     workers: Workers
-    blobs: Blobs
+    blobs: BlobService
     uploads: BlobUploads
     sender: BlobSender
     pulls: PullCounts
-    quotas: Quotas
-    room: DiskRoom
+    quotas: QuotaTracker
+    room: DiskSpaceMonitor
     private_by_default: bool
     lease_s: int
 
@@ -40,9 +40,9 @@ class RegistryCall(Struct, frozen=True):
 
     request: web.Request
     target: RequestTarget
-    parts: RegistryParts
+    parts: RegistryServices
 
-    async def require(self, action: Action) -> str | None:
+    async def require(self, action: RegistryAction) -> str | None:
         """Return the caller's name if they may do the action on the repository; raise otherwise."""
         access = self.parts.access
         return await access.require(self.request, self.target.repository, action)

@@ -9,17 +9,17 @@ from sqlalchemy import Connection
 
 from sampan.hub.storage.driver import BlobMissing
 from sampan.hub.v2 import documents, manifests, repositories
-from sampan.hub.v2.blobs import RENEW_SHARE
+from sampan.hub.v2.blobs import LEASE_RENEWAL_DIVISOR
 from sampan.hub.v2.calls import RegistryCall
-from sampan.hub.v2.documents import PAYLOAD_MOST, ManifestFacts, PlatformFacts
-from sampan.hub.v2.errors import API_VERSION, DigestInvalid, ManifestTooLarge
-from sampan.hub.v2.manifests import PushedManifest, Stored
+from sampan.hub.v2.documents import MAX_PAYLOAD_BYTES, ManifestMetadata, PlatformMetadata
+from sampan.hub.v2.errors import API_VERSION_HEADERS, DigestInvalid, ManifestTooLarge
+from sampan.hub.v2.manifests import PushedManifest, StoredManifest
 from sampan.hub.v2.names import check_digest, check_tag, compute_digest, get_algorithm, is_digest
-from sampan.hub.v2.serving import answer_not_modified, is_known
+from sampan.hub.v2.serving import is_not_modified, make_not_modified_response
 from sampan.oci import mediatypes
 
-CONFIG_MOST = 4 << 20
-TAGS_MOST = 32  # in one request by digest
+MAX_CONFIG_BYTES = 4 << 20
+MAX_TAGS_PER_PUSH = 32  # in one request by digest
 
 
 async def read_blob(call: RegistryCall) -> web.StreamResponse:
@@ -27,16 +27,21 @@ async def read_blob(call: RegistryCall) -> web.StreamResponse:
     await call.require("pull")
     digest = check_digest(call.target.item)
     is_for_push = call.request.method == "HEAD"  # clients send HEAD before they skip an upload
-    size = await call.parts.blobs.get_size(call.target.repository, digest, renews=is_for_push)
+    size = await call.parts.blobs.get_size(call.target.repository, digest, renew_lease=is_for_push)
     return await call.parts.sender.send(call.request, digest, size)
 
 
 async def delete_blob(call: RegistryCall) -> web.StreamResponse:
-    """Unlink a blob from the repository. Raises NotOffered if a manifest references it."""
+    """Unlink a blob from the repository.
+
+    Raises OperationUnsupported if a manifest references it.
+    """
     await call.require("delete")
     digest = check_digest(call.target.item)
     await call.parts.blobs.unlink(call.target.repository, digest)
-    return web.Response(status=202, headers={**API_VERSION, "Docker-Content-Digest": digest})
+    return web.Response(
+        status=202, headers={**API_VERSION_HEADERS, "Docker-Content-Digest": digest}
+    )
 
 
 def _read_reference(call: RegistryCall) -> str:
@@ -51,13 +56,13 @@ async def read_manifest(call: RegistryCall) -> web.StreamResponse:
     reference = _read_reference(call)
     manifest = await call.parts.database.read(manifests.get, call.target.repository, reference)
     if call.request.method == "HEAD":
-        await _renew(call, manifest)
+        await _renew_lease(call, manifest)
     else:
         call.parts.pulls.count(manifest.repository_id, reference)
-    if is_known(call.request, manifest.digest):
-        return answer_not_modified(manifest.digest)
+    if is_not_modified(call.request, manifest.digest):
+        return make_not_modified_response(manifest.digest)
     headers = {
-        **API_VERSION,
+        **API_VERSION_HEADERS,
         "Content-Type": manifest.media_type,
         "Docker-Content-Digest": manifest.digest,
         "ETag": f'"{manifest.digest}"',
@@ -65,18 +70,21 @@ async def read_manifest(call: RegistryCall) -> web.StreamResponse:
     return web.Response(body=manifest.payload, headers=headers)
 
 
-async def _renew(call: RegistryCall, manifest: Stored) -> None:
+async def _renew_lease(call: RegistryCall, manifest: StoredManifest) -> None:
     """Renew a manifest's lease: a client that sent HEAD may skip pushing the manifest."""
     lease_ns = call.parts.lease_s * 1_000_000_000
-    if not manifest.is_released and manifest.touched_ns < time.time_ns() - lease_ns // RENEW_SHARE:
+    if (
+        not manifest.is_released
+        and manifest.touched_ns < time.time_ns() - lease_ns // LEASE_RENEWAL_DIVISOR
+    ):
         await call.parts.database.write(manifests.touch, manifest.repository_id, manifest.digest)
 
 
 async def put_manifest(call: RegistryCall) -> web.StreamResponse:
     """Validate and store a manifest and update its tags, creating the repository if needed.
 
-    Raises a RegistryFailure for invalid or missing content or a full disk, StorageFull if the quota
-    is exceeded, and Denied if an immutable tag would change.
+    Raises a RegistryFailure for invalid or missing content or a full disk, StorageQuotaExceeded if
+    the quota is exceeded, and Denied if an immutable tag would change.
     """
     pusher = await call.require("push")
     reference = _read_reference(call)
@@ -86,20 +94,20 @@ async def put_manifest(call: RegistryCall) -> web.StreamResponse:
     if is_digest(reference) and digest != reference:
         raise DigestInvalid(reference, f"content has the digest {digest}")
     tags = _read_tags(call, reference)
-    facts = documents.read(payload, call.request.headers.get("Content-Type", ""))
-    platform = await _read_platform(call, facts)
-    pushed = PushedManifest(digest, payload, facts, platform, pusher)
+    metadata = documents.parse_manifest(payload, call.request.headers.get("Content-Type", ""))
+    platform = await _read_platform(call, metadata)
+    pushed = PushedManifest(digest, payload, metadata, platform, pusher)
 
-    def keep(connection: Connection) -> None:
+    def store(connection: Connection) -> None:
         if manifests.put(connection, call.ensure_repository(connection), pushed, tags):
-            call.parts.quotas.checked(call.target.repository)(connection)
+            call.parts.quotas.make_check(call.target.repository)(connection)
 
-    await call.parts.database.write(keep)
-    response = web.Response(status=201, headers=API_VERSION)
+    await call.parts.database.write(store)
+    response = web.Response(status=201, headers=API_VERSION_HEADERS)
     response.headers["Location"] = call.path("manifests", digest)
     response.headers["Docker-Content-Digest"] = digest
-    if facts.subject:
-        response.headers["OCI-Subject"] = facts.subject
+    if metadata.subject:
+        response.headers["OCI-Subject"] = metadata.subject
     if is_digest(reference):
         for tag in tags:
             response.headers.add("OCI-Tag", tag)
@@ -110,34 +118,34 @@ def _read_tags(call: RegistryCall, reference: str) -> list[str]:
     """Return the tags to set: `reference`, or the `tag` parameters if it is a digest."""
     if not is_digest(reference):
         return [reference]
-    given = [check_tag(tag) for tag in call.request.query.getall("tag", [])]
-    return list(dict.fromkeys(given))[:TAGS_MOST]
+    tags = [check_tag(tag) for tag in call.request.query.getall("tag", [])]
+    return list(dict.fromkeys(tags))[:MAX_TAGS_PER_PUSH]
 
 
 async def _read_body(request: web.Request) -> bytes:
     """Read a manifest from the request. Raises ManifestTooLarge before more is read."""
-    if (request.content_length or 0) > PAYLOAD_MOST:
-        raise ManifestTooLarge(PAYLOAD_MOST)
+    if (request.content_length or 0) > MAX_PAYLOAD_BYTES:
+        raise ManifestTooLarge(MAX_PAYLOAD_BYTES)
     payload = bytearray()
     while data := await request.content.readany():
         payload += data
-        if len(payload) > PAYLOAD_MOST:
-            raise ManifestTooLarge(PAYLOAD_MOST)
+        if len(payload) > MAX_PAYLOAD_BYTES:
+            raise ManifestTooLarge(MAX_PAYLOAD_BYTES)
     return bytes(payload)
 
 
-async def _read_platform(call: RegistryCall, facts: ManifestFacts) -> PlatformFacts:
+async def _read_platform(call: RegistryCall, metadata: ManifestMetadata) -> PlatformMetadata:
     """Read the platform from the image's config; empty for artifacts and missing configs."""
-    digest = facts.config
-    if digest is None or facts.config_media_type not in mediatypes.CONFIGS:
-        return PlatformFacts()
+    digest = metadata.config
+    if digest is None or metadata.config_media_type not in mediatypes.CONFIGS:
+        return PlatformMetadata()
     link = await call.parts.database.read(repositories.find_link, call.target.repository, digest)
-    if link is None or not 0 < link.size <= CONFIG_MOST:
-        return PlatformFacts()
+    if link is None or not 0 < link.size <= MAX_CONFIG_BYTES:
+        return PlatformMetadata()
     try:
         config = await call.parts.workers.run(_read_whole_blob, call, digest, link.size)
     except BlobMissing:
-        return PlatformFacts()
+        return PlatformMetadata()
     return documents.read_platform(config)
 
 
@@ -153,25 +161,30 @@ async def delete_manifest(call: RegistryCall) -> web.StreamResponse:
     """
     await call.require("delete")
     reference = _read_reference(call)
-    short = call.parts.room.is_short()
+    is_disk_low = call.parts.room.is_low()
     await call.parts.database.write(
         lambda connection: manifests.remove(
             connection,
             call.target.repository,
             reference,
-            releases_now=short or call.parts.quotas.is_set(connection, call.target.repository),
+            release_now=is_disk_low
+            or call.parts.quotas.has_quota(connection, call.target.repository),
         )
     )
-    return web.Response(status=202, headers=API_VERSION)
+    return web.Response(status=202, headers=API_VERSION_HEADERS)
 
 
 async def list_referrers(call: RegistryCall) -> web.StreamResponse:
     """Return one page of the manifests whose subject is the digest, as an OCI index."""
     await call.require("pull")
     digest = check_digest(call.target.item)
-    wanted = call.query("artifactType")
+    artifact_type = call.query("artifactType")
     referrers, has_more = await call.parts.database.read(
-        manifests.list_referrers, call.target.repository, digest, wanted, after=call.query("last")
+        manifests.list_referrers,
+        call.target.repository,
+        digest,
+        artifact_type,
+        after=call.query("last"),
     )
     entries = []
     for referrer in referrers:
@@ -186,10 +199,12 @@ async def list_referrers(call: RegistryCall) -> web.StreamResponse:
             entry["annotations"] = annotations
         entries.append(entry)
     index = {"schemaVersion": 2, "mediaType": mediatypes.OCI_INDEX, "manifests": entries}
-    headers = {**API_VERSION, "Content-Type": mediatypes.OCI_INDEX}
-    if wanted:
+    headers = {**API_VERSION_HEADERS, "Content-Type": mediatypes.OCI_INDEX}
+    if artifact_type:
         headers["OCI-Filters-Applied"] = "artifactType"
     if has_more:
-        query = {"last": referrers[-1].digest} | ({"artifactType": wanted} if wanted else {})
+        query = {"last": referrers[-1].digest} | (
+            {"artifactType": artifact_type} if artifact_type else {}
+        )
         headers["Link"] = f'<{call.path("referrers", digest)}?{urlencode(query)}>; rel="next"'
     return web.Response(body=msgspec.json.encode(index), headers=headers)

@@ -17,7 +17,7 @@ from pathlib import Path
 from sampan.hub.v2.errors import RegistryFailure
 
 RESERVE_BYTES = 8 << 20
-SHORT_S = 3600.0
+LOW_SPACE_PERIOD_S = 3600.0
 
 
 class DiskFull(RegistryFailure):
@@ -30,35 +30,35 @@ class DiskFull(RegistryFailure):
         super().__init__("the disk of this hub is full: remove unused images")
 
 
-def has_room(folder: Path | int, more: int) -> bool:
+def has_space(directory: Path | int, size_bytes: int) -> bool:
     """Return whether `size_bytes` fit without using the reserve; accepts a path or descriptor."""
-    disk = os.statvfs(folder)
-    return disk.f_bavail * disk.f_frsize >= more + RESERVE_BYTES
+    disk = os.statvfs(directory)
+    return disk.f_bavail * disk.f_frsize >= size_bytes + RESERVE_BYTES
 
 
-def is_full(error: BaseException) -> bool:
+def is_disk_full_error(error: BaseException) -> bool:
     """Return whether the error means that the disk or the disk quota is full."""
     return isinstance(error, OSError) and error.errno in {errno.ENOSPC, errno.EDQUOT}
 
 
-class DiskRoom:
+class DiskSpaceMonitor:
     """Refuses pushes on a full disk, and remembers when it last did. Thread-safe."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
-        self._refused_s = -SHORT_S
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._rejected_s = -LOW_SPACE_PERIOD_S
 
-    def check(self, more: int) -> None:
+    def check(self, size_bytes: int) -> None:
         """Raise DiskFull, and record the rejection, unless `size_bytes` fit."""
-        if not has_room(self._folder, more):
-            raise self.refuse()
+        if not has_space(self._directory, size_bytes):
+            raise self.record_rejection()
 
-    def refuse(self) -> DiskFull:
+    def record_rejection(self) -> DiskFull:
         """Record that disk space is low, and return the error to raise."""
-        self._refused_s = time.monotonic()
+        self._rejected_s = time.monotonic()
         return DiskFull()
 
-    def is_short(self) -> bool:
+    def is_low(self) -> bool:
         """Return whether free space is below twice the reserve or a push was recently rejected."""
-        refused_lately = time.monotonic() - self._refused_s < SHORT_S
-        return refused_lately or not has_room(self._folder, RESERVE_BYTES)
+        rejected_recently = time.monotonic() - self._rejected_s < LOW_SPACE_PERIOD_S
+        return rejected_recently or not has_space(self._directory, RESERVE_BYTES)

@@ -13,16 +13,16 @@ from sampan.hub.v2.errors import DigestInvalid, ManifestInvalid
 from sampan.hub.v2.names import check_digest
 from sampan.oci import mediatypes
 
-PAYLOAD_MOST = 4 << 20
-REFERENCES_MOST = 5000
-SIZE_MOST = 1 << 50  # per descriptor, so that sums fit in the database's integers
+MAX_PAYLOAD_BYTES = 4 << 20
+MAX_REFERENCES = 5000
+MAX_DESCRIPTOR_SIZE = 1 << 50  # per descriptor, so that sums fit in the database's integers
 
 
 class ManifestDescriptor(msgspec.Struct, frozen=True, kw_only=True):
     """A descriptor; digests of either algorithm."""
 
     digest: str
-    size: Annotated[int, msgspec.Meta(ge=0, le=SIZE_MOST)]
+    size: Annotated[int, msgspec.Meta(ge=0, le=MAX_DESCRIPTOR_SIZE)]
     mediaType: str = ""
     urls: list[str] | None = None
 
@@ -45,7 +45,7 @@ class _Document(msgspec.Struct, frozen=True, kw_only=True):
     fsLayers: Any = None  # only schema 1 has it
 
 
-class ManifestFacts(msgspec.Struct, frozen=True):
+class ManifestMetadata(msgspec.Struct, frozen=True):
     """Manifest metadata. `blobs` and `manifests` must exist; `subject` may be pushed later."""
 
     media_type: str
@@ -58,13 +58,13 @@ class ManifestFacts(msgspec.Struct, frozen=True):
     image_size: int
 
 
-class PlatformFacts(msgspec.Struct, frozen=True):
+class PlatformMetadata(msgspec.Struct, frozen=True):
     os: str = ""
     architecture: str = ""
     variant: str = ""
 
 
-def read(payload: bytes, content_type: str) -> ManifestFacts:
+def parse_manifest(payload: bytes, content_type: str) -> ManifestMetadata:
     """Check a pushed manifest and return its metadata. Raises ManifestInvalid."""
     try:
         document = msgspec.json.decode(payload, type=_Document)
@@ -74,33 +74,34 @@ def read(payload: bytes, content_type: str) -> ManifestFacts:
     config = document.config
     layers = document.layers or []
     children = document.manifests or []
-    if len(layers) + len(children) > REFERENCES_MOST:
+    if len(layers) + len(children) > MAX_REFERENCES:
         raise ManifestInvalid("manifest invalid", reason="too many references")
-    needed = [part.digest for part in layers if not part.urls]  # skip foreign layers
+    # Skip foreign layers.
+    required = [descriptor.digest for descriptor in layers if not descriptor.urls]
     if config is not None:
-        needed.append(config.digest)
-    return ManifestFacts(
+        required.append(config.digest)
+    return ManifestMetadata(
         media_type=media_type,
         artifact_type=document.artifactType or (config.mediaType if config else ""),
-        blobs=tuple(dict.fromkeys(needed)),
-        manifests=tuple(dict.fromkeys(part.digest for part in children)),
+        blobs=tuple(dict.fromkeys(required)),
+        manifests=tuple(dict.fromkeys(descriptor.digest for descriptor in children)),
         subject=document.subject.digest if document.subject else None,
         config=config.digest if config else None,
         config_media_type=config.mediaType if config else "",
-        image_size=sum(part.size for part in layers) + (config.size if config else 0),
+        image_size=sum(descriptor.size for descriptor in layers) + (config.size if config else 0),
     )
 
 
 def _check_media_type(document: _Document, content_type: str) -> str:
     """Return the manifest's media type; raise ManifestInvalid if it doesn't fit the content."""
-    said = content_type.partition(";")[0].strip().lower()
-    inside = document.mediaType
-    media_type = said or inside or ""
+    header_type = content_type.partition(";")[0].strip().lower()
+    document_type = document.mediaType
+    media_type = header_type or document_type or ""
     reason = ""
     if document.schemaVersion != 2 or document.fsLayers or media_type in mediatypes.SCHEMA1:
         reason = "manifest schema 1 is not supported"
-    elif inside and inside != media_type:
-        reason = f"Content-Type is {media_type}, the manifest says {inside}"
+    elif document_type and document_type != media_type:
+        reason = f"Content-Type is {media_type}, the manifest says {document_type}"
     elif media_type not in mediatypes.MANIFESTS | mediatypes.INDEXES:
         reason = f"media type {media_type!r} is not a manifest type"
     elif document.manifests is not None and (document.layers or document.config):
@@ -114,13 +115,13 @@ def _check_media_type(document: _Document, content_type: str) -> str:
     return media_type
 
 
-def read_platform(config: bytes) -> PlatformFacts:
+def read_platform(config: bytes) -> PlatformMetadata:
     """Return the platform in an image config; empty if the bytes aren't one."""
     try:
-        platform = msgspec.json.decode(config, type=PlatformFacts)
+        platform = msgspec.json.decode(config, type=PlatformMetadata)
     except (msgspec.DecodeError, RecursionError):
-        return PlatformFacts()
-    return PlatformFacts(platform.os[:64], platform.architecture[:64], platform.variant[:64])
+        return PlatformMetadata()
+    return PlatformMetadata(platform.os[:64], platform.architecture[:64], platform.variant[:64])
 
 
 def read_annotations(payload: bytes) -> dict[str, str]:

@@ -28,7 +28,7 @@ from sampan.hub.accounts.throttle import TooManyAttempts
 
 log = logging.getLogger(__name__)
 
-API_VERSION = {"Docker-Distribution-Api-Version": "registry/2.0"}
+API_VERSION_HEADERS = {"Docker-Distribution-Api-Version": "registry/2.0"}
 
 
 class RegistryFailure(SampanError):
@@ -93,8 +93,8 @@ class ManifestTooLarge(RegistryFailure):
     code = "SIZE_INVALID"
     status = 413
 
-    def __init__(self, most: int) -> None:
-        super().__init__(f"manifests have at most {most} bytes")
+    def __init__(self, max_bytes: int) -> None:
+        super().__init__(f"manifests have at most {max_bytes} bytes")
 
 
 class ManifestUnknown(RegistryFailure):
@@ -157,7 +157,7 @@ class PageNumberInvalid(RegistryFailure):
         super().__init__("invalid number of results requested", n=n)
 
 
-class NotOffered(RegistryFailure):
+class OperationUnsupported(RegistryFailure):
     code = "UNSUPPORTED"
     status = 405
 
@@ -171,7 +171,7 @@ class PageUnknown(RegistryFailure):
 
 
 # Error class, HTTP status and error code. The first match applies.
-_KINDS: tuple[tuple[type[SampanError], int, str], ...] = (
+_ERROR_CODES: tuple[tuple[type[SampanError], int, str], ...] = (
     (Unauthenticated, 401, "UNAUTHORIZED"),
     (TooManyAttempts, 429, "TOOMANYREQUESTS"),
     (Denied, 403, "DENIED"),
@@ -185,8 +185,8 @@ _KINDS: tuple[tuple[type[SampanError], int, str], ...] = (
 
 def make_error_response(error: SampanError) -> web.Response:
     """Build the distribution API's JSON response for an error."""
-    status, code = _find_status(error)
-    headers = dict(API_VERSION)
+    status, code = _get_status(error)
+    headers = dict(API_VERSION_HEADERS)
     details: list[Any] = [getattr(error, "detail", None) or None]  # quota errors have it too
     if isinstance(error, RegistryFailure):
         headers |= error.headers
@@ -206,22 +206,22 @@ def make_error_response(error: SampanError) -> web.Response:
     )
 
 
-def _find_status(error: SampanError) -> tuple[int, str]:
+def _get_status(error: SampanError) -> tuple[int, str]:
     """Return the HTTP status and the distribution specification's code for the error."""
     if isinstance(error, RegistryFailure):
         return error.status, error.code
-    for kind, status, code in _KINDS:
+    for kind, status, code in _ERROR_CODES:
         if isinstance(error, kind):
             return status, code
     return 500, "UNKNOWN"
 
 
-def convert_error(error: Exception, *, what: str) -> SampanError:
+def convert_error(error: Exception, *, operation: str) -> SampanError:
     """Convert any exception into a SampanError; log unforeseen ones with their traceback."""
     if isinstance(error, SampanError):
         return error
     if isinstance(error, OSError):
-        log.error("request failed what=%s reason=%s", what, error)
+        log.error("request failed what=%s reason=%s", operation, error)
         return SystemFailed(error)
-    log.error("request failed what=%s", what, exc_info=error)
+    log.error("request failed what=%s", operation, exc_info=error)
     return SampanError("internal error")

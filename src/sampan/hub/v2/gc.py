@@ -65,16 +65,16 @@ from sampan.hub.db.schema import (
     uploads,
 )
 from sampan.hub.storage.driver import StorageDriver, StoredBlob
-from sampan.hub.v2.releases import is_referenced, is_unkept
+from sampan.hub.v2.releases import match_referenced_link, match_unreferenced_manifest
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.lib.units import NANOS
 
 log = logging.getLogger(__name__)
 
-HURRIED_S = 60  # grace period for released content when disk space is low
-BATCH = 200  # rows in one transaction, so that pushes wait for milliseconds
-SWEEP_BATCH = 50  # blobs removed per acquisition of the sweep lock
+LOW_SPACE_GRACE_S = 60  # grace period for released content when disk space is low
+BATCH_SIZE = 200  # rows in one transaction, so that pushes wait for milliseconds
+SWEEP_BATCH_SIZE = 50  # blobs removed per acquisition of the sweep lock
 
 
 class GarbageCounts(Struct):
@@ -95,8 +95,8 @@ class HubGarbageCollector(Collaborator, kw_only=True):
     staging: Path
     sweep: SweepLock
     lease_s: int
-    untagged_s: int  # 0 keeps manifests without a tag for ever
-    upload_s: int
+    untagged_age_s: int  # 0 keeps manifests without a tag for ever
+    upload_age_s: int
     clock_ns: Callable[[], int] = time.time_ns
     _stopping: threading.Event = field(default_factory=threading.Event)
 
@@ -109,77 +109,91 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         counts = GarbageCounts()
         self._finish_removals()
         counts.uploads = self._expire_uploads()
-        cut = self._compute_cut(self.lease_s)
-        unkept = self._is_unkept()
-        counts.manifests = self._repeat(partial(_drop, table=manifests, unneeded=unkept))
-        counts.links = self._repeat(
-            partial(_drop, table=repository_blobs, unneeded=_is_unneeded(cut))
+        cutoff_ns = self._compute_cutoff(self.lease_s)
+        expired = self._match_expired_manifests()
+        counts.manifests = self._run_batches(
+            partial(_delete_batch, table=manifests, unused=expired)
         )
-        self.database.write_now(_drop_pending, cut)
-        self._log_strays(cut)
-        counts.blobs, counts.size_bytes = self._sweep_blobs(_is_garbage(cut))
+        counts.links = self._run_batches(
+            partial(_delete_batch, table=repository_blobs, unused=_match_unused_links(cutoff_ns))
+        )
+        self.database.write_now(_delete_pending_repositories, cutoff_ns)
+        self._log_untracked_blobs(cutoff_ns)
+        counts.blobs, counts.size_bytes = self._sweep_blobs(_match_garbage_blobs(cutoff_ns))
         log.info(fields("garbage collected", **asdict(counts)))
         return counts
 
-    def relieve(self) -> GarbageCounts:
+    def collect_released(self) -> GarbageCounts:
         """Free disk space by deleting released content and unlinked blobs idle for a minute.
 
         Running pushes rely on none of this content.
         """
-        cut = self._compute_cut(HURRIED_S)
-        released = manifests.c.is_released & (manifests.c.touched_ns < cut) & is_unkept()
-        unneeded = repository_blobs.c.is_released & _is_unneeded(cut)
+        cutoff_ns = self._compute_cutoff(LOW_SPACE_GRACE_S)
+        released = (
+            manifests.c.is_released
+            & (manifests.c.touched_ns < cutoff_ns)
+            & match_unreferenced_manifest()
+        )
+        unused = repository_blobs.c.is_released & _match_unused_links(cutoff_ns)
         counts = GarbageCounts()
-        counts.manifests = self._repeat(partial(_drop, table=manifests, unneeded=released))
-        counts.links = self._repeat(partial(_drop, table=repository_blobs, unneeded=unneeded))
-        counts.blobs, counts.size_bytes = self._sweep_blobs(_is_unlinked(cut))
+        counts.manifests = self._run_batches(
+            partial(_delete_batch, table=manifests, unused=released)
+        )
+        counts.links = self._run_batches(
+            partial(_delete_batch, table=repository_blobs, unused=unused)
+        )
+        counts.blobs, counts.size_bytes = self._sweep_blobs(_match_unlinked_blobs(cutoff_ns))
         if counts.blobs:
             log.info(fields("room made on a short disk", **asdict(counts)))
         return counts
 
     def preview(self) -> GarbageCounts:
         """Count what `collect` would remove now, without manifests that others still keep."""
-        lease = self._compute_cut(self.lease_s)
-        going = select(manifests).where(self._is_unkept()).subquery()
-        stays_referenced = is_referenced().where(
+        cutoff_ns = self._compute_cutoff(self.lease_s)
+        expiring = select(manifests).where(self._match_expired_manifests()).subquery()
+        still_referenced = match_referenced_link().where(
             ~exists().where(
-                going.c.repository_id == manifest_references.c.repository_id,
-                going.c.digest == manifest_references.c.manifest_digest,
+                expiring.c.repository_id == manifest_references.c.repository_id,
+                expiring.c.digest == manifest_references.c.manifest_digest,
             ),
         )
-        link_goes = (repository_blobs.c.touched_ns < lease) & ~stays_referenced
-        stays_linked = exists().where(repository_blobs.c.digest == blobs.c.digest, ~link_goes)
-        is_freed = and_(blobs.c.touched_ns < lease, blobs.c.state == LIVE, ~stays_linked)
+        link_expires = (repository_blobs.c.touched_ns < cutoff_ns) & ~still_referenced
+        still_linked = exists().where(repository_blobs.c.digest == blobs.c.digest, ~link_expires)
+        is_freed = and_(blobs.c.touched_ns < cutoff_ns, blobs.c.state == LIVE, ~still_linked)
 
-        def run(connection: Connection) -> GarbageCounts:
+        def count_garbage(connection: Connection) -> GarbageCounts:
             size = func.coalesce(func.sum(blobs.c.size), 0)
-            gone = select(func.count(), size).where(_is_garbage(lease) | is_freed)
-            blob_count, size_bytes = connection.execute(gone).one()
-            unkept = select(func.count()).select_from(manifests).where(self._is_unkept())
-            unneeded = select(func.count()).where(link_goes)
+            totals = select(func.count(), size).where(_match_garbage_blobs(cutoff_ns) | is_freed)
+            blob_count, size_bytes = connection.execute(totals).one()
+            expired = (
+                select(func.count()).select_from(manifests).where(self._match_expired_manifests())
+            )
+            unused = select(func.count()).where(link_expires)
             return GarbageCounts(
-                manifests=connection.execute(unkept).scalar_one(),
-                links=connection.execute(unneeded).scalar_one(),
+                manifests=connection.execute(expired).scalar_one(),
+                links=connection.execute(unused).scalar_one(),
                 blobs=blob_count,
                 size_bytes=int(size_bytes),
             )
 
-        counts = self.database.read_now(run)
+        counts = self.database.read_now(count_garbage)
         counts.uploads = len(list(self._list_old_staged()))
         return counts
 
-    def _compute_cut(self, age_s: int) -> int:
+    def _compute_cutoff(self, age_s: int) -> int:
         """Return the Unix time `age_s` seconds ago, in nanoseconds."""
         return self.clock_ns() - age_s * NANOS
 
-    def _is_unkept(self) -> ColumnElement[bool]:
+    def _match_expired_manifests(self) -> ColumnElement[bool]:
         """Return the SQL condition for unreferenced manifests that are old enough to delete."""
-        old = manifests.c.is_released & (manifests.c.touched_ns < self._compute_cut(self.lease_s))
-        if self.untagged_s:
-            old |= manifests.c.touched_ns < self._compute_cut(self.untagged_s)
-        return old & is_unkept()
+        old = manifests.c.is_released & (
+            manifests.c.touched_ns < self._compute_cutoff(self.lease_s)
+        )
+        if self.untagged_age_s:
+            old |= manifests.c.touched_ns < self._compute_cutoff(self.untagged_age_s)
+        return old & match_unreferenced_manifest()
 
-    def _repeat(self, step: Callable[[Connection], int]) -> int:
+    def _run_batches(self, step: Callable[[Connection], int]) -> int:
         """Run `step` in new transactions until it returns 0 or the hub stops; return the sum."""
         total = 0
         while not self._stopping.is_set() and (done := self.database.write_now(step)):
@@ -187,25 +201,25 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         return total
 
     def _list_old_staged(self) -> Iterator[Path]:
-        cut = self._compute_cut(self.upload_s)
+        cutoff_ns = self._compute_cutoff(self.upload_age_s)
         for path in self.staging.iterdir():
             try:
-                if path.stat().st_mtime_ns < cut:
+                if path.stat().st_mtime_ns < cutoff_ns:
                     yield path
             except FileNotFoundError:
                 continue  # it became a blob meanwhile
 
     def _expire_uploads(self) -> int:
         """Remove uploads whose last byte, or else start, is too old; return their number."""
-        cut = self._compute_cut(self.upload_s)
-        old = select(uploads.c.id).where(uploads.c.started_ns < cut)
-        listed = self.database.read_now(lambda connection: connection.scalars(old).all())
+        cutoff_ns = self._compute_cutoff(self.upload_age_s)
+        old = select(uploads.c.id).where(uploads.c.started_ns < cutoff_ns)
+        upload_ids = self.database.read_now(lambda connection: connection.scalars(old).all())
         count = 0
-        for identifier in listed:
-            path = self.staging / identifier
-            if path.exists() and path.stat().st_mtime_ns >= cut:
+        for upload_id in upload_ids:
+            path = self.staging / upload_id
+            if path.exists() and path.stat().st_mtime_ns >= cutoff_ns:
                 continue
-            self.database.write_now(Connection.execute, delete(uploads).filter_by(id=identifier))
+            self.database.write_now(Connection.execute, delete(uploads).filter_by(id=upload_id))
             path.unlink(missing_ok=True)
             count += 1
         return count + self.clear_staged()
@@ -218,13 +232,13 @@ class HubGarbageCollector(Collaborator, kw_only=True):
             count += 1
         return count
 
-    def _log_strays(self, cut: int) -> None:
+    def _log_untracked_blobs(self, cutoff_ns: int) -> None:
         """Log the number and size of the stored blobs that have no row."""
         sizes: list[int] = []
-        old = (blob for blob in self.storage.list() if blob.modified_ns < cut)
-        while not self._stopping.is_set() and (batch := list(islice(old, BATCH))):
-            known = self.database.read_now(_list_known, batch=batch)
-            sizes += [blob.size for blob in batch if blob.digest not in known]
+        old = (blob for blob in self.storage.list() if blob.modified_ns < cutoff_ns)
+        while not self._stopping.is_set() and (batch := list(islice(old, BATCH_SIZE))):
+            tracked = self.database.read_now(_list_tracked, batch=batch)
+            sizes += [blob.size for blob in batch if blob.digest not in tracked]
         if sizes:
             event = "blobs kept that the database doesn't know"
             log.info(fields(event, blobs=len(sizes), size_bytes=sum(sizes)))
@@ -234,7 +248,7 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         count = size_bytes = 0
         while True:
             with self.sweep.hold():
-                self.database.write_now(_mark, garbage=garbage)
+                self.database.write_now(_mark_deleting, garbage=garbage)
                 removed = self._remove_marked()
             count += len(removed)
             size_bytes += sum(removed)
@@ -255,62 +269,64 @@ class HubGarbageCollector(Collaborator, kw_only=True):
         """
         marked = select(blobs.c.digest, blobs.c.size).filter_by(state=DELETING)
         rows = self.database.read_now(
-            lambda connection: connection.execute(marked.limit(SWEEP_BATCH)).all()
+            lambda connection: connection.execute(marked.limit(SWEEP_BATCH_SIZE)).all()
         )
         for row in rows:
             self.storage.remove(row.digest)
         if rows:
-            gone = delete(blobs).where(
+            delete_rows = delete(blobs).where(
                 blobs.c.digest.in_([row.digest for row in rows]), blobs.c.state == DELETING
             )
-            self.database.write_now(lambda connection: connection.execute(gone))
+            self.database.write_now(lambda connection: connection.execute(delete_rows))
         return [row.size for row in rows]
 
 
-def _is_garbage(cut: int) -> ColumnElement[bool]:
+def _match_garbage_blobs(cutoff_ns: int) -> ColumnElement[bool]:
     """Build the SQL condition for unlinked or `arriving` blobs untouched since the cutoff."""
-    return _is_unlinked(cut) | and_(blobs.c.touched_ns < cut, blobs.c.state == ARRIVING)
+    return _match_unlinked_blobs(cutoff_ns) | and_(
+        blobs.c.touched_ns < cutoff_ns, blobs.c.state == ARRIVING
+    )
 
 
-def _is_unlinked(cut: int) -> ColumnElement[bool]:
+def _match_unlinked_blobs(cutoff_ns: int) -> ColumnElement[bool]:
     """Build the SQL condition for blobs in no repository and untouched since the cutoff."""
     linked = exists().where(repository_blobs.c.digest == blobs.c.digest)
-    return and_(blobs.c.touched_ns < cut, blobs.c.state == LIVE, ~linked)
+    return and_(blobs.c.touched_ns < cutoff_ns, blobs.c.state == LIVE, ~linked)
 
 
-def _is_unneeded(cut: int) -> ColumnElement[bool]:
+def _match_unused_links(cutoff_ns: int) -> ColumnElement[bool]:
     """Build the SQL condition for blob links unused by manifests and older than the cutoff."""
-    return (repository_blobs.c.touched_ns < cut) & ~is_referenced()
+    return (repository_blobs.c.touched_ns < cutoff_ns) & ~match_referenced_link()
 
 
-def _drop_pending(connection: Connection, cut: int) -> None:
+def _delete_pending_repositories(connection: Connection, cutoff_ns: int) -> None:
     """Delete old repositories that a push began and that have no content or upload."""
-    held = [
+    has_content = [
         exists().where(table.c.repository_id == repositories.c.id)
         for table in (uploads, repository_blobs, manifests)
     ]
-    old = repositories.c.is_pending & (repositories.c.updated_ns < cut)
-    connection.execute(delete(repositories).where(old, ~or_(*held)))
+    old = repositories.c.is_pending & (repositories.c.updated_ns < cutoff_ns)
+    connection.execute(delete(repositories).where(old, ~or_(*has_content)))
 
 
-def _drop(connection: Connection, table: Table, unneeded: ColumnElement[bool]) -> int:
+def _delete_batch(connection: Connection, table: Table, unused: ColumnElement[bool]) -> int:
     """Delete a batch of unneeded manifests or blob links and return their number.
 
     Each is checked again, since a push may need it by now. An index's children follow in the next
     round.
     """
-    keys = select(table.c.repository_id, table.c.digest).where(unneeded)
-    rows = connection.execute(keys.limit(BATCH)).all()
-    gone = 0
+    keys = select(table.c.repository_id, table.c.digest).where(unused)
+    rows = connection.execute(keys.limit(BATCH_SIZE)).all()
+    deleted = 0
     for row in rows:
         is_row = and_(table.c.repository_id == row.repository_id, table.c.digest == row.digest)
-        gone += connection.execute(delete(table).where(is_row, unneeded)).rowcount
-    return gone
+        deleted += connection.execute(delete(table).where(is_row, unused)).rowcount
+    return deleted
 
 
-def _mark(connection: Connection, garbage: ColumnElement[bool]) -> None:
+def _mark_deleting(connection: Connection, garbage: ColumnElement[bool]) -> None:
     """Mark one batch of the blobs that match `garbage` as being deleted."""
-    digests = select(blobs.c.digest).where(garbage).limit(SWEEP_BATCH)
+    digests = select(blobs.c.digest).where(garbage).limit(SWEEP_BATCH_SIZE)
     marked = connection.scalars(digests).all()
     if marked:
         connection.execute(
@@ -318,7 +334,7 @@ def _mark(connection: Connection, garbage: ColumnElement[bool]) -> None:
         )
 
 
-def _list_known(connection: Connection, batch: list[StoredBlob]) -> set[str]:
+def _list_tracked(connection: Connection, batch: list[StoredBlob]) -> set[str]:
     """Return the digests of the batch's blobs that have a row in the database."""
-    asked = select(blobs.c.digest).where(blobs.c.digest.in_([blob.digest for blob in batch]))
-    return set(connection.scalars(asked))
+    query = select(blobs.c.digest).where(blobs.c.digest.in_([blob.digest for blob in batch]))
+    return set(connection.scalars(query))

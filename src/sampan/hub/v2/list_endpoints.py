@@ -14,46 +14,48 @@ from sqlalchemy import Connection
 
 from sampan.hub.v2 import manifests, repositories
 from sampan.hub.v2.calls import RegistryCall
-from sampan.hub.v2.errors import API_VERSION, PageNumberInvalid
+from sampan.hub.v2.errors import API_VERSION_HEADERS, PageNumberInvalid
 
-CATALOG_PAGE = 100
-CATALOG_PAGE_MOST = 1000
-_LONGEST_NUMBER = 9
+DEFAULT_CATALOG_PAGE_SIZE = 100
+MAX_CATALOG_PAGE_SIZE = 1000
+_MAX_DIGITS = 9
 
 
-async def answer_base(call: RegistryCall) -> web.StreamResponse:
+async def serve_base(call: RegistryCall) -> web.StreamResponse:
     """Authenticate the caller, and answer `GET /v2/` with an empty object."""
     await call.parts.access.authenticate(call.request)
-    return _answer_json({}, {})
+    return _make_json_response({}, {})
 
 
 async def list_tags(call: RegistryCall) -> web.StreamResponse:
     await call.require("pull")
-    most = _read_page_size(call)
+    limit = _read_page_size(call)
     tags = await call.parts.database.read(
         manifests.list_tags,
         call.target.repository,
         after=call.query("last"),
-        most=None if most is None else most + 1,
+        limit=None if limit is None else limit + 1,
     )
-    page, headers = _cut_page(call.path("tags", "list"), tags, most)
-    return _answer_json({"name": call.target.name, "tags": page}, headers)
+    page, headers = _paginate(call.path("tags", "list"), tags, limit)
+    return _make_json_response({"name": call.target.name, "tags": page}, headers)
 
 
 async def list_catalog(call: RegistryCall) -> web.StreamResponse:
-    asked = _read_page_size(call)
-    most = min(CATALOG_PAGE if asked is None else asked, CATALOG_PAGE_MOST)
+    requested = _read_page_size(call)
+    limit = min(
+        DEFAULT_CATALOG_PAGE_SIZE if requested is None else requested, MAX_CATALOG_PAGE_SIZE
+    )
     visible: list[str] = []
     after = call.query("last")
-    while len(visible) <= most:
+    while len(visible) <= limit:
         batch = await call.parts.database.read(_read_catalog, after=after)
-        allowed = await call.parts.access.may_list(call.request, batch)
+        allowed = await call.parts.access.filter_listable(call.request, batch)
         visible += [path for path in batch if path in allowed]
-        if len(batch) < CATALOG_PAGE_MOST:
+        if len(batch) < MAX_CATALOG_PAGE_SIZE:
             break
         after = batch[-1]
-    page, headers = _cut_page("/v2/_catalog", visible[: most + 1], most)
-    return _answer_json({"repositories": page}, headers)
+    page, headers = _paginate("/v2/_catalog", visible[: limit + 1], limit)
+    return _make_json_response({"repositories": page}, headers)
 
 
 def _read_catalog(connection: Connection, after: str) -> Sequence[str]:
@@ -62,7 +64,7 @@ def _read_catalog(connection: Connection, after: str) -> Sequence[str]:
     path = query.selected_columns.path
     if after:
         query = query.where(path > after)
-    rows = connection.execute(query.order_by(path).limit(CATALOG_PAGE_MOST))
+    rows = connection.execute(query.order_by(path).limit(MAX_CATALOG_PAGE_SIZE))
     return [row.path for row in rows]
 
 
@@ -71,27 +73,27 @@ def _read_page_size(call: RegistryCall) -> int | None:
     if "n" not in call.request.query:
         return None
     text = call.query("n")
-    if not (text.isascii() and text.isdecimal()) or len(text) > _LONGEST_NUMBER:
+    if not (text.isascii() and text.isdecimal()) or len(text) > _MAX_DIGITS:
         raise PageNumberInvalid(text)
     return int(text)
 
 
-def _cut_page(
-    path: str, names: Sequence[str], most: int | None
+def _paginate(
+    path: str, names: Sequence[str], limit: int | None
 ) -> tuple[Sequence[str], dict[str, str]]:
     """Cut a page from `names`, which has one more item if more remain; return it with its Link."""
-    if most is None or len(names) <= most:
+    if limit is None or len(names) <= limit:
         return names, {}
-    page = names[:most]
+    page = names[:limit]
     if not page:
         return page, {}
-    query = urlencode({"n": most, "last": page[-1]})
+    query = urlencode({"n": limit, "last": page[-1]})
     return page, {"Link": f'<{path}?{query}>; rel="next"'}
 
 
-def _answer_json(body: object, headers: dict[str, str]) -> web.Response:
+def _make_json_response(body: object, headers: dict[str, str]) -> web.Response:
     return web.Response(
         body=msgspec.json.encode(body),
         content_type="application/json",
-        headers={**API_VERSION, **headers},
+        headers={**API_VERSION_HEADERS, **headers},
     )

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import Struct
 from sqlalchemy import ColumnElement, Connection, delete, insert, select, update
 
-from sampan.hub.audit.entries import note_repository
+from sampan.hub.audit.entries import audit_repository
 from sampan.hub.db.rows import list_records
 from sampan.hub.db.schema import (
     BLOB,
@@ -21,19 +21,19 @@ from sampan.hub.db.schema import (
     repositories,
     tags,
 )
-from sampan.hub.retention.rules import check_move, check_removal
+from sampan.hub.retention.rules import check_tag_movable, check_tags_removable
 from sampan.hub.v2 import releases
-from sampan.hub.v2.documents import ManifestFacts, PlatformFacts
+from sampan.hub.v2.documents import ManifestMetadata, PlatformMetadata
 from sampan.hub.v2.errors import ManifestBlobUnknown, ManifestUnknown
 from sampan.hub.v2.names import is_digest
 from sampan.hub.v2.repositories import find_id, get_dialect_insert, get_id, touch_link
 
 # Limits per page of referrers. Each manifest is read because the response includes its annotations.
-REFERRERS_MOST = 1000
-REFERRERS_BYTES = 8 << 20
+MAX_REFERRERS = 1000
+MAX_REFERRERS_BYTES = 8 << 20
 
 
-class Stored(Struct, frozen=True):
+class StoredManifest(Struct, frozen=True):
     """A manifest as it is served."""
 
     repository_id: int
@@ -49,12 +49,12 @@ class PushedManifest(Struct, frozen=True):
 
     digest: str
     payload: bytes
-    facts: ManifestFacts
-    platform: PlatformFacts
+    facts: ManifestMetadata
+    platform: PlatformMetadata
     pusher: str | None
 
 
-def get(connection: Connection, repository: str, reference: str) -> Stored:
+def get(connection: Connection, repository: str, reference: str) -> StoredManifest:
     """Return a manifest by tag or digest. Raises ManifestUnknown, also for a missing repository."""
     repository_id = find_id(connection, repository)
     if repository_id is None:
@@ -71,13 +71,13 @@ def get(connection: Connection, repository: str, reference: str) -> Stored:
     row = connection.execute(query).first()
     if row is None:
         raise ManifestUnknown(repository, reference)
-    return Stored(repository_id, *row)
+    return StoredManifest(repository_id, *row)
 
 
 def touch(connection: Connection, repository_id: int, digest: str) -> bool:
     """Renew a manifest's lease and clear `is_released`; return False if it is missing."""
-    mine = update(manifests).filter_by(repository_id=repository_id, digest=digest)
-    renewed = mine.values(touched_ns=time.time_ns(), is_released=False)
+    statement = update(manifests).filter_by(repository_id=repository_id, digest=digest)
+    renewed = statement.values(touched_ns=time.time_ns(), is_released=False)
     return connection.execute(renewed).rowcount > 0
 
 
@@ -88,17 +88,19 @@ def put(
 
     Raises ManifestBlobUnknown, naming each missing part, and Denied.
     """
-    facts = pushed.facts
-    missing = [blob for blob in facts.blobs if not touch_link(connection, repository_id, blob)]
+    metadata = pushed.facts
+    missing = [blob for blob in metadata.blobs if not touch_link(connection, repository_id, blob)]
     missing += [
-        manifest for manifest in facts.manifests if not touch(connection, repository_id, manifest)
+        manifest
+        for manifest in metadata.manifests
+        if not touch(connection, repository_id, manifest)
     ]
     if missing:
         raise ManifestBlobUnknown(missing)
     now = time.time_ns()
-    same = (manifests.c.repository_id == repository_id) & (manifests.c.digest == pushed.digest)
-    counted = select(manifests.c.digest).where(same, ~manifests.c.is_released)
-    adds = connection.execute(counted).first() is None
+    is_same = (manifests.c.repository_id == repository_id) & (manifests.c.digest == pushed.digest)
+    counted = select(manifests.c.digest).where(is_same, ~manifests.c.is_released)
+    adds_usage = connection.execute(counted).first() is None
     if not touch(connection, repository_id, pushed.digest):
         _insert(connection, repository_id, pushed, now)
     for name in names:
@@ -106,24 +108,24 @@ def put(
     connection.execute(
         update(repositories).filter_by(id=repository_id).values(updated_ns=now, is_pending=False)
     )
-    return adds
+    return adds_usage
 
 
 def _insert(connection: Connection, repository_id: int, pushed: PushedManifest, now: int) -> None:
     """Insert the manifest and its references to blobs and child manifests."""
-    facts = pushed.facts
+    metadata = pushed.facts
     platform = pushed.platform
     connection.execute(
         insert(manifests).values(
             repository_id=repository_id,
             digest=pushed.digest,
-            media_type=facts.media_type,
+            media_type=metadata.media_type,
             size=len(pushed.payload),
             payload=pushed.payload,
-            subject_digest=facts.subject,
-            artifact_type=facts.artifact_type[:255],
-            config_digest=facts.config,
-            image_size=facts.image_size,
+            subject_digest=metadata.subject,
+            artifact_type=metadata.artifact_type[:255],
+            config_digest=metadata.config,
+            image_size=metadata.image_size,
             os=platform.os,
             architecture=platform.architecture,
             variant=platform.variant,
@@ -132,10 +134,10 @@ def _insert(connection: Connection, repository_id: int, pushed: PushedManifest, 
             touched_ns=now,
         )
     )
-    holder = {"repository_id": repository_id, "manifest_digest": pushed.digest}
+    parent = {"repository_id": repository_id, "manifest_digest": pushed.digest}
     rows = [
-        holder | {"kind": kind, "target_digest": target}
-        for kind, targets in ((BLOB, facts.blobs), (MANIFEST, facts.manifests))
+        parent | {"kind": kind, "target_digest": target}
+        for kind, targets in ((BLOB, metadata.blobs), (MANIFEST, metadata.manifests))
         for target in targets
     ]
     if rows:
@@ -149,7 +151,7 @@ def _move_tag(
 
     Raises Denied if an immutable tag would change.
     """
-    check_move(connection, repository_id, name, pushed.digest)
+    check_tag_movable(connection, repository_id, name, pushed.digest)
     _touch_tagged(connection, repository_id, name)
     values = {"digest": pushed.digest, "pusher": pushed.pusher, "pushed_ns": now}
     connection.execute(
@@ -157,7 +159,7 @@ def _move_tag(
         .values(repository_id=repository_id, name=name, **values)
         .on_conflict_do_update(index_elements=["repository_id", "name"], set_=values)
     )
-    note_repository(connection, repository_id, "repo.tag.push", tag=name, digest=pushed.digest)
+    audit_repository(connection, repository_id, "repo.tag.push", tag=name, digest=pushed.digest)
     connection.execute(
         insert(push_events).values(
             repository_id=repository_id,
@@ -180,29 +182,32 @@ def _touch_tagged(connection: Connection, repository_id: int, name: str) -> str 
 
 
 def remove(
-    connection: Connection, repository: str, reference: str, *, releases_now: bool = False
+    connection: Connection, repository: str, reference: str, *, release_now: bool = False
 ) -> None:
     """Delete a tag or, by digest, a manifest and all its tags, and write an audit entry.
 
-    With `releases_now`, the freed content stops counting toward the quota and is collected when its
+    With `release_now`, the freed content stops counting toward the quota and is collected when its
     lease expires. Raises NameUnknown, ManifestUnknown, or Denied for an immutable tag.
     """
     repository_id = get_id(connection, repository)
     if not is_digest(reference):
-        check_removal(connection, repository_id, [reference])
-        if not remove_tag(connection, repository_id, reference, releases_now=releases_now):
+        check_tags_removable(connection, repository_id, [reference])
+        if not remove_tag(connection, repository_id, reference, release_now=release_now):
             raise ManifestUnknown(repository, reference)
         return
-    named = tags.c.repository_id == repository_id, match_tags_of_image(repository_id, reference)
-    names = connection.scalars(select(tags.c.name).where(*named)).all()
-    check_removal(connection, repository_id, names)
-    mine = {"repository_id": repository_id, "digest": reference}
-    connection.execute(delete(tags).filter_by(**mine))
-    if releases_now:
+    conditions = (
+        tags.c.repository_id == repository_id,
+        match_tags_of_image(repository_id, reference),
+    )
+    names = connection.scalars(select(tags.c.name).where(*conditions)).all()
+    check_tags_removable(connection, repository_id, names)
+    key = {"repository_id": repository_id, "digest": reference}
+    connection.execute(delete(tags).filter_by(**key))
+    if release_now:
         releases.release_manifests(connection, repository_id, [reference])
-    if not connection.execute(delete(manifests).filter_by(**mine)).rowcount:
+    if not connection.execute(delete(manifests).filter_by(**key)).rowcount:
         raise ManifestUnknown(repository, reference)
-    note_repository(connection, repository_id, "repo.manifest.delete", digest=reference)
+    audit_repository(connection, repository_id, "repo.manifest.delete", digest=reference)
 
 
 def match_tags_of_image(repository_id: int, digest: str) -> ColumnElement[bool]:
@@ -213,9 +218,7 @@ def match_tags_of_image(repository_id: int, digest: str) -> ColumnElement[bool]:
     return (tags.c.digest == digest) | tags.c.digest.in_(indexes)
 
 
-def remove_tag(
-    connection: Connection, repository_id: int, name: str, *, releases_now: bool
-) -> bool:
+def remove_tag(connection: Connection, repository_id: int, name: str, *, release_now: bool) -> bool:
     """Delete a tag and write an audit entry; return False if there is no such tag.
 
     The manifest is left to garbage collection. Tag immutability is not checked.
@@ -223,22 +226,22 @@ def remove_tag(
     digest = _touch_tagged(connection, repository_id, name)
     connection.execute(delete(tags).filter_by(repository_id=repository_id, name=name))
     if digest is not None:
-        note_repository(connection, repository_id, "repo.tag.delete", tag=name, digest=digest)
-    if digest is not None and releases_now:
-        releases.release(connection, repository_id, [digest])
+        audit_repository(connection, repository_id, "repo.tag.delete", tag=name, digest=digest)
+    if digest is not None and release_now:
+        releases.release_if_unreferenced(connection, repository_id, [digest])
     return digest is not None
 
 
 def list_tags(
-    connection: Connection, repository: str, *, after: str, most: int | None
+    connection: Connection, repository: str, *, after: str, limit: int | None
 ) -> Sequence[str]:
-    """Return up to `most` tag names after `after`, sorted by bytes. Raises NameUnknown."""
+    """Return up to `limit` tag names after `after`, sorted by bytes. Raises NameUnknown."""
     repository_id = get_id(connection, repository)
     query = (
         select(tags.c.name)
         .where(tags.c.repository_id == repository_id, tags.c.name > after)
         .order_by(tags.c.name)
-        .limit(most)
+        .limit(limit)
     )
     return connection.scalars(query).all()
 
@@ -259,18 +262,26 @@ def list_referrers(
 
     A missing repository has none: the specification forbids a 404.
     """
-    mine = manifests.c.repository_id == find_id(connection, repository)
-    wanted = mine & (manifests.c.subject_digest == digest) & (manifests.c.digest > after)
+    in_repository = manifests.c.repository_id == find_id(connection, repository)
+    condition = (
+        in_repository & (manifests.c.subject_digest == digest) & (manifests.c.digest > after)
+    )
     if artifact_type:
-        wanted &= manifests.c.artifact_type == artifact_type
-    sizes = select(manifests.c.digest, manifests.c.size).where(wanted).order_by(manifests.c.digest)
-    listed = connection.execute(sizes.limit(REFERRERS_MOST + 1)).all()
+        condition &= manifests.c.artifact_type == artifact_type
+    sizes = (
+        select(manifests.c.digest, manifests.c.size).where(condition).order_by(manifests.c.digest)
+    )
+    rows = connection.execute(sizes.limit(MAX_REFERRERS + 1)).all()
     count = size = 0
-    for row in listed[:REFERRERS_MOST]:
+    for row in rows[:MAX_REFERRERS]:
         size += row.size
-        if count and size > REFERRERS_BYTES:
+        if count and size > MAX_REFERRERS_BYTES:
             break
         count += 1
-    page = [row.digest for row in listed[:count]]
-    query = select(manifests).where(mine, manifests.c.digest.in_(page)).order_by(manifests.c.digest)
-    return list_records(connection, Referrer, query), len(listed) > count
+    page = [row.digest for row in rows[:count]]
+    query = (
+        select(manifests)
+        .where(in_repository, manifests.c.digest.in_(page))
+        .order_by(manifests.c.digest)
+    )
+    return list_records(connection, Referrer, query), len(rows) > count

@@ -16,19 +16,19 @@ from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from sampan.hub.accounts.names import OFFICIAL, RESERVED
+from sampan.hub.accounts.names import OFFICIAL_NAMESPACE, RESERVED_NAMES
 from sampan.hub.v2.errors import DigestInvalid, NameInvalid, PageUnknown, TagInvalid
 
 if TYPE_CHECKING:
     from hashlib import _Hash
 
-NAME_MOST = 255
+MAX_NAME_LENGTH = 255
 
-_COMPONENT = r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*"
-_NAME = re.compile(rf"{_COMPONENT}(?:/{_COMPONENT})*")
-_TAG = re.compile(r"[a-zA-Z0-9_][a-zA-Z0-9._-]{0,127}", re.ASCII)
+_COMPONENT_REGEX = r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*"
+_NAME_PATTERN = re.compile(rf"{_COMPONENT_REGEX}(?:/{_COMPONENT_REGEX})*")
+_TAG_PATTERN = re.compile(r"[a-zA-Z0-9_][a-zA-Z0-9._-]{0,127}", re.ASCII)
 _DIGEST_LENGTHS = {"sha256": 64, "sha512": 128}
-_HEX = re.compile(r"[0-9a-f]+")
+_HEX_PATTERN = re.compile(r"[0-9a-f]+")
 
 
 class RegistryResource(StrEnum):
@@ -42,7 +42,7 @@ class RegistryResource(StrEnum):
     REFERRERS = "referrers"
 
 
-_ENDINGS = (
+_RESOURCE_SUFFIXES = (
     ("/blobs/uploads", RegistryResource.UPLOAD),
     ("/blobs", RegistryResource.BLOB),
     ("/manifests", RegistryResource.MANIFEST),
@@ -64,10 +64,10 @@ class RequestTarget(Struct, frozen=True):
 
 def canonicalize(name: str) -> str:
     """Return a repository's full name: `busybox` becomes `library/busybox`."""
-    return name if "/" in name else f"{OFFICIAL}/{name}"
+    return name if "/" in name else f"{OFFICIAL_NAMESPACE}/{name}"
 
 
-def split(repository: str) -> tuple[str, str]:
+def split_repository(repository: str) -> tuple[str, str]:
     """Split a repository's name into its namespace and the rest."""
     namespace, _, name = canonicalize(repository).partition("/")
     return namespace, name
@@ -75,16 +75,16 @@ def split(repository: str) -> tuple[str, str]:
 
 def check_name(name: str) -> str:
     """Return the repository name. Raises NameInvalid if it is malformed or reserved."""
-    if len(name) > NAME_MOST or not _NAME.fullmatch(name):
+    if len(name) > MAX_NAME_LENGTH or not _NAME_PATTERN.fullmatch(name):
         raise NameInvalid(name)
-    if "/" in name and name.partition("/")[0] in RESERVED:
+    if "/" in name and name.partition("/")[0] in RESERVED_NAMES:
         raise NameInvalid(name)
     return name
 
 
 def check_tag(tag: str) -> str:
     """Return the tag. Raises TagInvalid if it is malformed."""
-    if not _TAG.fullmatch(tag):
+    if not _TAG_PATTERN.fullmatch(tag):
         raise TagInvalid(tag)
     return tag
 
@@ -98,7 +98,7 @@ def check_digest(text: str) -> str:
     """Return the text if it is a sha256 or sha512 digest. Raises DigestInvalid."""
     algorithm, _, encoded = text.partition(":")
     length = _DIGEST_LENGTHS.get(algorithm)
-    if length is None or len(encoded) != length or not _HEX.fullmatch(encoded):
+    if length is None or len(encoded) != length or not _HEX_PATTERN.fullmatch(encoded):
         raise DigestInvalid(text, "invalid checksum digest format")
     return text
 
@@ -133,13 +133,13 @@ def parse_path(path: str) -> RequestTarget:
 
 def _split_path(rest: str, path: str) -> tuple[RegistryResource, str, str]:
     """Split the path's `rest` after /v2/ into resource, repository name and item."""
-    for ending in ("/blobs/uploads/", "/blobs/uploads"):
-        if rest.endswith(ending):
-            return RegistryResource.UPLOADS, rest.removesuffix(ending), ""
+    for suffix in ("/blobs/uploads/", "/blobs/uploads"):
+        if rest.endswith(suffix):
+            return RegistryResource.UPLOADS, rest.removesuffix(suffix), ""
     head, _, item = rest.rpartition("/")
     if head.endswith("/tags") and item == "list":
         return RegistryResource.TAGS, head.removesuffix("/tags"), ""
-    for ending, resource in _ENDINGS:
-        if item and head.endswith(ending):
-            return resource, head.removesuffix(ending), item
+    for suffix, resource in _RESOURCE_SUFFIXES:
+        if item and head.endswith(suffix):
+            return resource, head.removesuffix(suffix), item
     raise PageUnknown(path)

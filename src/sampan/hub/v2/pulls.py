@@ -2,7 +2,7 @@
 
 A pull is one GET of a manifest. Counts accumulate in memory and are written together every few
 seconds; a crash loses those of the last seconds, which is acceptable for a statistic. Besides the
-total, each repository has a count for each of the last `DAYS` days (UTC) with pulls.
+total, each repository has a count for each of the last `HISTORY_DAYS` days (UTC) with pulls.
 """
 
 import time
@@ -12,27 +12,27 @@ from datetime import UTC, datetime
 
 from sqlalchemy import BigInteger, Column, Connection, Integer, Table, delete, select, update
 
-from sampan.hub.audit.entries import get_repository_path, note
-from sampan.hub.audit.senders import AuditActor, get_sender
+from sampan.hub.audit.entries import audit_action, get_repository_path
+from sampan.hub.audit.senders import AuditActor, get_actor
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.migrations import SchemaPart
-from sampan.hub.db.schema import make_reference, metadata, repositories, tags
+from sampan.hub.db.schema import make_foreign_key, metadata, repositories, tags
 from sampan.hub.v2.manifests import match_tags_of_image
 from sampan.hub.v2.names import is_digest
 from sampan.hub.v2.repositories import get_dialect_insert
 
-FLUSH_EVERY_S = 5.0
-DAYS = 30
+FLUSH_INTERVAL_S = 5.0
+HISTORY_DAYS = 30
 
 pull_days = Table(
     "pull_days",
     metadata,
-    make_reference("repository_id", "repositories.id", primary_key=True),
+    make_foreign_key("repository_id", "repositories.id", primary_key=True),
     Column("day", Integer, primary_key=True),  # date.toordinal
     Column("pulls", BigInteger, nullable=False),
 )
 
-PART = SchemaPart("pulls", (pull_days,))
+SCHEMA_PART = SchemaPart("pulls", (pull_days,))
 
 
 def get_today() -> int:
@@ -45,26 +45,26 @@ class PullCounts:
     def __init__(self, database: HubDatabase) -> None:
         self._database = database
         self._pulls: Counter[int] = Counter()
-        self._askers: dict[tuple[int, str, str, str, str], int] = {}
-        self._tags: dict[tuple[int, str], int] = {}  # by repository ID and tag or digest
+        self._pulls_by_actor: dict[tuple[int, str, str, str, str], int] = {}
+        self._last_pulled_ns: dict[tuple[int, str], int] = {}  # by repository ID and tag or digest
 
     def count(self, repository_id: int, reference: str) -> None:
         """Count a pull of a tag or digest."""
         self._pulls[repository_id] += 1
-        self._tags[repository_id, reference] = time.time_ns()
-        asker = get_sender()
-        key = repository_id, reference, asker.address, asker.name, asker.token_id
-        self._askers[key] = self._askers.get(key, 0) + 1
+        self._last_pulled_ns[repository_id, reference] = time.time_ns()
+        actor = get_actor()
+        key = repository_id, reference, actor.address, actor.name, actor.token_id
+        self._pulls_by_actor[key] = self._pulls_by_actor.get(key, 0) + 1
 
     async def flush(self) -> None:
         """Write the gathered counts and times, and audit pulls of private repositories."""
         if not self._pulls:
             return
         pulls, self._pulls = self._pulls, Counter()
-        seen, self._tags = self._tags, {}
-        askers, self._askers = self._askers, {}
+        last_pulled, self._last_pulled_ns = self._last_pulled_ns, {}
+        pulls_by_actor, self._pulls_by_actor = self._pulls_by_actor, {}
 
-        def run(connection: Connection) -> None:
+        def store(connection: Connection) -> None:
             for repository_id, count in pulls.items():
                 changed = connection.execute(
                     update(repositories)
@@ -73,18 +73,18 @@ class PullCounts:
                 )
                 if changed.rowcount:  # it may have been removed since
                     _add_to_today(connection, repository_id, count)
-            for (repository_id, reference), time_ns in seen.items():
+            for (repository_id, reference), time_ns in last_pulled.items():
                 is_tag = not is_digest(reference)
-                meant = (
+                matches = (
                     tags.c.name == reference
                     if is_tag
                     else match_tags_of_image(repository_id, reference)
                 )
-                mine = (tags.c.repository_id == repository_id) & meant
-                connection.execute(update(tags).where(mine).values(pulled_ns=time_ns))
-            _note_private(connection, askers)
+                condition = (tags.c.repository_id == repository_id) & matches
+                connection.execute(update(tags).where(condition).values(pulled_ns=time_ns))
+            _audit_private_pulls(connection, pulls_by_actor)
 
-        await self._database.write(run)
+        await self._database.write(store)
 
 
 def _add_to_today(connection: Connection, repository_id: int, count: int) -> None:
@@ -98,19 +98,19 @@ def _add_to_today(connection: Connection, repository_id: int, count: int) -> Non
             index_elements=["repository_id", "day"], set_={"pulls": columns.pulls + count}
         )
     )
-    old = (columns.repository_id == repository_id) & (columns.day <= today - DAYS)
+    old = (columns.repository_id == repository_id) & (columns.day <= today - HISTORY_DAYS)
     connection.execute(delete(pull_days).where(old))
 
 
-def _note_private(
-    connection: Connection, askers: Mapping[tuple[int, str, str, str, str], int]
+def _audit_private_pulls(
+    connection: Connection, pulls_by_actor: Mapping[tuple[int, str, str, str, str], int]
 ) -> None:
     """Write the counted pulls of private repositories to the audit log."""
-    ids = {key[0] for key in askers}
+    ids = {key[0] for key in pulls_by_actor}
     private = select(repositories.c.id).where(repositories.c.id.in_(ids), repositories.c.is_private)
     private_ids = set(connection.scalars(private))
-    for (repository_id, reference, *who), times in askers.items():
+    for (repository_id, reference, *actor_fields), times in pulls_by_actor.items():
         if repository_id in private_ids:
             path = get_repository_path(connection, repository_id)
             data = {"reference": reference, "times": times}
-            note(connection, "repo.pull", path, by=AuditActor(*who), **data)
+            audit_action(connection, "repo.pull", path, by=AuditActor(*actor_fields), **data)

@@ -22,19 +22,19 @@ from sqlalchemy import Connection, select
 
 from sampan.hub.accounts.quota_settings import (
     DefaultQuotas,
-    StorageFull,
-    check_storage,
+    StorageQuotaExceeded,
+    check_storage_quota,
     count_used_bytes,
     find_quota,
 )
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import namespaces, repositories, uploads
-from sampan.hub.v2.releases import release_unneeded
-from sampan.hub.v2.repositories import find_id, name_owner
+from sampan.hub.v2.releases import release_unreferenced_blobs
+from sampan.hub.v2.repositories import find_id, resolve_namespace
 from sampan.lib.structs import Collaborator
 
-IDLE_S = 600  # an upload that receives no data for this long is considered abandoned
-Staged = tuple[int, float]  # size in bytes, seconds since the last write
+IDLE_TIMEOUT_S = 600  # an upload that receives no data for this long is considered abandoned
+StagedUpload = tuple[int, float]  # size in bytes, seconds since the last write
 
 
 class QuotaUsage(Struct):
@@ -48,18 +48,21 @@ class QuotaUsage(Struct):
     # Interrupted or idle uploads, which may be evicted.
     broken_off: set[str] = field(default_factory=set)
 
-    def check(self, more: int) -> None:
-        """Raise StorageFull unless `more` bytes fit."""
-        taken = self.used + sum(self.staged.values())
-        if taken + more > self.quota:
-            raise StorageFull(self.name, taken, self.quota)
+    def check(self, size_bytes: int) -> None:
+        """Raise StorageQuotaExceeded unless `size_bytes` bytes fit."""
+        total = self.used + sum(self.staged.values())
+        if total + size_bytes > self.quota:
+            raise StorageQuotaExceeded(self.name, total, self.quota)
 
-    def take(self, upload: str, size: int) -> None:
-        """Count `size` more bytes of an upload. Raises StorageFull, and then counts none."""
+    def reserve(self, upload: str, size: int) -> None:
+        """Count `size` more bytes of an upload.
+
+        Raises StorageQuotaExceeded, and then counts none.
+        """
         self.check(size)
         self.staged[upload] = self.staged.get(upload, 0) + size
 
-    def give_way(self) -> list[str]:
+    def evict_abandoned(self) -> list[str]:
         """Stop counting abandoned uploads and return their ids; the caller removes them."""
         abandoned = [upload_id for upload_id in self.broken_off if upload_id not in self.active]
         self.broken_off.clear()
@@ -73,75 +76,84 @@ class QuotaUsage(Struct):
         self.used += size if is_kept else 0  # the next request reloads the usage
 
 
-class Quotas(Collaborator, kw_only=True):
+class QuotaTracker(Collaborator, kw_only=True):
     """Tracks the quotas of namespaces; `staging` has each upload's file, named by its id."""
 
     database: HubDatabase
     staging: Path
-    plan: DefaultQuotas
-    _rooms: dict[str, QuotaUsage] = field(default_factory=dict)
+    defaults: DefaultQuotas
+    _usage_by_namespace: dict[str, QuotaUsage] = field(default_factory=dict)
 
-    async def open(self, repository: str) -> QuotaUsage | None:
+    async def refresh_usage(self, repository: str) -> QuotaUsage | None:
         """Refresh and return the usage of the repository's namespace; None without a quota.
 
         Also marks idle uploads as abandoned.
         """
-        name, usage = await self.database.read(self._look, repository)
-        if usage is None:
-            self._rooms.pop(name, None)
+        name, snapshot = await self.database.read(self._read_usage, repository)
+        if snapshot is None:
+            self._usage_by_namespace.pop(name, None)
             return None
-        quota, used, sizes = usage
-        room = self._rooms.setdefault(name, QuotaUsage(name, quota))
-        room.quota = quota
-        room.used = used
-        for gone in room.staged.keys() - sizes.keys() - room.active:
-            del room.staged[gone]
+        quota, used, sizes = snapshot
+        usage = self._usage_by_namespace.setdefault(name, QuotaUsage(name, quota))
+        usage.quota = quota
+        usage.used = used
+        for stale_id in usage.staged.keys() - sizes.keys() - usage.active:
+            del usage.staged[stale_id]
         for upload, (size, idle_s) in sizes.items():
-            if upload not in room.active:
-                room.staged[upload] = size
-                if idle_s > IDLE_S:
-                    room.broken_off.add(upload)
-        return room
+            if upload not in usage.active:
+                usage.staged[upload] = size
+                if idle_s > IDLE_TIMEOUT_S:
+                    usage.broken_off.add(upload)
+        return usage
 
-    def _look(
+    def _read_usage(
         self, connection: Connection, repository: str
-    ) -> tuple[str, tuple[int, int, dict[str, Staged]] | None]:
+    ) -> tuple[str, tuple[int, int, dict[str, StagedUpload]] | None]:
         """Return the namespace, its quota and use, and its uploads; None without a quota."""
-        name = name_owner(connection, repository)
-        quota = find_quota(connection, name, self.plan)
+        name = resolve_namespace(connection, repository)
+        quota = find_quota(connection, name, self.defaults)
         if quota is None:
             return name, None
-        listed = connection.execute(
+        rows = connection.execute(
             select(uploads.c.id)
             .join(repositories, repositories.c.id == uploads.c.repository_id)
             .join(namespaces, namespaces.c.id == repositories.c.namespace_id)
             .where(namespaces.c.name == name)
         )
-        sizes = {scalar: _measure_staged(self.staging / scalar) for scalar in listed.scalars()}
+        sizes = {
+            upload_id: _measure_staged(self.staging / upload_id) for upload_id in rows.scalars()
+        }
         return name, (quota, count_used_bytes(connection, name), sizes)
 
-    def is_set(self, connection: Connection, repository: str) -> bool:
+    def has_quota(self, connection: Connection, repository: str) -> bool:
         """Return whether the repository's namespace has a storage quota."""
-        return find_quota(connection, name_owner(connection, repository), self.plan) is not None
+        return (
+            find_quota(connection, resolve_namespace(connection, repository), self.defaults)
+            is not None
+        )
 
-    async def end_push(self, repository: str, *, disk_is_short: bool = False) -> None:
+    async def release_failed_push(self, repository: str, *, is_disk_low: bool = False) -> None:
         """Release unreferenced blobs after a failed push, if there is a quota or space is low."""
 
-        def run(connection: Connection) -> None:
+        def release_blobs(connection: Connection) -> None:
             repository_id = find_id(connection, repository)
-            if repository_id is not None and (disk_is_short or self.is_set(connection, repository)):
-                release_unneeded(connection, repository_id)
+            if repository_id is not None and (
+                is_disk_low or self.has_quota(connection, repository)
+            ):
+                release_unreferenced_blobs(connection, repository_id)
 
-        await self.database.write(run)
+        await self.database.write(release_blobs)
 
-    def checked(self, repository: str) -> Callable[[Connection], None]:
-        """Return a check for the end of a transaction that adds content; it raises StorageFull."""
-        return lambda connection: check_storage(
-            connection, name_owner(connection, repository), self.plan
+    def make_check(self, repository: str) -> Callable[[Connection], None]:
+        """Return a check for the end of a transaction that adds content; it raises
+        StorageQuotaExceeded.
+        """
+        return lambda connection: check_storage_quota(
+            connection, resolve_namespace(connection, repository), self.defaults
         )
 
 
-def _measure_staged(path: Path) -> Staged:
+def _measure_staged(path: Path) -> StagedUpload:
     """Return an upload file's size and the seconds since it changed; zeros if it is missing."""
     try:
         file_stat = path.stat()

@@ -22,43 +22,51 @@ from sampan.hub.db.schema import (
     tags,
 )
 
-IN_ONE_QUERY = 1000  # parameters
+MAX_QUERY_PARAMETERS = 1000  # parameters
 
 
-def release(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
+def release_if_unreferenced(
+    connection: Connection, repository_id: int, digests: Sequence[str]
+) -> None:
     """Release the given manifests if they are unreferenced. Call after removing a tag."""
-    release_manifests(connection, repository_id, _list_unkept(connection, repository_id, digests))
+    release_manifests(
+        connection, repository_id, _filter_unreferenced(connection, repository_id, digests)
+    )
 
 
 def list_untagged(connection: Connection, repository_id: int) -> list[str]:
     """Return the digests of unreleased manifests that no tag, index or subject retains."""
-    mine = (manifests.c.repository_id == repository_id) & ~manifests.c.is_released
-    return list(connection.scalars(select(manifests.c.digest).where(mine, is_unkept())))
+    condition = (manifests.c.repository_id == repository_id) & ~manifests.c.is_released
+    return list(
+        connection.scalars(
+            select(manifests.c.digest).where(condition, match_unreferenced_manifest())
+        )
+    )
 
 
 def release_manifests(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
     """Release the manifests with the images, signatures and blobs that only they kept."""
-    waiting = list(digests)
-    while waiting:
-        batch = waiting[:IN_ONE_QUERY]
-        waiting = waiting[IN_ONE_QUERY:]
-        _mark(connection, repository_id, batch)
-        waiting += _list_unkept(
-            connection, repository_id, _list_kept_by(connection, repository_id, batch)
+    pending = list(digests)
+    while pending:
+        batch = pending[:MAX_QUERY_PARAMETERS]
+        pending = pending[MAX_QUERY_PARAMETERS:]
+        _mark_released(connection, repository_id, batch)
+        pending += _filter_unreferenced(
+            connection, repository_id, _list_dependents(connection, repository_id, batch)
         )
 
 
-def release_unneeded(connection: Connection, repository_id: int) -> None:
+def release_unreferenced_blobs(connection: Connection, repository_id: int) -> None:
     """Release the repository's blobs that none of its manifests refers to."""
 
     connection.execute(
         update(repository_blobs)
-        .where(repository_blobs.c.repository_id == repository_id, ~is_referenced())
+        .where(repository_blobs.c.repository_id == repository_id, ~match_referenced_link())
         .values(is_released=True)
     )
 
 
-def is_referenced() -> Exists:
+def match_referenced_link() -> Exists:
     """Return a condition on `repository_blobs`: a manifest of the repository refers to the blob."""
     return exists().where(
         manifest_references.c.repository_id == repository_blobs.c.repository_id,
@@ -67,9 +75,9 @@ def is_referenced() -> Exists:
     )
 
 
-def is_counted() -> ColumnElement[bool]:
+def match_counted_link() -> ColumnElement[bool]:
     """Return a condition on `repository_blobs`: not released, or needed by a counted manifest."""
-    needed = is_referenced().where(
+    needed = match_referenced_link().where(
         manifests.c.repository_id == manifest_references.c.repository_id,
         manifests.c.digest == manifest_references.c.manifest_digest,
         ~manifests.c.is_released,
@@ -77,7 +85,7 @@ def is_counted() -> ColumnElement[bool]:
     return ~repository_blobs.c.is_released | needed
 
 
-def _mark(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
+def _mark_released(connection: Connection, repository_id: int, digests: Sequence[str]) -> None:
     """Mark the manifests and their blob links as released from the quota."""
     values = {"is_released": True, "touched_ns": time.time_ns()}
     connection.execute(
@@ -104,7 +112,9 @@ def _select_targets(repository_id: int, digests: Sequence[str], kind: str) -> Se
     )
 
 
-def _list_kept_by(connection: Connection, repository_id: int, digests: Sequence[str]) -> list[str]:
+def _list_dependents(
+    connection: Connection, repository_id: int, digests: Sequence[str]
+) -> list[str]:
     """Return the manifests that these contain or that are attached to them."""
     attached = select(manifests.c.digest).where(
         manifests.c.repository_id == repository_id, manifests.c.subject_digest.in_(digests)
@@ -113,19 +123,21 @@ def _list_kept_by(connection: Connection, repository_id: int, digests: Sequence[
     return [row.target_digest for row in connection.execute(contained.union(attached))]
 
 
-def _list_unkept(connection: Connection, repository_id: int, digests: Sequence[str]) -> list[str]:
+def _filter_unreferenced(
+    connection: Connection, repository_id: int, digests: Sequence[str]
+) -> list[str]:
     """Return the manifests among `digests` that are unreferenced and not yet released."""
     unreferenced: list[str] = []
-    for start in range(0, len(digests), IN_ONE_QUERY):
-        wanted = manifests.c.digest.in_(digests[start : start + IN_ONE_QUERY])
+    for start in range(0, len(digests), MAX_QUERY_PARAMETERS):
+        in_batch = manifests.c.digest.in_(digests[start : start + MAX_QUERY_PARAMETERS])
         query = select(manifests.c.digest).where(
-            manifests.c.repository_id == repository_id, wanted, ~manifests.c.is_released
+            manifests.c.repository_id == repository_id, in_batch, ~manifests.c.is_released
         )
-        unreferenced += connection.scalars(query.where(is_unkept()))
+        unreferenced += connection.scalars(query.where(match_unreferenced_manifest()))
     return unreferenced
 
 
-def is_unkept() -> ColumnElement[bool]:
+def match_unreferenced_manifest() -> ColumnElement[bool]:
     """Return a condition on `manifests`: no tag, no index and no subject keeps it."""
     tagged = exists().where(
         tags.c.repository_id == manifests.c.repository_id, tags.c.digest == manifests.c.digest

@@ -24,12 +24,12 @@ from sampan.hub.db.schema import (
     repository_blobs,
 )
 from sampan.hub.v2.errors import NameUnknown
-from sampan.hub.v2.names import split
+from sampan.hub.v2.names import split_repository
 
 if TYPE_CHECKING:
     from sqlalchemy.dialects import postgresql
 
-Ensure = Callable[[Connection], int]
+EnsureRepository = Callable[[Connection], int]
 
 
 class BlobLink(Struct, frozen=True):
@@ -57,7 +57,7 @@ def select_paths() -> Select[tuple[str]]:
 
 def find_id(connection: Connection, repository: str) -> int | None:
     """Return the ID of the repository with this current or previous name, or None."""
-    namespace, name = split(repository)
+    namespace, name = split_repository(repository)
     repository_id = connection.scalar(
         select(repositories.c.id)
         .join_from(repositories, namespaces)
@@ -75,11 +75,11 @@ def find_renamed(connection: Connection, namespace: str, name: str) -> int | Non
     ).first()
 
 
-def name_owner(connection: Connection, repository: str) -> str:
+def resolve_namespace(connection: Connection, repository: str) -> str:
     """Return the namespace that a repository is in, even if it is requested by a previous name."""
     query = select(namespaces.c.name).join(repositories)
     result = connection.execute(query.where(repositories.c.id == find_id(connection, repository)))
-    return result.scalar_one_or_none() or split(repository)[0]
+    return result.scalar_one_or_none() or split_repository(repository)[0]
 
 
 def get_id(connection: Connection, repository: str) -> int:
@@ -90,10 +90,10 @@ def get_id(connection: Connection, repository: str) -> int:
     return repository_id
 
 
-def is_known(connection: Connection, repository: str) -> bool:
+def is_established(connection: Connection, repository: str) -> bool:
     """Return whether the repository exists and has had a manifest, or was created explicitly."""
-    wanted = repositories.c.id == find_id(connection, repository)
-    return has_rows(connection, select_paths().where(wanted))
+    condition = repositories.c.id == find_id(connection, repository)
+    return has_rows(connection, select_paths().where(condition))
 
 
 def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
@@ -103,15 +103,15 @@ def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
     """
     repository_id = find_id(connection, repository)
     if repository_id is not None:
-        begun = (repositories.c.id == repository_id) & repositories.c.is_pending
-        connection.execute(update(repositories).where(begun).values(updated_ns=time.time_ns()))
+        is_pending = (repositories.c.id == repository_id) & repositories.c.is_pending
+        connection.execute(update(repositories).where(is_pending).values(updated_ns=time.time_ns()))
         return repository_id
-    namespace, name = split(repository)
+    namespace, name = split_repository(repository)
     now = time.time_ns()
-    make = get_dialect_insert(connection)
+    insert_into = get_dialect_insert(connection)
     owner = ensure_namespace(connection, namespace)
     connection.execute(
-        make(repositories)
+        insert_into(repositories)
         .values(
             namespace_id=owner,
             name=name,
@@ -128,8 +128,8 @@ def ensure(connection: Connection, repository: str, *, is_private: bool) -> int:
 def ensure_namespace(connection: Connection, name: str) -> int:
     """Return the namespace's id; create it, without an owner, if it doesn't exist."""
     values = {"name": name, "kind": ORGANISATION, "created_ns": time.time_ns()}
-    make = get_dialect_insert(connection)(namespaces).values(values)
-    connection.execute(make.on_conflict_do_nothing())
+    statement = get_dialect_insert(connection)(namespaces).values(values)
+    connection.execute(statement.on_conflict_do_nothing())
     return int(connection.scalars(select(namespaces.c.id).filter_by(name=name)).one())
 
 
@@ -149,8 +149,8 @@ def find_link(connection: Connection, repository: str, digest: str) -> BlobLink 
 
 def touch_link(connection: Connection, repository_id: int, digest: str) -> bool:
     """Renew the lease of a blob in this repository; return False if it isn't linked."""
-    mine = update(repository_blobs).filter_by(repository_id=repository_id, digest=digest)
-    renewed = mine.values(touched_ns=time.time_ns(), is_released=False)
+    statement = update(repository_blobs).filter_by(repository_id=repository_id, digest=digest)
+    renewed = statement.values(touched_ns=time.time_ns(), is_released=False)
     return connection.execute(renewed).rowcount > 0
 
 

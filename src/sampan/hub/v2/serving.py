@@ -17,24 +17,24 @@ from aiohttp import web
 
 from sampan.hub.stalls import count_unsent
 from sampan.hub.storage.driver import BlobMissing, StorageDriver
-from sampan.hub.v2.errors import API_VERSION, RangeInvalid
+from sampan.hub.v2.errors import API_VERSION_HEADERS, RangeInvalid
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
 
-PIECE_BYTES = 1 << 20
-LEAST_PIECE_BYTES = 32 << 10
-SLICE_BYTES = 128 << 10  # TLS keeps a buffer of the largest write
-_RANGE = re.compile(r"bytes=(\d*)-(\d*)", re.ASCII)
-_LONGEST_NUMBER = 19
+MAX_CHUNK_BYTES = 1 << 20
+MIN_CHUNK_BYTES = 32 << 10
+MAX_WRITE_BYTES = 128 << 10  # TLS keeps a buffer of the largest write
+_RANGE_PATTERN = re.compile(r"bytes=(\d*)-(\d*)", re.ASCII)
+_MAX_DIGITS = 19
 
 
 def parse_range(header: str, size: int) -> tuple[int, int] | None:
     """Return start and end (exclusive) of a Range header; None for all. Raises RangeInvalid."""
-    match = _RANGE.fullmatch(header.strip())
+    match = _RANGE_PATTERN.fullmatch(header.strip())
     if match is None or not any(match.groups()):
         return None
     first, last = match.groups()
-    if max(len(first), len(last)) > _LONGEST_NUMBER:
+    if max(len(first), len(last)) > _MAX_DIGITS:
         return None
     if not first:  # suffix range: the last N bytes
         start = max(size - int(last), 0)
@@ -49,23 +49,24 @@ def parse_range(header: str, size: int) -> tuple[int, int] | None:
     return start, end
 
 
-def is_known(request: web.Request, digest: str) -> bool:
+def is_not_modified(request: web.Request, digest: str) -> bool:
     """Return whether If-None-Match says that the client has this content already."""
-    given = request.headers.get("If-None-Match", "")
-    tags = {tag.strip().removeprefix("W/") for tag in given.split(",")}
-    return bool(tags & {"*", f'"{digest}"'})
+    header = request.headers.get("If-None-Match", "")
+    etags = {tag.strip().removeprefix("W/") for tag in header.split(",")}
+    return bool(etags & {"*", f'"{digest}"'})
 
 
-def answer_not_modified(digest: str) -> web.Response:
+def make_not_modified_response(digest: str) -> web.Response:
     return web.Response(
-        status=304, headers={**API_VERSION, "ETag": f'"{digest}"', "Docker-Content-Digest": digest}
+        status=304,
+        headers={**API_VERSION_HEADERS, "ETag": f'"{digest}"', "Docker-Content-Digest": digest},
     )
 
 
-def _redirect(digest: str, address: str) -> web.Response:
+def _make_redirect(digest: str, url: str) -> web.Response:
     """Redirect to a presigned URL. The URL expires, so the response must not be cached."""
-    headers = {"Location": address, "Docker-Content-Digest": digest, "Cache-Control": "no-store"}
-    return web.Response(status=307, headers={**API_VERSION, **headers})
+    headers = {"Location": url, "Docker-Content-Digest": digest, "Cache-Control": "no-store"}
+    return web.Response(status=307, headers={**API_VERSION_HEADERS, **headers})
 
 
 class BlobSender(Collaborator):
@@ -80,15 +81,17 @@ class BlobSender(Collaborator):
 
         Raises RangeInvalid or BlobMissing. Aborts the connection if the stored blob is truncated.
         """
-        if is_known(request, digest):
-            return answer_not_modified(digest)
+        if is_not_modified(request, digest):
+            return make_not_modified_response(digest)
         if self.redirects and request.method == "GET":
-            address = await self.workers.run(self.storage.sign_address, digest)
-            if address:
-                return _redirect(digest, address)
-        wanted = self._read_range(request, digest, size)
-        start, end = wanted or (0, size)
-        response = web.StreamResponse(status=206 if wanted else 200, headers=API_VERSION)
+            url = await self.workers.run(self.storage.presign_url, digest)
+            if url:
+                return _make_redirect(digest, url)
+        byte_range = self._read_range(request, digest, size)
+        start, end = byte_range or (0, size)
+        response = web.StreamResponse(
+            status=206 if byte_range else 200, headers=API_VERSION_HEADERS
+        )
         response.headers.update(
             {
                 "Content-Type": "application/octet-stream",
@@ -100,14 +103,14 @@ class BlobSender(Collaborator):
                 "Cache-Control": "private, max-age=31536000",
             }
         )
-        if wanted:
+        if byte_range:
             response.headers["Content-Range"] = f"bytes {start}-{end - 1}/{size}"
         if request.method == "HEAD" or start == end:
             await response.prepare(request)
             await response.write_eof()
             return response
-        opened = self.storage.open(digest, start, end)
-        stream = await self.workers.run(opened.__enter__)
+        stream_context = self.storage.open(digest, start, end)
+        stream = await self.workers.run(stream_context.__enter__)
         try:
             await response.prepare(request)
             transport = _get_transport(request)
@@ -115,13 +118,13 @@ class BlobSender(Collaborator):
                 loop = asyncio.get_running_loop()
                 sent = await loop.sendfile(transport, stream, start, end - start)
             else:
-                sent = await send_pieces(request, response, stream, end - start, self.workers)
+                sent = await send_chunks(request, response, stream, end - start, self.workers)
             if sent < end - start:
                 transport.abort()  # an error's text mustn't follow as if it were more of the blob
                 raise BlobMissing(digest)
             await response.write_eof()
         finally:
-            await self.workers.run(opened.__exit__, None, None, None)
+            await self.workers.run(stream_context.__exit__, None, None, None)
         return response
 
     def _read_range(self, request: web.Request, digest: str, size: int) -> tuple[int, int] | None:
@@ -133,7 +136,7 @@ class BlobSender(Collaborator):
         return parse_range(header, size)
 
 
-async def send_pieces(
+async def send_chunks(
     request: web.Request,
     response: web.StreamResponse,
     source: BinaryIO,
@@ -144,18 +147,18 @@ async def send_pieces(
 
     Each chunk is sized to the socket's free buffer space, so a slow client uses little memory.
     """
-    _get_transport(request).set_write_buffer_limits(LEAST_PIECE_BYTES)
+    _get_transport(request).set_write_buffer_limits(MIN_CHUNK_BYTES)
     sent = 0
     while sent < size:
         transport = _get_transport(request)
-        buffer = transport.get_extra_info("socket").getsockopt(SOL_SOCKET, SO_SNDBUF)
-        room = max(LEAST_PIECE_BYTES, (buffer - count_unsent(transport)) // 2)
-        piece = await workers.run(source.read, min(PIECE_BYTES, room, size - sent))
-        if not piece:
+        buffer_size = transport.get_extra_info("socket").getsockopt(SOL_SOCKET, SO_SNDBUF)
+        available = max(MIN_CHUNK_BYTES, (buffer_size - count_unsent(transport)) // 2)
+        chunk = await workers.run(source.read, min(MAX_CHUNK_BYTES, available, size - sent))
+        if not chunk:
             break
-        for start in range(0, len(piece), SLICE_BYTES):
-            await response.write(piece[start : start + SLICE_BYTES])
-        sent += len(piece)
+        for start in range(0, len(chunk), MAX_WRITE_BYTES):
+            await response.write(chunk[start : start + MAX_WRITE_BYTES])
+        sent += len(chunk)
     return sent
 
 

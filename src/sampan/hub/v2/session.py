@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from sampan.hub.v2.disk_reserve import has_room
+from sampan.hub.v2.disk_reserve import has_space
 from sampan.hub.v2.errors import DigestInvalid, UploadInvalid, UploadUnknown
 from sampan.hub.v2.names import get_algorithm, make_hasher
 from sampan.lib.atomicfile import write_all
@@ -27,34 +27,34 @@ class BlobUpload:
     """One upload. Thread-safe; its methods block."""
 
     def __init__(
-        self, identifier: str, repository_id: int, path: Path, *, is_listed: bool = True
+        self, upload_id: str, repository_id: int, path: Path, *, is_resumable: bool = True
     ) -> None:
-        self.id = identifier
+        self.id = upload_id
         self.repository_id = repository_id
         self.path = path
-        self.is_listed = is_listed  # other requests can resume the upload
+        self.is_resumable = is_resumable  # other requests can resume the upload
         self._lock = threading.Lock()
         self._owner: object = None
-        self._is_checked = False  # once verified, the content must not change
+        self._is_verified = False  # once verified, the content must not change
         self._is_removed = False
         self._descriptor: int | None = None
         self._hash: _Hash | None = None
-        self._hashed = 0
+        self._hashed_bytes = 0
         self.size = path.stat().st_size if path.exists() else 0
-        self.shared = 0  # bytes available to other hubs: see shared_uploads.py
+        self.shared_bytes = 0  # bytes available to other hubs: see shared_uploads.py
 
-    def take(self) -> object:
+    def acquire(self) -> object:
         """Make the caller the only writer, and return the owner token for the other methods.
 
         Raises UploadInvalid between `verify` and `reopen`.
         """
         with self._lock:
-            if self._is_checked:
+            if self._is_verified:
                 raise UploadInvalid("the upload is being finished")
             self._owner = object()
             return self._owner
 
-    def append(self, owner: object, piece: bytes) -> None:
+    def append(self, owner: object, chunk: bytes) -> None:
         """Append a chunk to the staged file and update the hash.
 
         Raises UploadInvalid if another request has taken over, UploadUnknown if the upload was
@@ -65,18 +65,18 @@ class BlobUpload:
             if self._descriptor is None:
                 flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
                 self._descriptor = os.open(self.path, flags, 0o600)
-            _check_room(self._descriptor, len(piece))
-            is_hashed = self._hashed == self.size
+            _check_space(self._descriptor, len(chunk))
+            is_hashed = self._hashed_bytes == self.size
             try:
-                write_all(self._descriptor, piece)
+                write_all(self._descriptor, chunk)
             except OSError:
                 os.ftruncate(self._descriptor, self.size)  # discard the partial write
                 raise
-            self.size += len(piece)
+            self.size += len(chunk)
             if is_hashed:
                 self._hash = self._hash or make_hasher(DEFAULT_ALGORITHM)
-                self._hash.update(piece)
-                self._hashed = self.size
+                self._hash.update(chunk)
+                self._hashed_bytes = self.size
 
     def release(self, owner: object) -> None:
         """Stop appending and close the file, unless another request has taken over."""
@@ -85,11 +85,11 @@ class BlobUpload:
                 self._owner = None
                 self._close()
 
-    def is_owned(self, owner: object) -> bool:
+    def is_owned_by(self, owner: object) -> bool:
         """Return whether `owner` is the token of the current writer."""
         return self._owner is owner
 
-    def shorten(self, owner: object, size: int) -> None:
+    def truncate(self, owner: object, size: int) -> None:
         """Truncate the upload to `size` bytes. Raises UploadInvalid, UploadUnknown."""
         with self._lock:
             self._check_owner(owner)
@@ -97,14 +97,14 @@ class BlobUpload:
                 os.truncate(self.path, size)
                 self.size = size
                 self._hash = None
-                self._hashed = 0
+                self._hashed_bytes = 0
 
     @property
     def is_idle(self) -> bool:
         """True if no request uses the session, so that it may be dropped from memory."""
-        return self._owner is None and not self._is_checked
+        return self._owner is None and not self._is_verified
 
-    def check(self, owner: object, digest: str) -> None:
+    def verify(self, owner: object, digest: str) -> None:
         """Close the file, verify the digest and reject further writes until `reopen`.
 
         Raises DigestInvalid on a mismatch, and UploadInvalid if another request has taken over.
@@ -121,16 +121,16 @@ class BlobUpload:
                 self.path.touch(mode=0o600)
             algorithm = get_algorithm(digest)
             hasher = self._hash if algorithm == DEFAULT_ALGORITHM else None
-            if hasher is None or self._hashed != self.size:
+            if hasher is None or self._hashed_bytes != self.size:
                 hasher = _hash_file(self.path, algorithm)
             if f"{algorithm}:{hasher.hexdigest()}" != digest:
                 raise DigestInvalid(digest, "content does not match digest")
-            self._is_checked = True
+            self._is_verified = True
 
     def reopen(self) -> None:
         """Let requests append again, after a verified upload has failed to become a blob."""
         with self._lock:
-            self._is_checked = False
+            self._is_verified = False
 
     def _check_owner(self, owner: object) -> None:
         """Raise UploadUnknown if the upload was removed, UploadInvalid if its owner changed."""
@@ -153,9 +153,9 @@ class BlobUpload:
             self._descriptor = None
 
 
-def _check_room(descriptor: int, more: int) -> None:
-    """Raise OSError (ENOSPC) unless `more` bytes leave the disk's reserve untouched."""
-    if not has_room(descriptor, more):
+def _check_space(descriptor: int, size_bytes: int) -> None:
+    """Raise OSError (ENOSPC) unless `size_bytes` bytes leave the disk's reserve untouched."""
+    if not has_space(descriptor, size_bytes):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 

@@ -15,60 +15,60 @@ from typing import BinaryIO, Protocol
 from sampan.hub.v2.session import READ_BYTES, BlobUpload
 
 
-class Pieces(Protocol):
+class UploadChunkStore(Protocol):
     """Stores the chunks of shared uploads. Methods block and raise Unavailable."""
 
-    def put_piece(self, upload: str, start: int, staged: Path) -> None:
+    def put_chunk(self, upload: str, start: int, staged: Path) -> None:
         """Store the file's bytes from `start` on."""
         ...
 
-    def list_pieces(self, upload: str) -> Sequence[tuple[int, int]]:
+    def list_chunks(self, upload: str) -> Sequence[tuple[int, int]]:
         """Return start and end (exclusive) of each chunk."""
         ...
 
-    def open_piece(self, upload: str, start: int) -> AbstractContextManager[BinaryIO]: ...
+    def open_chunk(self, upload: str, start: int) -> AbstractContextManager[BinaryIO]: ...
 
-    def remove_pieces(self, upload: str) -> None:
+    def remove_chunks(self, upload: str) -> None:
         """Remove all chunks of the upload, if there are any."""
         ...
 
 
-def share(session: BlobUpload, owner: object, pieces: Pieces) -> None:
+def publish_chunk(session: BlobUpload, owner: object, store: UploadChunkStore) -> None:
     """Store the bytes that the request `owner` appended, for other hubs. Blocks."""
     size = session.size
-    if session.is_listed and session.is_owned(owner) and size > session.shared:
-        pieces.put_piece(session.id, session.shared, session.path)
-        session.shared = size
+    if session.is_resumable and session.is_owned_by(owner) and size > session.shared_bytes:
+        store.put_chunk(session.id, session.shared_bytes, session.path)
+        session.shared_bytes = size
 
 
-def catch_up(session: BlobUpload, pieces: Pieces) -> None:
+def fetch_chunks(session: BlobUpload, store: UploadChunkStore) -> None:
     """Fetch the bytes that other hubs received, unless a request here is appending. Blocks."""
     if not session.is_idle:
         return
-    joined = join(pieces.list_pieces(session.id))
-    if not joined or joined[-1][1] == session.shared:
+    contiguous = list_contiguous(store.list_chunks(session.id))
+    if not contiguous or contiguous[-1][1] == session.shared_bytes:
         return
-    owner = session.take()
+    owner = session.acquire()
     try:
-        ends = {end for _, end in joined}
-        session.shorten(owner, session.shared if session.shared in ends else 0)
-        for start, end in joined:
+        ends = {end for _, end in contiguous}
+        session.truncate(owner, session.shared_bytes if session.shared_bytes in ends else 0)
+        for start, end in contiguous:
             if start < session.size:
                 continue
-            with pieces.open_piece(session.id, start) as stream:
+            with store.open_chunk(session.id, start) as stream:
                 while data := stream.read(min(READ_BYTES, end - session.size)):
                     session.append(owner, data)
-        session.shared = session.size
+        session.shared_bytes = session.size
     finally:
         session.release(owner)
 
 
-def join(pieces: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
+def list_contiguous(chunks: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
     """Return the contiguous chunks from byte 0; repeated requests may overlap."""
-    joined: list[tuple[int, int]] = []
-    reached = 0
-    for start, end in sorted(pieces):
-        if start == reached and end > start:
-            joined.append((start, end))
-            reached = end
-    return joined
+    contiguous: list[tuple[int, int]] = []
+    offset = 0
+    for start, end in sorted(chunks):
+        if start == offset and end > start:
+            contiguous.append((start, end))
+            offset = end
+    return contiguous

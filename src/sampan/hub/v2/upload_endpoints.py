@@ -16,11 +16,11 @@ from functools import partial
 from aiohttp import web
 
 from sampan.errors import Denied, NotFound, Unauthenticated
-from sampan.hub.accounts.quota_settings import StorageFull
+from sampan.hub.accounts.quota_settings import StorageQuotaExceeded
 from sampan.hub.v2.blobs import VerifiedUpload
 from sampan.hub.v2.calls import RegistryCall
 from sampan.hub.v2.errors import (
-    API_VERSION,
+    API_VERSION_HEADERS,
     DigestInvalid,
     NameInvalid,
     NameUnknown,
@@ -34,7 +34,7 @@ from sampan.hub.v2.quotas import QuotaUsage
 from sampan.hub.v2.session import BlobUpload
 
 # Errors that more data cannot fix: the session and its data are deleted.
-_FATAL = (DigestInvalid, NameUnknown, StorageFull, UploadUnknown)
+_FATAL_ERRORS = (DigestInvalid, NameUnknown, StorageQuotaExceeded, UploadUnknown)
 _CONTENT_RANGE = re.compile(r"(?:bytes )?(\d{1,18})-(\d{1,18})(?:/.*)?", re.ASCII)
 
 
@@ -46,11 +46,11 @@ async def start(call: RegistryCall) -> web.StreamResponse:
     if call.query("mount") and (mounted := await _mount(call)):
         return mounted
     if digest := call.query("digest"):
-        return await _upload_whole(call, check_digest(digest))
-    if room := await call.parts.quotas.open(call.target.repository):
-        await _claim_quota(call, partial(room.check, 1), room)
+        return await _upload_monolithic(call, check_digest(digest))
+    if usage := await call.parts.quotas.refresh_usage(call.target.repository):
+        await _claim_quota(call, partial(usage.check, 1), usage)
     session = await call.parts.uploads.start(call.ensure_repository)
-    return web.Response(status=202, headers=_describe_progress(call, session))
+    return web.Response(status=202, headers=_make_progress_headers(call, session))
 
 
 async def _mount(call: RegistryCall) -> web.Response | None:
@@ -61,22 +61,22 @@ async def _mount(call: RegistryCall) -> web.Response | None:
         await call.parts.access.require(call.request, source, "pull")
     except (Unauthenticated, Denied, NotFound, NameInvalid):
         return None
-    checked = call.parts.quotas.checked(call.target.repository)
-    if not await call.parts.blobs.mount(call.ensure_repository, digest, source, checked):
+    quota_check = call.parts.quotas.make_check(call.target.repository)
+    if not await call.parts.blobs.mount(call.ensure_repository, digest, source, quota_check):
         return None
-    return _answer_created(call, digest)
+    return _make_created_response(call, digest)
 
 
-async def _upload_whole(call: RegistryCall, digest: str) -> web.Response:
+async def _upload_monolithic(call: RegistryCall, digest: str) -> web.Response:
     """Store a blob that comes in one request."""
-    parts = call.parts
-    session = await parts.uploads.start_unlisted(call.ensure_repository)
+    services = call.parts
+    session = await services.uploads.start_monolithic(call.ensure_repository)
     try:
         await _finish(call, session, digest)
     except BaseException:
-        await parts.workers.run(session.remove)
+        await services.workers.run(session.remove)
         raise
-    return _answer_created(call, digest)
+    return _make_created_response(call, digest)
 
 
 async def append(call: RegistryCall) -> web.StreamResponse:
@@ -84,28 +84,28 @@ async def append(call: RegistryCall) -> web.StreamResponse:
     await call.require("push")
     session = await _get_session(call)
     uploads = call.parts.uploads
-    async with _cancel_if_fatal(call, session), _reserve_quota(call, session) as room:
-        owner = session.take()
+    async with _cancel_if_fatal(call, session), _reserve_quota(call, session) as counter:
+        owner = session.acquire()
         try:
-            _check_order(call, session)
-            await uploads.receive(session, owner, call.request.content, room.take)
+            _check_content_range(call, session)
+            await uploads.receive(session, owner, call.request.content, counter.reserve)
         finally:
             await uploads.release(session, owner)
         await _get_session(call)  # its repository may have been removed meanwhile
-    return web.Response(status=202, headers=_describe_progress(call, session))
+    return web.Response(status=202, headers=_make_progress_headers(call, session))
 
 
 async def get_status(call: RegistryCall) -> web.StreamResponse:
     """Respond with the range of bytes that a blob upload has received."""
     await call.require("push")
-    return web.Response(status=204, headers=_describe_progress(call, await _get_session(call)))
+    return web.Response(status=204, headers=_make_progress_headers(call, await _get_session(call)))
 
 
 async def cancel(call: RegistryCall) -> web.StreamResponse:
     """Cancel a blob upload and discard its bytes."""
     await call.require("push")
     await call.parts.uploads.cancel(await _get_session(call))
-    return web.Response(status=204, headers=API_VERSION)
+    return web.Response(status=204, headers=API_VERSION_HEADERS)
 
 
 async def finish(call: RegistryCall) -> web.StreamResponse:
@@ -119,7 +119,7 @@ async def finish(call: RegistryCall) -> web.StreamResponse:
     async with _cancel_if_fatal(call, session):
         await _finish(call, session, digest)
     await call.parts.uploads.end(session.id)
-    return _answer_created(call, digest)
+    return _make_created_response(call, digest)
 
 
 @asynccontextmanager
@@ -127,7 +127,7 @@ async def _cancel_if_fatal(call: RegistryCall, session: BlobUpload) -> AsyncIter
     """Cancel the upload and re-raise if the block raises an unrecoverable error."""
     try:
         yield
-    except _FATAL:
+    except _FATAL_ERRORS:
         await call.parts.uploads.cancel(session)
         raise
 
@@ -135,28 +135,30 @@ async def _cancel_if_fatal(call: RegistryCall, session: BlobUpload) -> AsyncIter
 class _QuotaCounter:
     """Counts one request's bytes against its namespace's quota, if there is one."""
 
-    def __init__(self, call: RegistryCall, room: QuotaUsage | None, session: BlobUpload) -> None:
+    def __init__(self, call: RegistryCall, usage: QuotaUsage | None, session: BlobUpload) -> None:
         self._call = call
-        self._room = room
-        self._id = session.id
+        self._usage = usage
+        self._upload_id = session.id
 
-    async def take(self, size: int) -> None:
-        """Count `size` bytes, evicting abandoned uploads if needed. Raises StorageFull."""
-        if self._room is not None:
-            await _claim_quota(self._call, partial(self._room.take, self._id, size), self._room)
+    async def reserve(self, size: int) -> None:
+        """Count `size` bytes, evicting abandoned uploads if needed. Raises StorageQuotaExceeded."""
+        if self._usage is not None:
+            await _claim_quota(
+                self._call, partial(self._usage.reserve, self._upload_id, size), self._usage
+            )
 
     def end(self, *, is_kept: bool) -> None:
         """Stop counting the upload as staged: it became a blob (`is_kept`) or was removed."""
-        if self._room is not None:
-            self._room.end(self._id, is_kept=is_kept)
+        if self._usage is not None:
+            self._usage.end(self._upload_id, is_kept=is_kept)
 
 
-async def _claim_quota(call: RegistryCall, claim: Callable[[], None], room: QuotaUsage) -> None:
+async def _claim_quota(call: RegistryCall, claim: Callable[[], None], usage: QuotaUsage) -> None:
     """Call `claim`; if the quota is full, remove abandoned uploads and try once more."""
     try:
         claim()
-    except StorageFull:
-        abandoned = room.give_way()
+    except StorageQuotaExceeded:
+        abandoned = usage.evict_abandoned()
         if not abandoned:
             raise
         await call.parts.uploads.expire(abandoned)
@@ -166,34 +168,34 @@ async def _claim_quota(call: RegistryCall, claim: Callable[[], None], room: Quot
 @asynccontextmanager
 async def _reserve_quota(call: RegistryCall, session: BlobUpload) -> AsyncIterator[_QuotaCounter]:
     """Count the request's bytes against the quota; reject it up front if its length can't fit."""
-    room = await call.parts.quotas.open(call.target.repository)
-    counter = _QuotaCounter(call, room, session)
-    if room is None:
+    usage = await call.parts.quotas.refresh_usage(call.target.repository)
+    counter = _QuotaCounter(call, usage, session)
+    if usage is None:
         yield counter
         return
-    room.active.add(session.id)
+    usage.active.add(session.id)
     try:
-        await _claim_quota(call, partial(room.check, call.request.content_length or 0), room)
+        await _claim_quota(call, partial(usage.check, call.request.content_length or 0), usage)
         yield counter
-    except _FATAL:
+    except _FATAL_ERRORS:
         counter.end(is_kept=False)
         raise
     except ConnectionError:
-        room.broken_off.add(session.id)
+        usage.broken_off.add(session.id)
         raise
     finally:
-        room.active.discard(session.id)
+        usage.active.discard(session.id)
 
 
 async def _finish(call: RegistryCall, session: BlobUpload, digest: str) -> None:
     """Append the request's body, verify the digest, and commit the blob."""
     uploads = call.parts.uploads
-    async with _reserve_quota(call, session) as room:
-        owner = session.take()
+    async with _reserve_quota(call, session) as counter:
+        owner = session.acquire()
         try:
-            _check_order(call, session)
-            await uploads.receive(session, owner, call.request.content, room.take)
-            await call.parts.workers.run(session.check, owner, digest)
+            _check_content_range(call, session)
+            await uploads.receive(session, owner, call.request.content, counter.reserve)
+            await call.parts.workers.run(session.verify, owner, digest)
         finally:
             await uploads.release(session, owner)
         try:
@@ -203,22 +205,22 @@ async def _finish(call: RegistryCall, session: BlobUpload, digest: str) -> None:
                     repository_id=session.repository_id,
                     digest=digest,
                     size=session.size,
-                    upload=session.id if session.is_listed else "",
+                    upload=session.id if session.is_resumable else "",
                 ),
                 session.path,
-                call.parts.quotas.checked(call.target.repository),
+                call.parts.quotas.make_check(call.target.repository),
             )
         except BaseException:
             session.reopen()
             raise
-        room.end(is_kept=True)
+        counter.end(is_kept=True)
 
 
 async def _get_session(call: RegistryCall) -> BlobUpload:
     return await call.parts.uploads.get(call.target.repository, call.target.item)
 
 
-def _check_order(call: RegistryCall, session: BlobUpload) -> None:
+def _check_content_range(call: RegistryCall, session: BlobUpload) -> None:
     """Validate the chunk's Content-Range header, if present.
 
     Raises UploadInvalid if it is malformed, RangeInvalid if it does not start at the upload's
@@ -233,22 +235,22 @@ def _check_order(call: RegistryCall, session: BlobUpload) -> None:
     start = int(match[1])
     end = int(match[2])
     if start != session.size:
-        raise RangeInvalid("chunk is out of order", _describe_progress(call, session))
+        raise RangeInvalid("chunk is out of order", _make_progress_headers(call, session))
     length = call.request.content_length
     if length is not None and end - start + 1 != length:
         raise SizeInvalid("Content-Range and Content-Length differ", range=header)
 
 
-def _describe_progress(call: RegistryCall, session: BlobUpload) -> dict[str, str]:
+def _make_progress_headers(call: RegistryCall, session: BlobUpload) -> dict[str, str]:
     """Return the response headers with the upload's location, id and received range."""
     return {
-        **API_VERSION,
+        **API_VERSION_HEADERS,
         "Location": call.path("blobs", "uploads", session.id),
         "Docker-Upload-UUID": session.id,
         "Range": f"0-{max(session.size - 1, 0)}",
     }
 
 
-def _answer_created(call: RegistryCall, digest: str) -> web.Response:
+def _make_created_response(call: RegistryCall, digest: str) -> web.Response:
     headers = {"Location": call.path("blobs", digest), "Docker-Content-Digest": digest}
-    return web.Response(status=201, headers=API_VERSION | headers)
+    return web.Response(status=201, headers=API_VERSION_HEADERS | headers)

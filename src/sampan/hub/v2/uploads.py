@@ -22,16 +22,16 @@ from sampan.hub.db.schema import uploads
 from sampan.hub.v2 import repositories
 from sampan.hub.v2.errors import UploadUnknown
 from sampan.hub.v2.session import BlobUpload
-from sampan.hub.v2.shared_uploads import Pieces, catch_up, share
+from sampan.hub.v2.shared_uploads import UploadChunkStore, fetch_chunks, publish_chunk
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
-REMEMBERED = 1000  # sessions cached with their hash state; any excess is assumed abandoned
+MAX_CACHED_SESSIONS = 1000  # sessions cached with their hash state; any excess is assumed abandoned
 
-Take = Callable[[int], Awaitable[None]]
+ReserveQuota = Callable[[int], Awaitable[None]]
 
 
 class BlobUploads(Collaborator, kw_only=True):
@@ -40,113 +40,113 @@ class BlobUploads(Collaborator, kw_only=True):
     database: HubDatabase
     staging: Path
     workers: Workers
-    pieces: Pieces | None = None
+    chunk_store: UploadChunkStore | None = None
     _sessions: dict[str, BlobUpload] = field(default_factory=dict)
 
     async def start(self, ensure: Callable[[Connection], int]) -> BlobUpload:
         """Open a session in the repository that `ensure` finds or makes."""
-        identifier = secrets.token_hex(16)
+        upload_id = secrets.token_hex(16)
 
-        def run(connection: Connection) -> int:
+        def insert_row(connection: Connection) -> int:
             repository_id = ensure(connection)
             connection.execute(
                 insert(uploads).values(
-                    id=identifier, repository_id=repository_id, started_ns=time.time_ns()
+                    id=upload_id, repository_id=repository_id, started_ns=time.time_ns()
                 )
             )
             return repository_id
 
-        repository_id = await self.database.write(run)
-        return self._remember(identifier, repository_id)
+        repository_id = await self.database.write(insert_row)
+        return self._cache_session(upload_id, repository_id)
 
-    def _remember(self, identifier: str, repository_id: int) -> BlobUpload:
+    def _cache_session(self, upload_id: str, repository_id: int) -> BlobUpload:
         """Create and cache an upload session, dropping old idle ones if there are too many."""
-        if len(self._sessions) >= REMEMBERED:
+        if len(self._sessions) >= MAX_CACHED_SESSIONS:
             idle = [session.id for session in self._sessions.values() if session.is_idle]
-            for oldest in idle[: REMEMBERED // 10]:
+            for oldest in idle[: MAX_CACHED_SESSIONS // 10]:
                 del self._sessions[oldest]
-        session = BlobUpload(identifier, repository_id, self.staging / identifier)
-        self._sessions[identifier] = session
+        session = BlobUpload(upload_id, repository_id, self.staging / upload_id)
+        self._sessions[upload_id] = session
         return session
 
-    async def start_unlisted(self, ensure: Callable[[Connection], int]) -> BlobUpload:
+    async def start_monolithic(self, ensure: Callable[[Connection], int]) -> BlobUpload:
         """Open a session for one request: no other can continue it, so it needs no row."""
         repository_id = await self.database.write(ensure)
-        identifier = secrets.token_hex(16)
-        return BlobUpload(identifier, repository_id, self.staging / identifier, is_listed=False)
+        upload_id = secrets.token_hex(16)
+        return BlobUpload(upload_id, repository_id, self.staging / upload_id, is_resumable=False)
 
-    async def get(self, repository: str, identifier: str) -> BlobUpload:
+    async def get(self, repository: str, upload_id: str) -> BlobUpload:
         """Return an upload session, first fetching any data that other hubs received.
 
         Raises UploadUnknown if the repository has no such upload.
         """
 
-        def run(connection: Connection) -> int | None:
+        def find_repository_id(connection: Connection) -> int | None:
             return connection.scalars(
                 select(uploads.c.repository_id).filter_by(
-                    id=identifier, repository_id=repositories.find_id(connection, repository)
+                    id=upload_id, repository_id=repositories.find_id(connection, repository)
                 )
             ).first()
 
-        repository_id = await self.database.read(run)
+        repository_id = await self.database.read(find_repository_id)
         if repository_id is None:
-            self._sessions.pop(identifier, None)
-            raise UploadUnknown(identifier)
-        session = self._sessions.get(identifier) or self._remember(identifier, repository_id)
-        if self.pieces is not None:
-            await self.workers.run(catch_up, session, self.pieces)
+            self._sessions.pop(upload_id, None)
+            raise UploadUnknown(upload_id)
+        session = self._sessions.get(upload_id) or self._cache_session(upload_id, repository_id)
+        if self.chunk_store is not None:
+            await self.workers.run(fetch_chunks, session, self.chunk_store)
         return session
 
     async def receive(
-        self, session: BlobUpload, owner: object, body: StreamReader, take: Take
+        self, session: BlobUpload, owner: object, body: StreamReader, reserve: ReserveQuota
     ) -> None:
         """Append a request body; the connection buffers the next chunk while one is written.
 
-        If the body is truncated, the chunks received so far remain in the session. `take` is called
-        with each chunk's length and raises if the chunk does not fit.
+        If the body is truncated, the chunks received so far remain in the session. `reserve` is
+        called with each chunk's length and raises if the chunk does not fit.
         """
-        while piece := await body.readany():
-            await take(len(piece))
-            await self.workers.run(session.append, owner, piece)
-            del piece  # free the memory, because the client may stall
+        while chunk := await body.readany():
+            await reserve(len(chunk))
+            await self.workers.run(session.append, owner, chunk)
+            del chunk  # free the memory, because the client may stall
 
     async def release(self, session: BlobUpload, owner: object) -> None:
         """Share the request's bytes with the other hubs, and give up its write access."""
         try:
-            if self.pieces is not None:
-                await self.workers.run(share, session, owner, self.pieces)
+            if self.chunk_store is not None:
+                await self.workers.run(publish_chunk, session, owner, self.chunk_store)
         finally:
             await self.workers.run(session.release, owner)
 
     async def cancel(self, session: BlobUpload) -> None:
         """Delete an upload with its bytes."""
 
-        gone = delete(uploads).filter_by(id=session.id)
-        await self.database.write(lambda connection: connection.execute(gone))
+        statement = delete(uploads).filter_by(id=session.id)
+        await self.database.write(lambda connection: connection.execute(statement))
         await self.end(session.id)
         await self.workers.run(session.remove)
 
-    async def expire(self, identifiers: Sequence[str]) -> None:
+    async def expire(self, upload_ids: Sequence[str]) -> None:
         """Delete abandoned uploads with their bytes."""
-        gone = delete(uploads).where(uploads.c.id.in_(identifiers))
-        await self.database.write(lambda connection: connection.execute(gone))
-        await self.drop(identifiers)
+        statement = delete(uploads).where(uploads.c.id.in_(upload_ids))
+        await self.database.write(lambda connection: connection.execute(statement))
+        await self.remove_data(upload_ids)
 
-    async def drop(self, identifiers: Sequence[str]) -> None:
+    async def remove_data(self, upload_ids: Sequence[str]) -> None:
         """Remove the bytes of uploads whose rows are deleted already."""
-        for identifier in identifiers:
-            session = self._sessions.get(identifier)
-            session = session or BlobUpload(identifier, 0, self.staging / identifier)
-            await self.end(identifier)
+        for upload_id in upload_ids:
+            session = self._sessions.get(upload_id)
+            session = session or BlobUpload(upload_id, 0, self.staging / upload_id)
+            await self.end(upload_id)
             await self.workers.run(session.remove)
 
-    async def end(self, identifier: str) -> None:
+    async def end(self, upload_id: str) -> None:
         """Forget a finished or deleted upload's session, and remove its shared chunks; logs
         failures.
         """
-        self._sessions.pop(identifier, None)
-        if self.pieces is not None:
+        self._sessions.pop(upload_id, None)
+        if self.chunk_store is not None:
             try:
-                await self.workers.run(self.pieces.remove_pieces, identifier)
+                await self.workers.run(self.chunk_store.remove_chunks, upload_id)
             except Unavailable as error:
-                log.warning(fields("pieces left in the bucket", upload=identifier, reason=error))
+                log.warning(fields("pieces left in the bucket", upload=upload_id, reason=error))

@@ -12,21 +12,22 @@ from sqlalchemy import Connection, func, select
 
 from sampan.hub.accounts import users
 from sampan.hub.accounts.permissions import Right, decide
-from sampan.hub.accounts.repository_access import read_standing
+from sampan.hub.accounts.repository_access import read_access_context
 from sampan.hub.automation.builds.queue import BuildStatus
-from sampan.hub.automation.handover import list_automated
+from sampan.hub.automation.handover import list_automations
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_sources, builds, webhook_deliveries, webhooks
 from sampan.hub.automation.webhooks.deliveries import DELIVERED, FAILED
 from sampan.hub.db.schema import namespaces, repositories
 from sampan.hub.replication.rules import list_rules
 
-BUILDS_FOR_NS = 30 * 86400 * 10**9  # a release's tag is never built again, so its failure expires
+# A release's tag is never built again, so its failure expires.
+BUILD_FAILURE_TTL_NS = 30 * 86400 * 10**9
 _PATH = (namespaces.c.name + "/" + repositories.c.name).label("path")
-_BROKEN = (BuildStatus.FAILED, BuildStatus.ERROR)
+_FAILED_STATES = (BuildStatus.FAILED, BuildStatus.ERROR)
 
 
-class Trouble(Struct, frozen=True):
+class AutomationFailure(Struct, frozen=True):
     """One failure. `tail` is the path from the repository's page to the details.
 
     Replication failures have no `path`. `time_ns` is 0 for a state that has no time.
@@ -39,47 +40,55 @@ class Trouble(Struct, frozen=True):
     time_ns: int = 0
 
 
-def list_troubles(connection: Connection) -> list[Trouble]:
+def list_failures(connection: Connection) -> list[AutomationFailure]:
     """Return all failures, the newest first."""
-    sources = (_list_webhooks, _list_builds, _list_polls, _list_copies, _list_stopped)
+    sources = (
+        _list_failed_webhooks,
+        _list_failed_builds,
+        _list_failed_polls,
+        _list_failed_replications,
+        _list_stopped,
+    )
     problems = [problem for source in sources for problem in source(connection)]
     return sorted(problems, key=lambda problem: -problem.time_ns)
 
 
-def _list_webhooks(connection: Connection) -> Iterator[Trouble]:
+def _list_failed_webhooks(connection: Connection) -> Iterator[AutomationFailure]:
     """Yield the active webhooks whose last delivery failed or is being tried again."""
-    tried = webhook_deliveries.alias()
+    attempted = webhook_deliveries.alias()
     last = (
-        select(tried.c.id)
-        .where(tried.c.webhook_id == webhooks.c.id)
-        .where(tried.c.state.in_((DELIVERED, FAILED)) | (tried.c.attempts > 1))
-        .order_by(tried.c.created_ns.desc())
+        select(attempted.c.id)
+        .where(attempted.c.webhook_id == webhooks.c.id)
+        .where(attempted.c.state.in_((DELIVERED, FAILED)) | (attempted.c.attempts > 1))
+        .order_by(attempted.c.created_ns.desc())
         .limit(1)
         .correlate(webhooks)
         .scalar_subquery()
     )
-    sent = webhook_deliveries.c
+    delivery = webhook_deliveries.c
     rows = connection.execute(
-        select(_PATH, webhooks.c.id, webhooks.c.name, sent.state, sent.tag, sent.created_ns)
+        select(
+            _PATH, webhooks.c.id, webhooks.c.name, delivery.state, delivery.tag, delivery.created_ns
+        )
         .join_from(webhooks, repositories)
         .join(namespaces)
-        .join(webhook_deliveries, sent.id == last)
-        .where(webhooks.c.is_active, sent.state != DELIVERED)
+        .join(webhook_deliveries, delivery.id == last)
+        .where(webhooks.c.is_active, delivery.state != DELIVERED)
     )
     for row in rows:
         outcome = "failed" if row.state == FAILED else "is being retried"
         reason = f"the delivery for {row.tag} {outcome}"
-        yield Trouble(
+        yield AutomationFailure(
             f"Webhook {row.name}", row.path, f"/webhooks/{row.id}", reason, row.created_ns
         )
 
 
-def _list_builds(connection: Connection) -> Iterator[Trouble]:
+def _list_failed_builds(connection: Connection) -> Iterator[AutomationFailure]:
     """Yield the tags whose last finished build failed."""
     last = (
         select(func.max(builds.c.id))
-        .where(builds.c.state.in_((BuildStatus.SUCCESS, *_BROKEN)))
-        .where(builds.c.created_ns > time.time_ns() - BUILDS_FOR_NS)
+        .where(builds.c.state.in_((BuildStatus.SUCCESS, *_FAILED_STATES)))
+        .where(builds.c.created_ns > time.time_ns() - BUILD_FAILURE_TTL_NS)
         .group_by(builds.c.repository_id, builds.c.tag)
         .correlate(None)
     )
@@ -87,13 +96,13 @@ def _list_builds(connection: Connection) -> Iterator[Trouble]:
         select(_PATH, builds.c.id, builds.c.tag, builds.c.reason, builds.c.created_ns)
         .join_from(builds, repositories)
         .join(namespaces)
-        .where(builds.c.id.in_(last), builds.c.state.in_(_BROKEN))
+        .where(builds.c.id.in_(last), builds.c.state.in_(_FAILED_STATES))
     )
-    for path, number, tag, reason, time_ns in rows:
-        yield Trouble(f"Build of {tag}", path, f"/builds/{number}", reason, time_ns)
+    for path, build_id, tag, reason, time_ns in rows:
+        yield AutomationFailure(f"Build of {tag}", path, f"/builds/{build_id}", reason, time_ns)
 
 
-def _list_polls(connection: Connection) -> Iterator[Trouble]:
+def _list_failed_polls(connection: Connection) -> Iterator[AutomationFailure]:
     rows = connection.execute(
         select(_PATH, build_sources.c.poll_error, build_sources.c.polled_ns)
         .join_from(build_sources, repositories)
@@ -101,16 +110,16 @@ def _list_polls(connection: Connection) -> Iterator[Trouble]:
         .where(build_sources.c.poll_s > 0, build_sources.c.poll_error != "")
     )
     for path, reason, time_ns in rows:
-        yield Trouble("Git source", path, "/builds", reason, time_ns)
+        yield AutomationFailure("Git source", path, "/builds", reason, time_ns)
 
 
-def _list_copies(connection: Connection) -> Iterator[Trouble]:
+def _list_failed_replications(connection: Connection) -> Iterator[AutomationFailure]:
     for rule in list_rules(connection):
         if rule.state == "failed":
-            yield Trouble(f"Copy {rule.name}", "", "", rule.problem, rule.ended_ns)
+            yield AutomationFailure(f"Copy {rule.name}", "", "", rule.problem, rule.ended_ns)
 
 
-def _list_stopped(connection: Connection) -> Iterator[Trouble]:
+def _list_stopped(connection: Connection) -> Iterator[AutomationFailure]:
     """Yield the webhooks and sources whose holder has lost the right to them."""
 
     @cache
@@ -118,10 +127,10 @@ def _list_stopped(connection: Connection) -> Iterator[Trouble]:
         account = users.find(connection, holder)
         if account is None:
             return holder == namespace  # the organisation itself
-        _, facts = read_standing(connection, users.Principal(account), namespace, "")
-        return decide(facts, Right.CREATE).allowed
+        _, context = read_access_context(connection, users.Principal(account), namespace, "")
+        return decide(context, Right.CREATE).allowed
 
-    for automation in list_automated(connection):
+    for automation in list_automations(connection):
         holder = automation.holder
         if can_change_all(holder, automation.namespace) or can_act(
             connection, holder, automation.repository_id
@@ -129,6 +138,6 @@ def _list_stopped(connection: Connection) -> Iterator[Trouble]:
             continue
         tail = f"/webhooks/{automation.webhook_id}" if automation.webhook_id else "/builds"
         reason = f"stopped: {holder} may no longer change the repository"
-        yield Trouble(
+        yield AutomationFailure(
             automation.title[0].upper() + automation.title[1:], automation.path, tail, reason
         )

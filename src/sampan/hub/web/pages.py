@@ -19,7 +19,7 @@ from markupsafe import Markup
 from sampan.hub.accounts.repository_access import HubRepository
 from sampan.lib.look.pages import make_environment
 
-NOTES = {
+FLASH_MESSAGES = {
     "saved": "Saved.",
     "created": "Created. Push an image with the command below.",
     "removed": "Removed.",
@@ -49,27 +49,33 @@ NOTES = {
     "linked": "The source is linked. Check the rules, then add the webhook to your git server.",
     "queued": "The build is queued.",
 }
-_TAGS = {
+_ALLOWED_TAGS = {
     *("a", "abbr", "blockquote", "br", "code", "del", "em", "h1", "h2", "h3", "h4", "h5", "h6"),
     *("hr", "img", "li", "ol", "p", "pre", "s", "strong", "table", "tbody", "td", "th", "thead"),
     *("tr", "ul"),
 }
-_ATTRIBUTES = {"a": {"href", "title"}, "img": {"src", "alt", "title"}, "ol": {"start"}}
+_ALLOWED_ATTRIBUTES = {"a": {"href", "title"}, "img": {"src", "alt", "title"}, "ol": {"start"}}
 # the largest templates, and those of every page: compiling them would double a first request
-_COMPILED_AHEAD = ("base.html", "_parts.html", "_charts.html", "_repository.html", "tags.html")
-_MINUTE = 60
-_HOUR = 3600
-_DAY = 86400
-_STEPS = (
-    (_MINUTE, 1, "second"),
-    (_HOUR, _MINUTE, "minute"),
-    (_DAY, _HOUR, "hour"),
-    (30 * _DAY, _DAY, "day"),
-    (365 * _DAY, 30 * _DAY, "month"),
+_PRECOMPILED_TEMPLATES = (
+    "base.html",
+    "_parts.html",
+    "_charts.html",
+    "_repository.html",
+    "tags.html",
+)
+_MINUTE_S = 60
+_HOUR_S = 3600
+_DAY_S = 86400
+_AGE_UNITS = (
+    (_MINUTE_S, 1, "second"),
+    (_HOUR_S, _MINUTE_S, "minute"),
+    (_DAY_S, _HOUR_S, "hour"),
+    (30 * _DAY_S, _DAY_S, "day"),
+    (365 * _DAY_S, 30 * _DAY_S, "month"),
 )
 
 
-class Pages:
+class PageRenderer:
     """Renders templates and Markdown. Thread-safe after construction."""
 
     def __init__(self) -> None:
@@ -89,13 +95,13 @@ class Pages:
             "hue": choose_hue,
         }
         self._environment.globals["query_with"] = change_query
-        for name in ("frame.html", *_COMPILED_AHEAD):
+        for name in ("frame.html", *_PRECOMPILED_TEMPLATES):
             self._environment.get_template(name)
 
     def render(self, template: str, values: Mapping[str, Any], *, note: str = "") -> str:
-        """Render a template, with the message that `note` names in NOTES, if any."""
+        """Render a template, with the message that `note` names in FLASH_MESSAGES, if any."""
         page_template = self._environment.get_template(template)
-        return page_template.render({**values, "note": NOTES.get(note, "")})
+        return page_template.render({**values, "note": FLASH_MESSAGES.get(note, "")})
 
     def markdown(self, text: str) -> Markup:
         """Render untrusted Markdown to safe HTML, without external images."""
@@ -110,8 +116,8 @@ class Pages:
         html = self._markdown.renderer.render(tokens, self._markdown.options, {})
         clean = nh3.clean(
             html,
-            tags=_TAGS,
-            attributes=_ATTRIBUTES,
+            tags=_ALLOWED_TAGS,
+            attributes=_ALLOWED_ATTRIBUTES,
             url_schemes={"http", "https", "mailto", "data"},
             link_rel="nofollow noopener noreferrer",
         )
@@ -162,14 +168,14 @@ def format_age(time_ns: int | None) -> str:
     """Format a Unix time like "3 days ago", or None as "never"."""
     if time_ns is None:
         return "never"
-    passed = max(0, int(time.time() - time_ns / 10**9))
-    if passed < 10:
+    elapsed_s = max(0, int(time.time() - time_ns / 10**9))
+    if elapsed_s < 10:
         return "just now"
-    for below, unit, name in _STEPS:
-        if passed < below:
-            number = passed // unit
+    for limit_s, unit, name in _AGE_UNITS:
+        if elapsed_s < limit_s:
+            number = elapsed_s // unit
             return f"{number} {name}{'' if number == 1 else 's'} ago"
-    years = passed // (365 * _DAY)
+    years = elapsed_s // (365 * _DAY_S)
     return f"{years} year{'' if years == 1 else 's'} ago"
 
 

@@ -15,11 +15,11 @@ from sampan.errors import (
     NotFound,
     SampanError,
 )
-from sampan.hub.automation.handover import WouldStop
-from sampan.hub.exchange import find_status
-from sampan.hub.path_prefix import strip
+from sampan.hub.automation.handover import AutomationWouldStop
+from sampan.hub.exchange import get_error_status
+from sampan.hub.path_prefix import strip_prefix
 from sampan.hub.services import HubServices
-from sampan.hub.web.pages import Pages
+from sampan.hub.web.pages import PageRenderer
 from sampan.hub.web.views import (
     account,
     admin,
@@ -42,7 +42,15 @@ from sampan.hub.web.views import (
     two_factor,
     webhooks,
 )
-from sampan.hub.web.visit import Page, Reply, SignInNeeded, SiteRoute, View, WebRequest, open_visit
+from sampan.hub.web.visit import (
+    Page,
+    SignInRequired,
+    SiteRoute,
+    View,
+    ViewResult,
+    WebRequest,
+    create_web_request,
+)
 from sampan.lib.look.pages import send_static
 
 log = logging.getLogger(__name__)
@@ -70,11 +78,11 @@ VIEWS: tuple[SiteRoute, ...] = (
     *audit.ROUTES,
     *copies.ROUTES,
 )
-KEEP_S = 1.0
-_SIGNED_ELSEWHERE = "/logout/company"  # posted by the OpenID provider, which signs it
+REPLAY_WINDOW_S = 1.0
+_CSRF_EXEMPT_PATH = "/logout/company"  # posted by the OpenID provider, which signs it
 
 
-class _Sent(Struct):
+class _Submission(Struct):
     path: str
     body: bytes
     answer: asyncio.Future[web.Response | None] = field(
@@ -82,7 +90,7 @@ class _Sent(Struct):
     )
 
 
-class Once:
+class FormDeduplicator:
     """Replays the first response if a form is submitted twice within a second (a double click).
 
     The browser would otherwise show only the second response, which may report a name conflict or
@@ -90,117 +98,128 @@ class Once:
     """
 
     def __init__(self) -> None:
-        self._last: dict[str, _Sent] = {}
+        self._last: dict[str, _Submission] = {}
 
-    async def send(
-        self, who: str, request: web.Request, view: Callable[[], Awaitable[web.StreamResponse]]
+    async def submit(
+        self,
+        browser_id: str,
+        request: web.Request,
+        view: Callable[[], Awaitable[web.StreamResponse]],
     ) -> web.StreamResponse:
         """Run `view`, or replay its response if this browser has just sent the same form."""
-        mine = _Sent(request.path, await request.read())
-        last = self._last.get(who)
-        if last is not None and (last.path, last.body) == (mine.path, mine.body):
-            given = await asyncio.shield(last.answer)
-            if given is not None:
-                return _copy(given)
-        self._last[who] = mine
-        kept = None
+        submission = _Submission(request.path, await request.read())
+        previous = self._last.get(browser_id)
+        if previous is not None and (previous.path, previous.body) == (
+            submission.path,
+            submission.body,
+        ):
+            replayed = await asyncio.shield(previous.answer)
+            if replayed is not None:
+                return _copy_response(replayed)
+        self._last[browser_id] = submission
+        cached = None
         try:
             response = await view()
             if isinstance(response, web.Response) and response.status < 400:
-                kept = _copy(response)
+                cached = _copy_response(response)
             return response
         finally:
-            mine.answer.set_result(kept)
-            asyncio.get_running_loop().call_later(KEEP_S, self._forget, who, mine)
+            submission.answer.set_result(cached)
+            asyncio.get_running_loop().call_later(
+                REPLAY_WINDOW_S, self._forget, browser_id, submission
+            )
 
-    def _forget(self, who: str, sent: _Sent) -> None:
+    def _forget(self, browser_id: str, submission: _Submission) -> None:
         """Drop the browser's remembered submission, unless a newer one replaced it."""
-        if self._last.get(who) is sent:
-            del self._last[who]
+        if self._last.get(browser_id) is submission:
+            del self._last[browser_id]
 
 
-def _copy(response: web.Response) -> web.Response:
+def _copy_response(response: web.Response) -> web.Response:
     """Copy a response, since each can be sent only once."""
     copy = web.Response(status=response.status, headers=response.headers, body=response.body)
     copy.cookies.update(response.cookies)
     return copy
 
 
-class Site:
-    """Serves all pages; `more` are the routes of single sign-on."""
+class WebSite:
+    """Serves all pages; `sso_routes` are the routes of single sign-on."""
 
-    def __init__(self, services: HubServices, more: tuple[SiteRoute, ...] = ()) -> None:
+    def __init__(self, services: HubServices, sso_routes: tuple[SiteRoute, ...] = ()) -> None:
         self._services = services
-        self._pages = Pages()
-        self._once = Once()
-        self._views = (*more, *VIEWS)
+        self._renderer = PageRenderer()
+        self._deduplicator = FormDeduplicator()
+        self._views = (*sso_routes, *VIEWS)
 
-    def routes(self) -> list[web.RouteDef]:
+    def make_routes(self) -> list[web.RouteDef]:
         routes = [web.get("/static/{name}", partial(send_static, "sampan.hub.web"))]
         for method, path, view in self._views:
-            routes.append(web.route(method, path, partial(self._run, view)))  # GET also adds HEAD
+            # GET also adds HEAD.
+            routes.append(web.route(method, path, partial(self._dispatch, view)))
         return routes
 
     async def not_found(self, request: web.Request) -> web.StreamResponse:
-        return await self._run(_refuse_unknown, request)
+        return await self._dispatch(_reject_unknown, request)
 
-    async def _run(self, view: View, request: web.Request) -> web.StreamResponse:
+    async def _dispatch(self, view: View, request: web.Request) -> web.StreamResponse:
         """Run the view for the request; turn errors into error pages or a login redirect."""
-        visit = await open_visit(request, self._services, self._pages)
+        web_request = await create_web_request(request, self._services, self._renderer)
         try:
             if request.method == "POST":
-                return await self._once.send(
-                    visit.form_token, request, partial(_submit, visit, view)
+                return await self._deduplicator.submit(
+                    web_request.form_token, request, partial(_submit, web_request, view)
                 )
-            return _finish(await visit.show(view))
-        except SignInNeeded:
+            return _to_response(await web_request.run_view(view))
+        except SignInRequired:
             note = "" if request.method == "GET" else "sign-in"
-            return visit.redirect(
+            return web_request.redirect(
                 f"/login?next={quote(_find_return_path(request, self._services.path), safe='')}",
                 note=note,
             )
         except SampanError as error:
-            return _render_error(visit, error)
+            return _render_error(web_request, error)
         except web.HTTPException:
             raise
         except ConnectionError:
             return web.Response(status=400)  # the browser has disconnected
         except Exception:
             log.exception("request failed what=%s %s", request.method, request.path)
-            return _render_error(visit, Internal("internal error; see the hub's log for details"))
+            return _render_error(
+                web_request, Internal("internal error; see the hub's log for details")
+            )
 
 
-async def _submit(visit: WebRequest, view: View) -> web.StreamResponse:
+async def _submit(web_request: WebRequest, view: View) -> web.StreamResponse:
     """Check the CSRF token and run the view; ask for confirmation if automation would stop."""
-    if visit.request.path != _SIGNED_ELSEWHERE:
-        await visit.read_form()
+    if web_request.request.path != _CSRF_EXEMPT_PATH:
+        await web_request.read_form()
     try:
-        return _finish(await visit.run(view, writes=True))
-    except WouldStop as error:
-        return _finish(visit.render("handover.html", error=error))
+        return _to_response(await web_request.run_handler(view, writes=True))
+    except AutomationWouldStop as error:
+        return _to_response(web_request.render("handover.html", error=error))
 
 
-def _finish(reply: Reply) -> web.StreamResponse:
-    return reply.visit.finish(reply) if isinstance(reply, Page) else reply
+def _to_response(reply: ViewResult) -> web.StreamResponse:
+    return reply.visit.render_response(reply) if isinstance(reply, Page) else reply
 
 
-def _render_error(visit: WebRequest, error: SampanError) -> web.StreamResponse:
-    status, title = find_status(error)
-    visit.refuse(error, status=status)
-    return _finish(visit.render("error.html", title=title, error=error))
+def _render_error(web_request: WebRequest, error: SampanError) -> web.StreamResponse:
+    status, title = get_error_status(error)
+    web_request.set_error(error, status=status)
+    return _to_response(web_request.render("error.html", title=title, error=error))
 
 
-async def _refuse_unknown(_visit: WebRequest) -> web.StreamResponse:
+async def _reject_unknown(_request: WebRequest) -> web.StreamResponse:
     """Raise NotFound for a path that has no page."""
     raise NotFound("there is no such page")
 
 
-def _find_return_path(request: web.Request, below: str) -> str:
+def _find_return_path(request: web.Request, prefix: str) -> str:
     """Return the page to come back to after signing in: for a form, the page that it is on."""
     if request.method == "GET":
         return request.rel_url.raw_path_qs
     try:
         referer = URL(request.headers.get("Referer", "/"))
-        return ((strip(below, referer) if below else None) or referer).raw_path_qs
+        return ((strip_prefix(prefix, referer) if prefix else None) or referer).raw_path_qs
     except ValueError:
         return "/"

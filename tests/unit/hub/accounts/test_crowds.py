@@ -7,8 +7,8 @@ from contextlib import ExitStack
 import pytest
 
 from sampan.hub.accounts.logins import LoginAttempt, WrongCredentials
-from sampan.hub.accounts.passwords import HASHES_AT_ONCE
-from sampan.hub.accounts.throttle import FREE_ACCOUNT, TooManyAttempts
+from sampan.hub.accounts.passwords import MAX_CONCURRENT_HASHES
+from sampan.hub.accounts.throttle import ACCOUNT_FAILURE_THRESHOLD, TooManyAttempts
 from unit.hub.whole import PASSWORD
 
 
@@ -30,7 +30,7 @@ def test_guesses_side_by_side_are_counted_like_others(harbour, monkeypatch):
     monkeypatch.setattr(harbour.services.passwords, "verify", verify)
     with ThreadPoolExecutor(12) as pool:
         list(pool.map(guess, range(12)))
-    assert len(looked) == FREE_ACCOUNT
+    assert len(looked) == ACCOUNT_FAILURE_THRESHOLD
 
 
 def test_right_ones_side_by_side_are_all_let_in(harbour):
@@ -42,9 +42,9 @@ def test_right_ones_side_by_side_are_all_let_in(harbour):
 
 
 def test_a_crowd_that_logs_in_doesn_t_keep_others_waiting(harbour):
-    room = harbour.services.passwords._room
+    room = harbour.services.passwords._semaphore
     with ThreadPoolExecutor(20) as pool, ExitStack() as hashing:
-        for _ in range(HASHES_AT_ONCE):  # hashing takes for ever
+        for _ in range(MAX_CONCURRENT_HASHES):  # hashing takes for ever
             hashing.enter_context(room)
         crowd = [pool.submit(harbour.knock, f"nobody-{number}") for number in range(20)]
         threading.Event().wait(0.3)

@@ -4,7 +4,7 @@ import pytest
 
 from sampan.hub.accounts import users
 from sampan.hub.accounts.limits import find_scope, make_limits
-from sampan.hub.accounts.names import BadName
+from sampan.hub.accounts.names import InvalidField
 from sampan.hub.accounts.permissions import TokenScope
 from sampan.hub.commands.accounts import organisation_entry
 from unit.hub.whole import Tool, Visitor, basic, resource
@@ -125,5 +125,5 @@ def test_paths():
     assert find_scope(limits, "yard/app-1") is TokenScope.WRITE
     assert find_scope(limits, "yard2/app-1") is TokenScope.PUBLIC_READ
     for bad in ("yard", "*/app", "yard/****", "Yard/x", "yard/'"):
-        with pytest.raises(BadName):
+        with pytest.raises(InvalidField):
             make_limits([bad], TokenScope.READ)

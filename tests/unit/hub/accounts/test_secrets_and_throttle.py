@@ -8,10 +8,10 @@ import pytest
 from sampan.hub.accounts import names
 from sampan.hub.accounts.passwords import TOKEN_PREFIX, Passwords, hash_secret, make_secret
 from sampan.hub.accounts.throttle import (
-    FREE_ACCOUNT,
-    FREE_ADDRESS,
-    KEYS,
-    LONGEST_S,
+    ACCOUNT_FAILURE_THRESHOLD,
+    ADDRESS_FAILURE_THRESHOLD,
+    MAX_DELAY_S,
+    MAX_KEYS,
     WINDOW_S,
     Throttle,
     TooManyAttempts,
@@ -49,8 +49,8 @@ for work in (lambda: passwords.verify(hashed, "correct horse"), lambda: password
 
 
 def test_an_older_cost_is_noticed():
-    assert Passwords().outdated(CHEAP.hash("x"))
-    assert not Passwords(CHEAP).outdated(CHEAP.hash("x"))
+    assert Passwords().needs_rehash(CHEAP.hash("x"))
+    assert not Passwords(CHEAP).needs_rehash(CHEAP.hash("x"))
 
 
 def test_access_tokens_are_long_and_kept_as_fingerprints():
@@ -77,19 +77,19 @@ def test_good_names_and_passwords():
     ],
 )
 def test_bad_namespaces(name):
-    with pytest.raises(names.BadName):
+    with pytest.raises(names.InvalidField):
         names.check_namespace(name)
 
 
 @pytest.mark.parametrize("password", ["short", "aaaaaaaaaaaa", "alicealice", "x" * 257])
 def test_bad_passwords(password):
-    with pytest.raises(names.BadName):
+    with pytest.raises(names.InvalidField):
         names.check_password(password, name="alicealice")
 
 
 def test_an_account_waits_longer_after_each_failure():
     throttle = Throttle(clock=(clock := Clock()))
-    for _ in range(FREE_ACCOUNT):
+    for _ in range(ACCOUNT_FAILURE_THRESHOLD):
         throttle.check("alice", "10.0.0.1")
         throttle.failed("alice", "10.0.0.1")
     waits = []
@@ -101,18 +101,18 @@ def test_an_account_waits_longer_after_each_failure():
         throttle.check("alice", "10.0.0.1")
         throttle.failed("alice", "10.0.0.1")
     assert waits[:4] == [1, 2, 4, 8]
-    assert waits[-1] == LONGEST_S
+    assert waits[-1] == MAX_DELAY_S
     throttle.check("bob", "10.9.9.9")
 
 
 def test_an_address_is_counted_over_all_accounts():
     throttle = Throttle(clock=(clock := Clock()))
-    for number in range(FREE_ADDRESS):
+    for number in range(ADDRESS_FAILURE_THRESHOLD):
         throttle.check(f"user{number}", "10.0.0.1")
         throttle.failed(f"user{number}", "10.0.0.1")
     with pytest.raises(TooManyAttempts):
         throttle.check("fresh", "10.0.0.1")
-    throttle.succeeded("fresh")
+    throttle.record_success("fresh")
     with pytest.raises(TooManyAttempts):
         throttle.check("fresh", "10.0.0.1")
     throttle.check("fresh", "10.0.0.2")
@@ -122,14 +122,14 @@ def test_an_address_is_counted_over_all_accounts():
 
 def test_a_success_forgets_the_accounts_failures():
     throttle = Throttle(clock=Clock())
-    for _ in range(FREE_ACCOUNT):
+    for _ in range(ACCOUNT_FAILURE_THRESHOLD):
         throttle.failed("alice", "10.0.0.1")
-    throttle.succeeded("alice")
+    throttle.record_success("alice")
     throttle.check("alice", "10.0.0.1")
 
 
 def test_memory_is_bounded():
     throttle = Throttle(clock=Clock())
-    for number in range(KEYS):
+    for number in range(MAX_KEYS):
         throttle.failed(f"u{number}", f"a{number}")
-    assert len(throttle._failures) == KEYS
+    assert len(throttle._failures) == MAX_KEYS

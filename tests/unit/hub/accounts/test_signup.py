@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from sampan.hub.accounts.signup import SignUps, TooManySignUps
+from sampan.hub.accounts.signup import SignUpPolicy, TooManySignUps
 from sampan.hub.accounts.throttle import make_address_key
 from sampan.hub.commands.accounts import user_entry
 from unit.hub.running import Clock
@@ -13,7 +13,7 @@ from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
 def test_accounts_of_one_address_are_counted_for_an_hour():
     clock = Clock()
-    sign_ups = SignUps("open", per_hour=3, clock=clock)
+    sign_ups = SignUpPolicy("open", per_hour=3, clock=clock)
     for _ in range(3):
         sign_ups.count("203.0.113.5")
         clock.now_s += 60

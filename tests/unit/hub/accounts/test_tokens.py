@@ -11,11 +11,11 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from sampan.errors import DataLoss
 from sampan.hub.accounts.scopes import Grant, make_challenge, parse_scopes
 from sampan.hub.accounts.signing import (
-    API_LIFE_S,
-    REGISTRY_LIFE_S,
+    API_TOKEN_TTL_S,
+    REGISTRY_TOKEN_TTL_S,
     BadSignedToken,
     Signer,
-    load_key,
+    load_or_create_key,
 )
 from unit.hub.running import Clock
 
@@ -62,23 +62,25 @@ def test_challenge():
 
 
 def test_a_registry_token_carries_its_grants(signer):
-    claims = signer.check_registry(signer.registry_token("alice", "hub:5000", [GRANT]), "hub:5000")
+    claims = signer.verify_registry_token(
+        signer.sign_registry_token("alice", "hub:5000", [GRANT]), "hub:5000"
+    )
     assert claims.subject == "alice"
     assert claims.grants == (GRANT,)
 
 
 def test_tokens_of_one_kind_are_no_tokens_of_another(signer):
-    registry = signer.registry_token("alice", "hub:5000", [GRANT])
-    api = signer.api_token("alice", scope=None, stamp="s")
-    refresh = signer.refresh_token("alice", scope="repo:read", stamp="s")
-    assert signer.check_api(api).stamp == "s"
-    assert signer.check_refresh(refresh).scope == "repo:read"
+    registry = signer.sign_registry_token("alice", "hub:5000", [GRANT])
+    api = signer.sign_api_token("alice", scope=None, stamp="s")
+    refresh = signer.sign_refresh_token("alice", scope="repo:read", stamp="s")
+    assert signer.verify_api_token(api).stamp == "s"
+    assert signer.verify_refresh_token(refresh).scope == "repo:read"
     for check, foreign in [
-        (signer.check_api, (registry, refresh)),
-        (signer.check_refresh, (registry, api)),
-        (lambda token: signer.check_registry(token, "hub:5000"), (api, refresh)),
-        (lambda token: signer.check_registry(token, "other:5000"), (registry,)),
-        (lambda token: signer.check_registry(token, ""), (registry, api, refresh)),
+        (signer.verify_api_token, (registry, refresh)),
+        (signer.verify_refresh_token, (registry, api)),
+        (lambda token: signer.verify_registry_token(token, "hub:5000"), (api, refresh)),
+        (lambda token: signer.verify_registry_token(token, "other:5000"), (registry,)),
+        (lambda token: signer.verify_registry_token(token, ""), (registry, api, refresh)),
     ]:
         for token in foreign:
             with pytest.raises(BadSignedToken):
@@ -86,18 +88,18 @@ def test_tokens_of_one_kind_are_no_tokens_of_another(signer):
 
 
 def test_times(signer):
-    token = signer.registry_token("alice", "hub", [GRANT])
+    token = signer.sign_registry_token("alice", "hub", [GRANT])
     clock = signer._clock
-    api = signer.api_token("alice", scope=None, stamp="")
-    clock.now_s = NOW_S + REGISTRY_LIFE_S - 1
-    signer.check_registry(token, "hub")
-    for later_s, reason in ((REGISTRY_LIFE_S, "expired"), (-3600, "not valid yet")):
+    api = signer.sign_api_token("alice", scope=None, stamp="")
+    clock.now_s = NOW_S + REGISTRY_TOKEN_TTL_S - 1
+    signer.verify_registry_token(token, "hub")
+    for later_s, reason in ((REGISTRY_TOKEN_TTL_S, "expired"), (-3600, "not valid yet")):
         clock.now_s = NOW_S + later_s
         with pytest.raises(BadSignedToken, match=reason):
-            signer.check_registry(token, "hub")
-    clock.now_s = NOW_S + API_LIFE_S
+            signer.verify_registry_token(token, "hub")
+    clock.now_s = NOW_S + API_TOKEN_TTL_S
     with pytest.raises(BadSignedToken, match="expired"):
-        signer.check_api(api)
+        signer.verify_api_token(api)
 
 
 def _encode(value):
@@ -106,7 +108,7 @@ def _encode(value):
 
 
 def test_forged_and_foreign_tokens(signer):
-    good = signer.registry_token("alice", "hub", [GRANT])
+    good = signer.sign_registry_token("alice", "hub", [GRANT])
     kid = {"kid": signer.key_id}
     claims = jwt.decode(good, options={"verify_signature": False})
     head, body, signature = good.split(".")
@@ -137,25 +139,25 @@ def test_forged_and_foreign_tokens(signer):
         forgeries[f"a bit of byte {position}"] = f"{head}.{body}.{_encode(flipped)}"
     for what, token in forgeries.items():
         with pytest.raises(BadSignedToken):
-            signer.check_registry(token, "hub")
+            signer.verify_registry_token(token, "hub")
             pytest.fail(f"accepted: {what}")
 
 
 def test_the_key_is_made_once_and_private(tmp_path):
     path = tmp_path / "token-key.pem"
-    first = Signer(load_key(path))
+    first = Signer(load_or_create_key(path))
     assert path.stat().st_mode & 0o777 == 0o600
-    second = Signer(load_key(path))
+    second = Signer(load_or_create_key(path))
     assert first.key_id == second.key_id
-    token = first.registry_token("alice", "hub", [GRANT])
-    second.check_registry(token, "hub")
+    token = first.sign_registry_token("alice", "hub", [GRANT])
+    second.verify_registry_token(token, "hub")
     with pytest.raises(BadSignedToken):
-        Signer(load_key(tmp_path / "other.pem")).check_registry(token, "hub")
+        Signer(load_or_create_key(tmp_path / "other.pem")).verify_registry_token(token, "hub")
 
 
 def test_a_damaged_key_is_no_reason_for_a_new_one(tmp_path):
     path = tmp_path / "token-key.pem"
     path.write_text("garbage")
     with pytest.raises(DataLoss):
-        load_key(path)
+        load_or_create_key(path)
     assert path.read_text() == "garbage"

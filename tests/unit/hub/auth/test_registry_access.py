@@ -9,11 +9,11 @@ from sqlalchemy import update
 
 from sampan.hub.accounts import access_tokens, users
 from sampan.hub.accounts.permissions import Right, Role, TokenScope, decide
-from sampan.hub.accounts.repository_access import filter_visible_paths, read_standing
+from sampan.hub.accounts.repository_access import filter_visible_paths, read_access_context
 from sampan.hub.accounts.schema import access_tokens as table
 from sampan.hub.accounts.scopes import Grant
 from sampan.hub.accounts.signing import Signer
-from sampan.hub.accounts.users import NOBODY, Principal
+from sampan.hub.accounts.users import ANONYMOUS, Principal
 from unit.hub.whole import Visitor, WholeHub, basic
 
 LAYER = b"a layer that only this repository has"
@@ -127,8 +127,10 @@ def test_the_catalog_shows_what_one_may_see(port):
 
 def test_lists_and_decisions_agree(port):
     for who, scope in itertools.product(MAY, [None, *TokenScope]):
-        caller = Principal(port.account(who), scope) if who else NOBODY
-        facts = {path: port.read(read_standing, caller, *path.split("/"))[1] for path in NAMES}
+        caller = Principal(port.account(who), scope) if who else ANONYMOUS
+        facts = {
+            path: port.read(read_access_context, caller, *path.split("/"))[1] for path in NAMES
+        }
         one_by_one = {path for path in NAMES if decide(facts[path], Right.PULL).allowed}
         assert port.read(filter_visible_paths, caller, list(NAMES)) == one_by_one, (who, scope)
 
@@ -175,14 +177,14 @@ def test_foreign_and_broken_tokens(port, tmp_path):
     foreign = Signer(Ed25519PrivateKey.generate())
     late = Signer(signer._key, clock=lambda: 1_000_000)
     account = port.read(users.get, "alice")
-    good = signer.registry_token("alice", "sampan-hub", [grant])
+    good = signer.sign_registry_token("alice", "sampan-hub", [grant])
     head, body, signature = good.split(".")
     tokens = [
-        foreign.registry_token("alice", "sampan-hub", [grant]),
-        late.registry_token("alice", "sampan-hub", [grant]),
-        signer.registry_token("alice", "another-service", [grant]),
-        signer.api_token("alice", scope=None, stamp=f"{account.stamp}:"),
-        signer.refresh_token("alice", scope=None, stamp=f"{account.stamp}:"),
+        foreign.sign_registry_token("alice", "sampan-hub", [grant]),
+        late.sign_registry_token("alice", "sampan-hub", [grant]),
+        signer.sign_registry_token("alice", "another-service", [grant]),
+        signer.sign_api_token("alice", scope=None, stamp=f"{account.stamp}:"),
+        signer.sign_refresh_token("alice", scope=None, stamp=f"{account.stamp}:"),
         jwt.encode({"sub": "alice"}, "k" * 32, algorithm="HS256", headers={"kid": signer.key_id}),
         f"{head}.{body}.",
         f"{head}.{body}.{signature[::-1]}",

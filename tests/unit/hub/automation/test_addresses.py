@@ -9,7 +9,7 @@ import pytest
 import trustme
 
 from sampan.hub.automation.addresses import AddressGuard, AddressRefused
-from sampan.hub.automation.outgoing import BadTarget, Poster, check_url
+from sampan.hub.automation.outgoing import InvalidWebhookUrl, WebhookSender, check_url
 from unit.hub.servers import make_tls
 from unit.registry.registry_double import RegistryDouble, always
 
@@ -33,7 +33,7 @@ PERMITTED = [
 
 
 def test_only_public_addresses():
-    permits = AddressGuard().permits
+    permits = AddressGuard().is_permitted
     assert [
         text for text in REFUSED + PERMITTED if permits(ipaddress.ip_address(text))
     ] == PERMITTED
@@ -41,16 +41,16 @@ def test_only_public_addresses():
 
 def test_an_allowed_network_opens_itself_only():
     guard = AddressGuard([ipaddress.ip_network("10.1.0.0/16")])
-    assert guard.permits(ipaddress.ip_address("10.1.2.3"))
-    assert guard.permits(ipaddress.ip_address("::ffff:10.1.2.3"))
-    assert not guard.permits(ipaddress.ip_address("10.2.0.1"))
-    assert not guard.permits(ipaddress.ip_address("127.0.0.1"))
+    assert guard.is_permitted(ipaddress.ip_address("10.1.2.3"))
+    assert guard.is_permitted(ipaddress.ip_address("::ffff:10.1.2.3"))
+    assert not guard.is_permitted(ipaddress.ip_address("10.2.0.1"))
+    assert not guard.is_permitted(ipaddress.ip_address("127.0.0.1"))
 
 
 @pytest.mark.parametrize("host", ["127.1", "2130706433", "0x7f.1", "[::1]", "localhost"])
 def test_other_spellings_of_this_machine(host):
     with pytest.raises(AddressRefused):
-        asyncio.run(AddressGuard().choose(host, 80))
+        asyncio.run(AddressGuard().resolve_permitted(host, 80))
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_other_spellings_of_this_machine(host):
     ],
 )
 def test_urls_that_are_refused(url):
-    with pytest.raises(BadTarget):
+    with pytest.raises(InvalidWebhookUrl):
         check_url(url)
 
 
@@ -91,7 +91,7 @@ def post(poster, url):
 async def test_the_connection_goes_to_the_address_that_was_checked():
     asked = []
     async with Receiver() as good:
-        poster = Poster(allowing(REBINDING, asked))
+        poster = WebhookSender(allowing(REBINDING, asked))
         url = f"http://hooks.example:{good.port}/x"
         first = await post(poster, url)
         second = await post(poster, url)
@@ -102,7 +102,7 @@ async def test_the_connection_goes_to_the_address_that_was_checked():
 
 
 async def test_a_name_with_good_and_bad_addresses_reaches_the_good_one_only():
-    assert await allowing([["127.0.0.1", "127.0.0.2"]]).choose("h", 80) == "127.0.0.2"
+    assert await allowing([["127.0.0.1", "127.0.0.2"]]).resolve_permitted("h", 80) == "127.0.0.2"
 
 
 @pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
@@ -110,14 +110,14 @@ async def test_redirects_lead_nowhere_else(status):
     async with Receiver(host="127.0.0.1") as inner:
         to = {"Location": f"{inner.base}/secret"}
         async with Receiver(status, headers=to) as outer:
-            outcome = await post(Poster(allowing()), outer.base)
+            outcome = await post(WebhookSender(allowing()), outer.base)
     assert not inner.requests
     assert not outcome.succeeded
 
 
 async def test_a_redirect_within_the_host_is_checked_again():
     async with Receiver(307, headers={"Location": "/there"}) as outer:
-        poster = Poster(allowing(REBINDING))
+        poster = WebhookSender(allowing(REBINDING))
         outcome = await post(poster, f"http://h.example:{outer.port}/")
     assert "isn't a public address" in outcome.error
     assert len(outer.requests) == 1
@@ -125,19 +125,19 @@ async def test_a_redirect_within_the_host_is_checked_again():
 
 async def test_a_redirect_that_goes_round_ends():
     async with Receiver(308, headers={"Location": "/again"}) as outer:
-        outcome = await post(Poster(allowing()), outer.base)
+        outcome = await post(WebhookSender(allowing()), outer.base)
     assert outcome.error == "too many redirects"
     assert len(outer.requests) == 3
 
 
 async def test_answers_are_bounded_in_size_and_time():
     async with Receiver(500, body=b"x" * 10_000_000) as outer:
-        outcome = await post(Poster(allowing()), outer.base)
+        outcome = await post(WebhookSender(allowing()), outer.base)
     assert (outcome.status, len(outcome.response)) == (500, 2048)
 
     with socket.create_server(("127.0.0.2", 0)) as silent:
         url = f"http://127.0.0.2:{silent.getsockname()[1]}/"
-        outcome = await post(Poster(allowing(), limit_s=0.2), url)
+        outcome = await post(WebhookSender(allowing(), timeout_s=0.2), url)
         with silent.accept()[0] as left, left.makefile("rb") as sent:
             assert await asyncio.to_thread(sent.read), "read to its end: the connection is closed"
     assert outcome.error == "no answer within 0.2 s"
@@ -150,9 +150,9 @@ async def test_certificates_are_checked_for_the_name(tmp_path):
     guard = allowing(answers=[["127.0.0.2"]])
     async with Receiver(202, tls=make_tls(authority, "hooks.example")) as receiver:
         url = f"https://hooks.example:{receiver.port}/"
-        good = await post(Poster(guard, trust=trust), url)
-        other = await post(Poster(guard, trust=trust), url.replace("hooks", "other"))
-        untrusted = await post(Poster(guard), url)
+        good = await post(WebhookSender(guard, tls_context=trust), url)
+        other = await post(WebhookSender(guard, tls_context=trust), url.replace("hooks", "other"))
+        untrusted = await post(WebhookSender(guard), url)
     assert good.status == 202
     assert "certificate" in other.error
     assert "certificate" in untrusted.error

@@ -11,12 +11,12 @@ from sampan.errors import Conflict
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.manual import start_builds
-from sampan.hub.automation.builds.polling import PER_HOST, Poller, enqueue_matching
+from sampan.hub.automation.builds.polling import MAX_PER_HOST, Poller, enqueue_matching
 from sampan.hub.automation.builds.queue import BuildStatus, Trigger
 from sampan.hub.automation.builds.remotes import GitRemote
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
-from sampan.hub.automation.builds.runner import BuildRunner, _clear
-from sampan.hub.automation.builds.work import Ending
+from sampan.hub.automation.builds.runner import BuildRunner, _clear_scratch
+from sampan.hub.automation.builds.work import AutomatedBuildOutcome
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import add_commit, checkout, git, scratch
@@ -95,7 +95,7 @@ class Slow:
             self.running.discard(build.id)
         if build.tag == "bad":
             raise RuntimeError("broken")
-        return Ending(BuildStatus.SUCCESS, digest="sha256:d")
+        return AutomatedBuildOutcome(BuildStatus.SUCCESS, digest="sha256:d")
 
 
 async def until(condition):
@@ -106,7 +106,9 @@ async def until(condition):
 
 def runner(world, tmp_path, work):
     places = {"logs": BuildLogs(tmp_path, Workers()), "scratch": tmp_path / "scratch"}
-    return BuildRunner(database=world.database, workers=Workers(), work=work, parallel=2, **places)
+    return BuildRunner(
+        database=world.database, workers=Workers(), executor=work, max_concurrent=2, **places
+    )
 
 
 async def test_the_runner_is_bounded_cancels_and_outlives_what_breaks(world, tmp_path):
@@ -140,9 +142,9 @@ async def test_what_runs_when_the_hub_stops_stays_in_progress(world, tmp_path):
 
 
 async def test_logs_are_plain_bounded_and_go_with_their_builds(world, tmp_path, monkeypatch):
-    monkeypatch.setattr("sampan.hub.automation.builds.logs.MOST_BYTES", 60)
+    monkeypatch.setattr("sampan.hub.automation.builds.logs.MAX_LOG_BYTES", 60)
     logs = BuildLogs(tmp_path, Workers())
-    out = logs.writer(7)
+    out = logs.make_writer(7)
     out.write("\x1b[31mred\x1b[0m\r\n\x00a\x1b]0;title\x07b\n")
     await out.flush()
     for _ in range(9):
@@ -176,15 +178,15 @@ def poll(world, tmp_path):
         sealer=SEALER,
         checkout=checkout(tmp_path),
         scratch=run.folder,
-        queued=lambda: run.queued.append(1),
+        on_queued=lambda: run.queued.append(1),
         clock_ns=lambda: clock[0],
     )
     return run
 
 
 def _link(world, url, repository_id=1):
-    world.write(sources.link, repository_id, GitRemote(url, "file"), who="alice", sealer=SEALER)
-    world.write(sources.set_poll, repository_id, 60)
+    world.write(sources.link, repository_id, GitRemote(url, "file"), holder="alice", sealer=SEALER)
+    world.write(sources.set_poll_interval, repository_id, 60)
 
 
 def test_polling_builds_what_moved_and_not_what_was_there(world, repository, poll):
@@ -202,19 +204,19 @@ def test_polling_builds_what_moved_and_not_what_was_there(world, repository, pol
     listed = world.read(queue.list_builds, 1)[0]
     made = sorted((build.source_ref, build.tag, build.trigger) for build in listed)
     assert made == [("main", "latest", "poll"), ("v2", "v2", "poll")]
-    assert poll.queued == [1]
+    assert poll.on_queued == [1]
     poll(61)
     assert len(states(world)) == 2
     commit = add_commit(repository, "three")
     world.write(queue.claim)
     world.write(queue.claim)
-    world.write(sources.note_ref, 1, "refs/heads/main", commit)
+    world.write(sources.record_ref, 1, "refs/heads/main", commit)
     assert len(world.write(enqueue_matching, 1, MAIN, commit, Trigger.PUSH)) == 1
     poll(61)
     assert len(states(world)) == 3, "what a trigger told of isn't found again"
     commit = add_commit(repository, "four")
-    for build in world.write(start_builds, 1, "branch", "main", who="alice"):
-        world.write(queue.note_commit, build_id=build, commit=commit)
+    for build in world.write(start_builds, 1, "branch", "main", requested_by="alice"):
+        world.write(queue.record_commit, build_id=build, commit=commit)
         world.write(queue.finish, build_id=build, state=BuildStatus.SUCCESS)
     made = len(states(world))
     poll(61)
@@ -241,7 +243,7 @@ def test_polling_follows_a_clock_that_was_corrected(world, repository, poll):
 def test_polling_builds_nothing_for_who_lost_the_right(world, repository, poll):
     _link(world, f"file://{repository}")
     poll()
-    world.write(sources._set, 1, linked_by="bob")
+    world.write(sources._update, 1, linked_by="bob")
     add_commit(repository, "two")
     poll(61)
     assert not states(world)
@@ -252,7 +254,7 @@ def test_polling_builds_nothing_for_who_lost_the_right(world, repository, poll):
 
 
 def test_a_git_server_that_hangs_or_breaks_keeps_no_other_waiting(world, poll):
-    hosts = ["hangs"] * (PER_HOST + 2) + ["breaks", "answers"]
+    hosts = ["hangs"] * (MAX_PER_HOST + 2) + ["breaks", "answers"]
     looked = []
 
     def link(host):
@@ -270,15 +272,15 @@ def test_a_git_server_that_hangs_or_breaks_keeps_no_other_waiting(world, poll):
     async def run():
         async with tasks_beside() as tasks:
             await poll.poller.start_due(tasks)
-            await until(lambda: len(poll.poller._busy) == PER_HOST + 2)
+            await until(lambda: len(poll.poller._in_progress) == MAX_PER_HOST + 2)
             link("later")
             await poll.poller.start_due(tasks)
             await until(lambda: "later" in looked)
 
     ids = dict(zip(hosts, map(link, hosts), strict=True))
-    poll.poller.checkout = SimpleNamespace(refs=refs, folders=())
+    poll.poller.checkout = SimpleNamespace(list_refs=refs, directories=())
     asyncio.run(run())
-    assert sorted(looked) == ["answers", "breaks", *["hangs"] * PER_HOST, "later"], "each once"
+    assert sorted(looked) == ["answers", "breaks", *["hangs"] * MAX_PER_HOST, "later"], "each once"
     assert "internal error" in world.read(sources.get, ids["breaks"]).poll_error
 
 
@@ -292,10 +294,10 @@ def test_a_poll_may_begin_while_leftovers_are_removed(tmp_path, monkeypatch):
         (scratch / "poll-x").mkdir(parents=True)
 
     monkeypatch.setattr(shutil, "rmtree", remove_slowly)
-    _clear(scratch)
+    _clear_scratch(scratch)
     assert [path.name for path in scratch.iterdir()] == ["poll-x"]
 
 
 def test_the_scratch_folder_is_made(tmp_path):
-    _clear(tmp_path / "new" / "scratch")
+    _clear_scratch(tmp_path / "new" / "scratch")
     assert (tmp_path / "new" / "scratch").stat().st_mode & 0o777 == 0o700

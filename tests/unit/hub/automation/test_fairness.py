@@ -7,11 +7,11 @@ from sqlalchemy import update
 from sampan.hub.automation import schema
 from sampan.hub.automation.outgoing import PostOutcome
 from sampan.hub.automation.webhooks.fairness import (
-    AT_ONCE,
-    PER_HOST,
-    PER_OWNER,
+    MAX_CONCURRENT,
+    MAX_PER_HOST,
+    MAX_PER_OWNER,
     DueDelivery,
-    choose,
+    select_next,
 )
 from sampan.lib.units import NANOS
 
@@ -21,30 +21,30 @@ def _many(count, *, host="slow", owner=1, start=0):
 
 
 def test_one_host_gets_its_share_and_no_more():
-    assert len(choose(_many(500), [])) == PER_HOST
-    assert choose(_many(500), _many(PER_HOST, start=900)) == []
+    assert len(select_next(_many(500), [])) == MAX_PER_HOST
+    assert select_next(_many(500), _many(MAX_PER_HOST, start=900)) == []
     quick = _many(1, host="quick", owner=1)
-    assert choose(_many(500) + quick, _many(PER_HOST, start=900)) == quick
+    assert select_next(_many(500) + quick, _many(MAX_PER_HOST, start=900)) == quick
 
 
 def test_one_owner_of_many_hosts_leaves_places():
     spread = [DueDelivery(str(n), f"host{n}", 1) for n in range(500)]
-    assert len(choose(spread, [])) == PER_OWNER
-    assert PER_OWNER * 2 < AT_ONCE
+    assert len(select_next(spread, [])) == MAX_PER_OWNER
+    assert MAX_PER_OWNER * 2 < MAX_CONCURRENT
     other = _many(1, host="x", owner=2)
-    assert other[0] in choose(spread + other, [])
+    assert other[0] in select_next(spread + other, [])
 
 
 def test_the_last_place_goes_to_whoever_has_the_fewest_under_way():
-    busy = [DueDelivery(f"b{n}", f"host{n}", n % 3) for n in range(AT_ONCE - 1)]
+    busy = [DueDelivery(f"b{n}", f"host{n}", n % 3) for n in range(MAX_CONCURRENT - 1)]
     waiting = [DueDelivery("old", "host900", 1), DueDelivery("new", "host901", 7)]
-    assert [delivery.id for delivery in choose(waiting, busy)] == ["new"]
-    assert choose(waiting, [*busy, DueDelivery("b", "h", 9)]) == []
+    assert [delivery.id for delivery in select_next(waiting, busy)] == ["new"]
+    assert select_next(waiting, [*busy, DueDelivery("b", "h", 9)]) == []
 
 
 def test_among_equals_the_longest_waiting_goes_first():
-    waiting = [DueDelivery(f"w{n}", f"host{n}", n) for n in range(AT_ONCE + 9)]
-    assert choose(waiting, []) == waiting[:AT_ONCE]
+    waiting = [DueDelivery(f"w{n}", f"host{n}", n) for n in range(MAX_CONCURRENT + 9)]
+    assert select_next(waiting, []) == waiting[:MAX_CONCURRENT]
 
 
 async def test_thousands_for_a_slow_receiver_don_t_hide_the_others(world):
@@ -63,16 +63,16 @@ async def test_thousands_for_a_slow_receiver_don_t_hide_the_others(world):
     world.post = post
     async with asyncio.TaskGroup() as tasks:
         for _ in range(5):  # the outbox, a part of it each time; then what is due
-            await world.dispatcher.round(tasks)
+            await world.dispatcher.run_round(tasks)
         slow = len(world.got)
         world.add_repository("bob/app")
         world.hook("quick", "https://quick.example/")
         world.push("1")
         world.now += 60 * NANOS
         for _ in range(3):
-            await world.dispatcher.round(tasks)
+            await world.dispatcher.run_round(tasks)
             await asyncio.sleep(0.01)
         assert world.got[slow:] == ["https://quick.example/"]
-        assert slow == PER_HOST
+        assert slow == MAX_PER_HOST
         release.set()
         world.execute(update(schema.webhook_deliveries).values(state="failed", next_try_ns=None))

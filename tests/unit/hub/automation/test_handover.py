@@ -7,7 +7,7 @@ from sampan.hub.accounts import organisation_tokens
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation import schema
 from sampan.hub.automation.builds.work import BuildTokens
-from sampan.hub.commands.accounts import LINGERING_ACCESS, organisation_entry
+from sampan.hub.commands.accounts import LINGERING_ACCESS_WARNING, organisation_entry
 from unit.hub.automation.local_git import tell
 from unit.hub.whole import Tool, Visitor, WholeHub, resource
 
@@ -76,7 +76,7 @@ def test_what_an_owner_set_up_is_no_question_but_their_tokens_are_shown(yard):
 def test_webhooks_that_older_hubs_kept_for_a_person_are_the_organisation_s(yard):
     set_up(yard, "eddy")
     yard.execute(update(schema.webhooks).values(creator="eddy"))
-    yard.write(schema._give_to_organisations)
+    yard.write(schema._transfer_webhooks_to_organisations)
     assert Tool(yard, "olga").delete("/v2/orgs/crew/members/eddy").status == 204
     assert is_on(yard)
     (said,) = Tool(yard, "olga").get("/v2/auditlogs/crew?action=repo.stopped").json["logs"]
@@ -131,9 +131,9 @@ def test_the_organisation_builds_with_its_own_images_only(yard):
     for name in ("olga/secret", "crew/base"):
         yard.push(name, "1", who="olga")
         Tool(yard, "olga").patch(f"/v2/repositories/{name}", is_private=True)
-    caller = yard.read(organisation_tokens.find_itself, "crew")
+    caller = yard.read(organisation_tokens.find_build_principal, "crew")
     tokens = BuildTokens(yard.services.signer)
-    pull = tokens.to_pull(caller, 600)
+    pull = tokens.sign_pull_token(caller, 600)
 
     def reads(name):
         form = {"grant_type": "refresh_token", "refresh_token": pull}
@@ -141,7 +141,7 @@ def test_the_organisation_builds_with_its_own_images_only(yard):
         return yard.get(f"/v2/{name}/manifests/1", Authorization=f"Bearer {token}").status
 
     assert (reads("crew/base"), reads("olga/secret")) == (200, 401)
-    push = f"Bearer {tokens.to_push(caller, 'crew/shop', 1800)}"
+    push = f"Bearer {tokens.sign_push_token(caller, 'crew/shop', 1800)}"
     start = "/v2/crew/shop/blobs/uploads/"
     assert yard.post(start, Authorization=push).status == 202
     assert yard.post("/v2/crew/base/blobs/uploads/", Authorization=push).status == 401
@@ -153,5 +153,5 @@ def test_commands_say_what_they_stop(yard, tmp_path, more, capsys):
     words = ["member", "--root", str(tmp_path), "--role", "none", *more, "crew", "eddy"]
     assert organisation_entry(words) == 0
     said = "" if more else "stopped: automated builds of crew/shop\n"
-    assert capsys.readouterr() == ("eddy\n", said + LINGERING_ACCESS)
+    assert capsys.readouterr() == ("eddy\n", said + LINGERING_ACCESS_WARNING)
     assert tell(yard).status == (202 if more else 403)

@@ -60,7 +60,7 @@ def test_giving_the_same_address_takes_a_source_from_nobody_who_has_the_right(ya
 def test_a_token_for_a_long_push_ends_with_the_right(yard):
     def put(life_s):
         grant = Grant("repository", "alice/app", ("pull", "push"))
-        token = yard.services.signer.registry_token("bob", "sampan-hub", [grant], life_s=life_s)
+        token = yard.services.signer.sign_registry_token("bob", "sampan-hub", [grant], ttl_s=life_s)
         return yard.post("/v2/alice/app/blobs/uploads/", Authorization=f"Bearer {token}").status
 
     assert put(1800) == 202

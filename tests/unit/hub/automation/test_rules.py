@@ -128,4 +128,4 @@ def test_refs():
     assert parse_ref("refs/pull/1/head") is None
     assert parse_ref("refs/heads/") is None
     assert parse_ref("refs/heads/a\nb") is None, "no line of a log"
-    assert SourceRef("tag", "v1").full == "refs/tags/v1"
+    assert SourceRef("tag", "v1").qualified_name == "refs/tags/v1"

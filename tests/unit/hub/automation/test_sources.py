@@ -8,8 +8,8 @@ import tarfile
 import pytest
 
 from sampan.hub.automation.addresses import AddressRefused
-from sampan.hub.automation.builds.checkout import RefGone
-from sampan.hub.automation.builds.context import NoContext, NoDockerfile, pack
+from sampan.hub.automation.builds.checkout import RefNotFound
+from sampan.hub.automation.builds.context import ContextDirectoryMissing, DockerfileMissing, pack
 from sampan.hub.automation.builds.remotes import BadSourceUrl, GitRemote, parse_remote
 from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.git import GitFailed
@@ -21,7 +21,7 @@ MAIN = SourceRef("branch", "main")
 
 def check_out(tmp_path, folder, ref=MAIN, into="scratch"):
     remote = parse_remote(f"file://{folder}", [tmp_path / "open"])
-    return asyncio.run(checkout(tmp_path).tree(remote, ref, scratch(tmp_path, into), key=""))
+    return asyncio.run(checkout(tmp_path).check_out(remote, ref, scratch(tmp_path, into), key=""))
 
 
 def link(outer, name, path, source, url=""):
@@ -43,10 +43,10 @@ def test_checking_out_branches_tags_and_submodules(tmp_path, repository):
     old = check_out(tmp_path, repository, SourceRef("tag", "v1"), "b")
     assert old.commit == git(repository, "rev-parse", "v1^{commit}")
     assert not (old.path / "module").exists()
-    with pytest.raises(RefGone, match="no branch gone"):
+    with pytest.raises(RefNotFound, match="no branch gone"):
         check_out(tmp_path, repository, SourceRef("branch", "gone"), "c")
     remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    refs = asyncio.run(checkout(tmp_path).refs(remote, scratch(tmp_path, "d"), key=""))
+    refs = asyncio.run(checkout(tmp_path).list_refs(remote, scratch(tmp_path, "d"), key=""))
     assert refs["refs/tags/v1"] == old.commit, "the commit, not the annotated tag"
 
 
@@ -61,7 +61,7 @@ def test_a_local_repository_may_be_anybody_s(tmp_path, repository):
 def test_sources_on_this_machine_are_refused(tmp_path, start):
     with socket.create_server(("127.0.0.1", 0)) as own, pytest.raises(AddressRefused):
         remote = parse_remote(f"{start}:{own.getsockname()[1]}/x.git")
-        asyncio.run(checkout(tmp_path).refs(remote, scratch(tmp_path), key=""))
+        asyncio.run(checkout(tmp_path).list_refs(remote, scratch(tmp_path), key=""))
 
 
 async def test_git_goes_to_the_address_that_was_checked(tmp_path):
@@ -71,7 +71,7 @@ async def test_git_goes_to_the_address_that_was_checked(tmp_path):
     async with Receiver(302, headers={"Location": "/elsewhere"}) as server:
         remote = parse_remote(f"http://git.invalid:{server.port}/app.git")
         with pytest.raises(GitFailed, match=r"302|redirect"):
-            await clone.refs(remote, scratch(tmp_path), key="")
+            await clone.list_refs(remote, scratch(tmp_path), key="")
     assert [headers["Host"] for headers in server.headers] == [f"git.invalid:{server.port}"]
 
 
@@ -106,11 +106,11 @@ def test_packing_a_context(tmp_path, repository):
     assert names.keys() - {".git"} == {".dockerignore", "Dockerfile", "out"}
     assert names["out"].issym()
     assert names["Dockerfile"].uid == 0
-    with pytest.raises(NoContext):
+    with pytest.raises(ContextDirectoryMissing):
         pack(repository, "/nowhere", "Dockerfile", target)
-    with pytest.raises(NoContext):
+    with pytest.raises(ContextDirectoryMissing):
         pack(repository, "/out", "Dockerfile", target)  # a link to /etc ends inside the tree
-    with pytest.raises(NoDockerfile):
+    with pytest.raises(DockerfileMissing):
         pack(repository, "/sub", "Dockerfile", target)
 
 

@@ -10,8 +10,8 @@ BASE, ONE, TWO, OTHER = (digit * 12 for digit in "abcd")
 def seen(*messages):
     stage_images = StageImages()
     for text in messages:
-        stage_images.see(text)
-    return stage_images.found
+        stage_images.feed(text)
+    return stage_images.images
 
 
 def told(*, printed=(), after=()):

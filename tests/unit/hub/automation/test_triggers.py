@@ -7,7 +7,12 @@ import json
 import pytest
 
 from sampan.hub.automation.builds.rules import SourceRef
-from sampan.hub.automation.builds.triggers import BadPayload, NotProven, PushedRef, read_trigger
+from sampan.hub.automation.builds.triggers import (
+    BadPayload,
+    InvalidTriggerSignature,
+    PushedRef,
+    parse_trigger,
+)
 from unit.hub.automation.local_git import sign
 
 SECRET = "s3cret"
@@ -67,20 +72,20 @@ CASES = [
 
 @pytest.mark.parametrize(("shape", "event", "expected"), CASES)
 def test_what_was_pushed(shape, event, expected):
-    assert read_trigger(*call(shape, event), SECRET) == expected
+    assert parse_trigger(*call(shape, event), SECRET) == expected
 
 
 @pytest.mark.parametrize("event", [GITHUB, GITLAB, BITBUCKET, BITBUCKET_SERVER])
 def test_a_wrong_secret(event):
-    with pytest.raises(NotProven):
-        read_trigger(*call(BY_REF, event, secret="other"), SECRET)
+    with pytest.raises(InvalidTriggerSignature):
+        parse_trigger(*call(BY_REF, event, secret="other"), SECRET)
 
 
 @pytest.mark.parametrize("event", [GITHUB, BITBUCKET])
 def test_a_changed_body(event):
     headers, body = call(BY_REF, event)
-    with pytest.raises(NotProven):
-        read_trigger(headers, body.replace(b"main", b"evil"), SECRET)
+    with pytest.raises(InvalidTriggerSignature):
+        parse_trigger(headers, body.replace(b"main", b"evil"), SECRET)
 
 
 @pytest.mark.parametrize(
@@ -99,8 +104,8 @@ def test_a_changed_body(event):
     ],
 )
 def test_no_proof(headers):
-    with pytest.raises(NotProven):
-        read_trigger(headers, json.dumps(BY_REF).encode(), SECRET)
+    with pytest.raises(InvalidTriggerSignature):
+        parse_trigger(headers, json.dumps(BY_REF).encode(), SECRET)
 
 
 @pytest.mark.parametrize(
@@ -118,4 +123,4 @@ def test_no_proof(headers):
 )
 def test_payloads_that_can_t_be_read(event, body):
     with pytest.raises(BadPayload):
-        read_trigger(*call(body, event), SECRET)
+        parse_trigger(*call(body, event), SECRET)

@@ -29,7 +29,7 @@ def test_a_push_is_one_delivery_for_each_webhook(world):
     first, _ = world.hook("a")
     second, secret = world.hook("b", "https://b.example/")
     off, _ = world.hook("off", "https://off.example/")
-    world.write(hooks.switch, off, on=False)
+    world.write(hooks.set_enabled, off, enabled=False)
     world.push("1.0")
     world.rounds()
     world.rounds()
@@ -94,7 +94,7 @@ def test_a_crash_within_an_attempt_leads_to_another_with_the_same_id(world):
         world.rounds()
     world.restart()
     world.up = True
-    world.write(deliveries.note_interrupted)
+    world.write(deliveries.mark_interrupted)
     world.rounds()
     assert not world.got, "not at once: a hub that crashes again and again hammers nobody"
     world.now += 11 * NANOS
@@ -132,10 +132,10 @@ def test_giving_up_and_replaying(world):
 
 def test_pauses_grow_to_an_hour_and_vary():
     schedule = RetrySchedule()
-    pauses = [schedule.pause_ns(n, 0.5) // NANOS for n in (1, 2, 9, 10, 15)]
+    pauses = [schedule.compute_delay_ns(n, 0.5) // NANOS for n in (1, 2, 9, 10, 15)]
     assert pauses == [10, 20, 2560, 3600, 3600]
-    assert schedule.pause_ns(1, 0) == 8 * NANOS
-    assert schedule.pause_ns(1, 1) == 12 * NANOS
+    assert schedule.compute_delay_ns(1, 0) == 8 * NANOS
+    assert schedule.compute_delay_ns(1, 1) == 12 * NANOS
 
 
 async def test_a_slow_receiver_holds_nobody_up(world):
@@ -157,10 +157,10 @@ async def test_a_slow_receiver_holds_nobody_up(world):
     world.post = post
     async with asyncio.TaskGroup() as tasks:
         world.push("1")
-        await world.dispatcher.round(tasks)
+        await world.dispatcher.run_round(tasks)
         world.push("2")
         world.now += 60 * NANOS
-        await world.dispatcher.round(tasks)
+        await world.dispatcher.run_round(tasks)
         await quick.wait()
         release.set()
     sent = Counter(got[0] for got in world.got)
@@ -174,7 +174,7 @@ def test_names_are_taken_once_and_secrets_aren_t_in_the_database(world):
         world.hook()
     [stored] = world.select(select(schema.webhooks))
     assert secret not in str(stored)
-    assert SEALER.open(stored.secret) == secret
+    assert SEALER.unseal(stored.secret) == secret
 
 
 def test_a_webhook_isn_t_told_of_pushes_before_it_was_made(world):
@@ -187,7 +187,7 @@ def test_a_webhook_isn_t_told_of_pushes_before_it_was_made(world):
 
 
 def test_old_deliveries_go(world, monkeypatch):
-    monkeypatch.setattr(deliveries, "KEPT", 3)
+    monkeypatch.setattr(deliveries, "HISTORY_LIMIT", 3)
     hook, _ = world.hook()
     for number in range(6):
         world.now += NANOS
@@ -213,7 +213,7 @@ def test_a_webhook_is_silent_while_its_maker_may_not_change_the_repository(world
     world.rounds()
     assert len(world.got) == 1, "neither of the next push, nor what waited for its next try"
     assert [delivery.state for delivery in world.deliveries(hook)] == ["failed"]
-    world.write(hooks.switch, hook, on=True, who="alice")
+    world.write(hooks.set_enabled, hook, enabled=True, holder="alice")
     world.push("3")
     world.rounds()
     assert len(world.got) == 2, "whoever switches it on answers for it"

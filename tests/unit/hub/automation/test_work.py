@@ -12,12 +12,12 @@ from aiohttp import web
 from sampan.hub.accounts import users
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.automation.builds import queue, sources
-from sampan.hub.automation.builds.engine import Engine
+from sampan.hub.automation.builds.engine import BuildEngineClient
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
-from sampan.hub.automation.builds.work import BuildWork
+from sampan.hub.automation.builds.work import AutomatedBuildExecutor
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import checkout, scratch
 from unit.hub.automation.world import SEALER
@@ -26,7 +26,7 @@ IMAGE = "sha256:" + "1" * 64
 STAGE = "2" * 12
 NAME = "hub:5000/alice/app"
 TOKENS = SimpleNamespace(
-    to_pull=lambda caller, _: f"{caller.name} pulls", to_push=lambda *_: "push"
+    sign_pull_token=lambda caller, _: f"{caller.name} pulls", sign_push_token=lambda *_: "push"
 )
 
 
@@ -45,7 +45,7 @@ class FakeEngine:
         runner = web.ServerRunner(web.Server(self._answer))
         await runner.setup()
         await web.UnixSite(runner, str(self.path)).start()
-        yield Engine(f"unix://{self.path}")
+        yield BuildEngineClient(f"unix://{self.path}")
         await runner.cleanup()
 
     async def _answer(self, request):
@@ -94,7 +94,7 @@ def engine(world, tmp_path, repository):
     world.write(users.create, "bob", password_hash="x")
     world.let("bob", Role.ADMIN)
     remote = parse_remote(f"file://{repository}", [tmp_path / "open"])
-    world.write(sources.link, 1, remote, who="bob", sealer=SEALER)
+    world.write(sources.link, 1, remote, holder="bob", sealer=SEALER)
     own = {"WORD": "ahoy", "BUILDKIT_CACHE_MOUNT_NS": "alice's"}
     world.write(sources.set_arguments, 1, own, SEALER)
     return FakeEngine(tmp_path / "sock")
@@ -102,7 +102,7 @@ def engine(world, tmp_path, repository):
 
 def build(world, engine, *, caching=True, who="bob"):
     """How it ended, and its log."""
-    world.write(sources._set, 1, linked_by=who)
+    world.write(sources._update, 1, linked_by=who)
     rule = BuildRule("branch", "main", "latest", build_caching=caching)
     world.write(queue.enqueue, 1, SourceRef("branch", "main"), rule, "latest", trigger=Trigger.PUSH)
     claimed = world.write(queue.claim)
@@ -113,11 +113,11 @@ def build(world, engine, *, caching=True, who="bob"):
 
     async def run():
         async with engine.serving() as client:
-            work = BuildWork(
+            work = AutomatedBuildExecutor(
                 registry="hub:5000",
                 registry_names=frozenset({"hub:5000"}),
                 scratch=place,
-                limit_s=3600,
+                timeout_s=3600,
                 database=world.database,
                 workers=workers,
                 sealer=SEALER,

@@ -51,7 +51,7 @@ class World(Transactions):
             base_url="https://hub.example",
             schedule=self.schedule,
             clock_ns=lambda: self.now,
-            chance=lambda: 0.5,
+            random_fraction=lambda: 0.5,
         )
 
     async def post(self, url, body, headers):
@@ -63,7 +63,7 @@ class World(Transactions):
     def rounds(self):
         async def run():
             async with asyncio.TaskGroup() as tasks:
-                await self.dispatcher.round(tasks)
+                await self.dispatcher.run_round(tasks)
 
         asyncio.run(run())
 

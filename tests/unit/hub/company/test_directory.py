@@ -7,7 +7,7 @@ import pytest
 
 from sampan.cli.main import main
 from sampan.hub.company.directory import LdapDirectory, LdapUnavailable, _make_clause
-from sampan.hub.company.settings import Ldap
+from sampan.hub.company.settings import LdapSettings
 from unit.hub.company.slapd import BASE, SERVICE, SERVICE_PASSWORD, Slapd
 from unit.hub.whole import PASSWORD, Tool, Visitor, WholeHub
 
@@ -26,7 +26,7 @@ def slapd(tmp_path_factory):
 def _open(slapd, **more):
     server = {"server": f"ldap-plain://{slapd.address}", "ca": str(slapd.home / "ca.pem")}
     account = {"base": BASE, "bind_dn": SERVICE, "bind_password": SERVICE_PASSWORD}
-    return LdapDirectory(Ldap(**server | account | more))
+    return LdapDirectory(LdapSettings(**server | account | more))
 
 
 @pytest.fixture(scope="module")
@@ -53,34 +53,38 @@ def hub(tmp_path_factory, slapd):
 def test_people_are_found_by_search_and_checked_by_their_password(slapd, scheme):
     port = slapd.tls_port if scheme == "ldaps" else slapd.port
     directory = _open(slapd, server=f"{scheme}://127.0.0.1:{port}")
-    jane = directory.check("jane.doe", COMPANY)
+    jane = directory.authenticate("jane.doe", COMPANY)
     assert (jane.name, jane.full_name) == ("jane.doe", "jane.doe X")
     assert jane.email == "jane.doe@yard.example"
     assert "sailors" in jane.groups
-    assert directory.check("jane.doe", "wrong") is directory.check("jane.doe", "") is None
+    assert (
+        directory.authenticate("jane.doe", "wrong")
+        is directory.authenticate("jane.doe", "")
+        is None
+    )
     for name in ("nobody", "*", "jane.doe)(uid=*", "jane.d*", "", "jane.doe\0"):
-        assert directory.check(name, COMPANY) is None, name
+        assert directory.authenticate(name, COMPANY) is None, name
 
 
 def test_people_are_bound_by_a_template(slapd):
     template = f"uid={{name}},ou=people,{BASE}"
     directory = _open(slapd, base="", bind_dn="", template=template)
-    assert directory.check("bill", COMPANY).email == "bill@yard.example"
-    assert directory.check("bill", "wrong") is None
-    assert directory.check("bill,ou=people", COMPANY) is None
+    assert directory.authenticate("bill", COMPANY).email == "bill@yard.example"
+    assert directory.authenticate("bill", "wrong") is None
+    assert directory.authenticate("bill,ou=people", COMPANY) is None
     assert not directory.can_list
 
 
 def test_groups_that_list_their_members(slapd):
     groups = {"groups_attribute": "none", "groups_base": f"ou=groups,{BASE}"}
-    assert "sailors" in _open(slapd, **groups).check("bill", COMPANY).groups
-    assert not _open(slapd, **groups).check("local", COMPANY).groups
+    assert "sailors" in _open(slapd, **groups).authenticate("bill", COMPANY).groups
+    assert not _open(slapd, **groups).authenticate("local", COMPANY).groups
 
 
 def test_a_server_with_another_s_certificate_gets_no_password(slapd):
     directory = _open(slapd, server=f"ldaps://127.0.0.1:{slapd.tls_port}", ca="")
     with pytest.raises(LdapUnavailable, match="certificate"):
-        directory.check("bill", COMPANY)
+        directory.authenticate("bill", COMPANY)
 
 
 def test_the_company_s_password_opens_pages_and_docker_s_login(hub):
@@ -103,15 +107,15 @@ def test_accounts_of_the_hub_keep_their_passwords(hub):
 def test_who_leaves_the_company_loses_tokens_and_sessions_until_they_are_back(hub, slapd):
     tool = Tool(hub, "brief", COMPANY)
     token = tool.make_token("repo:read", "ci").json["token"]
-    hub.services.logins.directory.look_around()
+    hub.services.logins.directory.synchronize()
     assert hub.knock("brief", token).status == 200
     slapd.remove("brief")
-    hub.services.logins.directory.look_around()
+    hub.services.logins.directory.synchronize()
     assert hub.knock("brief", token).status == 401
     assert tool.get("/v2/user").status == 401
     assert Tool(hub, "local", PASSWORD).header
     slapd.add("brief")  # a new entry: another person as far as anybody knows
-    hub.services.logins.directory.look_around()
+    hub.services.logins.directory.synchronize()
     assert hub.knock("brief", token).status == 401
     assert hub.knock("brief", COMPANY).status == 401
     Visitor(hub, "root-admin").send("/admin/users/brief/unlink")
@@ -125,7 +129,7 @@ def test_people_are_looked_up_in_a_company_larger_than_a_search_may_show(tmp_pat
         for name in names:
             slapd.add(name)
         directory = _open(slapd, base=f"ou=people,{BASE}")
-        subjects = [directory.check(name, COMPANY).subject for name in names]
+        subjects = [directory.authenticate(name, COMPANY).subject for name in names]
         assert {person.name for person in directory.find_people(subjects)} == set(names)
         slapd.remove("bill")
         assert {person.name for person in directory.find_people(subjects)} == set(names) - {"bill"}
@@ -168,7 +172,7 @@ def test_groups_are_looked_at_without_a_sign_in(hub, slapd):
     assert 'href="/u/bill"' in admin.open("/u/yard/teams/crew")
     slapd.remove_group("sailors")
     slapd.set_group("sailors", "jane.doe")
-    hub.services.logins.directory.look_around()
+    hub.services.logins.directory.synchronize()
     assert 'href="/u/bill"' not in admin.open("/u/yard/members")
 
 

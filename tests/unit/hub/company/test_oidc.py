@@ -80,7 +80,7 @@ def test_groups_count_anew_at_each_sign_in_and_keys_may_change(hub, company, mon
     _go(hub, company, "1")
     company.rotate()
     PEOPLE["1"]["groups"] = ["cooks"]
-    monkeypatch.setattr("sampan.hub.company.oidc.KEYS_AGAIN_S", 0)
+    monkeypatch.setattr("sampan.hub.company.oidc.KEY_REFETCH_INTERVAL_S", 0)
     visitor, answer = _go(hub, company, "1")
     assert answer.status == 303, visitor.page
     assert '<span class="badge">galley</span>' in visitor.open("/u/yard/members")

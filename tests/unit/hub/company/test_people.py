@@ -3,7 +3,13 @@
 import pytest
 
 from sampan.hub.accounts import users
-from sampan.hub.company.people import AdmissionRules, Person, TakenByAnother, admit, make_name
+from sampan.hub.company.people import (
+    AccountNameTaken,
+    AdmissionRules,
+    Person,
+    admit,
+    to_account_name,
+)
 from unit.hub.whole import WholeHub
 
 RULES = AdmissionRules("oidc", "name", make_accounts=True)
@@ -28,7 +34,7 @@ RULES = AdmissionRules("oidc", "name", make_accounts=True)
     ],
 )
 def test_names_are_spelled_with_plain_letters(name, spelled):
-    assert make_name(name) == spelled
+    assert to_account_name(name) == spelled
 
 
 def test_a_name_in_other_letters_gives_way_to_the_address(tmp_path):
@@ -40,7 +46,7 @@ def test_a_name_in_other_letters_gives_way_to_the_address(tmp_path):
 
         assert come("\u738b\u82b3", "Wang.Fang@example.org") == "wang.fang"
         for name, address in (("m\u00fcller", ""), ("\u738b\u4f1f", "wang.wei@example.org")):
-            with pytest.raises(TakenByAnother):  # whatever `link` says: they are called otherwise
+            with pytest.raises(AccountNameTaken):  # whatever `link` says: they are called otherwise
                 come(name, address)
         assert come("muller", "") == "muller"
         assert hub.read(users.get, "muller").by_oidc

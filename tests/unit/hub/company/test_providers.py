@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.hub.company.oidc import OidcProvider
-from sampan.hub.company.settings import load_logins
+from sampan.hub.company.settings import load_login_settings
 from unit.hub.company.provider import Company, query_of
 
 BACK = "http://127.0.0.1/back"
@@ -15,14 +15,14 @@ def company(tmp_path):
     with Company({"jane": JANE}) as company:
         company.register(BACK)
         company.configure(tmp_path, 'scopes = ["openid", "profile", "email", "groups"]')
-        company.settings = load_logins(tmp_path / "logins.toml").oidc
+        company.settings = load_login_settings(tmp_path / "logins.toml").oidc
         yield company
 
 
 async def _sign_in(company):
     provider = OidcProvider(company.settings)
-    url, journey = await provider.begin(BACK)
-    return (await provider.finish(query_of(company.visit(url))["code"], journey, BACK)).person
+    url, journey = await provider.begin_login(BACK)
+    return (await provider.finish_login(query_of(company.visit(url))["code"], journey, BACK)).person
 
 
 @pytest.mark.parametrize("algorithm", ["RS512", "PS256"])

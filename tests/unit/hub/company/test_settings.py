@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.hub.company.settings import LoginSettings, load_logins
+from sampan.hub.company.settings import LoginSettings, load_login_settings
 
 MAIL = '[mail]\nserver = "smtps://mail.example.org"\nfrom = "hub@example.org"\n'
 
@@ -13,13 +13,13 @@ def test_windows_editors_and_secrets_in_files(tmp_path):
     text = MAIL + 'password-file = "secret"\n'
     path.write_bytes(b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode())
     (tmp_path / "secret").write_bytes(b"ahoy \r\n")
-    assert load_logins(path).mail.password == "ahoy "
+    assert load_login_settings(path).mail.password == "ahoy "
 
 
 def test_no_file_is_no_settings_unless_one_was_named(tmp_path):
-    assert load_logins(tmp_path / "none", must_exist=False) == LoginSettings()
+    assert load_login_settings(tmp_path / "none", must_exist=False) == LoginSettings()
     with pytest.raises(InvalidArgument, match="no such file"):
-        load_logins(tmp_path / "none")
+        load_login_settings(tmp_path / "none")
 
 
 @pytest.mark.parametrize(
@@ -47,6 +47,6 @@ def test_mistakes_are_named_with_the_file(tmp_path, text, said):
     path = tmp_path / "logins.toml"
     path.write_text(text)
     with pytest.raises(InvalidArgument) as caught:
-        load_logins(path)
+        load_login_settings(path)
     assert caught.value.message.startswith(f"{path}: ")
     assert said in caught.value.message

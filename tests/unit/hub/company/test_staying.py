@@ -6,7 +6,7 @@ import pytest
 from sqlalchemy import update
 
 from sampan.hub.accounts.login_tables import outside_logins
-from sampan.hub.login_setup import LogIns
+from sampan.hub.login_setup import LoginProviders
 from sampan.lib.concurrency.tasks import tasks_beside
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.company.provider import BACK, Company
@@ -35,7 +35,7 @@ class Desk:
         self.hub = hub
         self.company = company
         self.receiver = receiver
-        self.log_ins = LogIns(hub.config, hub.database)
+        self.log_ins = LoginProviders(hub.config, hub.database)
         self.oidc = hub.config.login_settings.oidc
         self.token = _come(hub, company).make_token(life="365")
 
@@ -48,7 +48,7 @@ class Desk:
 
     def look(self):
         """Run the hub's hourly check, and return the status that the token gets then."""
-        self.hub.run(self.log_ins.check_unseen(Workers(1), self.oidc))
+        self.hub.run(self.log_ins.check_inactive_users(Workers(1), self.oidc))
         return self.use_token().status
 
 

@@ -57,13 +57,13 @@ def test_a_layer_does_not_hide_its_own_files():
 
 
 def test_an_image_with_too_many_packages_is_not_read_to_its_end(monkeypatch):
-    monkeypatch.setattr(layers, "MOST_PACKAGES", 3)
+    monkeypatch.setattr(layers, "MAX_PACKAGES", 3)
     assert len(read(make_layer({STATUS: dpkg(a="1", b="1", c="1")}))[0].packages) == 3
     with pytest.raises(ScanLimitExceeded, match="more than 3 packages"):
         read(make_layer({STATUS: dpkg(a="1", b="1")}), make_layer(npm("c") | npm("d")))
 
 
 def test_an_image_that_unpacks_to_too_much_is_not_read_to_its_end(monkeypatch):
-    monkeypatch.setattr(layers, "MOST_BYTES", 1 << 20)
+    monkeypatch.setattr(layers, "MAX_UNPACKED_BYTES", 1 << 20)
     with pytest.raises(ScanLimitExceeded):
         read(make_layer({"zeros": "0" * (1 << 19)}), make_layer({"more": "0" * (1 << 19)}))

@@ -10,7 +10,7 @@ from sqlalchemy import select
 
 from sampan.errors import Unavailable
 from sampan.hub.contents import scanner as scanning
-from sampan.hub.contents.osv_index import KnownFaults
+from sampan.hub.contents.osv_index import OsvIndex
 from sampan.hub.contents.scanner import Scanner
 from sampan.hub.contents.schema import scans
 from sampan.hub.contents.search import InstalledPackage, ScanResult
@@ -154,7 +154,7 @@ def test_packages_that_no_report_is_about_are_not_checked(hub):
 def test_rpm_packages_have_the_faults_of_their_source_too(tmp_path, name):
     report = write_report("RL-1", name, "3.0.7-28.el9", ecosystem="Rocky Linux:9")
     (tmp_path / "report.json").write_text(report)
-    faults = KnownFaults(tmp_path / "report.json", tmp_path)
+    faults = OsvIndex(tmp_path / "report.json", tmp_path)
     faults.refresh()
     installed = InstalledPackage("rpm", "openssl-libs", "1-1", "openssl", "3.0.7-27.el9")
     findings = faults.find(ScanResult("rocky", "9.4", "", "", (installed,)))
@@ -187,7 +187,7 @@ def test_scans_of_removed_images_are_forgotten_without_comparing_each_with_each(
         rows.write(connection)
         sqlite = connection.connection.driver_connection
         sqlite.set_progress_handler(lambda: steps.append(1), count)
-        scanning._forget_removed(connection)
+        scanning._delete_orphaned_scans(connection)
         sqlite.set_progress_handler(None, 0)
         return connection.scalars(select(scans.c.digest).where(scans.c.digest.like("many:%"))).all()
 

@@ -3,17 +3,17 @@
 import pytest
 
 from sampan.hub.contents.versions import (
-    Affected,
+    OsvAffected,
     OsvEvent,
     OsvRange,
     find_fix,
+    get_ecosystem,
     is_version_affected,
-    name_ecosystem,
 )
 
 
 def report(*events, versions=()):
-    return Affected(
+    return OsvAffected(
         [OsvRange("ECOSYSTEM", [OsvEvent(**event) for event in events])], list(versions)
     )
 
@@ -55,7 +55,7 @@ def test_the_next_fix():
 
 
 def test_where_reports_are():
-    assert name_ecosystem("deb", "debian", "12") == "Debian:12"
-    assert name_ecosystem("apk", "alpine", "3.20.3") == "Alpine:v3.20"
-    assert name_ecosystem("golang", "debian", "12") == "Go"
-    assert name_ecosystem("rpm", "unheard of", "1") == ""
+    assert get_ecosystem("deb", "debian", "12") == "Debian:12"
+    assert get_ecosystem("apk", "alpine", "3.20.3") == "Alpine:v3.20"
+    assert get_ecosystem("golang", "debian", "12") == "Go"
+    assert get_ecosystem("rpm", "unheard of", "1") == ""

@@ -7,7 +7,7 @@ from contextlib import closing, nullcontext
 import pytest
 from sqlalchemy import event
 
-from sampan.hub.db.engine import HubDatabase, SharedConnections, make_default_url
+from sampan.hub.db.engine import HubDatabase, TransactionPoolerUnsupported, make_default_url
 from sampan.lib.concurrency.workers import Workers
 
 
@@ -44,6 +44,6 @@ def test_a_pooler_that_lends_connections_by_transaction_is_refused(tmp_path, mon
 
     event.listen(database._engine, "connect", give_process)
     monkeypatch.setattr(HubDatabase, "is_sqlite", False)
-    with pytest.raises(SharedConnections) if is_lent else nullcontext():
-        database.check_connections()
+    with pytest.raises(TransactionPoolerUnsupported) if is_lent else nullcontext():
+        database.check_no_pooler()
     database.close()

@@ -7,12 +7,12 @@ from sqlalchemy import Column, Integer, MetaData, String, Table, insert, inspect
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.hub.accounts import login_tables, users
-from sampan.hub.accounts.schema import PART as ACCOUNTS
+from sampan.hub.accounts.schema import SCHEMA_PART as ACCOUNTS
 from sampan.hub.accounts.schema import access_tokens
-from sampan.hub.company.people import AdmissionRules, adopt_links, find_linked
+from sampan.hub.company.people import AdmissionRules, find_linked, migrate_issuer
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import NewerSchema, SchemaPart, migrate
-from sampan.hub.db.schema import PART, audit_log, former_names, namespaces
+from sampan.hub.db.schema import SCHEMA_PART, audit_log, former_names, namespaces
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.running import Transactions
 
@@ -48,10 +48,10 @@ def _add_colour(connection):
 
 
 def test_a_new_database_has_the_tables_and_a_second_start_changes_nothing(store):
-    store.migrate(PART)
-    store.migrate(PART)
+    store.migrate(SCHEMA_PART)
+    store.migrate(SCHEMA_PART)
     names = store.read(lambda c: set(inspect(c).get_table_names()))
-    assert {table.name for table in PART.tables} <= names
+    assert {table.name for table in SCHEMA_PART.tables} <= names
 
 
 def test_an_old_database_runs_the_missing_steps_once(store):
@@ -89,14 +89,14 @@ def test_writes_exclude_each_other_and_reads_see_whole_ones(store):
         seen = len(connection.execute(select(namespaces)).all())
         connection.execute(insert(namespaces).values(name=name, kind="user", created_ns=seen))
 
-    store.migrate(PART)
+    store.migrate(SCHEMA_PART)
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda number: store.write(add, f"n{number}"), range(8)))
     assert sorted(row.created_ns for row in store.select(select(namespaces))) == list(range(8))
 
 
 def test_a_write_that_raises_leaves_nothing(store):
-    store.migrate(PART)
+    store.migrate(SCHEMA_PART)
 
     def fail(connection):
         connection.execute(insert(namespaces).values(name="x", kind="user", created_ns=1))
@@ -115,7 +115,7 @@ def test_other_databases_are_refused():
 
 
 def test_links_from_before_they_knew_their_issuer_are_kept(store):
-    store.migrate(PART, ACCOUNTS)
+    store.migrate(SCHEMA_PART, ACCOUNTS)
     anna, bert = (store.write(users.create, name, password_hash="x") for name in ("anna", "bert"))
     store.run(
         "DROP TABLE outside_logins",
@@ -130,13 +130,13 @@ def test_links_from_before_they_knew_their_issuer_are_kept(store):
         f"INSERT INTO outside_logins VALUES ('ldap', '5', {bert.id}, 7, true)",
         "DROP TABLE hub_defaults",
     )
-    store.migrate(PART, ACCOUNTS)
+    store.migrate(SCHEMA_PART, ACCOUNTS)
     rules = partial(AdmissionRules, link="never", make_accounts=True)
     here, elsewhere = (
         rules("oidc", issuer=f"https://{name}.example.org") for name in ("id", "other")
     )
     for provider in (here, elsewhere):
-        store.write(adopt_links, provider, "")
+        store.write(migrate_issuer, provider, "")
     accounts = [
         store.read(find_linked, provider, "5") for provider in (here, elsewhere, rules("ldap"))
     ]
@@ -147,11 +147,11 @@ def test_links_from_before_they_knew_their_issuer_are_kept(store):
 
 
 def test_only_a_new_hub_is_private(store):
-    store.migrate(PART, ACCOUNTS)
+    store.migrate(SCHEMA_PART, ACCOUNTS)
     assert store.write(users.create, "anna", password_hash="x").private_by_default
     store.run("DROP TABLE hub_defaults")
     store.run("UPDATE schema_versions SET version = 4 WHERE part = 'accounts'")
-    store.migrate(PART, ACCOUNTS)
+    store.migrate(SCHEMA_PART, ACCOUNTS)
     assert not store.write(users.create, "bert", password_hash="x").private_by_default
 
 
@@ -165,7 +165,7 @@ def test_a_hub_of_the_first_release_gets_every_column(store):
         "organisations": ["needs_codes"],
         "sessions": ["company_session"],
     }
-    store.migrate(*(SchemaPart(part.name, part.tables) for part in (PART, ACCOUNTS)))
+    store.migrate(*(SchemaPart(part.name, part.tables) for part in (SCHEMA_PART, ACCOUNTS)))
     newer = [table.name for table in login_tables.TABLES]
     newer += ["former_names", "audit_log", "organisation_tokens", "hub_defaults"]
     store.run(*(f"DROP TABLE {table}" for table in newer), "DROP INDEX access_tokens_by_maker")
@@ -173,7 +173,7 @@ def test_a_hub_of_the_first_release_gets_every_column(store):
     store.run("CREATE TABLE access_tokens (id VARCHAR(36) PRIMARY KEY)")
     for table in added.keys() - {"access_tokens"}:
         store.run(*(f"ALTER TABLE {table} DROP COLUMN {name}" for name in added[table]))
-    store.migrate(PART, ACCOUNTS)
+    store.migrate(SCHEMA_PART, ACCOUNTS)
     for table, names in added.items():
         assert set(names) <= set(store.list_columns(table))
     for query in (select(access_tokens.c.maker_id), select(former_names), select(audit_log)):

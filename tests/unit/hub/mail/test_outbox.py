@@ -3,19 +3,19 @@
 import pytest
 import trustme
 
-from sampan.hub.company.settings import Mail
-from sampan.hub.mail.messages import Letter
+from sampan.hub.company.settings import MailSettings
+from sampan.hub.mail.messages import Email
 from sampan.hub.mail.outbox import MailFailed, send_now
 from unit.hub.mail.receiver import Receiver
 from unit.hub.servers import make_tls
 
 AUTHORITY = trustme.CA()
-LETTER = Letter("bob@example.org", "Grüße", "Hello Bob,\n\nahoy!\n")
+LETTER = Email("bob@example.org", "Grüße", "Hello Bob,\n\nahoy!\n")
 
 
 def _mail(scheme, receiver, **more):
     sender = "The hub <hub@example.org>"
-    return Mail(server=f"{scheme}://127.0.0.1:{receiver.port}", sender=sender, **more)
+    return MailSettings(server=f"{scheme}://127.0.0.1:{receiver.port}", sender=sender, **more)
 
 
 def test_a_letter_arrives_as_it_was_written():
@@ -53,4 +53,4 @@ def test_a_server_without_encryption_gets_no_letter_unasked():
 
 def test_an_address_can_t_bring_headers_of_its_own():
     with Receiver() as receiver, pytest.raises(MailFailed):
-        send_now(_mail("smtp-plain", receiver), Letter("a@b.c\r\nBcc: eve@b.c", "x", "y"))
+        send_now(_mail("smtp-plain", receiver), Email("a@b.c\r\nBcc: eve@b.c", "x", "y"))

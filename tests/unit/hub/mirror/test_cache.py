@@ -27,10 +27,10 @@ def test_what_was_not_used_for_longest_goes_first(tmp_path):
 def test_copies_make_room_for_pushes(tmp_path, monkeypatch):
     shelf = MirrorCacheStore(tmp_path, 0)
     keep(shelf, "a", b"a", 1)
-    shelf.tidy()
+    shelf.evict_if_needed()
     assert shelf.find("a") is not None
-    monkeypatch.setattr("sampan.hub.mirror.cache.has_room", lambda _folder, more: not more)
-    shelf.tidy()
+    monkeypatch.setattr("sampan.hub.mirror.cache.has_space", lambda _folder, more: not more)
+    shelf.evict_if_needed()
     assert shelf.find("a") is None
 
 

@@ -3,7 +3,7 @@
 import asyncio
 
 from sampan.hub.mirror.cache import MirrorCacheStore
-from sampan.hub.mirror.manifests import REST_S, Manifests
+from sampan.hub.mirror.manifests import BACKOFF_S, MirrorManifestCache
 from sampan.hub.mirror.settings import Upstream
 from sampan.lib.concurrency.workers import Workers
 from sampan.registry.failures import Unreachable
@@ -33,7 +33,7 @@ class Remote:
 def test_a_tag_counts_for_its_time_and_a_silent_registry_has_its_rest(tmp_path):
     now = [1000.0]
     remote = Remote()
-    manifests = Manifests(
+    manifests = MirrorManifestCache(
         remote, MirrorCacheStore(tmp_path, 0), Workers(1), age_s=600, clock=lambda: now[0]
     )
 
@@ -50,7 +50,7 @@ def test_a_tag_counts_for_its_time_and_a_silent_registry_has_its_rest(tmp_path):
     assert pull_after(1) == []
     remote.is_gone = True
     assert pull_after(600) == ["HEAD 1"]
-    assert pull_after(REST_S - 1) == []
+    assert pull_after(BACKOFF_S - 1) == []
     remote.is_gone = False
     assert pull_after(1) == ["HEAD 1"]
     assert pull_after(1) == []

@@ -11,8 +11,8 @@ import pytest
 from sqlalchemy import text
 
 from sampan.errors import Conflict
-from sampan.hub.accounts.ownership import check_empty, claim_name
-from sampan.hub.automation_setup import make_copies
+from sampan.hub.accounts.ownership import check_deletable, create_namespace
+from sampan.hub.automation_setup import make_replication_runner
 from sampan.hub.commands.copies import copy_entry
 from sampan.hub.db.schema import ORGANISATION
 from sampan.hub.replication import rules, runner
@@ -27,7 +27,7 @@ def hubs(tmp_path_factory):
     """Ours and another."""
     folder = tmp_path_factory.mktemp("hubs")
     with (
-        patch.object(runner, "LOOK_EVERY_S", 9999.0),  # the tests say when
+        patch.object(runner, "POLL_INTERVAL_S", 9999.0),  # the tests say when
         WholeHub(folder / "ours", "crew", admin="captain") as ours,
         WholeHub(folder / "other", "crew", admin="captain") as other,
     ):
@@ -53,7 +53,7 @@ def run_due(hub):
 
 
 def start_due(hub):
-    copies = make_copies(hub.config, hub.database, hub.services.signer)
+    copies = make_replication_runner(hub.config, hub.database, hub.services.signer)
 
     async def run():
         async with TaskGroup() as tasks:
@@ -95,7 +95,7 @@ def test_images_go_to_another_registry_with_their_signatures(hubs):
     assert get_digest(other, "crew/copied-app", signature) == signature
     assert get_digest(other, "crew/copied-app", cosign_tag) == signature
 
-    ours.write(rules.run_now, "rule")
+    ours.write(rules.schedule_now, "rule")
     run_due(ours)
     again = read_rule(ours)
     assert again.copied == 0
@@ -177,19 +177,19 @@ def test_a_copy_that_a_dead_hub_had_begun_is_made_by_the_next(hubs, monkeypatch)
     words = ["--root", str(ours.root), "rule", source, "crew/left"]
     assert copy_entry(["add", *words]) == 0
     assert ours.write(rules.claim_due) is not None  # and then it is killed
-    assert not ours.read(rules.is_due)
-    monkeypatch.setattr(rules, "CLAIM_NS", 0)
-    assert ours.read(rules.is_due)
+    assert not ours.read(rules.has_due_rule)
+    monkeypatch.setattr(rules, "CLAIM_TTL_NS", 0)
+    assert ours.read(rules.has_due_rule)
     monkeypatch.undo()
     ours.execute(text("UPDATE copies SET claimed_ns = 1"))
     run_due(ours)
     assert get_digest(ours, "crew/left", "1") == image
-    assert not ours.read(rules.is_due)
+    assert not ours.read(rules.has_due_rule)
     month_ns = time.time_ns() + 30 * 86400 * 10**9  # as a clock that was ahead leaves it
     ours.execute(text("UPDATE copies SET claimed_ns = :at, due_ns = :at").bindparams(at=month_ns))
-    assert ours.read(rules.is_due)
+    assert ours.read(rules.has_due_rule)
     run_due(ours)
-    assert not ours.read(rules.is_due)
+    assert not ours.read(rules.has_due_rule)
 
 
 def test_a_registry_that_stalls_delays_no_other_copy(hubs):
@@ -211,12 +211,14 @@ def test_a_registry_that_stalls_delays_no_other_copy(hubs):
 )
 def test_a_name_that_a_copy_uses_is_not_freed_for_strangers(hubs, owner, source, target):
     ours, _ = hubs
-    namespace_id = ours.write(claim_name, owner, ORGANISATION)
-    ours.write(rules.add, rules.NewCopyRule(name="rule", source=source, target=target), "captain")
+    namespace_id = ours.write(create_namespace, owner, ORGANISATION)
+    ours.write(
+        rules.add, rules.NewReplicationRule(name="rule", source=source, target=target), "captain"
+    )
     with pytest.raises(Conflict, match="the replication rule rule"):
-        ours.read(check_empty, owner, namespace_id)
+        ours.read(check_deletable, owner, namespace_id)
     ours.write(rules.remove, "rule")
-    ours.read(check_empty, owner, namespace_id)
+    ours.read(check_deletable, owner, namespace_id)
 
 
 @pytest.mark.parametrize("signed", ["image", "platform"])

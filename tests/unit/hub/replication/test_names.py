@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.hub.replication.names import check_pair, is_tag_wanted, parse_place
+from sampan.hub.replication.names import check_pair, is_tag_selected, parse_side
 
 
 @pytest.mark.parametrize(
@@ -18,7 +18,7 @@ from sampan.hub.replication.names import check_pair, is_tag_wanted, parse_place
     ],
 )
 def test_places(text, host, name):
-    location = parse_place(text)
+    location = parse_side(text)
     assert (location.host, location.name) == (host, name)
 
 
@@ -27,7 +27,7 @@ def test_places(text, host, name):
 )
 def test_what_is_no_place(text):
     with pytest.raises(InvalidArgument):
-        parse_place(text)
+        parse_side(text)
 
 
 @pytest.mark.parametrize(
@@ -35,19 +35,19 @@ def test_what_is_no_place(text):
 )
 def test_sides_that_do_not_fit(source, target):
     with pytest.raises(InvalidArgument):
-        check_pair(parse_place(source), parse_place(target))
+        check_pair(parse_side(source), parse_side(target))
 
 
 def test_a_star_stands_for_the_same_on_both_sides():
-    source = parse_place("crew/app-*")
-    target = parse_place("x.y/*/all")
+    source = parse_side("crew/app-*")
+    target = parse_side("x.y/*/all")
     assert source.match("crew/app-web") == "web"
-    assert target.fill("web") == "web/all"
+    assert target.expand("web") == "web/all"
     assert source.match("crew/app-") is None
     assert source.match("other/app-web") is None
 
 
 def test_tags():
-    assert is_tag_wanted([], "x")
-    assert is_tag_wanted(["v*", "latest"], "latest")
-    assert not is_tag_wanted(["v*"], "latest")
+    assert is_tag_selected([], "x")
+    assert is_tag_selected(["v*", "latest"], "latest")
+    assert not is_tag_selected(["v*"], "latest")

@@ -38,7 +38,7 @@ SIGNED = f"sha256-{64 * 'a'}"
     ],
 )
 def test_types(artifact_type, layers, tag, name):
-    assert kinds.recognise(artifact_type, layers, tag=tag).name == name
+    assert kinds.classify(artifact_type, layers, tag=tag).name == name
 
 
 @pytest.mark.parametrize(

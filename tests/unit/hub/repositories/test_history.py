@@ -4,9 +4,14 @@ import json
 
 import pytest
 
-from sampan.hub.repositories.history import HistoryLine, Layer, format_instruction, pair_with_layers
+from sampan.hub.repositories.history import (
+    HistoryLine,
+    ManifestLayerInfo,
+    format_instruction,
+    pair_with_layers,
+)
 
-LAYERS = [Layer("sha256:a", 1, "tar"), Layer("sha256:b", 2, "tar")]
+LAYERS = [ManifestLayerInfo("sha256:a", 1, "tar"), ManifestLayerInfo("sha256:b", 2, "tar")]
 
 
 def test_layers_go_to_the_steps_that_changed_files():

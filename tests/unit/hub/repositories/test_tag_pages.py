@@ -50,7 +50,7 @@ def test_a_page_of_large_indexes_is_bounded(harbour, monkeypatch):
 
     listed_tags, count = harbour.read(work)
     assert (len(listed_tags), count) == (30, 30)
-    assert 0 < sum(decoded) <= pages.PAYLOADS_BYTES
+    assert 0 < sum(decoded) <= pages.MAX_PAGE_PAYLOAD_BYTES
     assert len(statements) <= 5
     assert [platform.name for platform in listed_tags[0].platforms] == [
         "linux/amd64",

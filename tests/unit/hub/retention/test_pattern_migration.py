@@ -11,7 +11,7 @@ from sqlalchemy import select
 from sampan.hub.db import migrations, schema
 from sampan.hub.db.engine import HubDatabase, make_default_url
 from sampan.hub.db.migrations import migrate
-from sampan.hub.replication.schema import PART as COPIES
+from sampan.hub.replication.schema import SCHEMA_PART as COPIES
 from sampan.hub.replication.schema import copies
 from sampan.hub.retention.patterns import matches_any
 from sampan.lib.concurrency.workers import Workers
@@ -26,7 +26,7 @@ SHELL = ["v*", "3.*", "release.*", "v[0-9].*", "[0-9]*", "dev", "?"]
 def renewed(tmp_path):
     """A database that a hub before these steps wrote, opened by this one."""
     database = HubDatabase(make_default_url(tmp_path), Workers(1))
-    migrate(database, [schema.PART, COPIES])
+    migrate(database, [schema.SCHEMA_PART, COPIES])
     rule = {"newest": 1, "keep": ["v*", *EXPRESSIONS], "only": ["v*", *EXPRESSIONS]}
     stored = msgspec.json.encode(rule).decode()
     immutable = msgspec.json.encode(["v*", *EXPRESSIONS]).decode()
@@ -39,7 +39,7 @@ def renewed(tmp_path):
     for part, version in (("registry", 5), ("copies", 0)):
         older = versions.update().filter_by(part=part).values(version=version)
         database.write_now(methodcaller("execute", older))
-    migrate(database, [schema.PART, COPIES])
+    migrate(database, [schema.SCHEMA_PART, COPIES])
     yield lambda column: database.read_now(lambda c: c.execute(select(column)).scalar_one())
     database.close()
 

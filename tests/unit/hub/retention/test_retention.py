@@ -2,7 +2,14 @@
 
 import pytest
 
-from sampan.hub.retention.retention import DAY_NS, BadTagRule, Known, Retention, check, decide
+from sampan.hub.retention.retention import (
+    DAY_NS,
+    BadTagRule,
+    RetentionCandidate,
+    RetentionRule,
+    check_rule,
+    decide,
+)
 
 NOW = 1000 * DAY_NS
 IMAGE, OTHER, CHILD = (f"sha256:{64 * letter}" for letter in "abc")
@@ -10,7 +17,7 @@ IMAGE, OTHER, CHILD = (f"sha256:{64 * letter}" for letter in "abc")
 
 def tag(name, days, *, digest="", pulled=None):
     pulled_ns = None if pulled is None else int(NOW - pulled * DAY_NS)
-    return Known(name, digest or f"sha256:{name}", int(NOW - days * DAY_NS), pulled_ns)
+    return RetentionCandidate(name, digest or f"sha256:{name}", int(NOW - days * DAY_NS), pulled_ns)
 
 
 def going(tags, rule, **more):
@@ -19,11 +26,11 @@ def going(tags, rule, **more):
 
 def test_each_reason_keeps():
     tags = [tag(f"v{n}", n, pulled=1 if n == 8 else None) for n in range(1, 10)]
-    assert going(tags, Retention(newest=3)) == ["v4", "v5", "v6", "v7", "v8", "v9"]
-    assert going(tags, Retention(newest=3, pulled_days=2)) == ["v4", "v5", "v6", "v7", "v9"]
-    assert going(tags, Retention(younger_days=6, keep=("v[79]",))) == ["v6", "v8"]
-    assert going(tags, Retention(newest=1, only=("v[1-3]",))) == ["v2", "v3"]
-    assert going(tags, Retention(newest=1), immutable=["v[2-8]"]) == ["v9"]
+    assert going(tags, RetentionRule(newest=3)) == ["v4", "v5", "v6", "v7", "v8", "v9"]
+    assert going(tags, RetentionRule(newest=3, pulled_days=2)) == ["v4", "v5", "v6", "v7", "v9"]
+    assert going(tags, RetentionRule(younger_days=6, keep=("v[79]",))) == ["v6", "v8"]
+    assert going(tags, RetentionRule(newest=1, only=("v[1-3]",))) == ["v2", "v3"]
+    assert going(tags, RetentionRule(newest=1), immutable=["v[2-8]"]) == ["v9"]
 
 
 def test_signatures_go_with_their_image():
@@ -33,15 +40,15 @@ def test_signatures_go_with_their_image():
         *(tag(f"sha256-{digest[7:]}.sig", 9) for digest in (IMAGE, OTHER, CHILD)),
     ]
     names = [tag.name for tag in signed]
-    assert going(signed, Retention(newest=1)) == ["old", names[3], names[4]]
+    assert going(signed, RetentionRule(newest=1)) == ["old", names[3], names[4]]
     inside = {IMAGE: {CHILD}}
-    assert going(signed, Retention(newest=1), contained=inside) == ["old", names[3]]
+    assert going(signed, RetentionRule(newest=1), contained=inside) == ["old", names[3]]
 
 
 def test_a_rule_that_keeps_nothing_is_none():
-    for rule in (Retention(), Retention(keep=("v1",)), Retention(newest=0)):
+    for rule in (RetentionRule(), RetentionRule(keep=("v1",)), RetentionRule(newest=0)):
         with pytest.raises(BadTagRule):
-            check(rule)
+            check_rule(rule)
 
 
 def test_a_signature_stays_as_long_as_its_image_is_there():
@@ -50,17 +57,17 @@ def test_a_signature_stays_as_long_as_its_image_is_there():
     signed += [tag(f"sha256-{digest[7:]}.sig", 9) for digest in (OTHER, CHILD)]
     gone = signed[2].name
     waiting = signed[3].name
-    rule = Retention(newest=1)
+    rule = RetentionRule(newest=1)
     assert going(signed, rule, present={IMAGE, OTHER, CHILD}) == ["old", gone]
     assert going(signed, rule, present={IMAGE}) == ["old", gone, waiting]
 
 
 def test_tags_of_a_clock_that_was_ahead_push_no_newer_tag_out():
     tags = [tag("wrong", -30), tag("new", 0), tag("old", 1)]
-    assert going(tags, Retention(newest=1)) == ["old"]
+    assert going(tags, RetentionRule(newest=1)) == ["old"]
 
 
 def test_a_repository_of_only_signatures_keeps_them():
     signature = tag(f"sha256-{IMAGE[7:]}.sig", 9)
-    (decision,) = decide([signature], Retention(newest=1), NOW)
+    (decision,) = decide([signature], RetentionRule(newest=1), NOW)
     assert decision.kept_by

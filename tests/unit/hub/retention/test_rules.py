@@ -9,7 +9,7 @@ import pytest
 from sampan.hub.accounts.quota_settings import DefaultQuotas
 from sampan.hub.commands.tag_rules import rules_entry
 from sampan.hub.retention import rules
-from sampan.hub.retention.tidier import Tidier
+from sampan.hub.retention.tidier import RetentionEnforcer
 from sampan.hub.v2.repositories import find_id
 from unit.hub.running import index_of
 from unit.hub.whole import Tool, Visitor
@@ -56,7 +56,7 @@ def test_retention_is_previewed_and_applied(harbour, alice):
     assert alice.put("/v2/namespaces/alice/retention", newest=3).status == 200
     assert alice.get(place).json == {"retention": {"newest": 3}, "is_inherited": True}
     assert alice.put(place, newest=2, keep=["v0"]).status == 200
-    tidier = Tidier(harbour.database, DefaultQuotas())
+    tidier = RetentionEnforcer(harbour.database, DefaultQuotas())
     assert tidier.apply("alice/many") == {"alice/many": ["v1"]}
     assert names(alice, "alice/many") == ["v0", "v2", "v3"]
     for path in (place, "/v2/namespaces/alice/retention"):
@@ -72,7 +72,9 @@ def test_library_has_a_rule_before_its_first_push(harbour):
     assert root.put("/v2/namespaces/library/retention", newest=1).status == 200
     for number in range(2):
         harbour.push("fresh", f"v{number}", who="root-admin", layer=bytes([number]))
-    assert Tidier(harbour.database, DefaultQuotas()).apply("library") == {"library/fresh": ["v0"]}
+    assert RetentionEnforcer(harbour.database, DefaultQuotas()).apply("library") == {
+        "library/fresh": ["v0"]
+    }
     assert root.delete("/v2/namespaces/library/retention").status == 204
     assert root.put("/v2/namespaces/nowhere/retention", newest=1).status == 403
 

@@ -5,7 +5,7 @@ from sqlalchemy import select
 
 from sampan.errors import Denied
 from sampan.hub.db.schema import push_events, repositories, tags, uploads
-from sampan.hub.v2.access import AllowAll, Challenged
+from sampan.hub.v2.access import AllowAll, AuthChallenge
 from unit.hub.running import RunningRegistry, index_of
 
 BLOB = bytes(range(256)) * 100
@@ -79,16 +79,16 @@ class _Members(AllowAll):
     """Nobody may read `secret/`, and only pushes of `me` to `mine/` are allowed."""
 
     async def authenticate(self, request):
-        raise Challenged('Basic realm="hub"')
+        raise AuthChallenge('Basic realm="hub"')
 
     async def require(self, request, repository, action):
         if repository.startswith("secret/"):
-            raise Challenged('Basic realm="hub"')
+            raise AuthChallenge('Basic realm="hub"')
         if action != "pull" and not repository.startswith("mine/"):
             raise Denied("requested access to the resource is denied")
         return "me"
 
-    async def may_list(self, request, repositories):
+    async def filter_listable(self, request, repositories):
         return frozenset(
             repository for repository in repositories if not repository.startswith("secret/")
         )
@@ -129,7 +129,7 @@ def test_uploads_go_on_after_a_restart(tmp_path):
 
 
 def test_abandoned_sessions_are_forgotten_but_not_lost(tmp_path, monkeypatch):
-    monkeypatch.setattr("sampan.hub.v2.uploads.REMEMBERED", 10)
+    monkeypatch.setattr("sampan.hub.v2.uploads.MAX_CACHED_SESSIONS", 10)
     with RunningRegistry(tmp_path) as hub:
         first = hub.open_upload(BLOB)
         for _ in range(15):

@@ -6,7 +6,7 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sampan.hub.v2.documents import read
+from sampan.hub.v2.documents import parse_manifest
 from sampan.hub.v2.errors import RegistryFailure
 from sampan.hub.v2.names import check_digest, parse_path
 from sampan.hub.v2.serving import parse_range
@@ -42,7 +42,7 @@ def test_paths(words):
 @given(VALUES, st.sampled_from([MANIFEST, INDEX, ""]))
 def test_manifests(document, content_type):
     with suppress(RegistryFailure):
-        facts = read(msgspec.json.encode(document), content_type)
+        facts = parse_manifest(msgspec.json.encode(document), content_type)
         for digest in (*facts.blobs, *facts.manifests):
             check_digest(digest)
 
@@ -50,7 +50,7 @@ def test_manifests(document, content_type):
 @given(st.binary(max_size=60))
 def test_bytes_as_manifests(payload):
     with suppress(RegistryFailure):
-        read(payload, MANIFEST)
+        parse_manifest(payload, MANIFEST)
 
 
 @given(st.text(alphabet="bytes=-0123456789, ", max_size=30), st.integers(0, 1 << 40))

@@ -22,7 +22,7 @@ from sampan.hub.db.schema import (
 from sampan.hub.v2 import blobs as blobs_module
 from sampan.hub.v2 import disk_reserve
 from sampan.hub.v2.disk_reserve import RESERVE_BYTES
-from sampan.hub.v2.gc import HURRIED_S
+from sampan.hub.v2.gc import LOW_SPACE_GRACE_S
 from sampan.lib.sqlitespare import RESERVED_BYTES, SPARE_PAGES
 from unit.hub.running import INDEX, LEASE_S, RunningRegistry, digest_of, index_of, later
 
@@ -126,7 +126,7 @@ def test_push_of_a_blob_that_is_being_removed_waits_and_wins(hub, monkeypatch):
     waiting = threading.Event()
     go_on = threading.Event()
     remove = hub.storage.remove
-    wait = blobs_module.Blobs._wait_for_sweep
+    wait = blobs_module.BlobService._wait_for_sweep
 
     def slowly(wanted: str) -> None:
         removing.set()
@@ -134,7 +134,9 @@ def test_push_of_a_blob_that_is_being_removed_waits_and_wins(hub, monkeypatch):
         remove(wanted)
 
     hub.storage.remove = slowly
-    monkeypatch.setattr(blobs_module.Blobs, "_wait_for_sweep", lambda me: waiting.set() or wait(me))
+    monkeypatch.setattr(
+        blobs_module.BlobService, "_wait_for_sweep", lambda me: waiting.set() or wait(me)
+    )
     with ThreadPoolExecutor() as pool:
         collecting = pool.submit(hub.collect, 0)
         assert removing.wait(60)
@@ -235,7 +237,7 @@ def test_what_is_removed_on_a_short_disk_goes_soon(hub, monkeypatch):
     under_way = hub.push_blob(b"of a push that goes on")
     fill_disk(monkeypatch)
     assert hub.delete("/v2/team/app/manifests/1").status == 202
-    counts = hub.collector(later(1.5 * HURRIED_S / LEASE_S)).relieve()
+    counts = hub.collector(later(1.5 * LOW_SPACE_GRACE_S / LEASE_S)).collect_released()
     assert (counts.manifests, counts.blobs) == (1, 2)
     assert blob_files(hub) == {under_way}
 
@@ -243,7 +245,7 @@ def test_what_is_removed_on_a_short_disk_goes_soon(hub, monkeypatch):
 def test_with_room_an_image_without_its_tag_stays(hub):
     hub.push_image("1", b"old")
     hub.delete("/v2/team/app/manifests/1")
-    assert hub.collector(later(0.5)).relieve().manifests == 0
+    assert hub.collector(later(0.5)).collect_released().manifests == 0
 
 
 def test_the_database_has_room_of_its_own(hub):
@@ -252,9 +254,9 @@ def test_the_database_has_room_of_its_own(hub):
 
 
 def test_only_a_lack_of_room_counts_as_such():
-    assert disk_reserve.is_full(OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
-    assert not disk_reserve.is_full(OSError(errno.EIO, os.strerror(errno.EIO)))
-    assert not disk_reserve.is_full(ValueError())
+    assert disk_reserve.is_disk_full_error(OSError(errno.ENOSPC, os.strerror(errno.ENOSPC)))
+    assert not disk_reserve.is_disk_full_error(OSError(errno.EIO, os.strerror(errno.EIO)))
+    assert not disk_reserve.is_disk_full_error(ValueError())
 
 
 @pytest.mark.parametrize("loss", ["moved", "removed"])

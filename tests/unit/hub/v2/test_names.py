@@ -1,7 +1,13 @@
 import pytest
 
 from sampan.hub.v2.errors import NameInvalid, PageUnknown
-from sampan.hub.v2.names import RegistryResource, canonicalize, check_name, parse_path, split
+from sampan.hub.v2.names import (
+    RegistryResource,
+    canonicalize,
+    check_name,
+    parse_path,
+    split_repository,
+)
 
 DIGEST = "sha256:" + 64 * "a"
 LONG = ("a" * 256, "a-" * 120 + "!")  # a backtracking matcher wouldn't get through the second
@@ -50,4 +56,4 @@ def test_good_names(name):
 def test_canonical_names_have_a_namespace():
     assert canonicalize("busybox") == "library/busybox"
     assert canonicalize("a/b/c") == "a/b/c"
-    assert split("a/b/c") == ("a", "b/c")
+    assert split_repository("a/b/c") == ("a", "b/c")

@@ -9,7 +9,7 @@ from sqlalchemy import select
 
 from sampan.hub.accounts import quota_settings
 from sampan.hub.db.schema import blobs, namespaces, repositories, uploads
-from sampan.hub.v2.quotas import IDLE_S
+from sampan.hub.v2.quotas import IDLE_TIMEOUT_S
 from unit.hub.running import LEASE_S, RunningRegistry, digest_of, index_of
 from unit.hub.servers import wait_until
 
@@ -130,7 +130,7 @@ def test_what_a_broken_off_upload_holds_gives_way(hub):
 
 def test_an_upload_that_nobody_goes_on_with_gives_way(hub):
     place = hub.open_upload(os.urandom(QUOTA - 1000))
-    then = time.time() - 2 * IDLE_S
+    then = time.time() - 2 * IDLE_TIMEOUT_S
     os.utime(hub.staging / place.rpartition("/")[2], (then, then))
     hub.push_blob(os.urandom(2000), "team/other")
     assert not hub.select(select(uploads))

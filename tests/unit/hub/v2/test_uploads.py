@@ -40,13 +40,13 @@ def test_a_later_request_takes_over(session):
 def test_a_session_that_is_met_again_is_hashed_anew(session, tmp_path):
     session.append(session.fetch(), b"before ")
     again = BlobUpload("id", 1, tmp_path / "id")
-    owner = again.take()
+    owner = again.acquire()
     assert again.size == 7
     again.append(owner, b"after")
     with pytest.raises(DigestInvalid):
-        again.check(owner, digest_of(b"after"))
-    owner = again.take()
-    again.check(owner, digest_of(b"before after"))
+        again.verify(owner, digest_of(b"after"))
+    owner = again.acquire()
+    again.verify(owner, digest_of(b"before after"))
 
 
 def test_sha512_is_checked_too(session):

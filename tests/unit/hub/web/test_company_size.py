@@ -10,9 +10,9 @@ from sampan.hub.exchange import Paging
 from sampan.hub.replication.schema import copies
 from sampan.hub.repositories import stats
 from sampan.hub.repositories.tag_order import make_version_key
-from sampan.hub.v2.pulls import DAYS, PullCounts, get_today, pull_days
+from sampan.hub.v2.pulls import HISTORY_DAYS, PullCounts, get_today, pull_days
 from sampan.hub.v2.repositories import get_id
-from sampan.hub.web.attention import list_troubles
+from sampan.hub.web.attention import list_failures
 from unit.hub.running import Rows
 from unit.hub.whole import Tool, Visitor
 
@@ -79,7 +79,8 @@ def test_pulls_are_counted_by_day(harbour, alice):
     harbour.push("alice/pulled", "1", who="alice")
     repository_id = harbour.read(get_id, "alice/pulled")
     old = [
-        {"repository_id": repository_id, "day": get_today() - ago, "pulls": 5} for ago in (3, DAYS)
+        {"repository_id": repository_id, "day": get_today() - ago, "pulls": 5}
+        for ago in (3, HISTORY_DAYS)
     ]
     harbour.execute(insert(pull_days).values(old))
     counts = PullCounts(harbour.database)
@@ -88,7 +89,7 @@ def test_pulls_are_counted_by_day(harbour, alice):
         counts.count(10**6, "1")  # a repository that was removed meanwhile
         harbour.run(counts.flush())
     days = harbour.read(stats.list_pulls, repository_id)
-    assert (len(days), sum(pulls for _, pulls in days)) == (DAYS, 7)
+    assert (len(days), sum(pulls for _, pulls in days)) == (HISTORY_DAYS, 7)
     assert min(row.day for row in harbour.select(select(pull_days))) > old[1]["day"]
     assert "7 in 30 days" in alice.open("/r/alice/pulled")
     assert ": 5</title></rect>" in alice.page
@@ -97,14 +98,14 @@ def test_pulls_are_counted_by_day(harbour, alice):
 def test_an_owner_s_shared_layers_count_once(harbour, monkeypatch):
     for name in ("one", "two"):
         harbour.push(f"bob/{name}", "1", who="bob", layer=b"x" * 50_000)
-    census = stats.StorageCensus()
+    census = stats.StorageUsageCache()
     read = harbour.database.read_now
     shares = read(census.read)
     largest = dict(shares.repositories)
     assert shares.owners[0] == ("bob", largest["bob/one"]) == ("bob", largest["bob/two"])
     harbour.push("bob/three", "1", who="bob", layer=b"y" * 60_000)
     with monkeypatch.context() as patch:
-        patch.setattr(stats, "FEW_LINKS", 0)
+        patch.setattr(stats, "MAX_LIVE_COUNT_LINKS", 0)
         assert read(census.read) is shares, "a large hub shows its last count"
     assert read(census.read).repositories[0][0] == "bob/three"
 
@@ -115,8 +116,8 @@ def test_no_page_waits_for_the_count_of_a_large_hub(harbour, alice, monkeypatch)
     census = harbour.services.census
     alice.open("/u/yard/settings")
     exact = re.search(r"Images of yard</dt><dd>([^<]+)", alice.page)[1]
-    monkeypatch.setattr(stats, "FEW_LINKS", 1)
-    monkeypatch.setattr(census, "_last", None)
+    monkeypatch.setattr(stats, "MAX_LIVE_COUNT_LINKS", 1)
+    monkeypatch.setattr(census, "_cached", None)
     for visitor, path in ((alice, "/u/yard/settings"), (admin, "/admin")):
         assert "being counted" in visitor.open(path)
     harbour.read(census.recount)
@@ -155,7 +156,7 @@ def test_the_administration_begins_with_what_fails(harbour):
     def find(connection):
         connection.exec_driver_sql("DELETE FROM push_events")  # the new webhooks send nothing
         add_failures(connection)
-        return [trouble.title for trouble in list_troubles(connection)]
+        return [trouble.title for trouble in list_failures(connection)]
 
     titles = ["Webhook down", "Build of a", "Git source", "Copy out", "Webhook orphan"]
     assert harbour.write(find) == titles

@@ -88,7 +88,7 @@ def _guard(hub, name):
     known = hub.services.second_step.codes
     account = hub.account(name)
     code = make_totp(hub.write(known.begin, account)).generate(known._clock()).decode()
-    hub.write(known.turn_on, account, code)
+    hub.write(known.enable, account, code)
 
 
 def test_an_organisation_can_need_codes(harbour):
@@ -133,8 +133,8 @@ def test_an_administrator_helps_who_can_t_sign_in(harbour):
     eve = Visitor(harbour, "eve")
     assert eve.open("/admin/users/lost").status == 403
     assert eve.send("/admin/users/lost/password", new_password="brand-New-2").status == 403
-    with pytest.raises(two_factor.NoCodes):
-        harbour.write(two_factor.turn_off, harbour.account("lost"))
+    with pytest.raises(two_factor.TwoFactorNotEnabled):
+        harbour.write(two_factor.disable, harbour.account("lost"))
 
 
 def _invite(tool, org, email, role="owner"):
@@ -172,7 +172,7 @@ def test_an_owner_who_was_removed_doesn_t_come_back_by_an_own_invitation(shared)
     [
         lambda c, dock, who: organisations.set_member(c, dock, who, OrgRole.EDITOR),
         lambda c, _, who: users.set_flags(c, who.id, is_active=False),
-        lambda c, dock, _: organisations.require_codes(c, dock, True),
+        lambda c, dock, _: organisations.set_two_factor_required(c, dock, True),
     ],
 )
 def test_an_invitation_holds_while_its_inviter_could_make_it(shared, lose):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.hub.web.views.live import Gone, _read_pieces
+from sampan.hub.web.views.live import LogAccessLost, _read_chunks
 
 
 async def test_a_line_written_after_the_loss_of_the_right_is_not_shown():
@@ -14,11 +14,11 @@ async def test_a_line_written_after_the_loss_of_the_right_is_not_shown():
 
     async def ended():
         if lost:
-            raise Gone
+            raise LogAccessLost
         return ""
 
-    with pytest.raises(Gone):
-        await anext(_read_pieces(read, ended))
+    with pytest.raises(LogAccessLost):
+        await anext(_read_chunks(read, ended))
 
 
 async def test_a_line_written_just_before_the_end_is_shown():
@@ -31,6 +31,6 @@ async def test_a_line_written_just_before_the_end_is_shown():
         log[:] = b"last\n"
         return "Build success."
 
-    pieces = [piece async for piece in _read_pieces(read, ended)]
+    pieces = [piece async for piece in _read_chunks(read, ended)]
     assert "".join(text for text, _ in pieces) == "last\n"
     assert pieces[-1][1] == "Build success."

@@ -7,7 +7,7 @@ from sqlalchemy import select
 
 from sampan.hub.accounts.schema import sessions
 from sampan.hub.web.pages import count_text, format_age, format_size
-from sampan.hub.web.visit import keep_local_path
+from sampan.hub.web.visit import sanitize_redirect_path
 from unit.hub.whole import PAGES, PASSWORD, Tool, Visitor, WholeHub
 
 
@@ -274,9 +274,11 @@ def test_the_theme_is_remembered(harbour):
 
 
 def test_redirects_stay_here():
-    assert keep_local_path("/settings?a=b") == "/settings?a=b"
+    assert sanitize_redirect_path("/settings?a=b") == "/settings?a=b"
     elsewhere = ("//evil.example", "/\\evil.example", "https://evil.example", "javascript:alert(1)")
-    assert {keep_local_path(target) for target in (*elsewhere, "/a\r\nSet-Cookie: x", "")} == {"/"}
+    assert {
+        sanitize_redirect_path(target) for target in (*elsewhere, "/a\r\nSet-Cookie: x", "")
+    } == {"/"}
 
 
 @pytest.mark.parametrize(

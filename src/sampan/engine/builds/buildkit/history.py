@@ -64,7 +64,7 @@ class FinishedBuild(Struct, frozen=True, kw_only=True):
 class BuildHistory:
     """The build records below `root`.
 
-    `remove_incomplete` and `find_blob` block; the other methods run on the event loop.
+    `remove_incomplete` and `stat_blob` block; the other methods run on the event loop.
     """
 
     def __init__(self, root: Path, workers: Workers) -> None:

@@ -23,18 +23,18 @@ from sampan.lib.git import Git, GitFailed
 from sampan.lib.structs import Collaborator
 from sampan.lib.web.url_secrets import hide_credentials
 
-_NOT_SHALLOW = "does not support shallow"
-_REFS_MOST = 20_000
-CONFIG = "config"
+_NO_SHALLOW_MESSAGE = "does not support shallow"
+_MAX_REFS = 20_000
+CONFIG_FILE = "config"
 # Repositories in an allowed directory are only read, so their ownership does not matter.
-_ANY_OWNER = "[safe]\n\tdirectory = *\n"
+_SAFE_DIRECTORY_CONFIG = "[safe]\n\tdirectory = *\n"
 SSH_PORT = 22
-SILENCE_S = 60  # git server inactivity timeout, after which a build frees its slot
-_DEPTH_MOST = 4  # levels of nesting
-_SUBMODULES_MOST = 50
+IDLE_TIMEOUT_S = 60  # git server inactivity timeout, after which a build frees its slot
+_MAX_SUBMODULE_DEPTH = 4  # levels of nesting
+_MAX_SUBMODULES = 50
 
 
-class RefGone(InvalidArgument):
+class RefNotFound(InvalidArgument):
     def __init__(self, ref: SourceRef) -> None:
         super().__init__(f"the source has no {ref.kind} {ref.name}")
 
@@ -48,31 +48,31 @@ class Checkout(Collaborator, kw_only=True):
     """Runs git for builds and polling. ssh adds new host keys to the file `known_hosts`."""
 
     guard: AddressGuard
-    folders: tuple[Path, ...]
+    directories: tuple[Path, ...]
     known_hosts: Path
     workers: Workers
 
-    async def refs(self, remote: GitRemote, scratch: Path, *, key: str) -> dict[str, str]:
+    async def list_refs(self, remote: GitRemote, scratch: Path, *, key: str) -> dict[str, str]:
         """Return the commit of every branch and tag, by full ref name.
 
         Raises GitFailed, AddressRefused or HostUnknown.
         """
         git = await self._make_git(remote, scratch, scratch, key)
-        said = await git.run("ls-remote", "--heads", "--tags", "--", remote.url)
+        output = await git.run("ls-remote", "--heads", "--tags", "--", remote.url)
         refs: dict[str, str] = {}
-        for line in said.splitlines()[:_REFS_MOST]:
+        for line in output.splitlines()[:_MAX_REFS]:
             commit, _, name = line.partition("\t")
             peeled = name.removesuffix("^{}")  # an annotated tag's commit comes after the tag
             if len(peeled) <= 255:
                 refs[peeled] = commit
         return refs
 
-    async def tree(
+    async def check_out(
         self, remote: GitRemote, ref: SourceRef, scratch: Path, *, key: str
     ) -> CheckedOutTree:
         """Check out `ref` and its submodules under `scratch`, without .git directories.
 
-        Raises GitFailed, RefGone, AddressRefused or HostUnknown.
+        Raises GitFailed, RefNotFound, AddressRefused or HostUnknown.
         """
         tree = scratch / "tree"
         await self.workers.run(tree.mkdir)
@@ -80,35 +80,37 @@ class Checkout(Collaborator, kw_only=True):
         await git.run("init", "--quiet")
         await git.run("remote", "add", "--", "origin", remote.url)
         try:
-            await _run_shallow(git, "fetch", "--quiet", "--no-tags", last=("origin", ref.full))
+            await _run_shallow(
+                git, "fetch", "--quiet", "--no-tags", trailing_args=("origin", ref.qualified_name)
+            )
         except GitFailed as error:
             if "couldn't find remote ref" in error.message:
-                raise RefGone(ref) from error
+                raise RefNotFound(ref) from error
             raise
         await git.run("checkout", "--quiet", "--force", "--detach", "FETCH_HEAD")
         commit = (await git.run("rev-parse", "HEAD")).strip()
         await self._fetch_submodules(remote, tree, scratch, key, depth=0)
-        await self.workers.run(_remove_git_folders, tree)
+        await self.workers.run(_remove_git_directories, tree)
         return CheckedOutTree(tree, commit)
 
-    async def _make_git(self, remote: GitRemote, folder: Path, scratch: Path, key: str) -> Git:
+    async def _make_git(self, remote: GitRemote, directory: Path, scratch: Path, key: str) -> Git:
         """Return a git runner that can reach only this remote, and write its home in `scratch`.
 
         Raises AddressRefused or HostUnknown.
         """
         home = scratch / "home"
-        await self.workers.run(_prepare, home, key)
+        await self.workers.run(_prepare_home, home, key)
         settings = ["http.followRedirects=false", "http.proxy="]
-        settings += ["http.lowSpeedLimit=1", f"http.lowSpeedTime={SILENCE_S}"]
+        settings += ["http.lowSpeedLimit=1", f"http.lowSpeedTime={IDLE_TIMEOUT_S}"]
         if remote.scheme == "file":
-            config = str(home / CONFIG)
+            config = str(home / CONFIG_FILE)
             return Git(
-                folder, home=home, protocols=("file",), settings=settings, config_file=config
+                directory, home=home, protocols=("file",), settings=settings, config_file=config
             )
-        address = await self.guard.choose(remote.host, remote.port)
-        settings.append(f"http.curloptResolve={remote.host}:{remote.port}:{_bracket(address)}")
+        address = await self.guard.resolve_permitted(remote.host, remote.port)
+        settings.append(f"http.curloptResolve={remote.host}:{remote.port}:{_bracket_ipv6(address)}")
         return Git(
-            folder,
+            directory,
             home=home,
             protocols=(remote.scheme,),
             settings=settings,
@@ -117,19 +119,19 @@ class Checkout(Collaborator, kw_only=True):
 
     def _make_ssh_command(self, remote: GitRemote, address: str, home: Path | None) -> str:
         """Build git's ssh command line, pinned to `address`, with the key in `home` if given."""
-        words = [
+        args = [
             *("ssh", "-F", "/dev/null", "-oBatchMode=yes", "-oStrictHostKeyChecking=accept-new"),
             *(f"-oUserKnownHostsFile={self.known_hosts}", f"-oHostName={address}"),
             *(
-                f"-oHostKeyAlias={_name_host_key(remote)}",
+                f"-oHostKeyAlias={_format_host_key_alias(remote)}",
                 "-oConnectTimeout=20",
                 "-oForwardAgent=no",
             ),
-            *("-oIdentityAgent=none", f"-oServerAliveInterval={SILENCE_S // 3}"),
+            *("-oIdentityAgent=none", f"-oServerAliveInterval={IDLE_TIMEOUT_S // 3}"),
         ]
         if home is not None:
-            words += [f"-i{home / 'key'}", "-oIdentitiesOnly=yes"]
-        return " ".join("'" + word.replace("'", "'\\''") + "'" for word in words)
+            args += [f"-i{home / 'key'}", "-oIdentitiesOnly=yes"]
+        return " ".join("'" + arg.replace("'", "'\\''") + "'" for arg in args)
 
     async def _fetch_submodules(
         self, parent: GitRemote, tree: Path, scratch: Path, key: str, *, depth: int
@@ -137,59 +139,63 @@ class Checkout(Collaborator, kw_only=True):
         """Check out the submodules of `tree` recursively; only the parent's host gets `key`."""
         if not (tree / ".gitmodules").is_file():
             return
-        plain = Git(tree, home=scratch / "home", protocols=())
-        await plain.run("submodule", "--quiet", "init")
-        listed = await plain.run("config", "--get-regexp", r"^submodule\..*\.url$")
-        entries = [line.partition(" ") for line in listed.splitlines()]
-        if depth >= _DEPTH_MOST or len(entries) > _SUBMODULES_MOST:
+        local_git = Git(tree, home=scratch / "home", protocols=())
+        await local_git.run("submodule", "--quiet", "init")
+        output = await local_git.run("config", "--get-regexp", r"^submodule\..*\.url$")
+        entries = [line.partition(" ") for line in output.splitlines()]
+        if depth >= _MAX_SUBMODULE_DEPTH or len(entries) > _MAX_SUBMODULES:
             raise InvalidArgument("too many submodules, or submodules are nested too deeply")
         for setting, _, url in entries:
             name = setting.removeprefix("submodule.").removesuffix(".url")
-            path = await plain.run("config", "-f", ".gitmodules", f"submodule.{name}.path")
+            path = await local_git.run("config", "-f", ".gitmodules", f"submodule.{name}.path")
             remote = self._parse_submodule(url)
             # The deploy key belongs to the source and must not be offered to another host.
-            own = key if (remote.scheme, remote.host) == (parent.scheme, parent.host) else ""
-            git = await self._make_git(remote, tree, scratch, own)
-            place = path.removesuffix("\n")
+            submodule_key = (
+                key if (remote.scheme, remote.host) == (parent.scheme, parent.host) else ""
+            )
+            git = await self._make_git(remote, tree, scratch, submodule_key)
+            relative_path = path.removesuffix("\n")
             # Make git use the validated URL, and update only this submodule: a path such as `?`
             # would otherwise match submodules that have not been validated.
-            await plain.run("config", "--replace-all", setting, remote.url)
-            only = ("--", f":(literal){place}")
-            await _run_shallow(git, "submodule", "--quiet", "update", last=only)
-            await self._fetch_submodules(remote, tree / place, scratch, key, depth=depth + 1)
+            await local_git.run("config", "--replace-all", setting, remote.url)
+            pathspec = ("--", f":(literal){relative_path}")
+            await _run_shallow(git, "submodule", "--quiet", "update", trailing_args=pathspec)
+            await self._fetch_submodules(
+                remote, tree / relative_path, scratch, key, depth=depth + 1
+            )
 
     def _parse_submodule(self, url: str) -> GitRemote:
         try:
-            return parse_remote(url, self.folders)
+            return parse_remote(url, self.directories)
         except BadSourceUrl as error:
-            shown = hide_credentials(url)
-            raise BadSourceUrl(f"submodule {shown}: {error.message}") from error
+            redacted = hide_credentials(url)
+            raise BadSourceUrl(f"submodule {redacted}: {error.message}") from error
 
 
-async def _run_shallow(git: Git, *arguments: str, last: tuple[str, ...]) -> None:
+async def _run_shallow(git: Git, *arguments: str, trailing_args: tuple[str, ...]) -> None:
     """Run a git command with `--depth 1`, retrying without it if the server does not support it."""
     try:
-        await git.run(*arguments, "--depth", "1", *last)
+        await git.run(*arguments, "--depth", "1", *trailing_args)
     except GitFailed as error:
-        if _NOT_SHALLOW not in error.message:
+        if _NO_SHALLOW_MESSAGE not in error.message:
             raise
-        await git.run(*arguments, *last)
+        await git.run(*arguments, *trailing_args)
 
 
-def _name_host_key(remote: GitRemote) -> str:
+def _format_host_key_alias(remote: GitRemote) -> str:
     """Return the server's name as ssh writes it in known_hosts, with its port."""
     return remote.host if remote.port == SSH_PORT else f"[{remote.host}]:{remote.port}"
 
 
-def _bracket(address: str) -> str:
+def _bracket_ipv6(address: str) -> str:
     """Put an IPv6 address in brackets; return any other address unchanged."""
     return f"[{address}]" if ":" in address else address
 
 
-def _prepare(home: Path, key: str) -> None:
+def _prepare_home(home: Path, key: str) -> None:
     """Create git's home directory with its configuration and the SSH key, if any."""
     home.mkdir(exist_ok=True, mode=0o700)
-    (home / CONFIG).write_text(_ANY_OWNER)
+    (home / CONFIG_FILE).write_text(_SAFE_DIRECTORY_CONFIG)
     path = home / "key"
     path.unlink(missing_ok=True)
     if key:
@@ -198,10 +204,10 @@ def _prepare(home: Path, key: str) -> None:
             out.write(key)
 
 
-def _remove_git_folders(tree: Path) -> None:
-    for folder, names, files in os.walk(tree):
+def _remove_git_directories(tree: Path) -> None:
+    for directory, names, files in os.walk(tree):
         if ".git" in names:
-            shutil.rmtree(Path(folder, ".git"))
+            shutil.rmtree(Path(directory, ".git"))
             names.remove(".git")
         if ".git" in files:  # a submodule's gitfile, which points to its repository
-            Path(folder, ".git").unlink()
+            Path(directory, ".git").unlink()

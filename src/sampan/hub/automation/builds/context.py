@@ -16,38 +16,38 @@ from sampan.errors import InvalidArgument
 from sampan.linux.beneath import resolve_beneath
 
 IGNORE_FILE = ".dockerignore"
-_IGNORE_MOST_BYTES = 1 << 20
+_MAX_IGNORE_FILE_BYTES = 1 << 20
 _LFS_POINTER_START = b"version https://git-lfs.github.com/spec/v1\n"
 
 
-class NoContext(InvalidArgument):
+class ContextDirectoryMissing(InvalidArgument):
     def __init__(self, path: str) -> None:
         super().__init__(f"the source has no directory {path}")
 
 
-class NoDockerfile(InvalidArgument):
+class DockerfileMissing(InvalidArgument):
     def __init__(self, path: str) -> None:
         super().__init__(f"the source has no file {path}")
 
 
-def pack(tree: Path, folder: str, dockerfile: str, target: Path) -> list[str]:
-    """Write the build context in `folder` to a tar; return the names of its Git LFS pointers.
+def pack(tree: Path, directory: str, dockerfile: str, target: Path) -> list[str]:
+    """Write the build context in `directory` to a tar; return the names of its Git LFS pointers.
 
-    Raises NoContext, NoDockerfile, BadPattern.
+    Raises ContextDirectoryMissing, DockerfileMissing, BadPattern.
     """
-    root = resolve_beneath(tree, folder)
+    root = resolve_beneath(tree, directory)
     if not root.is_dir():
-        raise NoContext(folder)
+        raise ContextDirectoryMissing(directory)
     if not resolve_beneath(root, dockerfile).is_file():
-        raise NoDockerfile(os.path.join(folder, dockerfile))  # noqa: PTH118 - a text to show
+        raise DockerfileMissing(os.path.join(directory, dockerfile))  # noqa: PTH118 - a text to show
     rules = _read_ignore_rules(root)
-    always = {dockerfile, IGNORE_FILE}
+    always_included = {dockerfile, IGNORE_FILE}
     pointers = []
     with tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as out:
         for path in _walk(root, rules, dockerfile):
             name = path.relative_to(root).as_posix()
-            if name in always or not rules.is_excluded(name):
-                out.add(path, name, recursive=False, filter=_give_to_root)
+            if name in always_included or not rules.is_excluded(name):
+                out.add(path, name, recursive=False, filter=_normalize_member)
                 if _is_lfs_pointer(path):
                     pointers.append(name)
     return pointers
@@ -65,23 +65,23 @@ def _read_ignore_rules(root: Path) -> IgnoreRules:
     if not ignore_file.is_file():
         return IgnoreRules()
     with ignore_file.open("rb") as source:
-        return IgnoreRules(source.read(_IGNORE_MOST_BYTES).decode("utf-8", "replace"))
+        return IgnoreRules(source.read(_MAX_IGNORE_FILE_BYTES).decode("utf-8", "replace"))
 
 
 def _walk(root: Path, rules: IgnoreRules, dockerfile: str) -> Iterator[Path]:
     """Yield paths below the root, parents first, without entering symlinks or ignored trees."""
-    for folder, names, files in os.walk(root):
+    for directory, names, files in os.walk(root):
         names.sort()
         for name in sorted([*names, *files]):
-            yield Path(folder, name)
+            yield Path(directory, name)
         for name in names.copy():
-            path = Path(folder, name).relative_to(root).as_posix()
+            path = Path(directory, name).relative_to(root).as_posix()
             is_needed = dockerfile.startswith(f"{path}/") or rules.can_include_below(path)
             if rules.is_excluded(path) and not is_needed:
                 names.remove(name)
 
 
-def _give_to_root(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+def _normalize_member(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Make the member root-owned and world-readable; return None for a device or FIFO."""
     if not (member.isfile() or member.isdir() or member.issym() or member.islnk()):
         return None

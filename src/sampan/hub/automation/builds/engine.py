@@ -24,11 +24,11 @@ from sampan.lib.tls import client_context
 from sampan.lib.web.bodies import AS_STORED, open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 
-_LINE_BYTES = 4 << 20
-_CONNECT_S = 20.0
+_READ_BUFFER_BYTES = 4 << 20
+_CONNECT_TIMEOUT_S = 20.0
 _TLS_PORT = 2376
 _PLAIN_PORT = 2375
-CACHE_SPACE = "BUILDKIT_CACHE_MOUNT_NS"  # Docker's classic builder ignores it
+CACHE_NAMESPACE_ARG = "BUILDKIT_CACHE_MOUNT_NS"  # Docker's classic builder ignores it
 
 
 class EngineUnreachable(Unavailable):
@@ -41,7 +41,7 @@ class EngineRefused(Unavailable):
         super().__init__(f"the build engine refused: {reason} (HTTP {status})")
 
 
-class Recipe(Struct, frozen=True):
+class EngineBuildRequest(Struct, frozen=True):
     """The options of one build; `registries` are credentials by host, as in X-Registry-Config.
 
     `cache` is the name that the result gets, and `steps_of` are images whose steps may be reused;
@@ -57,23 +57,23 @@ class Recipe(Struct, frozen=True):
     registries: Mapping[str, Mapping[str, str]]
 
 
-class Engine:
+class BuildEngineClient:
     """A client that holds no connection between calls. Raises InvalidArgument for a bad address."""
 
-    def __init__(self, address: str, *, tls_folder: Path | None = None) -> None:
+    def __init__(self, address: str, *, tls_directory: Path | None = None) -> None:
         parts = urlsplit(address)
-        self._path = parts.path if parts.scheme == "unix" else ""
-        self._tls = _make_tls_context(tls_folder) if tls_folder else None
-        if self._path:
-            self._base = "http://engine"
+        self._socket_path = parts.path if parts.scheme == "unix" else ""
+        self._tls = _make_tls_context(tls_directory) if tls_directory else None
+        if self._socket_path:
+            self._base_url = "http://engine"
         elif parts.scheme in {"tcp", "http", "https"} and parts.hostname:
             port = parts.port or (_TLS_PORT if self._tls else _PLAIN_PORT)
             host = f"[{parts.hostname}]" if ":" in parts.hostname else parts.hostname
-            self._base = f"{'https' if self._tls else 'http'}://{host}:{port}"
+            self._base_url = f"{'https' if self._tls else 'http'}://{host}:{port}"
         else:
             raise InvalidArgument(f"{address!r} isn't an engine's address (unix:// or tcp://)")
 
-    def build(self, context: Path, recipe: Recipe) -> AsyncIterator[dict[str, Any]]:
+    def build(self, context: Path, request: EngineBuildRequest) -> AsyncIterator[dict[str, Any]]:
         """Build the tar archive `context` and yield the engine's messages.
 
         The last `aux` has the image ID. All accounts share one engine, so a build may use only what
@@ -82,28 +82,30 @@ class Engine:
         or EngineRefused.
         """
         query = {
-            "dockerfile": recipe.dockerfile,
-            "buildargs": _encode_json({**recipe.arguments, CACHE_SPACE: recipe.cache_space}),
+            "dockerfile": request.dockerfile,
+            "buildargs": _encode_json(
+                {**request.arguments, CACHE_NAMESPACE_ARG: request.cache_space}
+            ),
             "pull": "1",
             "rm": "1",
             "forcerm": "1",
         }
-        if recipe.cache:
+        if request.cache:
             query |= {
-                "t": recipe.cache,
-                "cachefrom": _encode_json([recipe.cache, *recipe.steps_of]),
+                "t": request.cache,
+                "cachefrom": _encode_json([request.cache, *request.steps_of]),
             }
         else:
             query["nocache"] = "1"
         headers = {
             "Content-Type": "application/x-tar",
-            "X-Registry-Config": _encode_header(recipe.registries),
+            "X-Registry-Config": _encode_header(request.registries),
         }
         return self._stream("/build", query, headers, context)
 
     async def tag(self, image: str, name: str, tag: str) -> None:
         """Tag the image as `name:tag`. Raises EngineUnreachable, EngineRefused."""
-        await self._ask("POST", f"/images/{quote(image)}/tag", {"repo": name, "tag": tag})
+        await self._request("POST", f"/images/{quote(image)}/tag", {"repo": name, "tag": tag})
 
     async def tags(self, name: str) -> list[str]:
         """Return the sorted references of images named `name`.
@@ -111,12 +113,14 @@ class Engine:
         Raises EngineUnreachable or EngineRefused.
         """
         query = {"filters": _encode_json({"reference": [name]})}
-        images = msgspec.json.decode(await self._ask("GET", "/images/json", query), type=list[Any])
+        images = msgspec.json.decode(
+            await self._request("GET", "/images/json", query), type=list[Any]
+        )
         return sorted(tag for image in images for tag in image.get("RepoTags") or ())
 
-    async def image_id(self, reference: str) -> str:
+    async def get_image_id(self, reference: str) -> str:
         """Return the ID of the referenced image. Raises EngineUnreachable, EngineRefused."""
-        body = await self._ask("GET", f"/images/{quote(reference, safe='/:')}/json", {})
+        body = await self._request("GET", f"/images/{quote(reference, safe='/:')}/json", {})
         return str(msgspec.json.decode(body, type=dict[str, Any])["Id"])
 
     async def untag(self, reference: str) -> None:
@@ -124,7 +128,7 @@ class Engine:
 
         Raises EngineUnreachable or EngineRefused.
         """
-        await self._ask("DELETE", f"/images/{quote(reference, safe='/:')}", {})
+        await self._request("DELETE", f"/images/{quote(reference, safe='/:')}", {})
 
     def push(
         self, name: str, tag: str, credentials: Mapping[str, str]
@@ -135,16 +139,16 @@ class Engine:
             path, {"tag": tag}, {"X-Registry-Auth": _encode_header(credentials)}, None
         )
 
-    async def _ask(self, method: str, path: str, query: Mapping[str, str]) -> bytes:
+    async def _request(self, method: str, path: str, query: Mapping[str, str]) -> bytes:
         """Send a request to the engine's API, and return the response body."""
         try:
             async with (
                 self._open_session() as session,
-                session.request(method, self._base + path, params=query) as answer,
+                session.request(method, self._base_url + path, params=query) as response,
             ):
-                if answer.status >= 400:
-                    raise EngineRefused(answer.status, await _read_error_message(answer))
-                return await answer.read()
+                if response.status >= 400:
+                    raise EngineRefused(response.status, await _read_error_message(response))
+                return await response.read()
         except (aiohttp.ClientError, OSError) as error:
             raise EngineUnreachable(describe_failure(error)) from error
 
@@ -156,11 +160,13 @@ class Engine:
             async with self._open_session() as session:
                 with _open_body(body) as source:
                     async with session.post(
-                        self._base + path, params=query, headers=headers, data=source
-                    ) as answer:
-                        if answer.status >= 400:
-                            raise EngineRefused(answer.status, await _read_error_message(answer))
-                        async for line in answer.content:
+                        self._base_url + path, params=query, headers=headers, data=source
+                    ) as response:
+                        if response.status >= 400:
+                            raise EngineRefused(
+                                response.status, await _read_error_message(response)
+                            )
+                        async for line in response.content:
                             if line.strip():
                                 yield msgspec.json.decode(line, type=dict[str, Any])
         except (aiohttp.ClientError, OSError) as error:
@@ -171,13 +177,13 @@ class Engine:
     @asynccontextmanager
     async def _open_session(self) -> AsyncIterator[aiohttp.ClientSession]:
         connector: aiohttp.BaseConnector
-        if self._path:
-            connector = aiohttp.UnixConnector(self._path)
+        if self._socket_path:
+            connector = aiohttp.UnixConnector(self._socket_path)
         else:
             connector = aiohttp.TCPConnector(ssl=self._tls or True)
-        timeout = aiohttp.ClientTimeout(total=None, sock_connect=_CONNECT_S)
+        timeout = aiohttp.ClientTimeout(total=None, sock_connect=_CONNECT_TIMEOUT_S)
         async with open_session(
-            connector, timeout, headers=AS_STORED, buffer_bytes=_LINE_BYTES
+            connector, timeout, headers=AS_STORED, buffer_bytes=_READ_BUFFER_BYTES
         ) as session:
             yield session
 
@@ -187,8 +193,8 @@ def _open_body(path: Path | None) -> AbstractContextManager[BinaryIO | None]:
     return path.open("rb") if path is not None else nullcontext()
 
 
-async def _read_error_message(answer: aiohttp.ClientResponse) -> str:
-    text = (await read_up_to(answer, 8192)).decode("utf-8", "replace")
+async def _read_error_message(response: aiohttp.ClientResponse) -> str:
+    text = (await read_up_to(response, 8192)).decode("utf-8", "replace")
     try:
         return str(msgspec.json.decode(text)["message"])
     except (msgspec.MsgspecError, KeyError, TypeError):
@@ -204,11 +210,11 @@ def _encode_header(value: object) -> str:
     return base64.urlsafe_b64encode(msgspec.json.encode(value)).decode()
 
 
-def _make_tls_context(folder: Path) -> ssl.SSLContext:
+def _make_tls_context(directory: Path) -> ssl.SSLContext:
     """Load ca.pem, cert.pem and key.pem from the directory. Raises InvalidArgument."""
     try:
-        context = client_context(folder / "ca.pem")
-        context.load_cert_chain(folder / "cert.pem", folder / "key.pem")
+        context = client_context(directory / "ca.pem")
+        context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
     except (OSError, ssl.SSLError) as error:
-        raise InvalidArgument(f"can't use the TLS files in {folder}: {error}") from error
+        raise InvalidArgument(f"can't use the TLS files in {directory}: {error}") from error
     return context

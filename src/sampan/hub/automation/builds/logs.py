@@ -1,6 +1,6 @@
 """Build logs: one file per build, readable while the build runs.
 
-    <root>/builds/ID.log     text; at most `MOST_BYTES`, then a line that says so
+    <root>/builds/ID.log     text; at most `MAX_LOG_BYTES`, then a line that says so
 
 Written at least twice a second, read in chunks. Escape sequences are stripped, so that a log is
 plain text wherever it is shown.
@@ -13,10 +13,10 @@ from pathlib import Path
 
 from sampan.lib.concurrency.workers import Workers
 
-MOST_BYTES = 4 << 20
-FLUSH_EVERY_S = 0.4
-_TOO_LONG = "\n[the log is too long and was truncated]\n"
-_NOT_TEXT = re.compile(
+MAX_LOG_BYTES = 4 << 20
+FLUSH_INTERVAL_S = 0.4
+_TRUNCATION_NOTICE = "\n[the log is too long and was truncated]\n"
+_CONTROL_SEQUENCES = re.compile(
     r"\x1b\[[0-9;?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b.|\r+(?=\n)"
     r"|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]"
 )
@@ -25,18 +25,18 @@ _NOT_TEXT = re.compile(
 class BuildLogs:
     """The build log directory. Reading, listing and removing block."""
 
-    def __init__(self, folder: Path, workers: Workers) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, workers: Workers) -> None:
+        self._directory = directory
         self._workers = workers
 
     def path(self, build_id: int) -> Path:
-        return self._folder / f"{build_id}.log"
+        return self._directory / f"{build_id}.log"
 
-    def writer(self, build_id: int) -> "LogWriter":
+    def make_writer(self, build_id: int) -> "LogWriter":
         """Return a writer that appends to the build's log."""
         return LogWriter(self.path(build_id), self._workers)
 
-    def read(self, build_id: int, offset: int = 0, size: int = MOST_BYTES) -> bytes:
+    def read(self, build_id: int, offset: int = 0, size: int = MAX_LOG_BYTES) -> bytes:
         """Return a part of the build's log; empty if there is none yet."""
         try:
             with self.path(build_id).open("rb") as source:
@@ -46,7 +46,7 @@ class BuildLogs:
             return b""
 
     def list_ids(self) -> list[int]:
-        return [int(path.stem) for path in self._folder.glob("*.log") if path.stem.isdecimal()]
+        return [int(path.stem) for path in self._directory.glob("*.log") if path.stem.isdecimal()]
 
     def remove(self, build_id: int) -> None:
         self.path(build_id).unlink(missing_ok=True)
@@ -58,35 +58,35 @@ class LogWriter:
     def __init__(self, path: Path, workers: Workers) -> None:
         self._path = path
         self._workers = workers
-        self._waiting: list[str] = []
-        self._full = False
+        self._buffer: list[str] = []
+        self._is_truncated = False
 
     def write(self, text: str) -> None:
         """Buffer the text until the next `flush`."""
         if text:
-            self._waiting.append(text)
+            self._buffer.append(text)
 
-    def line(self, text: str) -> None:
+    def write_line(self, text: str) -> None:
         """Add a line that begins with the time of day to the buffer."""
         self.write(f"[{time.strftime('%H:%M:%S', time.gmtime())}] {text}\n")
 
     async def flush(self) -> None:
-        if self._waiting:
-            text = "".join(self._waiting)
-            self._waiting = []
+        if self._buffer:
+            text = "".join(self._buffer)
+            self._buffer = []
             await self._workers.run(self._append, text)
 
     def _append(self, text: str) -> None:
         """Append the text without control sequences, truncating the log at its size limit."""
-        if self._full:
+        if self._is_truncated:
             return
-        content = _NOT_TEXT.sub("", text).encode("utf-8", "replace")
+        content = _CONTROL_SEQUENCES.sub("", text).encode("utf-8", "replace")
         descriptor = os.open(
             self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600
         )
         with os.fdopen(descriptor, "ab") as out:
-            room = MOST_BYTES - os.fstat(descriptor).st_size
-            if len(content) > room:
-                self._full = True
-                content = content[: max(room, 0)] + _TOO_LONG.encode()
+            remaining = MAX_LOG_BYTES - os.fstat(descriptor).st_size
+            if len(content) > remaining:
+                self._is_truncated = True
+                content = content[: max(remaining, 0)] + _TRUNCATION_NOTICE.encode()
             out.write(content)

@@ -6,17 +6,17 @@ from sampan.errors import InvalidArgument
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.queue import AutomatedBuild, Trigger
 from sampan.hub.automation.builds.rules import BRANCH, TAG, BuildRule, SourceRef, list_matches
-from sampan.hub.automation.rights import get_actor
+from sampan.hub.automation.rights import require_holder
 
 
 def start_builds(
-    connection: Connection, repository_id: int, kind: str, name: str, *, who: str
+    connection: Connection, repository_id: int, kind: str, name: str, *, requested_by: str
 ) -> list[int]:
     """Queue a build for each rule that matches the ref, automatic or not; return the ids.
 
-    Raises NoSource, LostRight, InvalidArgument.
+    Raises SourceNotLinked, HolderLostAccess, InvalidArgument.
     """
-    _check_source(connection, repository_id)
+    _check_holder(connection, repository_id)
     if kind not in {BRANCH, TAG} or not name or len(name) > 255 or name.startswith("-"):
         raise InvalidArgument("specify a branch or a tag of the source")
     ref = SourceRef(kind, name)
@@ -24,19 +24,30 @@ def start_builds(
     if not matches:
         raise InvalidArgument(f"no build rule matches the {ref.kind} {ref.name}")
     return [
-        queue.enqueue(connection, repository_id, ref, rule, tag, trigger=Trigger.MANUAL, who=who)
+        queue.enqueue(
+            connection,
+            repository_id,
+            ref,
+            rule,
+            tag,
+            trigger=Trigger.MANUAL,
+            requested_by=requested_by,
+        )
         for rule, tag in matches
     ]
 
 
-def _check_source(connection: Connection, repository_id: int) -> None:
-    """Raise LostRight if the account that linked the source may no longer build it."""
-    get_actor(connection, sources.get(connection, repository_id).linked_by, repository_id)
+def _check_holder(connection: Connection, repository_id: int) -> None:
+    """Raise HolderLostAccess if the account that linked the source may no longer build it."""
+    require_holder(connection, sources.get(connection, repository_id).linked_by, repository_id)
 
 
-def start_again(connection: Connection, build: AutomatedBuild, *, who: str) -> int:
-    """Queue the same ref and tag again, at the ref's current commit. Raises NoSource, LostRight."""
-    _check_source(connection, build.repository_id)
+def start_again(connection: Connection, build: AutomatedBuild, *, requested_by: str) -> int:
+    """Queue the same ref and tag again, at the ref's current commit.
+
+    Raises SourceNotLinked, HolderLostAccess.
+    """
+    _check_holder(connection, build.repository_id)
     rule = BuildRule(
         build.source_type,
         build.source_ref,
@@ -46,5 +57,11 @@ def start_again(connection: Connection, build: AutomatedBuild, *, who: str) -> i
         build_caching=build.build_caching,
     )
     return queue.enqueue(
-        connection, build.repository_id, build.ref, rule, build.tag, trigger=Trigger.MANUAL, who=who
+        connection,
+        build.repository_id,
+        build.ref,
+        rule,
+        build.tag,
+        trigger=Trigger.MANUAL,
+        requested_by=requested_by,
     )

@@ -23,7 +23,7 @@ from sampan.hub.automation.builds.queue import Trigger
 from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.rules import SourceRef, list_matches, parse_ref
 from sampan.hub.automation.builds.sources import GitBuildSource
-from sampan.hub.automation.rights import find_lost_right
+from sampan.hub.automation.rights import explain_lost_access
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
@@ -31,10 +31,10 @@ from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
-LOOK_EVERY_S = 10.0
-LIMIT_S = 120
-AT_ONCE = 64
-PER_HOST = 4
+CHECK_INTERVAL_S = 10.0
+POLL_TIMEOUT_S = 120
+MAX_CONCURRENT = 64
+MAX_PER_HOST = 4
 
 
 def enqueue_matching(
@@ -49,7 +49,7 @@ def enqueue_matching(
         queue.enqueue(connection, repository_id, ref, rule, tag, trigger=trigger, commit=commit)
         for rule, tag in list_matches(rules, ref)
         if trigger is not Trigger.POLL
-        or not queue.is_newest(connection, repository_id, ref, rule, tag, commit=commit)
+        or not queue.is_up_to_date(connection, repository_id, ref, rule, tag, commit=commit)
     ]
 
 
@@ -58,25 +58,27 @@ class Poller(Collaborator):
     sealer: SecretSealer
     checkout: Checkout
     scratch: Path
-    queued: Callable[[], None]
+    on_queued: Callable[[], None]
     clock_ns: Callable[[], int] = time.time_ns
-    _places: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(AT_ONCE))
-    _hosts: WeakValueDictionary[str, asyncio.Semaphore] = field(default_factory=WeakValueDictionary)
-    _busy: set[int] = field(default_factory=set)  # repository IDs
+    _semaphore: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_CONCURRENT))
+    _host_semaphores: WeakValueDictionary[str, asyncio.Semaphore] = field(
+        default_factory=WeakValueDictionary
+    )
+    _in_progress: set[int] = field(default_factory=set)  # repository IDs
 
     async def run(self) -> None:
         """Poll each source in its own task when it becomes due, until cancelled."""
         async with TaskGroup() as tasks:
             start = partial(self.start_due, tasks)
-            await repeat(start, every_s=LOOK_EVERY_S, complaint="sources not polled")
+            await repeat(start, every_s=CHECK_INTERVAL_S, complaint="sources not polled")
 
     async def start_due(self, tasks: TaskGroup) -> None:
         """Start a task for each source that is due and isn't being polled."""
         now = self.clock_ns()
-        busy = set(self._busy)
+        in_progress = set(self._in_progress)
         for source in await self.database.read(sources.list_due, now_ns=now):
-            if source.repository_id not in busy:
-                self._busy.add(source.repository_id)
+            if source.repository_id not in in_progress:
+                self._in_progress.add(source.repository_id)
                 tasks.create_task(self._poll_once(source))
 
     async def _poll_once(self, source: GitBuildSource) -> None:
@@ -86,7 +88,7 @@ class Poller(Collaborator):
         except Exception:  # keep the task group alive: the source remains due
             log.exception("poll not recorded repository=%s", source.repository_id)
         finally:
-            self._busy.discard(source.repository_id)
+            self._in_progress.discard(source.repository_id)
 
     async def _poll(self, source: GitBuildSource) -> None:
         """Fetch the source's refs, record the poll, and queue builds for refs that moved."""
@@ -95,7 +97,7 @@ class Poller(Collaborator):
         try:
             refs = await self._fetch_refs(source)
         except TimeoutError:
-            error = f"no answer within {LIMIT_S} s"
+            error = f"no answer within {POLL_TIMEOUT_S} s"
         except SampanError as failure:
             error = failure.message
         except Exception:  # one failing source must not affect the others
@@ -103,34 +105,38 @@ class Poller(Collaborator):
             error = "internal error; see the hub's log for details"
         now = self.clock_ns()
 
-        def work(connection: Connection) -> list[int]:
+        def record_poll(connection: Connection) -> list[int]:
             # If the holder lost permission, keep the old refs, so that changes are built after
             # another account takes over the source.
-            wrong = error or find_lost_right(connection, source.linked_by, source.repository_id)
-            sources.note_poll(connection, source.repository_id, now, wrong)
-            return [] if wrong else _compare(connection, source.repository_id, refs)
+            poll_error = error or explain_lost_access(
+                connection, source.linked_by, source.repository_id
+            )
+            sources.record_poll(connection, source.repository_id, now, poll_error)
+            return [] if poll_error else _enqueue_changed(connection, source.repository_id, refs)
 
-        if await self.database.write(work):
-            self.queued()
+        if await self.database.write(record_poll):
+            self.on_queued()
 
     async def _fetch_refs(self, source: GitBuildSource) -> dict[str, str]:
         """List the source's refs under the concurrency limits. May raise TimeoutError."""
-        remote = parse_remote(source.url, self.checkout.folders)
-        key = self.sealer.open(source.deploy_key) if source.deploy_key else ""
-        host = self._hosts.setdefault(remote.host, asyncio.Semaphore(PER_HOST))
-        async with host, self._places, asyncio.timeout(LIMIT_S):
+        remote = parse_remote(source.url, self.checkout.directories)
+        key = self.sealer.unseal(source.deploy_key) if source.deploy_key else ""
+        host_semaphore = self._host_semaphores.setdefault(
+            remote.host, asyncio.Semaphore(MAX_PER_HOST)
+        )
+        async with host_semaphore, self._semaphore, asyncio.timeout(POLL_TIMEOUT_S):
             with tempfile.TemporaryDirectory(prefix="poll-", dir=self.scratch) as scratch:
-                return await self.checkout.refs(remote, Path(scratch), key=key)
+                return await self.checkout.list_refs(remote, Path(scratch), key=key)
 
 
-def _compare(connection: Connection, repository_id: int, refs: dict[str, str]) -> list[int]:
+def _enqueue_changed(connection: Connection, repository_id: int, refs: dict[str, str]) -> list[int]:
     """Store the refs, queue builds for changed refs (except on the first poll); return the IDs."""
-    known = sources.read_known_refs(connection, repository_id)
-    if refs != known:
+    previous = sources.read_known_refs(connection, repository_id)
+    if refs != previous:
         sources.set_refs(connection, repository_id, refs)
-    made: list[int] = []
+    build_ids: list[int] = []
     for name, commit in refs.items():
         ref = parse_ref(name)
-        if known and ref is not None and known.get(name) != commit:
-            made += enqueue_matching(connection, repository_id, ref, commit, Trigger.POLL)
-    return made
+        if previous and ref is not None and previous.get(name) != commit:
+            build_ids += enqueue_matching(connection, repository_id, ref, commit, Trigger.POLL)
+    return build_ids

@@ -5,7 +5,7 @@
        |  `--recover---------'       |--> error       the source or the engine can't be reached
        `------cancel------> cancelled <-'
 
-Pending builds survive a restart. An interrupted build starts again, at most `ATTEMPTS` times in
+Pending builds survive a restart. An interrupted build starts again, at most `MAX_ATTEMPTS` times in
 total, because it may be what crashes the hub. Builds of the same image tag run one at a time,
 oldest first. A pending build is not queued twice.
 """
@@ -22,9 +22,10 @@ from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.hub.automation.schema import builds
 from sampan.hub.db.rows import get_record, has_rows, list_page, make_record
 
-ATTEMPTS = 3
-KEPT = 100  # finished builds per repository
-_REASON_MOST = 1024  # keep the tail, where programs report the error; the log has the full text
+MAX_ATTEMPTS = 3
+HISTORY_LIMIT = 100  # finished builds per repository
+# Keep the tail, where programs report the error; the log has the full text.
+_MAX_REASON_LENGTH = 1024
 
 
 class BuildStatus(StrEnum):
@@ -36,7 +37,7 @@ class BuildStatus(StrEnum):
     CANCELLED = "cancelled"
 
 
-OPEN = (BuildStatus.PENDING, BuildStatus.RUNNING)
+ACTIVE_STATES = (BuildStatus.PENDING, BuildStatus.RUNNING)
 
 
 class Trigger(StrEnum):
@@ -73,7 +74,7 @@ class AutomatedBuild(Struct, frozen=True):
     @property
     def is_open(self) -> bool:
         """Return whether the build is still waiting or running."""
-        return self.state in OPEN
+        return self.state in ACTIVE_STATES
 
 
 class BuildNotFound(NotFound):
@@ -90,13 +91,13 @@ def enqueue(
     *,
     trigger: Trigger,
     commit: str = "",
-    who: str = "",
+    requested_by: str = "",
 ) -> int:
     """Queue a build, prune the build history and return the build's ID.
 
     If an identical build is pending, updates its commit and returns its ID instead.
     """
-    same = {
+    identity = {
         "repository_id": repository_id,
         "state": BuildStatus.PENDING.value,
         "source_type": ref.kind,
@@ -105,25 +106,25 @@ def enqueue(
         "dockerfile": rule.dockerfile,
         "build_context": rule.build_context,
     }
-    if waiting := connection.scalar(select(builds.c.id).filter_by(**same)):
-        note_commit(connection, waiting, commit)
-        return int(waiting)
-    made = connection.execute(
+    if pending_id := connection.scalar(select(builds.c.id).filter_by(**identity)):
+        record_commit(connection, pending_id, commit)
+        return int(pending_id)
+    primary_key = connection.execute(
         insert(builds).values(
-            **same,
+            **identity,
             trigger=trigger.value,
-            requested_by=who,
+            requested_by=requested_by,
             commit=commit[:64],
             build_caching=rule.build_caching,
             created_ns=time.time_ns(),
         )
     ).inserted_primary_key
-    assert made is not None
-    _prune_ended_builds(connection, repository_id)
-    return int(made.id)
+    assert primary_key is not None
+    _prune_finished_builds(connection, repository_id)
+    return int(primary_key.id)
 
 
-def is_newest(
+def is_up_to_date(
     connection: Connection,
     repository_id: int,
     ref: SourceRef,
@@ -133,34 +134,34 @@ def is_newest(
     commit: str,
 ) -> bool:
     """Return whether the tag's newest build is of this commit by this rule, and didn't fail."""
-    mine = (builds.c.repository_id == repository_id) & (builds.c.tag == tag)
-    row = connection.execute(select(builds).where(mine).order_by(builds.c.id.desc())).first()
-    if row is None or row.state not in (*OPEN, BuildStatus.SUCCESS):
+    condition = (builds.c.repository_id == repository_id) & (builds.c.tag == tag)
+    row = connection.execute(select(builds).where(condition).order_by(builds.c.id.desc())).first()
+    if row is None or row.state not in (*ACTIVE_STATES, BuildStatus.SUCCESS):
         return False
-    made = (row.source_type, row.source_ref, row.dockerfile, row.build_context, row.commit)
-    return made == (ref.kind, ref.name, rule.dockerfile, rule.build_context, commit[:64])
+    inputs = (row.source_type, row.source_ref, row.dockerfile, row.build_context, row.commit)
+    return inputs == (ref.kind, ref.name, rule.dockerfile, rule.build_context, commit[:64])
 
 
-def _prune_ended_builds(connection: Connection, repository_id: int) -> None:
-    ended = (
+def _prune_finished_builds(connection: Connection, repository_id: int) -> None:
+    expired = (
         select(builds.c.id)
-        .where(builds.c.repository_id == repository_id, builds.c.state.not_in(OPEN))
+        .where(builds.c.repository_id == repository_id, builds.c.state.not_in(ACTIVE_STATES))
         .order_by(builds.c.id.desc())
-        .offset(KEPT)
+        .offset(HISTORY_LIMIT)
     )
-    connection.execute(delete(builds).where(builds.c.id.in_(ended)))
+    connection.execute(delete(builds).where(builds.c.id.in_(expired)))
 
 
 def claim(connection: Connection) -> AutomatedBuild | None:
     """Mark the oldest build that may run now as running, and return it."""
     rows = connection.execute(
-        select(builds).where(builds.c.state.in_(OPEN)).order_by(builds.c.id)
+        select(builds).where(builds.c.state.in_(ACTIVE_STATES)).order_by(builds.c.id)
     ).all()
     busy = {(row.repository_id, row.tag) for row in rows if row.state == BuildStatus.RUNNING}
     for row in rows:
         if row.state == BuildStatus.PENDING and (row.repository_id, row.tag) not in busy:
-            begun = {"attempts": row.attempts + 1, "started_ns": time.time_ns()}
-            _set(connection, row.id, state=BuildStatus.RUNNING.value, **begun)
+            values = {"attempts": row.attempts + 1, "started_ns": time.time_ns()}
+            _update(connection, row.id, state=BuildStatus.RUNNING.value, **values)
             return get(connection, row.id)
     return None
 
@@ -174,25 +175,25 @@ def recover(connection: Connection) -> list[AutomatedBuild]:
     """Requeue or finish the builds that were running when the hub stopped; return the requeued
     ones.
     """
-    again = []
+    requeued = []
     for row in connection.execute(select(builds).filter_by(state=BuildStatus.RUNNING)).all():
         build = make_record(AutomatedBuild, row)
         if build.cancel_requested:
             finish(connection, build.id, BuildStatus.CANCELLED, "cancelled")
-        elif build.attempts >= ATTEMPTS:
-            finish(connection, build.id, BuildStatus.ERROR, f"interrupted {ATTEMPTS} times")
+        elif build.attempts >= MAX_ATTEMPTS:
+            finish(connection, build.id, BuildStatus.ERROR, f"interrupted {MAX_ATTEMPTS} times")
         else:
-            _set(connection, build.id, state=BuildStatus.PENDING.value)
-            again.append(build)
-    return again
+            _update(connection, build.id, state=BuildStatus.PENDING.value)
+            requeued.append(build)
+    return requeued
 
 
-def note_commit(connection: Connection, build_id: int, commit: str) -> None:
+def record_commit(connection: Connection, build_id: int, commit: str) -> None:
     """Record the git commit that the build uses."""
-    _set(connection, build_id, commit=commit[:64])
+    _update(connection, build_id, commit=commit[:64])
 
 
-def _set(connection: Connection, build_id: int, **values: object) -> None:
+def _update(connection: Connection, build_id: int, **values: object) -> None:
     connection.execute(update(builds).filter_by(id=build_id).values(values))
 
 
@@ -202,10 +203,10 @@ def finish(
     """Record a build's final state, unless it has already finished."""
     connection.execute(
         update(builds)
-        .where(builds.c.id == build_id, builds.c.state.in_(OPEN))
+        .where(builds.c.id == build_id, builds.c.state.in_(ACTIVE_STATES))
         .values(
             state=state.value,
-            reason=reason[-_REASON_MOST:],
+            reason=reason[-_MAX_REASON_LENGTH:],
             digest=digest,
             finished_ns=time.time_ns(),
         )
@@ -216,12 +217,12 @@ def request_cancel(connection: Connection, build: AutomatedBuild) -> None:
     """Cancel a pending build or flag a running build. Raises Conflict if it has finished."""
     if not build.is_open:
         raise Conflict(f"the build has already finished: {build.state}")
-    _set(connection, build.id, cancel_requested=True)
+    _update(connection, build.id, cancel_requested=True)
     if build.state == BuildStatus.PENDING:
         finish(connection, build.id, BuildStatus.CANCELLED, "cancelled before it started")
 
 
-def list_unwanted(connection: Connection) -> Sequence[int]:
+def list_cancel_requested(connection: Connection) -> Sequence[int]:
     """Return the ids of running builds that somebody has cancelled."""
     query = select(builds.c.id).where(
         builds.c.state == BuildStatus.RUNNING, builds.c.cancel_requested
@@ -245,5 +246,5 @@ def list_builds(
     return list_page(connection, AutomatedBuild, query.order_by(builds.c.id.desc()), limit, offset)
 
 
-def filter_known_ids(connection: Connection, ids: Sequence[int]) -> set[int]:
+def filter_existing_ids(connection: Connection, ids: Sequence[int]) -> set[int]:
     return set(connection.scalars(select(builds.c.id).where(builds.c.id.in_(ids))))

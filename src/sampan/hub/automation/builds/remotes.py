@@ -14,12 +14,14 @@ from msgspec import Struct
 
 from sampan.errors import InvalidArgument
 
-_SCP = re.compile(r"([A-Za-z0-9][A-Za-z0-9._-]*@)([A-Za-z0-9][A-Za-z0-9.-]*):([^/].*|/.*)")
+_SCP_PATTERN = re.compile(r"([A-Za-z0-9][A-Za-z0-9._-]*@)([A-Za-z0-9][A-Za-z0-9.-]*):([^/].*|/.*)")
 # Reject hosts that git's HTTP library parses differently (it decodes %xx and has its own IDNA). It
 # would otherwise resolve a different name from the one that was checked.
-_HOST = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9._-]*[A-Za-z0-9_])?|[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*")
-_PORTS = {"http": 80, "https": 443, "ssh": 22}
-_URL_MOST = 1024
+_HOST_PATTERN = re.compile(
+    r"[A-Za-z0-9_](?:[A-Za-z0-9._-]*[A-Za-z0-9_])?|[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*"
+)
+_DEFAULT_PORTS = {"http": 80, "https": 443, "ssh": 22}
+_MAX_URL_LENGTH = 1024
 
 
 class BadSourceUrl(InvalidArgument):
@@ -36,12 +38,12 @@ class GitRemote(Struct, frozen=True):
     path: str = ""
 
 
-def parse_remote(text: str, folders: Sequence[Path] = ()) -> GitRemote:
-    """Check a git address; file URLs must lie below one of `folders`. Raises BadSourceUrl."""
+def parse_remote(text: str, directories: Sequence[Path] = ()) -> GitRemote:
+    """Check a git address; file URLs must lie below one of `directories`. Raises BadSourceUrl."""
     text = text.strip()
-    if not text or len(text) > _URL_MOST or not text.isprintable() or " " in text:
+    if not text or len(text) > _MAX_URL_LENGTH or not text.isprintable() or " " in text:
         raise BadSourceUrl("the source must be a URL without spaces")
-    scp = _SCP.fullmatch(text)
+    scp = _SCP_PATTERN.fullmatch(text)
     if scp and "://" not in text:
         path = scp[3] if scp[3].startswith("/") else "/" + scp[3]
         text = f"ssh://{scp[1]}{scp[2]}{path}" if scp[3].startswith(("/", "~")) else text
@@ -55,9 +57,9 @@ def parse_remote(text: str, folders: Sequence[Path] = ()) -> GitRemote:
     if parts.scheme == "file":
         if parts.netloc or parts.query or parts.fragment:  # git would treat these as path text
             raise BadSourceUrl("a file URL must have the form file:///path")
-        place = _resolve_within(unquote(parts.path), folders)
-        return GitRemote(f"file://{quote(place)}", "file", path=place)
-    if parts.scheme not in _PORTS or not _HOST.fullmatch(host):
+        resolved = _resolve_within(unquote(parts.path), directories)
+        return GitRemote(f"file://{quote(resolved)}", "file", path=resolved)
+    if parts.scheme not in _DEFAULT_PORTS or not _HOST_PATTERN.fullmatch(host):
         raise BadSourceUrl("the source must be an https, ssh or file URL, or git@host:path")
     if parts.password or (parts.scheme != "ssh" and parts.username):
         raise BadSourceUrl(
@@ -67,13 +69,15 @@ def parse_remote(text: str, folders: Sequence[Path] = ()) -> GitRemote:
         raise BadSourceUrl("the source must be a plain address, without query or fragment")
     if port == 0 or not parts.path.strip("/"):
         raise BadSourceUrl("the source URL has no repository path")
-    return GitRemote(text, parts.scheme, host, port or _PORTS[parts.scheme], parts.path)
+    return GitRemote(text, parts.scheme, host, port or _DEFAULT_PORTS[parts.scheme], parts.path)
 
 
-def _resolve_within(path: str, folders: Sequence[Path]) -> str:
-    """Resolve symlinks and return the path. Raises BadSourceUrl if it is outside `folders`."""
+def _resolve_within(path: str, directories: Sequence[Path]) -> str:
+    """Resolve symlinks and return the path. Raises BadSourceUrl if it is outside `directories`."""
     resolved = Path(path).resolve() if path.startswith("/") else None
-    if resolved is None or not any(resolved.is_relative_to(folder.resolve()) for folder in folders):
+    if resolved is None or not any(
+        resolved.is_relative_to(directory.resolve()) for directory in directories
+    ):
         raise BadSourceUrl(
             "file URLs are disabled on this hub", hint="an administrator can allow a directory"
         )

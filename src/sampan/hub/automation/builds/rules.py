@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from sampan.errors import InvalidArgument
 from sampan.hub.retention.patterns import (
     BadTagPattern,
-    compile_expression,
-    is_expression,
+    compile_regex,
+    is_delimited_regex,
     matches_any,
 )
 
@@ -30,11 +30,11 @@ if TYPE_CHECKING:
 
 BRANCH = "branch"
 TAG = "tag"
-RULES_MOST = 50
-_TEXT_MOST = 255
-_GROUP = re.compile(r"\{\\([1-9])\}")
-_TAG = re.compile(r"[\w][\w.-]{0,127}", re.ASCII)
-_REF = {BRANCH: "refs/heads/", TAG: "refs/tags/"}
+MAX_RULES = 50
+_MAX_FIELD_LENGTH = 255
+_GROUP_REFERENCE = re.compile(r"\{\\([1-9])\}")
+_TAG_PATTERN = re.compile(r"[\w][\w.-]{0,127}", re.ASCII)
+_REF_PREFIXES = {BRANCH: "refs/heads/", TAG: "refs/tags/"}
 
 
 class BadBuildRule(InvalidArgument):
@@ -48,9 +48,9 @@ class SourceRef(Struct, frozen=True):
     name: str
 
     @property
-    def full(self) -> str:
+    def qualified_name(self) -> str:
         """Return git's full name of the ref, like `refs/heads/main`."""
-        return _REF[self.kind] + self.name
+        return _REF_PREFIXES[self.kind] + self.name
 
 
 class BuildRule(Struct, frozen=True):
@@ -68,11 +68,12 @@ class BuildRule(Struct, frozen=True):
 DEFAULT_RULE = BuildRule(BRANCH, "/^(main|master)$/", "latest")
 
 
-def parse_ref(full: str) -> SourceRef | None:
+def parse_ref(qualified_name: str) -> SourceRef | None:
     """Parse refs/heads/NAME or refs/tags/NAME; return None for other refs."""
-    for kind, prefix in _REF.items():
-        name = full.removeprefix(prefix)
-        if full.startswith(prefix) and name and name.isprintable():  # the name is written to logs
+    for kind, prefix in _REF_PREFIXES.items():
+        name = qualified_name.removeprefix(prefix)
+        # The name is written to logs.
+        if qualified_name.startswith(prefix) and name and name.isprintable():
             return SourceRef(kind, name)
     return None
 
@@ -82,7 +83,7 @@ def make_image_tag(rule: BuildRule, ref: SourceRef) -> str | None:
     if rule.source_type != ref.kind:
         return None
     groups: tuple[str | None, ...] = ()
-    if is_expression(rule.source):
+    if is_delimited_regex(rule.source):
         match = _compile(rule.source[1:-1]).search(ref.name)
         if match is None:
             return None
@@ -92,12 +93,12 @@ def make_image_tag(rule: BuildRule, ref: SourceRef) -> str | None:
     ):
         return None
 
-    def group(match: re.Match[str]) -> str:
+    def expand_group(match: re.Match[str]) -> str:
         number = int(match[1])
         return (groups[number - 1] or "") if number <= len(groups) else ""
 
-    text = _GROUP.sub(group, rule.docker_tag.replace("{sourceref}", ref.name))
-    return text if _TAG.fullmatch(text) else None
+    text = _GROUP_REFERENCE.sub(expand_group, rule.docker_tag.replace("{sourceref}", ref.name))
+    return text if _TAG_PATTERN.fullmatch(text) else None
 
 
 def list_matches(rules: Sequence[BuildRule], ref: SourceRef) -> list[tuple[BuildRule, str]]:
@@ -112,16 +113,18 @@ def list_matches(rules: Sequence[BuildRule], ref: SourceRef) -> list[tuple[Build
 
 def _is_pattern(source: str) -> bool:
     """Return whether the source is a pattern; git ref names cannot contain these characters."""
-    return is_expression(source) or not set("*?[").isdisjoint(source)
+    return is_delimited_regex(source) or not set("*?[").isdisjoint(source)
 
 
 def check_rule(rule: BuildRule) -> BuildRule:
     """Return the rule in its normal form. Raises BadBuildRule."""
-    if rule.source_type not in _REF:
+    if rule.source_type not in _REF_PREFIXES:
         raise BadBuildRule("a rule's type must be branch or tag")
     texts = (rule.source, rule.docker_tag, rule.dockerfile, rule.build_context)
-    if any(len(text) > _TEXT_MOST or not text.isprintable() for text in texts):
-        raise BadBuildRule(f"a rule's fields must have at most {_TEXT_MOST} printable characters")
+    if any(len(text) > _MAX_FIELD_LENGTH or not text.isprintable() for text in texts):
+        raise BadBuildRule(
+            f"a rule's fields must have at most {_MAX_FIELD_LENGTH} printable characters"
+        )
     _check_source(rule.source)
     _check_tag(rule)
     dockerfile, context = _normalise_paths(rule.dockerfile, rule.build_context)
@@ -132,7 +135,7 @@ def _check_source(source: str) -> None:
     """Raise BadBuildRule unless `source` is a branch or tag name, a pattern or a /regex/."""
     if not source:
         raise BadBuildRule("a rule needs a source: a name or /regex/")
-    if is_expression(source):
+    if is_delimited_regex(source):
         _compile(source[1:-1])
     elif _is_pattern(source):
         matches_any("", [source])
@@ -142,14 +145,14 @@ def _check_source(source: str) -> None:
 
 def _check_tag(rule: BuildRule) -> None:
     """Raise BadBuildRule unless the rule's tag template can yield a valid image tag."""
-    wanted = {int(number) for number in _GROUP.findall(rule.docker_tag)}
-    have = _compile(rule.source[1:-1]).groups if is_expression(rule.source) else 0
-    if any(number > have for number in wanted):
+    referenced = {int(number) for number in _GROUP_REFERENCE.findall(rule.docker_tag)}
+    group_count = _compile(rule.source[1:-1]).groups if is_delimited_regex(rule.source) else 0
+    if any(number > group_count for number in referenced):
         raise BadBuildRule(
             f"{rule.docker_tag!r} refers to a capture group that the source doesn't have"
         )
-    sample = _GROUP.sub("1", rule.docker_tag.replace("{sourceref}", "1"))
-    if not _TAG.fullmatch(sample):
+    sample = _GROUP_REFERENCE.sub("1", rule.docker_tag.replace("{sourceref}", "1"))
+    if not _TAG_PATTERN.fullmatch(sample):
         raise BadBuildRule(f"{rule.docker_tag!r} doesn't produce a valid tag")
 
 
@@ -160,14 +163,14 @@ def _normalise_paths(dockerfile: str, context: str) -> tuple[str, str]:
     context = context.strip()
     if not context:
         context, dockerfile = posixpath.split(dockerfile)
-    places = (posixpath.normpath(dockerfile), posixpath.normpath("/" + context))
-    if places[0].startswith("..") or ".." in context.split("/"):
+    paths = (posixpath.normpath(dockerfile), posixpath.normpath("/" + context))
+    if paths[0].startswith("..") or ".." in context.split("/"):
         raise BadBuildRule("the Dockerfile and the context must be inside the repository")
-    return places[0], "/" + places[1].lstrip("/")
+    return paths[0], "/" + paths[1].lstrip("/")
 
 
 def _compile(expression: str) -> "re2._Regexp[str]":
     try:
-        return compile_expression(expression)
+        return compile_regex(expression)
     except BadTagPattern as error:
         raise BadBuildRule(error.message) from error

@@ -15,7 +15,7 @@ from msgspec import field
 from sampan.hub.automation.builds import queue
 from sampan.hub.automation.builds.logs import BuildLogs
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
-from sampan.hub.automation.builds.work import BuildWork, Ending
+from sampan.hub.automation.builds.work import AutomatedBuildExecutor, AutomatedBuildOutcome
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.tasks import TaskGroup, repeat
@@ -25,8 +25,8 @@ from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
-LOOK_EVERY_S = 5.0
-SWEEP_EVERY_S = 3600.0
+POLL_INTERVAL_S = 5.0
+SWEEP_INTERVAL_S = 3600.0
 
 
 class BuildRunner(Collaborator):
@@ -34,10 +34,10 @@ class BuildRunner(Collaborator):
 
     database: HubDatabase
     workers: Workers
-    work: BuildWork
+    executor: AutomatedBuildExecutor
     logs: BuildLogs
     scratch: Path
-    parallel: int
+    max_concurrent: int
     _running: dict[int, asyncio.Task[None] | None] = field(default_factory=dict)
     _cancelled: set[int] = field(default_factory=set)
     _wake: asyncio.Event = field(default_factory=asyncio.Event)
@@ -56,81 +56,85 @@ class BuildRunner(Collaborator):
         """Run queued builds until cancelled."""
         await self._recover()
         async with TaskGroup() as tasks:
-            sweep = repeat(self._sweep, every_s=SWEEP_EVERY_S, complaint="old logs not removed")
+            sweep = repeat(
+                self._sweep_logs, every_s=SWEEP_INTERVAL_S, complaint="old logs not removed"
+            )
             tasks.create_task(sweep)
             while True:
                 try:
-                    await self._hear_cancels()
-                    await self._fill(tasks)
+                    await self._apply_cancel_requests()
+                    await self._start_pending(tasks)
                 except Exception:  # keep the task alive: the next iteration may succeed
                     log.exception("builds not taken up")
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_EVERY_S):
+                    async with asyncio.timeout(POLL_INTERVAL_S):
                         await self._wake.wait()
                 self._wake = asyncio.Event()
 
     async def _recover(self) -> None:
         """Clear the scratch directory, and requeue the builds interrupted by a shutdown."""
-        await self.workers.run(_clear, self.scratch)
+        await self.workers.run(_clear_scratch, self.scratch)
         for build in await self.database.write(queue.recover):
-            out = self.logs.writer(build.id)
-            out.line("The hub was stopped: starting again")
+            out = self.logs.make_writer(build.id)
+            out.write_line("The hub was stopped: starting again")
             await out.flush()
             log.info(fields("build taken up again", build=build.id, attempt=build.attempts + 1))
 
-    async def _hear_cancels(self) -> None:
+    async def _apply_cancel_requests(self) -> None:
         """Stop running builds that were cancelled at another hub on this database."""
         if not self._running:
             return
-        for build_id in await self.database.read(queue.list_unwanted):
+        for build_id in await self.database.read(queue.list_cancel_requested):
             if build_id in self._running and build_id not in self._cancelled:
                 self.cancel(build_id)
 
-    async def _fill(self, tasks: TaskGroup) -> None:
+    async def _start_pending(self, tasks: TaskGroup) -> None:
         """Start pending builds up to the concurrency limit."""
-        while len(self._running) < self.parallel:
+        while len(self._running) < self.max_concurrent:
             if not await self.database.read(queue.has_pending):
                 return
             build = await self.database.write(queue.claim)
             if build is None:
                 return
             self._running[build.id] = None
-            tasks.create_task(self._run(build))
+            tasks.create_task(self._run_build(build))
 
-    async def _run(self, build: AutomatedBuild) -> None:
+    async def _run_build(self, build: AutomatedBuild) -> None:
         """Run a claimed build and record its outcome, unless the hub's shutdown interrupts it."""
         log.info(fields("build started", build=build.id, tag=build.tag, attempt=build.attempts))
-        ending = Ending(BuildStatus.CANCELLED, "cancelled")
+        outcome = AutomatedBuildOutcome(BuildStatus.CANCELLED, "cancelled")
         try:
             if build.id in self._cancelled:  # cancelled since it was claimed
                 return
             self._running[build.id] = asyncio.current_task()
-            ending = await self.work.run(build)
+            outcome = await self.executor.run(build)
         except Exception:  # one failing build must not stop the runner
             log.exception("build broke build=%s", build.id)
-            ending = Ending(BuildStatus.ERROR, "internal error; see the hub's log for details")
+            outcome = AutomatedBuildOutcome(
+                BuildStatus.ERROR, "internal error; see the hub's log for details"
+            )
         finally:
             self._running.pop(build.id, None)
-            if ending.state is not BuildStatus.CANCELLED or build.id in self._cancelled:
-                await run_shielded(lambda: self._finish(build, ending), what="end of a build")
+            if outcome.state is not BuildStatus.CANCELLED or build.id in self._cancelled:
+                await run_shielded(lambda: self._finish(build, outcome), what="end of a build")
             self._cancelled.discard(build.id)
             self.wake()
 
-    async def _finish(self, build: AutomatedBuild, ending: Ending) -> None:
+    async def _finish(self, build: AutomatedBuild, outcome: AutomatedBuildOutcome) -> None:
         await self.database.write(
-            queue.finish, build.id, ending.state, ending.reason, digest=ending.digest
+            queue.finish, build.id, outcome.state, outcome.reason, digest=outcome.digest
         )
-        log.info(fields("build ended", build=build.id, state=ending.state, reason=ending.reason))
+        log.info(fields("build ended", build=build.id, state=outcome.state, reason=outcome.reason))
 
-    async def _sweep(self) -> None:
+    async def _sweep_logs(self) -> None:
         """Remove the logs of builds that are no longer listed."""
         ids = await self.workers.run(self.logs.list_ids)
-        for build_id in set(ids) - await self.database.read(queue.filter_known_ids, ids):
+        for build_id in set(ids) - await self.database.read(queue.filter_existing_ids, ids):
             await self.workers.run(self.logs.remove, build_id)
 
 
-def _clear(scratch: Path) -> None:
+def _clear_scratch(scratch: Path) -> None:
     """Delete leftovers of a killed hub, but not the directory, which polling may be using."""
     scratch.mkdir(parents=True, exist_ok=True, mode=0o700)
-    for left in list(scratch.iterdir()):
-        shutil.rmtree(left, ignore_errors=True)
+    for leftover in list(scratch.iterdir()):
+        shutil.rmtree(leftover, ignore_errors=True)

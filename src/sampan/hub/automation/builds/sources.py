@@ -17,11 +17,11 @@ from msgspec import Struct
 from sqlalchemy import Connection, delete, insert, select, update
 
 from sampan.errors import InvalidArgument, NotFound
-from sampan.hub.audit.entries import note_repository
+from sampan.hub.audit.entries import audit_repository
 from sampan.hub.automation.builds.remotes import GitRemote
 from sampan.hub.automation.builds.rules import (
     DEFAULT_RULE,
-    RULES_MOST,
+    MAX_RULES,
     BadBuildRule,
     BuildRule,
     check_rule,
@@ -33,9 +33,9 @@ from sampan.hub.db.rows import find_record, list_records
 from sampan.lib.concurrency.clock import LOOK_NS
 
 POLL_CHOICES_S = (0, 60, 300, 900, 3600, 86400)
-ARGUMENTS_MOST = 50
-_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,254}")
-_VALUE_MOST = 4096
+MAX_ARGUMENTS = 50
+_ARGUMENT_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,254}")
+_MAX_VALUE_LENGTH = 4096
 
 
 class GitBuildSource(Struct, frozen=True):
@@ -54,13 +54,18 @@ class GitBuildSource(Struct, frozen=True):
     linked_by: str
 
 
-class NoSource(NotFound):
+class SourceNotLinked(NotFound):
     def __init__(self) -> None:
         super().__init__("the repository isn't linked to a source")
 
 
 def link(
-    connection: Connection, repository_id: int, remote: GitRemote, *, who: str, sealer: SecretSealer
+    connection: Connection,
+    repository_id: int,
+    remote: GitRemote,
+    *,
+    holder: str,
+    sealer: SecretSealer,
 ) -> GitBuildSource:
     """Link a source or change its URL, keeping existing rules, arguments and trigger.
 
@@ -68,8 +73,8 @@ def link(
     rights of `holder`. Linking the same URL again takes the source over only from an account that
     has lost its rights.
     """
-    held = find(connection, repository_id)
-    if held is None:
+    existing = find(connection, repository_id)
+    if existing is None:
         connection.execute(
             insert(build_sources).values(
                 repository_id=repository_id,
@@ -78,19 +83,21 @@ def link(
                 arguments=sealer.seal("{}"),
                 created_ns=time.time_ns(),
                 url=remote.url,
-                linked_by=who,
+                linked_by=holder,
             )
         )
         set_rules(connection, repository_id, [DEFAULT_RULE])
-    elif held.url != remote.url:
-        _set(connection, repository_id, url=remote.url, linked_by=who, poll_error="", polled_ns=0)
-        _forget_refs(connection, repository_id)
-    elif not can_act(connection, held.linked_by, repository_id):
-        _set(connection, repository_id, linked_by=who, poll_error="", polled_ns=0)
+    elif existing.url != remote.url:
+        _update(
+            connection, repository_id, url=remote.url, linked_by=holder, poll_error="", polled_ns=0
+        )
+        _delete_refs(connection, repository_id)
+    elif not can_act(connection, existing.linked_by, repository_id):
+        _update(connection, repository_id, linked_by=holder, poll_error="", polled_ns=0)
     source = get(connection, repository_id)
     if remote.scheme == "ssh" and not source.deploy_key:
-        private, public = _make_key()
-        _set(
+        private, public = _generate_deploy_key()
+        _update(
             connection,
             repository_id,
             deploy_key=sealer.seal(private),
@@ -99,7 +106,7 @@ def link(
     return get(connection, repository_id)
 
 
-def _make_key() -> tuple[str, str]:
+def _generate_deploy_key() -> tuple[str, str]:
     """Generate an Ed25519 deploy key; return the private and public keys in OpenSSH format."""
     key = Ed25519PrivateKey.generate()
     private = key.private_bytes(
@@ -114,10 +121,10 @@ def _make_key() -> tuple[str, str]:
 
 
 def unlink(connection: Connection, repository_id: int) -> None:
-    """Remove the source but keep its builds. Raises NoSource."""
-    gone = connection.execute(delete(build_sources).filter_by(repository_id=repository_id))
-    if not gone.rowcount:
-        raise NoSource
+    """Remove the source but keep its builds. Raises SourceNotLinked."""
+    result = connection.execute(delete(build_sources).filter_by(repository_id=repository_id))
+    if not result.rowcount:
+        raise SourceNotLinked
 
 
 def find(connection: Connection, repository_id: int) -> GitBuildSource | None:
@@ -126,10 +133,10 @@ def find(connection: Connection, repository_id: int) -> GitBuildSource | None:
 
 
 def get(connection: Connection, repository_id: int) -> GitBuildSource:
-    """Return the repository's git source. Raises NoSource."""
+    """Return the repository's git source. Raises SourceNotLinked."""
     source = find(connection, repository_id)
     if source is None:
-        raise NoSource
+        raise SourceNotLinked
     return source
 
 
@@ -147,10 +154,10 @@ def list_rules(connection: Connection, repository_id: int) -> list[BuildRule]:
 
 def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildRule]) -> None:
     """Replace the source's ordered rules and write an audit entry. Raises BadBuildRule."""
-    if len(rules) > RULES_MOST:
-        raise BadBuildRule(f"a source has at most {RULES_MOST} rules")
+    if len(rules) > MAX_RULES:
+        raise BadBuildRule(f"a source has at most {MAX_RULES} rules")
     checked = [check_rule(rule) for rule in rules]
-    note_repository(connection, repository_id, "repo.builds")
+    audit_repository(connection, repository_id, "repo.builds")
     connection.execute(delete(build_rules).filter_by(repository_id=repository_id))
     for position, rule in enumerate(checked):
         values = {name: getattr(rule, name) for name in BuildRule.__struct_fields__}
@@ -159,19 +166,19 @@ def set_rules(connection: Connection, repository_id: int, rules: Sequence[BuildR
         )
 
 
-def set_poll(connection: Connection, repository_id: int, poll_s: int) -> None:
+def set_poll_interval(connection: Connection, repository_id: int, poll_s: int) -> None:
     """Set the polling interval (0 disables polling), and reset the last poll's time and error.
 
     Raises InvalidArgument unless the interval is in POLL_CHOICES_S.
     """
     if poll_s not in POLL_CHOICES_S:
         raise InvalidArgument("choose a polling interval")
-    _set(connection, repository_id, poll_s=poll_s, polled_ns=0, poll_error="")
+    _update(connection, repository_id, poll_s=poll_s, polled_ns=0, poll_error="")
 
 
-def renew_trigger(connection: Connection, repository_id: int, sealer: SecretSealer) -> None:
+def rotate_trigger_secret(connection: Connection, repository_id: int, sealer: SecretSealer) -> None:
     """Replace the secret with which git servers trigger the repository's builds."""
-    _set(connection, repository_id, trigger_secret=sealer.seal(secrets.token_urlsafe(32)))
+    _update(connection, repository_id, trigger_secret=sealer.seal(secrets.token_urlsafe(32)))
 
 
 def parse_arguments(text: str) -> dict[str, str]:
@@ -179,11 +186,11 @@ def parse_arguments(text: str) -> dict[str, str]:
     arguments: dict[str, str] = {}
     for line in filter(None, map(str.strip, text.splitlines())):
         name, equals, value = line.partition("=")
-        if not equals or not _NAME.fullmatch(name) or len(value) > _VALUE_MOST:
+        if not equals or not _ARGUMENT_NAME.fullmatch(name) or len(value) > _MAX_VALUE_LENGTH:
             raise InvalidArgument("build arguments must be NAME=value, one per line")
         arguments[name] = value
-    if len(arguments) > ARGUMENTS_MOST:
-        raise InvalidArgument(f"at most {ARGUMENTS_MOST} build arguments are allowed")
+    if len(arguments) > MAX_ARGUMENTS:
+        raise InvalidArgument(f"at most {MAX_ARGUMENTS} build arguments are allowed")
     return arguments
 
 
@@ -191,12 +198,12 @@ def set_arguments(
     connection: Connection, repository_id: int, arguments: Mapping[str, str], sealer: SecretSealer
 ) -> None:
     """Store the build arguments of the repository's git source, encrypted."""
-    _set(connection, repository_id, arguments=sealer.seal(json.dumps(dict(arguments))))
+    _update(connection, repository_id, arguments=sealer.seal(json.dumps(dict(arguments))))
 
 
 def read_arguments(source: GitBuildSource, sealer: SecretSealer) -> dict[str, str]:
     """Decrypt and return the source's build arguments."""
-    arguments: dict[str, str] = json.loads(sealer.open(source.arguments))
+    arguments: dict[str, str] = json.loads(sealer.unseal(source.arguments))
     return arguments
 
 
@@ -208,9 +215,9 @@ def list_due(connection: Connection, now_ns: int) -> list[GitBuildSource]:
     return list_records(connection, GitBuildSource, query)
 
 
-def note_poll(connection: Connection, repository_id: int, now_ns: int, error: str) -> None:
+def record_poll(connection: Connection, repository_id: int, now_ns: int, error: str) -> None:
     """Record the time and the error ("" for none) of a poll of the repository's git source."""
-    _set(connection, repository_id, polled_ns=now_ns, poll_error=error[:255])
+    _update(connection, repository_id, polled_ns=now_ns, poll_error=error[:255])
 
 
 def read_known_refs(connection: Connection, repository_id: int) -> dict[str, str]:
@@ -225,14 +232,14 @@ def read_known_refs(connection: Connection, repository_id: int) -> dict[str, str
 
 def set_refs(connection: Connection, repository_id: int, refs: Mapping[str, str]) -> None:
     """Replace the recorded refs of the source."""
-    _forget_refs(connection, repository_id)
+    _delete_refs(connection, repository_id)
     for ref, commit in refs.items():
         connection.execute(
             insert(build_source_refs).values(repository_id=repository_id, ref=ref, commit=commit)
         )
 
 
-def note_ref(connection: Connection, repository_id: int, ref: str, commit: str) -> None:
+def record_ref(connection: Connection, repository_id: int, ref: str, commit: str) -> None:
     """Record a commit that a trigger reported, so that polling doesn't build it again."""
     refs = build_source_refs
     changed = connection.execute(
@@ -242,12 +249,12 @@ def note_ref(connection: Connection, repository_id: int, ref: str, commit: str) 
         connection.execute(insert(refs).values(repository_id=repository_id, ref=ref, commit=commit))
 
 
-def _forget_refs(connection: Connection, repository_id: int) -> None:
+def _delete_refs(connection: Connection, repository_id: int) -> None:
     """Delete the recorded refs of the repository's git source."""
     connection.execute(delete(build_source_refs).filter_by(repository_id=repository_id))
 
 
-def _set(connection: Connection, repository_id: int, **values: object) -> None:
+def _update(connection: Connection, repository_id: int, **values: object) -> None:
     """Update these columns of the repository's build source."""
     connection.execute(
         update(build_sources).filter_by(repository_id=repository_id).values(**values)

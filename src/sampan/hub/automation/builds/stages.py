@@ -18,27 +18,28 @@ class StageImages:
     """Collects the images; `feed` must get every message, in order."""
 
     def __init__(self) -> None:
-        self._found: list[str] = []
-        self._last = ""
-        self._step = self._steps = 0
-        self._is_sound = True
+        self._images: list[str] = []
+        self._last_image = ""
+        self._step = self._total_steps = 0
+        self._is_consistent = True
 
     @property
-    def found(self) -> tuple[str, ...]:
+    def images(self) -> tuple[str, ...]:
         """The images of all stages but the last, after success; empty if steps were inconsistent."""
-        return tuple(self._found) if self._is_sound else ()
+        return tuple(self._images) if self._is_consistent else ()
 
-    def see(self, text: str) -> None:
+    def feed(self, text: str) -> None:
         """Read one build message, and keep a stage's last image when the next stage begins."""
         image = _IMAGE.fullmatch(text)
         step = _STEP.match(text)
         if image is not None:
-            self._last = image[1]
+            self._last_image = image[1]
         if step is not None:
             self._step += 1
-            self._steps = self._steps or int(step[2])  # the first one is the engine's own
+            # The first one is the engine's own.
+            self._total_steps = self._total_steps or int(step[2])
             numbers = (int(step[1]), int(step[2]))
-            if numbers != (self._step, self._steps) or self._step > self._steps:
-                self._is_sound = False
-            if step[3].upper() == "FROM" and self._last:
-                self._found.append(self._last)
+            if numbers != (self._step, self._total_steps) or self._step > self._total_steps:
+                self._is_consistent = False
+            if step[3].upper() == "FROM" and self._last_image:
+                self._images.append(self._last_image)

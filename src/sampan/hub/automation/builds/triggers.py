@@ -20,14 +20,14 @@ from sampan.errors import InvalidArgument, Unauthenticated
 from sampan.hub.automation.builds.rules import BRANCH, TAG, SourceRef, parse_ref
 from sampan.hub.automation.webhooks.payload import sign_body
 
-_PUSHES = {
+_PUSH_EVENTS = {
     "X-GitHub-Event": {"push"},
     "X-Gitlab-Event": {"Push Hook", "Tag Push Hook"},
     "X-Event-Key": {"repo:push", "repo:refs_changed"},
 }
 
 
-class NotProven(Unauthenticated):
+class InvalidTriggerSignature(Unauthenticated):
     def __init__(self) -> None:
         super().__init__("invalid signature or token")
 
@@ -42,52 +42,52 @@ class PushedRef(Struct, frozen=True):
     commit: str
 
 
-def read_trigger(headers: Mapping[str, str], body: bytes, secret: str) -> list[PushedRef]:
+def parse_trigger(headers: Mapping[str, str], body: bytes, secret: str) -> list[PushedRef]:
     """Authenticate a webhook and return the pushed refs.
 
-    Raises NotProven before parsing the body, and BadPayload if the body is malformed.
+    Raises InvalidTriggerSignature before parsing the body, and BadPayload if the body is malformed.
     """
-    kind = next((name for name in _PUSHES if name in headers), "")
-    if not _is_proven(kind, headers, body, secret):
-        raise NotProven
-    if headers[kind] not in _PUSHES[kind]:
+    event_header = next((name for name in _PUSH_EVENTS if name in headers), "")
+    if not _is_authentic(event_header, headers, body, secret):
+        raise InvalidTriggerSignature
+    if headers[event_header] not in _PUSH_EVENTS[event_header]:
         return []
     try:
-        shape = msgspec.json.decode(body, type=dict[str, Any])
-        reader = _read_changes if kind == "X-Event-Key" else _read_ref
-        return list(reader(shape))
+        payload = msgspec.json.decode(body, type=dict[str, Any])
+        parser = _parse_bitbucket_payload if event_header == "X-Event-Key" else _parse_ref_payload
+        return list(parser(payload))
     except (msgspec.MsgspecError, KeyError, TypeError, AttributeError, ValueError) as error:
         raise BadPayload(str(error)) from error
 
 
-def _is_proven(kind: str, headers: Mapping[str, str], body: bytes, secret: str) -> bool:
+def _is_authentic(event_header: str, headers: Mapping[str, str], body: bytes, secret: str) -> bool:
     """Check a git webhook's signature or token; `event_header` identifies the server."""
-    if not kind:
+    if not event_header:
         return False
-    if kind == "X-Gitlab-Event":
-        given = headers.get("X-Gitlab-Token", "")
-        return hmac.compare_digest(given.encode(), secret.encode())
-    name = "X-Hub-Signature-256" if kind == "X-GitHub-Event" else "X-Hub-Signature"
+    if event_header == "X-Gitlab-Event":
+        token = headers.get("X-Gitlab-Token", "")
+        return hmac.compare_digest(token.encode(), secret.encode())
+    name = "X-Hub-Signature-256" if event_header == "X-GitHub-Event" else "X-Hub-Signature"
     return hmac.compare_digest(headers.get(name, "").encode(), sign_body(secret, body).encode())
 
 
-def _read_ref(shape: dict[str, Any]) -> Iterator[PushedRef]:
+def _parse_ref_payload(payload: dict[str, Any]) -> Iterator[PushedRef]:
     """Read GitHub's and GitLab's payload, whose `after` is all zeros for a deleted ref."""
-    ref = parse_ref(str(shape["ref"]))
-    commit = str(shape["after"])
+    ref = parse_ref(str(payload["ref"]))
+    commit = str(payload["after"])
     if ref is not None and commit.strip("0"):
         yield PushedRef(ref, commit)
 
 
-def _read_changes(shape: dict[str, Any]) -> Iterator[PushedRef]:
+def _parse_bitbucket_payload(payload: dict[str, Any]) -> Iterator[PushedRef]:
     """Read Bitbucket's payload: Cloud nests the changes in `push`, the server doesn't."""
-    cloud = "push" in shape
-    for change in shape["push"]["changes"] if cloud else shape["changes"]:
-        if cloud:
+    is_cloud = "push" in payload
+    for change in payload["push"]["changes"] if is_cloud else payload["changes"]:
+        if is_cloud:
             new = change["new"]
-            kind = {"branch": BRANCH, "tag": TAG}.get(new["type"]) if new else None
-            if kind:
-                yield PushedRef(SourceRef(kind, str(new["name"])), str(new["target"]["hash"]))
+            ref_type = {"branch": BRANCH, "tag": TAG}.get(new["type"]) if new else None
+            if ref_type:
+                yield PushedRef(SourceRef(ref_type, str(new["name"])), str(new["target"]["hash"]))
         elif change["type"] != "DELETE":
             ref = parse_ref(str(change["ref"]["id"]))
             if ref is not None:

@@ -38,13 +38,17 @@ from sampan.hub.auth.access import SERVICE
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.checkout import Checkout
 from sampan.hub.automation.builds.context import pack
-from sampan.hub.automation.builds.engine import CACHE_SPACE, Engine, Recipe
-from sampan.hub.automation.builds.logs import FLUSH_EVERY_S, BuildLogs, LogWriter
+from sampan.hub.automation.builds.engine import (
+    CACHE_NAMESPACE_ARG,
+    BuildEngineClient,
+    EngineBuildRequest,
+)
+from sampan.hub.automation.builds.logs import FLUSH_INTERVAL_S, BuildLogs, LogWriter
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
 from sampan.hub.automation.builds.remotes import parse_remote
 from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.builds.stages import StageImages
-from sampan.hub.automation.rights import get_actor
+from sampan.hub.automation.rights import require_holder
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
@@ -56,11 +60,13 @@ from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
-_UNUSED = re.compile(r"(\[Warning\] One or more build-args \[)(.*)(\] were not consumed\n)")
+_UNUSED_ARGS_WARNING = re.compile(
+    r"(\[Warning\] One or more build-args \[)(.*)(\] were not consumed\n)"
+)
 CACHE_HOST = "builds.invalid"
-FETCH_LIMIT_S = 900
-PUSH_LIMIT_S = 1800
-PUSHES = 3
+FETCH_TIMEOUT_S = 900
+PUSH_TIMEOUT_S = 1800
+MAX_PUSH_ATTEMPTS = 3
 
 
 class BuildTokens(Struct, frozen=True):
@@ -68,21 +74,21 @@ class BuildTokens(Struct, frozen=True):
 
     signer: Signer
 
-    def to_pull(self, caller: Principal, life_s: int) -> str:
+    def sign_pull_token(self, caller: Principal, ttl_s: int) -> str:
         """Sign an identity token for whatever the caller may pull at the time of its use."""
-        return self.signer.refresh_token(
-            caller.name, scope=TokenScope.READ, stamp=caller.stamp, life_s=life_s
+        return self.signer.sign_refresh_token(
+            caller.name, scope=TokenScope.READ, stamp=caller.stamp, ttl_s=ttl_s
         )
 
-    def to_push(self, caller: Principal, repository: str, life_s: int) -> str:
+    def sign_push_token(self, caller: Principal, repository: str, ttl_s: int) -> str:
         """Sign a registry token with which a build pushes to this repository alone."""
         grant = Grant(REPOSITORY, repository, (PULL, PUSH))
-        return self.signer.registry_token(
-            caller.name, SERVICE, [grant], life_s=life_s, token_id=caller.token_id
+        return self.signer.sign_registry_token(
+            caller.name, SERVICE, [grant], ttl_s=ttl_s, token_id=caller.token_id
         )
 
 
-class Ending(Struct, frozen=True):
+class AutomatedBuildOutcome(Struct, frozen=True):
     state: BuildStatus
     reason: str = ""
     digest: str = ""
@@ -92,7 +98,7 @@ class BuildFailed(InvalidArgument):
     """An error that the engine reported for the Dockerfile or the push."""
 
 
-class _Permit(Struct, frozen=True):
+class _AuthorizedSource(Struct, frozen=True):
     """A source with the caller whose rights it is built with."""
 
     source: GitBuildSource
@@ -100,56 +106,62 @@ class _Permit(Struct, frozen=True):
     repository: HubRepository
 
 
-class BuildWork(Collaborator, kw_only=True):
+class AutomatedBuildExecutor(Collaborator, kw_only=True):
     """Carries out builds, several at once. `registry` is the hub as the engine reaches it."""
 
     registry: str
     registry_names: frozenset[str]  # hosts from which a build pulls with its holder's rights
     scratch: Path
-    limit_s: int
+    timeout_s: int
     database: HubDatabase
     workers: Workers
     sealer: SecretSealer
     checkout: Checkout
-    engine: Engine
+    engine: BuildEngineClient
     logs: BuildLogs
     tokens: BuildTokens
 
-    async def run(self, build: AutomatedBuild) -> Ending:
+    async def run(self, build: AutomatedBuild) -> AutomatedBuildOutcome:
         """Fetch, build and push, writing the build log. Build failures are returned, not raised."""
-        out = self.logs.writer(build.id)
-        out.line(f"Build {build.id}: {build.source_type} {build.source_ref} to :{build.tag}")
-        ending = Ending(BuildStatus.CANCELLED, "cancelled")
+        out = self.logs.make_writer(build.id)
+        out.write_line(f"Build {build.id}: {build.source_type} {build.source_ref} to :{build.tag}")
+        outcome = AutomatedBuildOutcome(BuildStatus.CANCELLED, "cancelled")
         try:
             async with tasks_beside() as tasks:
-                tasks.create_task(_flush_often(out))
-                ending = await self._try_build(build, out)
+                tasks.create_task(_flush_periodically(out))
+                outcome = await self._try_build(build, out)
         finally:
-            out.line(f"{ending.state.capitalize()}{': ' * bool(ending.reason)}{ending.reason}")
+            out.write_line(
+                f"{outcome.state.capitalize()}{': ' * bool(outcome.reason)}{outcome.reason}"
+            )
             await run_shielded(out.flush, what="log of a build")
-        return ending
+        return outcome
 
-    async def _try_build(self, build: AutomatedBuild, out: LogWriter) -> Ending:
+    async def _try_build(self, build: AutomatedBuild, out: LogWriter) -> AutomatedBuildOutcome:
         """Run the build within its time limit, and turn any failure into an outcome."""
         try:
-            async with asyncio.timeout(self.limit_s):
+            async with asyncio.timeout(self.timeout_s):
                 digest = await self._build(build, out)
-            return Ending(BuildStatus.SUCCESS, digest=digest)
+            return AutomatedBuildOutcome(BuildStatus.SUCCESS, digest=digest)
         except TimeoutError:
-            return Ending(BuildStatus.ERROR, f"timed out after {self.limit_s} s")
+            return AutomatedBuildOutcome(BuildStatus.ERROR, f"timed out after {self.timeout_s} s")
         except InvalidArgument as error:
-            return Ending(BuildStatus.FAILED, error.message)
+            return AutomatedBuildOutcome(BuildStatus.FAILED, error.message)
         except SampanError as error:
-            return Ending(BuildStatus.ERROR, error.message)
+            return AutomatedBuildOutcome(BuildStatus.ERROR, error.message)
         except Exception:  # one failing build must not affect the others
             log.exception("build broke build=%s", build.id)
-            return Ending(BuildStatus.ERROR, "internal error; see the hub's log for details")
+            return AutomatedBuildOutcome(
+                BuildStatus.ERROR, "internal error; see the hub's log for details"
+            )
 
     async def _build(self, build: AutomatedBuild, out: LogWriter) -> str:
         """Fetch, build and push; return the image's digest."""
-        source = (await self._check_rights(build)).source
-        made = await self.workers.run(tempfile.mkdtemp, prefix=f"{build.id}-", dir=self.scratch)
-        scratch = Path(made)
+        source = (await self._authorize(build)).source
+        scratch_name = await self.workers.run(
+            tempfile.mkdtemp, prefix=f"{build.id}-", dir=self.scratch
+        )
+        scratch = Path(scratch_name)
         try:
             context = await self._fetch_context(build, source, scratch, out)
             image = await self._build_image(build, context, out)
@@ -160,36 +172,38 @@ class BuildWork(Collaborator, kw_only=True):
             )
         return await self._push(build, image, out)
 
-    async def _check_rights(self, build: AutomatedBuild) -> _Permit:
-        """Read the source and its rights; called before each step. Raises LostRight."""
+    async def _authorize(self, build: AutomatedBuild) -> _AuthorizedSource:
+        """Read the source and its rights; called before each step. Raises HolderLostAccess."""
 
-        def work(connection: Connection) -> _Permit:
+        def load(connection: Connection) -> _AuthorizedSource:
             source = sources.get(connection, build.repository_id)
-            return _Permit(source, *get_actor(connection, source.linked_by, build.repository_id))
+            return _AuthorizedSource(
+                source, *require_holder(connection, source.linked_by, build.repository_id)
+            )
 
-        return await self.database.read(work)
+        return await self.database.read(load)
 
     async def _fetch_context(
         self, build: AutomatedBuild, source: GitBuildSource, scratch: Path, out: LogWriter
     ) -> Path:
         """Check out the build's ref and return the path of its packed context."""
-        remote = parse_remote(source.url, self.checkout.folders)
-        key = self.sealer.open(source.deploy_key) if source.deploy_key else ""
-        out.line(f"Fetching {source.url}")
+        remote = parse_remote(source.url, self.checkout.directories)
+        key = self.sealer.unseal(source.deploy_key) if source.deploy_key else ""
+        out.write_line(f"Fetching {source.url}")
         try:
-            async with asyncio.timeout(FETCH_LIMIT_S):
-                tree = await self.checkout.tree(remote, build.ref, scratch, key=key)
+            async with asyncio.timeout(FETCH_TIMEOUT_S):
+                tree = await self.checkout.check_out(remote, build.ref, scratch, key=key)
         except GitFailed as error:
             out.write(error.message + "\n")
             raise
-        out.line(f"At commit {tree.commit}")
-        await self.database.write(queue.note_commit, build.id, tree.commit)
+        out.write_line(f"At commit {tree.commit}")
+        await self.database.write(queue.record_commit, build.id, tree.commit)
         context = scratch / "context.tar"
         pointers = await self.workers.run(
             pack, tree.path, build.build_context, build.dockerfile, context
         )
         if pointers:
-            out.line(
+            out.write_line(
                 "Warning: the hub doesn't fetch from Git LFS. The build gets only a pointer"
                 f" for {len(pointers)} of its files, such as {pointers[0]!r}"
             )
@@ -197,31 +211,33 @@ class BuildWork(Collaborator, kw_only=True):
 
     async def _build_image(self, build: AutomatedBuild, context: Path, out: LogWriter) -> str:
         """Build the image and return its id."""
-        permit = await self._check_rights(build)
+        authorized = await self._authorize(build)
         host = self.registry
-        token = self.tokens.to_pull(permit.caller, self.limit_s)
-        cache = self._name_cache(build, permit) if build.build_caching else ""
-        recipe = Recipe(
+        token = self.tokens.sign_pull_token(authorized.caller, self.timeout_s)
+        cache = self._derive_cache_name(build, authorized) if build.build_caching else ""
+        request = EngineBuildRequest(
             cache=cache,
             steps_of=await self.engine.tags(cache) if cache else (),
-            cache_space=self._name_cache_space(permit),
+            cache_space=self._derive_cache_namespace(authorized),
             dockerfile=build.dockerfile,
-            arguments=sources.read_arguments(permit.source, self.sealer),
+            arguments=sources.read_arguments(authorized.source, self.sealer),
             registries={
                 name: {"identitytoken": token, "serveraddress": name}
                 for name in self.registry_names
             },
         )
-        out.line(f"Building {host}/{permit.repository.path}:{build.tag} with {build.dockerfile}")
+        out.write_line(
+            f"Building {host}/{authorized.repository.path}:{build.tag} with {build.dockerfile}"
+        )
         stages = StageImages()
-        aux = await _follow(self.engine.build(context, recipe), out, stages)
+        aux = await _log_stream(self.engine.build(context, request), out, stages)
         if "ID" not in aux:
             raise BuildFailed("the engine didn't report the ID of the built image")
         if cache:
-            await self._keep(stages.found, cache)
+            await self._tag_stages(stages.images, cache)
         return str(aux["ID"])
 
-    async def _keep(self, stages: Sequence[str], cache: str) -> None:
+    async def _tag_stages(self, stages: Sequence[str], cache: str) -> None:
         """Tag the stages' images so that the next build can reuse their steps. Logs failures."""
         try:
             for number, image in enumerate(stages):
@@ -229,35 +245,37 @@ class BuildWork(Collaborator, kw_only=True):
         except SampanError as error:  # only causes cache misses in the next build
             log.info(fields("stages of a build not kept", cache=cache, reason=error.message))
 
-    def _name_cache_space(self, permit: _Permit) -> str:
+    def _derive_cache_namespace(self, authorized: _AuthorizedSource) -> str:
         """Return the holder's cache namespace; a later account of the same name gets another."""
-        account = permit.caller.account
-        return _hash(self.registry, permit.caller.name, account and account.created_ns)
+        account = authorized.caller.account
+        return _hash(self.registry, authorized.caller.name, account and account.created_ns)
 
-    def _name_cache(self, build: AutomatedBuild, permit: _Permit) -> str:
+    def _derive_cache_name(self, build: AutomatedBuild, authorized: _AuthorizedSource) -> str:
         """Return the image name under which the engine keeps this build's cache."""
-        made = (permit.repository.id, permit.repository.created_ns)
-        place = (build.build_context, build.dockerfile)
-        return f"{CACHE_HOST}/{_hash(self._name_cache_space(permit), *made, *place)}"
+        repository_key = (authorized.repository.id, authorized.repository.created_ns)
+        dockerfile_key = (build.build_context, build.dockerfile)
+        return f"{CACHE_HOST}/{_hash(self._derive_cache_namespace(authorized), *repository_key, *dockerfile_key)}"
 
     async def _push(self, build: AutomatedBuild, image: str, out: LogWriter) -> str:
         """Push the image under the build's tag, untag it in the engine, and return its digest.
 
         Raises BuildFailed, HolderLostAccess, or TimeoutError after PUSH_TIMEOUT_S.
         """
-        permit = await self._check_rights(build)
+        authorized = await self._authorize(build)
         host = self.registry
-        name = f"{host}/{permit.repository.path}"
-        out.line(f"Pushing {name}:{build.tag}")
-        token = self.tokens.to_push(permit.caller, permit.repository.path, PUSH_LIMIT_S)
+        name = f"{host}/{authorized.repository.path}"
+        out.write_line(f"Pushing {name}:{build.tag}")
+        token = self.tokens.sign_push_token(
+            authorized.caller, authorized.repository.path, PUSH_TIMEOUT_S
+        )
         credentials = {"registrytoken": token, "serveraddress": host}
         try:
-            async with asyncio.timeout(PUSH_LIMIT_S):
-                wanted = await self.engine.image_id(image)
-                for _ in range(PUSHES):
+            async with asyncio.timeout(PUSH_TIMEOUT_S):
+                image_id = await self.engine.get_image_id(image)
+                for _ in range(MAX_PUSH_ATTEMPTS):
                     await self.engine.tag(image, name, build.tag)
-                    aux = await _follow(self.engine.push(name, build.tag, credentials), out)
-                    if await self.engine.image_id(f"{name}:{build.tag}") == wanted:
+                    aux = await _log_stream(self.engine.push(name, build.tag, credentials), out)
+                    if await self.engine.get_image_id(f"{name}:{build.tag}") == image_id:
                         return str(aux.get("Digest", ""))
                     # Another build pulled the previous image and moved the tag, so retry.
             raise BuildFailed(f"other builds keep pulling {name}:{build.tag}: try again")
@@ -279,7 +297,7 @@ def _hash(*parts: object) -> str:
     return hashlib.sha256(repr(parts).encode()).hexdigest()[:32]
 
 
-async def _follow(
+async def _log_stream(
     messages: AsyncIterator[dict[str, Any]], out: LogWriter, stages: StageImages | None = None
 ) -> dict[str, Any]:
     """Log the messages of a stream and return the last `aux`. Raises BuildFailed."""
@@ -291,7 +309,7 @@ async def _follow(
         if isinstance(message.get("aux"), dict):
             aux = message["aux"]
         if stages is not None:
-            stages.see(str(message.get("stream", "")))
+            stages.feed(str(message.get("stream", "")))
         out.write(_format_message(message))
     return aux
 
@@ -299,20 +317,20 @@ async def _follow(
 def _format_message(message: dict[str, Any]) -> str:
     """Return a message's text for the log, leaving out progress bars."""
     if "stream" in message:
-        return _UNUSED.sub(_drop_own_argument, str(message["stream"]))
+        return _UNUSED_ARGS_WARNING.sub(_drop_internal_argument, str(message["stream"]))
     if "status" in message and not message.get("progressDetail"):
-        before = f"{message['id']}: " if message.get("id") else ""
-        return f"{before}{message['status']}\n"
+        prefix = f"{message['id']}: " if message.get("id") else ""
+        return f"{prefix}{message['status']}\n"
     return ""
 
 
-def _drop_own_argument(match: re.Match[str]) -> str:
+def _drop_internal_argument(match: re.Match[str]) -> str:
     """Remove the hub's own build argument from Docker's warning about unused ones."""
-    names = " ".join(name for name in match[2].split() if name != CACHE_SPACE)
+    names = " ".join(name for name in match[2].split() if name != CACHE_NAMESPACE_ARG)
     return f"{match[1]}{names}{match[3]}" if names else ""
 
 
-async def _flush_often(out: LogWriter) -> None:
+async def _flush_periodically(out: LogWriter) -> None:
     while True:
-        await asyncio.sleep(FLUSH_EVERY_S)
+        await asyncio.sleep(FLUSH_INTERVAL_S)
         await out.flush()

@@ -29,7 +29,12 @@ from sampan.hub.automation.schema import (
     webhook_deliveries,
     webhooks,
 )
-from sampan.hub.automation.webhooks.fairness import AT_ONCE, PER_HOST, DueDelivery, RetrySchedule
+from sampan.hub.automation.webhooks.fairness import (
+    MAX_CONCURRENT,
+    MAX_PER_HOST,
+    DueDelivery,
+    RetrySchedule,
+)
 from sampan.hub.automation.webhooks.hooks import Webhook, list_active
 from sampan.hub.automation.webhooks.payload import PUSH, TEST, Push, make_payload
 from sampan.hub.db.rows import get_record, has_rows, list_page, make_record
@@ -39,10 +44,10 @@ from sampan.lib.concurrency.clock import is_ahead
 PENDING = "pending"
 DELIVERED = "delivered"
 FAILED = "failed"
-KEPT = 200  # finished deliveries per webhook
-EVENTS_AT_ONCE = 200
-WAITING_MOST = 1000  # fetched per dispatch round
-_INTERRUPTED = "interrupted when the hub was stopped"
+HISTORY_LIMIT = 200  # finished deliveries per webhook
+EVENT_BATCH_SIZE = 200
+MAX_DUE_PER_ROUND = 1000  # fetched per dispatch round
+_INTERRUPTED_MESSAGE = "interrupted when the hub was stopped"
 
 
 class Delivery(Struct, frozen=True):
@@ -70,7 +75,7 @@ class DeliveryAttempt(Struct, frozen=True):
     response: str
 
 
-class Claimed(Struct, frozen=True):
+class ClaimedDelivery(Struct, frozen=True):
     """A claimed delivery with everything needed to send it. `secret` is encrypted."""
 
     id: str
@@ -91,10 +96,10 @@ def has_events(connection: Connection) -> bool:
     return has_rows(connection, select(push_events.c.id).limit(1))
 
 
-def collect(connection: Connection, base_url: str, now_ns: int) -> int:
+def collect_events(connection: Connection, base_url: str, now_ns: int) -> int:
     """Create deliveries for the oldest push events, delete the events and return their count."""
     events = connection.execute(
-        select(push_events).order_by(push_events.c.id).limit(EVENTS_AT_ONCE)
+        select(push_events).order_by(push_events.c.id).limit(EVENT_BATCH_SIZE)
     ).all()
     active = {
         repository_id: list_active(connection, repository_id)
@@ -112,7 +117,7 @@ def collect(connection: Connection, base_url: str, now_ns: int) -> int:
         push = Push(event.tag, event.pusher or "", event.time_ns)
         payload = build_push_payload(connection, event.repository_id, push, base_url)
         for hook in hooks:
-            _add(connection, hook.id, now_ns, event=PUSH, tag=event.tag, payload=payload)
+            _enqueue(connection, hook.id, now_ns, event=PUSH, tag=event.tag, payload=payload)
     ids = [event.id for event in events]
     if ids:
         connection.execute(delete(push_events).where(push_events.c.id.in_(ids)))
@@ -127,39 +132,43 @@ def build_push_payload(
     return make_payload(repository, push, base_url=base_url, automated=automated)
 
 
-def _add(connection: Connection, webhook_id: int, now_ns: int, **message: str) -> str:
+def _enqueue(connection: Connection, webhook_id: int, now_ns: int, **message: str) -> str:
     """Queue a delivery that is due now, prune the webhook's history and return the new ID."""
-    made = str(uuid.uuid4())
+    delivery_id = str(uuid.uuid4())
     due = {"state": PENDING, "created_ns": now_ns, "next_try_ns": now_ns}
     connection.execute(
-        insert(webhook_deliveries).values(id=made, webhook_id=webhook_id, **due, **message)
+        insert(webhook_deliveries).values(id=delivery_id, webhook_id=webhook_id, **due, **message)
     )
-    _prune_ended_deliveries(connection, webhook_id)
-    return made
+    _prune_finished_deliveries(connection, webhook_id)
+    return delivery_id
 
 
-def _prune_ended_deliveries(connection: Connection, webhook_id: int) -> None:
-    ended = (
+def _prune_finished_deliveries(connection: Connection, webhook_id: int) -> None:
+    expired = (
         select(webhook_deliveries.c.id)
         .where(webhook_deliveries.c.webhook_id == webhook_id, webhook_deliveries.c.state != PENDING)
         .order_by(webhook_deliveries.c.created_ns.desc(), webhook_deliveries.c.id)
-        .offset(KEPT)
+        .offset(HISTORY_LIMIT)
     )
-    connection.execute(delete(webhook_deliveries).where(webhook_deliveries.c.id.in_(ended)))
+    connection.execute(delete(webhook_deliveries).where(webhook_deliveries.c.id.in_(expired)))
 
 
-def add_test(connection: Connection, hook: Webhook, who: str, base_url: str) -> str:
-    """Create a delivery as if `who` had pushed the tag `test`, and return its id."""
+def enqueue_test(connection: Connection, hook: Webhook, pusher: str, base_url: str) -> str:
+    """Create a delivery as if `pusher` had pushed the tag `test`, and return its id."""
     now = time.time_ns()
-    payload = build_push_payload(connection, hook.repository_id, Push("test", who, now), base_url)
-    return _add(connection, hook.id, now, event=TEST, tag="test", payload=payload)
+    payload = build_push_payload(
+        connection, hook.repository_id, Push("test", pusher, now), base_url
+    )
+    return _enqueue(connection, hook.id, now, event=TEST, tag="test", payload=payload)
 
 
 def replay(connection: Connection, delivery: Delivery) -> str:
     """Create a delivery of the same payload and return its new id: receivers drop known ids."""
     message = {"event": delivery.event, "tag": delivery.tag, "payload": delivery.payload}
-    first = delivery.replay_of or delivery.id
-    return _add(connection, delivery.webhook_id, time.time_ns(), replay_of=first, **message)
+    original_id = delivery.replay_of or delivery.id
+    return _enqueue(
+        connection, delivery.webhook_id, time.time_ns(), replay_of=original_id, **message
+    )
 
 
 def list_due(connection: Connection, now_ns: int, busy: Collection[str]) -> list[DueDelivery]:
@@ -167,7 +176,7 @@ def list_due(connection: Connection, now_ns: int, busy: Collection[str]) -> list
 
     The result is capped per webhook and owner, so one large backlog cannot starve the others.
     """
-    of_hook = func.row_number().over(
+    rank_in_hook = func.row_number().over(
         partition_by=webhook_deliveries.c.webhook_id,
         order_by=(webhook_deliveries.c.next_try_ns, webhook_deliveries.c.id),
     )
@@ -177,7 +186,7 @@ def list_due(connection: Connection, now_ns: int, busy: Collection[str]) -> list
             webhook_deliveries.c.next_try_ns,
             webhooks.c.url,
             repositories.c.namespace_id.label("owner_id"),
-            of_hook.label("place"),
+            rank_in_hook.label("place"),
         )
         .join(webhooks, webhooks.c.id == webhook_deliveries.c.webhook_id)
         .join(repositories, repositories.c.id == webhooks.c.repository_id)
@@ -185,15 +194,17 @@ def list_due(connection: Connection, now_ns: int, busy: Collection[str]) -> list
         .where(webhook_deliveries.c.id.not_in(busy))
         .subquery()
     )
-    of_owner = func.row_number().over(
+    rank_in_owner = func.row_number().over(
         partition_by=inner.c.owner_id, order_by=(inner.c.place, inner.c.next_try_ns)
     )
-    first = select(inner, of_owner.label("turn")).where(inner.c.place <= PER_HOST).subquery()
+    ranked = (
+        select(inner, rank_in_owner.label("turn")).where(inner.c.place <= MAX_PER_HOST).subquery()
+    )
     query = (
-        select(first)
-        .where(first.c.turn <= AT_ONCE)
-        .order_by(first.c.turn, first.c.next_try_ns)
-        .limit(WAITING_MOST)
+        select(ranked)
+        .where(ranked.c.turn <= MAX_CONCURRENT)
+        .order_by(ranked.c.turn, ranked.c.next_try_ns)
+        .limit(MAX_DUE_PER_ROUND)
     )
     rows = connection.execute(query).all()
     due = sorted(rows, key=lambda row: row.next_try_ns)
@@ -209,15 +220,19 @@ def find_next_due_ns(connection: Connection) -> int | None:
     return due_ns
 
 
-def bring_forward(connection: Connection, latest_ns: int, now_ns: int) -> None:
+def reschedule_skewed(connection: Connection, latest_ns: int, now_ns: int) -> None:
     """Make deliveries due now if a wrong clock scheduled them for after `latest_ns`."""
     planned = update(webhook_deliveries).where(webhook_deliveries.c.next_try_ns > latest_ns)
     connection.execute(planned.values(next_try_ns=now_ns))
 
 
 def claim(
-    connection: Connection, delivery_id: str, now_ns: int, schedule: RetrySchedule, chance: float
-) -> Claimed | None:
+    connection: Connection,
+    delivery_id: str,
+    now_ns: int,
+    schedule: RetrySchedule,
+    random_fraction: float,
+) -> ClaimedDelivery | None:
     """Record the start of an attempt and schedule the next; return None if nothing is to be sent.
 
     Marks the delivery as failed if no attempts remain or the webhook's holder lost permission.
@@ -238,19 +253,19 @@ def claim(
     number = row.attempts + 1
     # Also drop retries that were queued before the holder lost access to the repository.
     if number > schedule.attempts or not can_act(connection, row.creator, row.repository_id):
-        _end(connection, delivery_id, FAILED, now_ns)
+        _finish(connection, delivery_id, FAILED, now_ns)
         return None
-    later_ns = now_ns + schedule.pause_ns(number, chance)
-    connection.execute(_change(delivery_id).values(attempts=number, next_try_ns=later_ns))
+    next_try_ns = now_ns + schedule.compute_delay_ns(number, random_fraction)
+    connection.execute(_make_update(delivery_id).values(attempts=number, next_try_ns=next_try_ns))
     connection.execute(
         insert(webhook_attempts).values(delivery_id=delivery_id, number=number, started_ns=now_ns)
     )
-    return Claimed(delivery_id, number, row.event, row.payload, row.url, row.secret)
+    return ClaimedDelivery(delivery_id, number, row.event, row.payload, row.url, row.secret)
 
 
-def record(
+def record_outcome(
     connection: Connection,
-    claimed: Claimed,
+    claimed: ClaimedDelivery,
     outcome: PostOutcome,
     now_ns: int,
     schedule: RetrySchedule,
@@ -270,26 +285,26 @@ def record(
         )
     )
     if outcome.succeeded:
-        _end(connection, claimed.id, DELIVERED, now_ns)
+        _finish(connection, claimed.id, DELIVERED, now_ns)
     elif claimed.number >= schedule.attempts:
-        _end(connection, claimed.id, FAILED, now_ns)
+        _finish(connection, claimed.id, FAILED, now_ns)
 
 
-def _change(delivery_id: str) -> Update:
+def _make_update(delivery_id: str) -> Update:
     return update(webhook_deliveries).filter_by(id=delivery_id, state=PENDING)
 
 
-def _end(connection: Connection, delivery_id: str, state: str, now_ns: int) -> None:
-    change = _change(delivery_id).values(state=state, next_try_ns=None, finished_ns=now_ns)
-    connection.execute(change)
+def _finish(connection: Connection, delivery_id: str, state: str, now_ns: int) -> None:
+    statement = _make_update(delivery_id).values(state=state, next_try_ns=None, finished_ns=now_ns)
+    connection.execute(statement)
 
 
-def note_interrupted(connection: Connection) -> None:
+def mark_interrupted(connection: Connection) -> None:
     """Mark unfinished attempts as interrupted. Called when the hub starts."""
     connection.execute(
         update(webhook_attempts)
         .where(webhook_attempts.c.latency_ns.is_(None), webhook_attempts.c.error == "")
-        .values(error=_INTERRUPTED)
+        .values(error=_INTERRUPTED_MESSAGE)
     )
 
 

@@ -18,11 +18,16 @@ from contextlib import suppress
 from msgspec import field
 from sqlalchemy import Connection
 
-from sampan.hub.automation.outgoing import Poster, PostOutcome
-from sampan.hub.automation.sealing import SealBroken, SecretSealer
+from sampan.hub.automation.outgoing import PostOutcome, WebhookSender
+from sampan.hub.automation.sealing import SecretSealer, UnsealFailed
 from sampan.hub.automation.webhooks import deliveries
-from sampan.hub.automation.webhooks.deliveries import Claimed
-from sampan.hub.automation.webhooks.fairness import AT_ONCE, DueDelivery, RetrySchedule, choose
+from sampan.hub.automation.webhooks.deliveries import ClaimedDelivery
+from sampan.hub.automation.webhooks.fairness import (
+    MAX_CONCURRENT,
+    DueDelivery,
+    RetrySchedule,
+    select_next,
+)
 from sampan.hub.automation.webhooks.payload import make_headers
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.clock import is_ahead
@@ -32,7 +37,7 @@ from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
 
-LOOK_EVERY_S = 1.0
+POLL_INTERVAL_S = 1.0
 
 
 class WebhookDispatcher(Collaborator, kw_only=True):
@@ -40,48 +45,48 @@ class WebhookDispatcher(Collaborator, kw_only=True):
 
     database: HubDatabase
     sealer: SecretSealer
-    sender: Poster
+    sender: WebhookSender
     base_url: str
     schedule: RetrySchedule = field(default_factory=RetrySchedule)
     clock_ns: Callable[[], int] = time.time_ns
-    chance: Callable[[], float] = random.random
+    random_fraction: Callable[[], float] = random.random
     _wake: asyncio.Event = field(default_factory=asyncio.Event)
-    _busy: dict[str, DueDelivery] = field(default_factory=dict)  # deliveries being sent
-    _next_ns: int | None = 0  # when something is due; None if nothing is pending
+    _in_flight: dict[str, DueDelivery] = field(default_factory=dict)  # deliveries being sent
+    _next_due_ns: int | None = 0  # when something is due; None if nothing is pending
 
     def wake(self) -> None:
         """Look for due deliveries now. Call it on the event loop."""
-        self._next_ns = 0
+        self._next_due_ns = 0
         self._wake.set()
 
     async def run(self) -> None:
         """Send deliveries until cancelled. Interrupted attempts are retried later."""
-        await self.database.write(deliveries.note_interrupted)
-        async with TaskGroup() as sending:
+        await self.database.write(deliveries.mark_interrupted)
+        async with TaskGroup() as tasks:
             while True:
                 try:
-                    while await self.round(sending):
+                    while await self.run_round(tasks):
                         continue
                 except Exception:  # keep the task alive: the next iteration may succeed
                     log.exception("webhooks not dispatched")
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_EVERY_S):
+                    async with asyncio.timeout(POLL_INTERVAL_S):
                         await self._wake.wait()
                 self._wake = asyncio.Event()
 
-    async def round(self, sending: TaskGroup) -> bool:
-        """Start the due deliveries in `sending`, and return whether there was anything to do."""
+    async def run_round(self, tasks: TaskGroup) -> bool:
+        """Start the due deliveries in `tasks`, and return whether there was anything to do."""
         collected = await self._collect()
         now = self.clock_ns()
-        latest_ns = now + self.schedule.pause_ns(self.schedule.attempts, 1)
-        if self._next_ns and is_ahead(self._next_ns, latest_ns):
-            await self.database.write(deliveries.bring_forward, latest_ns, now)
-        elif not collected and (self._next_ns is None or now < self._next_ns):
+        latest_ns = now + self.schedule.compute_delay_ns(self.schedule.attempts, 1)
+        if self._next_due_ns and is_ahead(self._next_due_ns, latest_ns):
+            await self.database.write(deliveries.reschedule_skewed, latest_ns, now)
+        elif not collected and (self._next_due_ns is None or now < self._next_due_ns):
             return False
         claimed = await self._claim(now)
         for delivery in claimed:
-            sending.create_task(self._send(delivery))
-        self._next_ns = await self.database.read(deliveries.find_next_due_ns)
+            tasks.create_task(self._send(delivery))
+        self._next_due_ns = await self.database.read(deliveries.find_next_due_ns)
         return bool(collected or claimed)
 
     async def _collect(self) -> int:
@@ -89,36 +94,40 @@ class WebhookDispatcher(Collaborator, kw_only=True):
         if not await self.database.read(deliveries.has_events):
             return 0
         now = self.clock_ns()
-        return await self.database.write(deliveries.collect, self.base_url, now)
+        return await self.database.write(deliveries.collect_events, self.base_url, now)
 
-    async def _claim(self, now: int) -> list[Claimed]:
+    async def _claim(self, now: int) -> list[ClaimedDelivery]:
         """Claim as many due deliveries as may be sent now, and mark them as busy."""
 
-        def begin(connection: Connection) -> list[tuple[DueDelivery, Claimed]]:
+        def claim_due(connection: Connection) -> list[tuple[DueDelivery, ClaimedDelivery]]:
             # A delivery to a slow receiver may become due again while it is being sent.
-            waiting = deliveries.list_due(connection, now, busy.keys())
+            due = deliveries.list_due(connection, now, in_flight.keys())
             claims = (
                 (
                     delivery,
-                    deliveries.claim(connection, delivery.id, now, self.schedule, self.chance()),
+                    deliveries.claim(
+                        connection, delivery.id, now, self.schedule, self.random_fraction()
+                    ),
                 )
-                for delivery in choose(waiting, busy.values())
+                for delivery in select_next(due, in_flight.values())
             )
             return [(delivery, claimed) for delivery, claimed in claims if claimed is not None]
 
-        busy = dict(self._busy)
-        if len(busy) >= AT_ONCE:
+        in_flight = dict(self._in_flight)
+        if len(in_flight) >= MAX_CONCURRENT:
             return []
-        begun = await self.database.write(begin)
-        self._busy |= {delivery.id: delivery for delivery, _ in begun}
-        return [claimed for _, claimed in begun]
+        started = await self.database.write(claim_due)
+        self._in_flight |= {delivery.id: delivery for delivery, _ in started}
+        return [claimed for _, claimed in started]
 
-    async def _send(self, claimed: Claimed) -> None:
+    async def _send(self, claimed: ClaimedDelivery) -> None:
         """Send a claimed delivery, record the outcome, and free its slot."""
         try:
             outcome = await self._post(claimed)
-            ended = self.clock_ns()
-            await self.database.write(deliveries.record, claimed, outcome, ended, self.schedule)
+            finished_ns = self.clock_ns()
+            await self.database.write(
+                deliveries.record_outcome, claimed, outcome, finished_ns, self.schedule
+            )
         except Exception:  # the delivery is retried after its backoff
             log.exception("webhook delivery not recorded delivery=%s", claimed.id)
         else:
@@ -132,14 +141,14 @@ class WebhookDispatcher(Collaborator, kw_only=True):
                 )
             )
         finally:
-            self._busy.pop(claimed.id, None)
+            self._in_flight.pop(claimed.id, None)
             self.wake()
 
-    async def _post(self, claimed: Claimed) -> PostOutcome:
+    async def _post(self, claimed: ClaimedDelivery) -> PostOutcome:
         body = claimed.payload.encode()
         try:
-            secret = self.sealer.open(claimed.secret)
-        except SealBroken as error:
+            secret = self.sealer.unseal(claimed.secret)
+        except UnsealFailed as error:
             return PostOutcome(error=error.message)
         headers = make_headers(claimed.id, claimed.event, secret, body)
         return await self.sender.post(claimed.url, body, headers)

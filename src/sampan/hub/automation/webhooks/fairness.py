@@ -12,9 +12,9 @@ from msgspec import Struct
 
 from sampan.lib.units import NANOS
 
-AT_ONCE = 64
-PER_HOST = 4
-PER_OWNER = 24
+MAX_CONCURRENT = 64
+MAX_PER_HOST = 4
+MAX_PER_OWNER = 24
 
 
 class RetrySchedule(Struct, frozen=True):
@@ -28,10 +28,10 @@ class RetrySchedule(Struct, frozen=True):
     attempts: int = 15
     jitter: float = 0.2
 
-    def pause_ns(self, attempt: int, chance: float) -> int:
-        """Return the delay after attempt number `attempt`; `chance` is from 0 to 1."""
-        pause_s = min(self.longest_s, self.first_s * 2.0 ** min(attempt - 1, 40))
-        return int(pause_s * (1 + self.jitter * (2 * chance - 1)) * NANOS)
+    def compute_delay_ns(self, attempt: int, random_fraction: float) -> int:
+        """Return the delay after attempt number `attempt`; `random_fraction` is from 0 to 1."""
+        delay_s = min(self.longest_s, self.first_s * 2.0 ** min(attempt - 1, 40))
+        return int(delay_s * (1 + self.jitter * (2 * random_fraction - 1)) * NANOS)
 
 
 class DueDelivery(Struct, frozen=True):
@@ -42,23 +42,23 @@ class DueDelivery(Struct, frozen=True):
     owner_id: int
 
 
-def choose(waiting: Sequence[DueDelivery], busy: Iterable[DueDelivery]) -> list[DueDelivery]:
-    """Return the deliveries to start now; `waiting` has the longest-waiting first."""
-    under_way = list(busy)
-    hosts = Counter(delivery.host for delivery in under_way)
-    owners = Counter(delivery.owner_id for delivery in under_way)
-    left = list(waiting)
-    chosen: list[DueDelivery] = []
-    while left and len(under_way) + len(chosen) < AT_ONCE:
-        free = [
-            delivery for delivery in left
-            if hosts[delivery.host] < PER_HOST and owners[delivery.owner_id] < PER_OWNER
+def select_next(due: Sequence[DueDelivery], in_flight: Iterable[DueDelivery]) -> list[DueDelivery]:
+    """Return the deliveries to start now; `due` has the longest-waiting first."""
+    running = list(in_flight)
+    hosts = Counter(delivery.host for delivery in running)
+    owners = Counter(delivery.owner_id for delivery in running)
+    remaining = list(due)
+    selected: list[DueDelivery] = []
+    while remaining and len(running) + len(selected) < MAX_CONCURRENT:
+        eligible = [
+            delivery for delivery in remaining
+            if hosts[delivery.host] < MAX_PER_HOST and owners[delivery.owner_id] < MAX_PER_OWNER
         ]  # fmt: skip
-        if not free:
+        if not eligible:
             break
-        best = min(free, key=lambda delivery: (owners[delivery.owner_id], hosts[delivery.host]))
+        best = min(eligible, key=lambda delivery: (owners[delivery.owner_id], hosts[delivery.host]))
         hosts[best.host] += 1
         owners[best.owner_id] += 1
-        chosen.append(best)
-        left = [delivery for delivery in free if delivery is not best]
-    return chosen
+        selected.append(best)
+        remaining = [delivery for delivery in eligible if delivery is not best]
+    return selected

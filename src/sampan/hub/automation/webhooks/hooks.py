@@ -1,6 +1,6 @@
 """Storage of webhooks. Callers must check permissions.
 
-Only `create` and `renew_secret` return the secret.
+Only `create` and `rotate_secret` return the secret.
 """
 
 import logging
@@ -11,7 +11,7 @@ from msgspec import Struct
 from sqlalchemy import Connection, delete, func, insert, select, update
 
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
-from sampan.hub.audit.entries import get_repository_path, note_repository
+from sampan.hub.audit.entries import audit_repository, get_repository_path
 from sampan.hub.automation.outgoing import check_url
 from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import webhooks
@@ -21,8 +21,8 @@ from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
 
-NAME_MOST = 100
-HOOKS_MOST = 20
+MAX_NAME_LENGTH = 100
+MAX_WEBHOOKS = 20
 
 
 class Webhook(Struct, frozen=True):
@@ -59,12 +59,12 @@ def create(
         raise InvalidArgument("a webhook's secret has 16 to 200 printable ASCII characters")
     name = check_name(name)
     url = check_url(url)
-    held = list_webhooks(connection, repository_id)
-    if any(webhook.name == name for webhook in held):
+    existing = list_webhooks(connection, repository_id)
+    if any(webhook.name == name for webhook in existing):
         raise AlreadyExists(f"the repository has a webhook named {name}")
-    if len(held) >= HOOKS_MOST:
-        raise Conflict(f"a repository has at most {HOOKS_MOST} webhooks")
-    made = connection.execute(
+    if len(existing) >= MAX_WEBHOOKS:
+        raise Conflict(f"a repository has at most {MAX_WEBHOOKS} webhooks")
+    primary_key = connection.execute(
         insert(webhooks).values(
             repository_id=repository_id,
             name=name,
@@ -74,14 +74,14 @@ def create(
             created_ns=time.time_ns(),
         )
     ).inserted_primary_key
-    assert made is not None
-    _note(connection, repository_id, name, "made")
-    return get(connection, repository_id, made.id), secret
+    assert primary_key is not None
+    _audit(connection, repository_id, name, "made")
+    return get(connection, repository_id, primary_key.id), secret
 
 
-def _note(connection: Connection, repository_id: int, name: str, change: str) -> None:
+def _audit(connection: Connection, repository_id: int, name: str, change: str) -> None:
     """Write a change of the webhook `name` to the audit log."""
-    note_repository(connection, repository_id, "repo.webhook", webhook=name, change=change)
+    audit_repository(connection, repository_id, "repo.webhook", webhook=name, change=change)
 
 
 def make_secret() -> str:
@@ -91,8 +91,10 @@ def make_secret() -> str:
 def check_name(text: str) -> str:
     """Return a webhook's name with whitespace normalized, or raise InvalidArgument."""
     name = " ".join(text.split())
-    if not 1 <= len(name) <= NAME_MOST or not name.isprintable() or "/" in name:
-        raise InvalidArgument(f"a name of 1 to {NAME_MOST} characters is needed, without slashes")
+    if not 1 <= len(name) <= MAX_NAME_LENGTH or not name.isprintable() or "/" in name:
+        raise InvalidArgument(
+            f"a name of 1 to {MAX_NAME_LENGTH} characters is needed, without slashes"
+        )
     return name
 
 
@@ -122,12 +124,14 @@ def list_active(connection: Connection, repository_id: int) -> list[Webhook]:
         if webhook.is_active and can_act(connection, webhook.creator, repository_id):
             active.append(webhook)
         elif webhook.is_active:
-            said = {
+            log_fields = {
                 "repository": get_repository_path(connection, repository_id),
                 "creator": webhook.creator,
             }
             log.info(
-                fields("webhook stopped: its creator lost the right", name=webhook.name, **said)
+                fields(
+                    "webhook stopped: its creator lost the right", name=webhook.name, **log_fields
+                )
             )
     return active
 
@@ -138,14 +142,16 @@ def count(connection: Connection, repository_id: int) -> int:
     return connection.execute(query).scalar_one()
 
 
-def switch(connection: Connection, webhook: Webhook, *, on: bool, who: str = "") -> None:
-    """Enable or disable a webhook and audit it. Enabling makes `who`, if given, the holder."""
-    more = {"creator": who} if on and who else {}
-    _note(connection, webhook.repository_id, webhook.name, "enabled" if on else "disabled")
-    connection.execute(update(webhooks).filter_by(id=webhook.id).values(is_active=on, **more))
+def set_enabled(
+    connection: Connection, webhook: Webhook, *, enabled: bool, holder: str = ""
+) -> None:
+    """Enable or disable a webhook and audit it. Enabling makes `holder`, if given, the holder."""
+    extra = {"creator": holder} if enabled and holder else {}
+    _audit(connection, webhook.repository_id, webhook.name, "enabled" if enabled else "disabled")
+    connection.execute(update(webhooks).filter_by(id=webhook.id).values(is_active=enabled, **extra))
 
 
-def renew_secret(connection: Connection, webhook: Webhook, sealer: SecretSealer) -> str:
+def rotate_secret(connection: Connection, webhook: Webhook, sealer: SecretSealer) -> str:
     """Replace the secret and return it; waiting deliveries are signed with the new one."""
     secret = make_secret()
     connection.execute(update(webhooks).filter_by(id=webhook.id).values(secret=sealer.seal(secret)))
@@ -154,5 +160,5 @@ def renew_secret(connection: Connection, webhook: Webhook, sealer: SecretSealer)
 
 def remove(connection: Connection, webhook: Webhook) -> None:
     """Delete a webhook with all its deliveries, even pending ones, and write an audit entry."""
-    _note(connection, webhook.repository_id, webhook.name, "removed")
+    _audit(connection, webhook.repository_id, webhook.name, "removed")
     connection.execute(delete(webhooks).filter_by(id=webhook.id))

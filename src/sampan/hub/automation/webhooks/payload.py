@@ -17,7 +17,7 @@ from sampan.lib.units import NANOS
 
 PUSH = "push"
 TEST = "test"
-AGENT = "Sampan-Hub-Webhook/1"
+USER_AGENT = "Sampan-Hub-Webhook/1"
 
 
 class Push(Struct, frozen=True):
@@ -29,7 +29,7 @@ class Push(Struct, frozen=True):
 def make_payload(repository: HubRepository, push: Push, *, base_url: str, automated: bool) -> str:
     """Make the JSON that reports a push; `automated` says that a build source is linked."""
     path = repository.path
-    shape: dict[str, Any] = {
+    payload: dict[str, Any] = {
         "push_data": {
             "pushed_at": push.time_ns // NANOS,
             "pusher": push.pusher,
@@ -55,7 +55,7 @@ def make_payload(repository: HubRepository, push: Push, *, base_url: str, automa
             "status": "Active",
         },
     }
-    return msgspec.json.encode(shape).decode()
+    return msgspec.json.encode(payload).decode()
 
 
 def sign_body(secret: str, body: bytes) -> str:
@@ -65,7 +65,7 @@ def sign_body(secret: str, body: bytes) -> str:
 def make_headers(delivery_id: str, event: str, secret: str, body: bytes) -> dict[str, str]:
     return {
         "Content-Type": "application/json",
-        "User-Agent": AGENT,
+        "User-Agent": USER_AGENT,
         "X-Hub-Event": event,
         "X-Hub-Delivery": delivery_id,
         "X-Hub-Signature-256": sign_body(secret, body),

@@ -5,28 +5,28 @@ from sqlalchemy import Connection
 from sampan.errors import InvalidArgument
 from sampan.hub.accounts import links, users
 from sampan.hub.accounts.logins import LoginAttempt, WrongCredentials
-from sampan.hub.accounts.names import BadName
+from sampan.hub.accounts.names import InvalidField
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.users import Account
-from sampan.hub.web.views.login import ask_to_confirm
-from sampan.hub.web.visit import Reply, WebRequest, refilling
+from sampan.hub.web.views.login import send_confirmation_email
+from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
 
 
-def show(visit: WebRequest, connection: Connection) -> Reply:
-    account = visit.account()
-    services = visit.services
-    held = services.census.read_holdings(connection, account, services.plan)
+def show(request: WebRequest, connection: Connection) -> ViewResult:
+    account = request.require_account()
+    services = request.services
+    usage = services.census.read_owner_usage(connection, account, services.plan)
     confirmed = links.is_confirmed(connection, account)
-    return visit.render("profile.html", tab="profile", held=held, confirmed=confirmed)
+    return request.render("profile.html", tab="profile", held=usage, confirmed=confirmed)
 
 
-@refilling(show, InvalidArgument)
-async def save(visit: WebRequest) -> Reply:
+@rerender_on_error(show, InvalidArgument)
+async def save(request: WebRequest) -> ViewResult:
     """Save the profile, and ask to confirm a changed email address."""
-    form = visit.form
-    account = visit.account()
+    form = request.form
+    account = request.require_account()
 
-    def work(connection: Connection) -> Account:
+    def update_profile(connection: Connection) -> Account:
         users.set_profile(
             connection,
             account.id,
@@ -36,30 +36,30 @@ async def save(visit: WebRequest) -> Reply:
         )
         return users.get(connection, account.name)
 
-    changed = await visit.write(work)
-    if changed.email and changed.email != account.email:
-        await ask_to_confirm(visit, changed)
-    return visit.redirect("/settings", note="saved")
+    updated = await request.write(update_profile)
+    if updated.email and updated.email != account.email:
+        await send_confirmation_email(request, updated)
+    return request.redirect("/settings", note="saved")
 
 
-async def send_confirmation(visit: WebRequest) -> Reply:
-    await ask_to_confirm(visit, visit.account())
-    return visit.redirect("/settings", note="letter")
+async def send_confirmation(request: WebRequest) -> ViewResult:
+    await send_confirmation_email(request, request.require_account())
+    return request.redirect("/settings", note="letter")
 
 
-@refilling(show, InvalidArgument, field="new_password")
-async def change_password(visit: WebRequest) -> Reply:
+@rerender_on_error(show, InvalidArgument, field="new_password")
+async def change_password(request: WebRequest) -> ViewResult:
     """Verify the current password, set the new one, and replace all sessions with a new one."""
-    name = visit.account().name
-    services = visit.services
-    attempt = LoginAttempt(name, visit.form["password"], visit.address)
+    name = request.require_account().name
+    services = request.services
+    attempt = LoginAttempt(name, request.form["password"], request.address)
     try:
-        await services.workers.run(services.logins.check_password, attempt)
+        await services.workers.run(services.logins.authenticate_password, attempt)
     except (WrongCredentials, TooManyAttempts):
-        visit.refuse(BadName("password", "incorrect password"))
-        return await visit.show(show)
-    await visit.open_session(await visit.set_password(name, visit.form["new_password"]))
-    return visit.redirect("/settings", note="password")
+        request.set_error(InvalidField("password", "incorrect password"))
+        return await request.run_view(show)
+    await request.open_session(await request.set_password(name, request.form["new_password"]))
+    return request.redirect("/settings", note="password")
 
 
 ROUTES = (

@@ -8,61 +8,70 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.audit.entries import ACTIONS, AuditFilter, list_after, list_entries
-from sampan.hub.web.frames import frame_owner
-from sampan.hub.web.visit import Reply, WebRequest
+from sampan.hub.web.frames import make_owner_renderer
+from sampan.hub.web.visit import ViewResult, WebRequest
 
-PER_PAGE = 50
+PAGE_SIZE = 50
 _DAY_NS = 86400 * 10**9
 
 
-def _read_day_ns(given: str) -> int:
+def _parse_day_ns(text: str) -> int:
     """Return the beginning of a day like 2026-01-31 in UTC, or 0 for "". Raises InvalidArgument."""
-    if not given:
+    if not text:
         return 0
     try:
-        day = datetime.strptime(given, "%Y-%m-%d").replace(tzinfo=UTC)
+        day = datetime.strptime(text, "%Y-%m-%d").replace(tzinfo=UTC)
     except ValueError as error:
-        raise InvalidArgument(f"{given!r} is not a date: use the format 2026-01-31") from error
+        raise InvalidArgument(f"{text!r} is not a date: use the format 2026-01-31") from error
     return min(max(int(day.timestamp()) * 10**9, 1), 1 << 62)  # within the database's integers
 
 
-def _read_filter(visit: WebRequest, namespace: str | None) -> AuditFilter:
-    from_ns = _read_day_ns(visit.query("day"))
+def _read_filter(request: WebRequest, namespace: str | None) -> AuditFilter:
+    from_ns = _parse_day_ns(request.query("day"))
     return AuditFilter(
         namespace=namespace,
-        action=visit.query("action"),
-        name=visit.query("name"),
-        actor=visit.query("actor"),
+        action=request.query("action"),
+        name=request.query("name"),
+        actor=request.query("actor"),
         from_ns=from_ns,
         to_ns=from_ns and from_ns + _DAY_NS,
     )
 
 
-def _list(visit: WebRequest, connection: Connection, namespace: str | None) -> dict[str, Any]:
+def _load_page(
+    request: WebRequest, connection: Connection, namespace: str | None
+) -> dict[str, Any]:
     """Return the template's values for one page of the log."""
-    asked = visit.part(PER_PAGE)
-    wanted = _read_filter(visit, namespace)
-    entries, count = list_entries(connection, wanted, **asked.window)
+    paging = request.parse_paging(PAGE_SIZE)
+    audit_filter = _read_filter(request, namespace)
+    entries, count = list_entries(connection, audit_filter, **paging.window)
     actions = {name: label for name, (label, _) in ACTIONS.items()}
-    return {"entries": entries, "wanted": wanted, "actions": actions, "part": asked.counted(count)}
+    return {
+        "entries": entries,
+        "wanted": audit_filter,
+        "actions": actions,
+        "part": paging.with_count(count),
+    }
 
 
-def show_all(visit: WebRequest, connection: Connection) -> Reply:
-    visit.administrator()
-    return visit.render("admin_audit.html", tab="audit log", **_list(visit, connection, None))
+def show_all(request: WebRequest, connection: Connection) -> ViewResult:
+    request.require_administrator()
+    return request.render(
+        "admin_audit.html", tab="audit log", **_load_page(request, connection, None)
+    )
 
 
-def show_namespace(visit: WebRequest, connection: Connection) -> Reply:
-    name = visit.govern(connection, "name")
-    render = frame_owner(visit, connection, name, "activity")
-    return render("activity.html", **_list(visit, connection, name))
+def show_namespace(request: WebRequest, connection: Connection) -> ViewResult:
+    name = request.require_namespace_owner(connection, "name")
+    render = make_owner_renderer(request, connection, name, "activity")
+    return render("activity.html", **_load_page(request, connection, name))
 
 
-async def download(visit: WebRequest) -> web.StreamResponse:
+async def download(request: WebRequest) -> web.StreamResponse:
     """Send all entries that match the filter, oldest first, as JSON lines."""
-    visit.administrator()
-    wanted = _read_filter(visit, None)
-    last = 0
+    request.require_administrator()
+    audit_filter = _read_filter(request, None)
+    last_id = 0
     response = web.StreamResponse(
         headers={
             "Content-Type": "application/x-ndjson",
@@ -70,10 +79,10 @@ async def download(visit: WebRequest) -> web.StreamResponse:
             "Cache-Control": "no-store",
         }
     )
-    await response.prepare(visit.request)
-    while entries := await visit.read(list_after, wanted=wanted, after=last):
-        await response.write(b"".join(entry.json() + b"\n" for entry in entries))
-        last = entries[-1].id
+    await response.prepare(request.request)
+    while entries := await request.read(list_after, audit_filter=audit_filter, after=last_id):
+        await response.write(b"".join(entry.encode_json() + b"\n" for entry in entries))
+        last_id = entries[-1].id
     await response.write_eof()
     return response
 

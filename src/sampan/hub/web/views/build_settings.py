@@ -9,10 +9,10 @@ from sampan.hub.accounts.repository_access import HubRepository
 from sampan.hub.automation.builds import sources
 from sampan.hub.automation.builds.rules import BRANCH, TAG, BuildRule
 from sampan.hub.automation.builds.sources import POLL_CHOICES_S
-from sampan.hub.web.frames import REPOSITORY, frame_repository
-from sampan.hub.web.visit import Reply, WebRequest, refilling
+from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
+from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
 
-POLLS = dict(
+POLL_LABELS = dict(
     zip(
         POLL_CHOICES_S,
         ("Never", "Every minute", "Every 5 minutes", "Every 15 minutes", "Every hour", "Daily"),
@@ -20,7 +20,7 @@ POLLS = dict(
     )
 )
 EMPTY_ROWS = 2
-_TAIL = "/builds/settings"
+_SETTINGS_PATH = "/builds/settings"
 
 
 def read_rules(form: Mapping[str, str]) -> list[BuildRule]:
@@ -44,75 +44,80 @@ def read_rules(form: Mapping[str, str]) -> list[BuildRule]:
     return build_rules
 
 
-def show(visit: WebRequest, connection: Connection) -> Reply:
+def show(request: WebRequest, connection: Connection) -> ViewResult:
     """Render the build settings; a rejected form keeps its rules or arguments."""
-    seen = visit.demand(connection)
-    sealer = visit.services.automation.sealer
-    source = sources.get(connection, seen.repository.id)
-    rules = read_rules(visit.form)
-    if "source-0" not in visit.form:
-        rules = sources.list_rules(connection, seen.repository.id)
-    held = sources.read_arguments(source, sealer)
-    return frame_repository(visit, connection, seen, "/builds")(
+    visible = request.require_right(connection)
+    sealer = request.services.automation.sealer
+    source = sources.get(connection, visible.repository.id)
+    rules = read_rules(request.form)
+    if "source-0" not in request.form:
+        rules = sources.list_rules(connection, visible.repository.id)
+    arguments = sources.read_arguments(source, sealer)
+    return make_repository_renderer(request, connection, visible, "/builds")(
         "build_settings.html",
         source=source,
-        arguments=visit.form.get("arguments", "".join(f"{key}={held[key]}\n" for key in held)),
+        arguments=request.form.get(
+            "arguments", "".join(f"{key}={arguments[key]}\n" for key in arguments)
+        ),
         rows=[*rules, *[BuildRule(BRANCH, "", "", "", "/")] * EMPTY_ROWS],
         kinds=(BRANCH, TAG),
-        polls=POLLS,
-        trigger_url=f"{visit.base_url}/hooks/{source.trigger_id}",
-        trigger_secret=sealer.open(source.trigger_secret),
+        polls=POLL_LABELS,
+        trigger_url=f"{request.base_url}/hooks/{source.trigger_id}",
+        trigger_secret=sealer.unseal(source.trigger_secret),
     )
 
 
-def _get_linked(visit: WebRequest, connection: Connection) -> HubRepository:
-    """Return the path's repository after checking edit permission. Raises NoSource if unlinked."""
-    repository = visit.demand(connection).repository
+def _get_linked_repository(request: WebRequest, connection: Connection) -> HubRepository:
+    """Return the path's repository after checking edit permission.
+
+    Raises SourceNotLinked if unlinked.
+    """
+    repository = request.require_right(connection).repository
     sources.get(connection, repository.id)
     return repository
 
 
-@refilling(show, InvalidArgument)
-def set_rules(visit: WebRequest, connection: Connection) -> Reply:
-    repository = _get_linked(visit, connection)
-    sources.set_rules(connection, repository.id, read_rules(visit.form))
-    return visit.redirect_to(repository, _TAIL)
+@rerender_on_error(show, InvalidArgument)
+def set_rules(request: WebRequest, connection: Connection) -> ViewResult:
+    repository = _get_linked_repository(request, connection)
+    sources.set_rules(connection, repository.id, read_rules(request.form))
+    return request.redirect_to_repository(repository, _SETTINGS_PATH)
 
 
-@refilling(show, InvalidArgument)
-def set_arguments(visit: WebRequest, connection: Connection) -> Reply:
-    repository = _get_linked(visit, connection)
-    sealer = visit.services.automation.sealer
-    arguments = sources.parse_arguments(visit.form["arguments"])
+@rerender_on_error(show, InvalidArgument)
+def set_arguments(request: WebRequest, connection: Connection) -> ViewResult:
+    repository = _get_linked_repository(request, connection)
+    sealer = request.services.automation.sealer
+    arguments = sources.parse_arguments(request.form["arguments"])
     sources.set_arguments(connection, repository.id, arguments, sealer)
-    return visit.redirect_to(repository, _TAIL)
+    return request.redirect_to_repository(repository, _SETTINGS_PATH)
 
 
-def set_poll(visit: WebRequest, connection: Connection) -> Reply:
-    repository = _get_linked(visit, connection)
-    given = visit.form["poll"]
-    sources.set_poll(connection, repository.id, int(given) if given.isdecimal() else -1)
-    return visit.redirect_to(repository, _TAIL)
+def set_poll_interval(request: WebRequest, connection: Connection) -> ViewResult:
+    repository = _get_linked_repository(request, connection)
+    text = request.form["poll"]
+    sources.set_poll_interval(connection, repository.id, int(text) if text.isdecimal() else -1)
+    return request.redirect_to_repository(repository, _SETTINGS_PATH)
 
 
-def renew_trigger(visit: WebRequest, connection: Connection) -> Reply:
-    repository = _get_linked(visit, connection)
-    sources.renew_trigger(connection, repository.id, visit.services.automation.sealer)
-    return visit.redirect_to(repository, _TAIL)
+def rotate_trigger_secret(request: WebRequest, connection: Connection) -> ViewResult:
+    repository = _get_linked_repository(request, connection)
+    sources.rotate_trigger_secret(connection, repository.id, request.services.automation.sealer)
+    return request.redirect_to_repository(repository, _SETTINGS_PATH)
 
 
-def unlink(visit: WebRequest, connection: Connection) -> Reply:
-    repository = visit.demand(connection).repository
+def unlink(request: WebRequest, connection: Connection) -> ViewResult:
+    repository = request.require_right(connection).repository
     sources.unlink(connection, repository.id)
-    return visit.redirect_to(repository, "/builds", "removed")
+    return request.redirect_to_repository(repository, "/builds", "removed")
 
 
-_BASE = REPOSITORY + _TAIL
+_BASE = REPOSITORY_PAGE + _SETTINGS_PATH
 ROUTES = (
     ("GET", _BASE, show),
     ("POST", _BASE + "/rules", set_rules),
     ("POST", _BASE + "/arguments", set_arguments),
-    ("POST", _BASE + "/poll", set_poll),
-    ("POST", _BASE + "/trigger", renew_trigger),
+    ("POST", _BASE + "/poll", set_poll_interval),
+    ("POST", _BASE + "/trigger", rotate_trigger_secret),
     ("POST", _BASE + "/unlink", unlink),
 )

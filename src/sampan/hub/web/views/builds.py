@@ -10,14 +10,18 @@ from markupsafe import Markup
 from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
-from sampan.hub.accounts.repository_access import MissingRight, RepositoryNotFound, Seen
+from sampan.hub.accounts.repository_access import (
+    MissingRight,
+    RepositoryNotFound,
+    VisibleRepository,
+)
 from sampan.hub.automation.builds import queue, sources
 from sampan.hub.automation.builds.manual import start_again, start_builds
 from sampan.hub.automation.builds.queue import AutomatedBuild, BuildNotFound, BuildStatus
-from sampan.hub.automation.rights import find_lost_right
-from sampan.hub.web.frames import REPOSITORY, frame_repository
-from sampan.hub.web.views.live import Gone, stream_log
-from sampan.hub.web.visit import Page, Reply, SignInNeeded, WebRequest, refilling
+from sampan.hub.automation.rights import explain_lost_access
+from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
+from sampan.hub.web.views.live import LogAccessLost, stream_log
+from sampan.hub.web.visit import Page, SignInRequired, ViewResult, WebRequest, rerender_on_error
 from sampan.lib.units import NANOS
 
 BUILDS_PER_PAGE = 20
@@ -32,108 +36,116 @@ def format_duration(build: AutomatedBuild) -> str:
     return f"{minutes} min {rest} s" if minutes else f"{rest} s"
 
 
-def show_all(visit: WebRequest, connection: Connection) -> Reply:
-    asked = visit.part(BUILDS_PER_PAGE)
-    seen = visit.demand(connection)
-    repository_id = seen.repository.id
-    listed, count = queue.list_builds(connection, repository_id, **asked.window)
+def show_all(request: WebRequest, connection: Connection) -> ViewResult:
+    paging = request.parse_paging(BUILDS_PER_PAGE)
+    visible = request.require_right(connection)
+    repository_id = visible.repository.id
+    builds, count = queue.list_builds(connection, repository_id, **paging.window)
     source = sources.find(connection, repository_id)
-    return frame_repository(visit, connection, seen, "/builds")(
+    return make_repository_renderer(request, connection, visible, "/builds")(
         "builds.html",
         source=source,
-        lost=source and find_lost_right(connection, source.linked_by, repository_id),
+        lost=source and explain_lost_access(connection, source.linked_by, repository_id),
         rules=sources.list_rules(connection, repository_id),
-        listed=listed,
-        part=asked.counted(count),
+        listed=builds,
+        part=paging.with_count(count),
         took=format_duration,
-        ready=visit.services.automation.builds,
+        ready=request.services.automation.has_builder,
     )
 
 
-@refilling(show_all, InvalidArgument)
-def link(visit: WebRequest, connection: Connection) -> Reply:
-    seen = visit.demand(connection)
-    visit.services.automation.link(connection, seen, visit.caller, visit.form["url"])
-    return visit.redirect_to(seen.repository, "/builds/settings", "linked")
+@rerender_on_error(show_all, InvalidArgument)
+def link(request: WebRequest, connection: Connection) -> ViewResult:
+    visible = request.require_right(connection)
+    request.services.automation.link(connection, visible, request.caller, request.form["url"])
+    return request.redirect_to_repository(visible.repository, "/builds/settings", "linked")
 
 
-@refilling(show_all, InvalidArgument)
-def start(visit: WebRequest, connection: Connection) -> Reply:
+@rerender_on_error(show_all, InvalidArgument)
+def start(request: WebRequest, connection: Connection) -> ViewResult:
     """Queue builds for the form's branch or tag."""
-    repository = visit.demand(connection).repository
-    form = visit.form
-    made = start_builds(connection, repository.id, form["kind"], form["ref"], who=visit.caller.name)
-    visit.wake_automation()
-    return visit.redirect_to(
-        repository, f"/builds/{made[0]}" if len(made) == 1 else "/builds", "queued"
+    repository = request.require_right(connection).repository
+    form = request.form
+    build_ids = start_builds(
+        connection, repository.id, form["kind"], form["ref"], requested_by=request.caller.name
+    )
+    request.wake_automation()
+    return request.redirect_to_repository(
+        repository, f"/builds/{build_ids[0]}" if len(build_ids) == 1 else "/builds", "queued"
     )
 
 
-def _get_build(visit: WebRequest, connection: Connection) -> tuple[Seen, AutomatedBuild]:
-    seen = visit.demand(connection)
-    return seen, queue.get(connection, int(visit.text("id")), seen.repository.id)
+def _get_build(
+    request: WebRequest, connection: Connection
+) -> tuple[VisibleRepository, AutomatedBuild]:
+    visible = request.require_right(connection)
+    return visible, queue.get(connection, int(request.get_path_param("id")), visible.repository.id)
 
 
-async def show(visit: WebRequest) -> Reply:
+async def show(request: WebRequest) -> ViewResult:
     """Render one build's page, and stream its log until the build ends."""
 
-    def work(connection: Connection) -> tuple[partial[Page], AutomatedBuild]:
-        seen, build = _get_build(visit, connection)
-        return frame_repository(visit, connection, seen, "/builds"), build
+    def load(connection: Connection) -> tuple[partial[Page], AutomatedBuild]:
+        visible, build = _get_build(request, connection)
+        return make_repository_renderer(request, connection, visible, "/builds"), build
 
-    render, build = await visit.read(work)
-    read = partial(visit.services.automation.read_log, build.id)
+    render, build = await request.read(load)
+    read = partial(request.services.automation.read_log, build.id)
     text = "" if build.is_open else (await read()).decode("utf-8", "replace")
     page = render("build.html", build=build, log=text, took=format_duration)
     if not build.is_open:
         return page
-    return await stream_log(visit.request, visit.finish(page), read, partial(_describe_end, visit))
+    return await stream_log(
+        request.request, request.render_response(page), read, partial(_render_result, request)
+    )
 
 
-async def _describe_end(visit: WebRequest) -> str:
+async def _render_result(request: WebRequest) -> str:
     """Return the build's result as HTML, or "" while it runs. Raises LogAccessLost."""
     try:
-        _, build = await visit.read(lambda c: _get_build(visit.again(c), c))
-    except (SignInNeeded, RepositoryNotFound, MissingRight, BuildNotFound) as error:
-        raise Gone from error
+        _, build = await request.read(
+            lambda connection: _get_build(request.revalidate(connection), connection)
+        )
+    except (SignInRequired, RepositoryNotFound, MissingRight, BuildNotFound) as error:
+        raise LogAccessLost from error
     if build.is_open:
         return ""
     kind = "good" if build.state == BuildStatus.SUCCESS else "bad"
-    took = format_duration(build)
+    duration = format_duration(build)
     note = Markup(
         '<div class="note {} ended" role="status">{}. <a href="">Reload the page</a></div>'
     )
-    return note.format(kind, f"Build {build.state}" + (f" after {took}" if took else ""))
+    return note.format(kind, f"Build {build.state}" + (f" after {duration}" if duration else ""))
 
 
-async def show_log(visit: WebRequest) -> Reply:
-    _, build = await visit.read(partial(_get_build, visit))
-    text = (await visit.services.automation.read_log(build.id)).decode("utf-8", "replace")
-    return visit.done(web.Response(text=text, content_type="text/plain", charset="utf-8"))
+async def show_log(request: WebRequest) -> ViewResult:
+    _, build = await request.read(partial(_get_build, request))
+    text = (await request.services.automation.read_log(build.id)).decode("utf-8", "replace")
+    return request.finalize(web.Response(text=text, content_type="text/plain", charset="utf-8"))
 
 
-def cancel(visit: WebRequest, connection: Connection) -> Reply:
-    seen, build = _get_build(visit, connection)
-    visit.cancel_build(connection, build)
-    return visit.redirect_to(seen.repository, f"/builds/{build.id}", note="")
+def cancel(request: WebRequest, connection: Connection) -> ViewResult:
+    visible, build = _get_build(request, connection)
+    request.cancel_build(connection, build)
+    return request.redirect_to_repository(visible.repository, f"/builds/{build.id}", note="")
 
 
-def repeat(visit: WebRequest, connection: Connection) -> Reply:
+def rebuild(request: WebRequest, connection: Connection) -> ViewResult:
     """Queue the build again at the ref's current commit, and redirect to the new build."""
-    seen, build = _get_build(visit, connection)
-    made = start_again(connection, build, who=visit.caller.name)
-    visit.wake_automation()
-    return visit.redirect_to(seen.repository, f"/builds/{made}", "queued")
+    visible, build = _get_build(request, connection)
+    build_id = start_again(connection, build, requested_by=request.caller.name)
+    request.wake_automation()
+    return request.redirect_to_repository(visible.repository, f"/builds/{build_id}", "queued")
 
 
-_BASE = REPOSITORY + "/builds"
-_ONE = _BASE + "/{id:[0-9]{1,17}}"
+_BASE = REPOSITORY_PAGE + "/builds"
+_BUILD_PATH = _BASE + "/{id:[0-9]{1,17}}"
 ROUTES = (
     ("GET", _BASE, show_all),
     ("POST", _BASE + "/source", link),
     ("POST", _BASE + "/start", start),
-    ("GET", _ONE, show),
-    ("GET", _ONE + "/log", show_log),
-    ("POST", _ONE + "/cancel", cancel),
-    ("POST", _ONE + "/again", repeat),
+    ("GET", _BUILD_PATH, show),
+    ("GET", _BUILD_PATH + "/log", show_log),
+    ("POST", _BUILD_PATH + "/cancel", cancel),
+    ("POST", _BUILD_PATH + "/again", rebuild),
 )

@@ -4,42 +4,47 @@ from functools import partial
 
 from sqlalchemy import Connection
 
-from sampan.hub.contents.search import Findings, ScanResult, find_images, find_inventory
+from sampan.hub.contents.search import Findings, ScanResult, find_images, find_scan
 from sampan.hub.repositories import tags
-from sampan.hub.web.frames import frame_repository
-from sampan.hub.web.visit import Page, Reply, WebRequest
+from sampan.hub.web.frames import make_repository_renderer
+from sampan.hub.web.visit import Page, ViewResult, WebRequest
 
-PER_PAGE = 50
+PAGE_SIZE = 50
 
 
-async def show_packages(visit: WebRequest) -> Reply:
-    words = visit.query("filter").lower()
-    only_faults = visit.query("faults") == "1"
+async def show_packages(request: WebRequest) -> ViewResult:
+    query = request.query("filter").lower()
+    only_vulnerable = request.query("faults") == "1"
 
-    def work(connection: Connection) -> tuple[partial[Page], ScanResult | None]:
-        seen = visit.see(connection)
-        tag = tags.get_tag(connection, seen.repository.id, seen.repository.path, visit.text("tag"))
-        platform = tag.choose_platform(visit.query("platform"))
-        render = frame_repository(visit, connection, seen, "/tags")
-        inventory = find_inventory(connection, platform.digest) if platform else None
+    def load(connection: Connection) -> tuple[partial[Page], ScanResult | None]:
+        visible = request.require_readable(connection)
+        tag = tags.get_tag(
+            connection,
+            visible.repository.id,
+            visible.repository.path,
+            request.get_path_param("tag"),
+        )
+        platform = tag.choose_platform(request.query("platform"))
+        render = make_repository_renderer(request, connection, visible, "/tags")
+        inventory = find_scan(connection, platform.digest) if platform else None
         return partial(render, tag=tag, platform=platform, inventory=inventory), inventory
 
-    render, inventory = await visit.read(work)
-    finder = visit.services.faults
+    render, inventory = await request.read(load)
+    finder = request.services.faults
     findings = Findings({}, ())
     if finder and inventory:
-        findings = await visit.services.workers.run(finder.find, inventory)
-    shown = [
+        findings = await request.services.workers.run(finder.find, inventory)
+    packages = [
         package
         for package in (inventory.packages if inventory else ())
-        if words in f"{package.name} {package.origin}".lower()
-        and (not only_faults or package in findings.faults)
+        if query in f"{package.name} {package.origin}".lower()
+        and (not only_vulnerable or package in findings.faults)
     ]
     return render(
         "packages.html",
-        words=words,
-        only_faults=only_faults,
-        packages=shown,
+        words=query,
+        only_faults=only_vulnerable,
+        packages=packages,
         faults=findings.faults,
         unchecked=findings.unchecked,
         fault_count=findings.count,
@@ -47,11 +52,13 @@ async def show_packages(visit: WebRequest) -> Reply:
     )
 
 
-def search(visit: WebRequest, connection: Connection) -> Reply:
-    asked = visit.part(PER_PAGE)
-    words = visit.query("q")
-    images, count = find_images(connection, visit.caller, words, **asked.window)
-    return visit.render("package_search.html", words=words, found=images, part=asked.counted(count))
+def search(request: WebRequest, connection: Connection) -> ViewResult:
+    paging = request.parse_paging(PAGE_SIZE)
+    query = request.query("q")
+    images, count = find_images(connection, request.caller, query, **paging.window)
+    return request.render(
+        "package_search.html", words=query, found=images, part=paging.with_count(count)
+    )
 
 
 ROUTES = (

@@ -10,79 +10,86 @@ from sqlalchemy import Connection
 from sampan.hub.accounts import organisations, users
 from sampan.hub.accounts.permissions import OrgRole
 from sampan.hub.repositories import catalog
-from sampan.hub.web.visit import THEME, THEMES, YEAR_S, Reply, WebRequest, keep_local_path
+from sampan.hub.web.visit import (
+    THEME_COOKIE,
+    THEMES,
+    YEAR_S,
+    ViewResult,
+    WebRequest,
+    sanitize_redirect_path,
+)
 
-_PER_PAGE = 20
+_PAGE_SIZE = 20
 
 
-async def send_favicon(visit: WebRequest) -> web.StreamResponse:
-    return visit.redirect("/static/sampan.svg")
+async def send_favicon(request: WebRequest) -> web.StreamResponse:
+    return request.redirect("/static/sampan.svg")
 
 
-def _list(
-    visit: WebRequest,
+def _load_page(
+    request: WebRequest,
     connection: Connection,
     find: Callable[..., catalog.RepositoryPage],
-    words: str,
+    query: str,
 ) -> dict[str, Any]:
     """Return the template's values for the requested page and ordering of a repository list."""
-    asked = visit.part(_PER_PAGE)
-    order = visit.query("sort")
-    order = order if order in catalog.ORDERINGS else catalog.BEST
+    paging = request.parse_paging(_PAGE_SIZE)
+    order = request.query("sort")
+    order = order if order in catalog.ORDERINGS else catalog.BEST_MATCH
     repositories, count = find(
-        connection, visit.caller, words=words, ordering=order, **asked.window
+        connection, request.caller, words=query, ordering=order, **paging.window
     )
     return {
         "repositories": repositories,
         "pushes": catalog.find_last_pushes(connection, repositories),
-        "part": asked.counted(count),
-        "words": words,
+        "part": paging.with_count(count),
+        "words": query,
         "sort": order,
     }
 
 
-def show_home(visit: WebRequest, connection: Connection) -> Reply:
-    if visit.caller.account is None:
-        repositories, _ = catalog.search(connection, visit.caller, "", ordering="stars", limit=6)
+def show_home(request: WebRequest, connection: Connection) -> ViewResult:
+    if request.caller.account is None:
+        repositories, _ = catalog.search(connection, request.caller, "", ordering="stars", limit=6)
         pushes = catalog.find_last_pushes(connection, repositories)
-        return visit.render("landing.html", repositories=repositories, pushes=pushes)
-    return visit.render(
+        return request.render("landing.html", repositories=repositories, pushes=pushes)
+    return request.render(
         "dashboard.html",
-        starred=catalog.list_starred(connection, visit.caller, limit=8)[0],
-        organisations=organisations.list_for_account(connection, visit.caller.account.id),
-        **_list(visit, connection, catalog.list_for_account, visit.query("filter")),
+        starred=catalog.list_starred(connection, request.caller, limit=8)[0],
+        organisations=organisations.list_for_account(connection, request.caller.account.id),
+        **_load_page(request, connection, catalog.list_for_account, request.query("filter")),
     )
 
 
-def show_search(visit: WebRequest, connection: Connection) -> Reply:
-    return visit.render(
-        "explore.html", **_list(visit, connection, catalog.search, visit.query("q"))
+def show_search(request: WebRequest, connection: Connection) -> ViewResult:
+    return request.render(
+        "explore.html", **_load_page(request, connection, catalog.search, request.query("q"))
     )
 
 
-def show_namespace(visit: WebRequest, connection: Connection) -> Reply:
+def show_namespace(request: WebRequest, connection: Connection) -> ViewResult:
     """Show the public page of an account or organisation."""
-    name = visit.text("name")
+    name = request.get_path_param("name")
     role = None
     organisation = organisations.find(connection, name)
-    if organisation and visit.caller.id:
-        role = organisations.find_role(connection, organisation.id, visit.caller.id)
+    if organisation and request.caller.id:
+        role = organisations.find_role(connection, organisation.id, request.caller.id)
     find = partial(catalog.list_in_namespace, namespace=name)
-    return visit.render(
+    return request.render(
         "namespace.html",
         tab="repositories",
         owner=organisation or users.get(connection, name),
         organisation=organisation,
         role=role,
         owns=role is OrgRole.OWNER,
-        **_list(visit, connection, find, visit.query("filter").lower()),
+        **_load_page(request, connection, find, request.query("filter").lower()),
     )
 
 
-async def switch_theme(visit: WebRequest) -> Reply:
-    is_known = visit.form["theme"] in THEMES
-    visit.keep(THEME, visit.form["theme"] if is_known else "", YEAR_S if is_known else 0)
-    return visit.redirect(keep_local_path(visit.form["next"]))
+async def switch_theme(request: WebRequest) -> ViewResult:
+    is_valid = request.form["theme"] in THEMES
+    request.keep(THEME_COOKIE, request.form["theme"] if is_valid else "", YEAR_S if is_valid else 0)
+    return request.redirect(sanitize_redirect_path(request.form["next"]))
 
 
 ROUTES = (

@@ -9,59 +9,65 @@ from sampan.hub.accounts import invitations
 from sampan.hub.accounts.organisations import Organisation
 from sampan.hub.web.views.admin import show_users_page
 from sampan.hub.web.views.organisations import show_members_page
-from sampan.hub.web.visit import Reply, View, WebRequest, refilling
+from sampan.hub.web.visit import View, ViewResult, WebRequest, rerender_on_error
 
-MOST_AT_ONCE = 50
-
-
-@refilling(show_members_page, InvalidArgument, NotFound)
-async def invite_to_organisation(visit: WebRequest) -> Reply:
-    organisation = await visit.read(visit.own)
-    return await _change(visit, organisation, show_members_page, f"/u/{organisation.name}/members")
+MAX_INVITEES = 50
 
 
-@refilling(show_users_page, InvalidArgument, NotFound)
-async def invite_to_hub(visit: WebRequest) -> Reply:
-    visit.administrator()
-    return await _change(visit, None, show_users_page, "/admin/users")
+@rerender_on_error(show_members_page, InvalidArgument, NotFound)
+async def invite_to_organisation(request: WebRequest) -> ViewResult:
+    organisation = await request.read(request.require_ownership)
+    return await _invite_or_revoke(
+        request, organisation, show_members_page, f"/u/{organisation.name}/members"
+    )
 
 
-async def _change(
-    visit: WebRequest, organisation: Organisation | None, page: View, path: str
-) -> Reply:
+@rerender_on_error(show_users_page, InvalidArgument, NotFound)
+async def invite_to_hub(request: WebRequest) -> ViewResult:
+    request.require_administrator()
+    return await _invite_or_revoke(request, None, show_users_page, "/admin/users")
+
+
+async def _invite_or_revoke(
+    request: WebRequest, organisation: Organisation | None, page: View, path: str
+) -> ViewResult:
     """Withdraw an invitation or invite people; `page` shows the links that weren't mailed."""
-    form = visit.form
-    inviter = visit.caller.name
+    form = request.form
+    inviter = request.caller.name
     if form["withdraw"]:
-        await visit.write(invitations.withdraw, form["withdraw"], organisation)
-        return visit.redirect(path, note="removed")
-    wanted = invitations.split_addresses(form["emails"])[:MOST_AT_ONCE]
-    if not wanted:
+        await request.write(invitations.revoke, form["withdraw"], organisation)
+        return request.redirect(path, note="removed")
+    emails = invitations.split_addresses(form["emails"])[:MAX_INVITEES]
+    if not emails:
         raise InvalidArgument("an email address is required")
-    visit.services.post.count_caused(inviter, len(wanted))
+    request.services.post.charge_account(inviter, len(emails))
     invite = partial(invitations.invite, role=form["role"] or "member", team=form["team"])
-    made = await visit.write(
-        lambda c: [(invitation, invite(c, invitation, organisation)) for invitation in wanted]
+    secrets = await request.write(
+        lambda connection: [
+            (address, invite(connection, address, organisation)) for address in emails
+        ]
     )
     name = organisation.name if organisation else ""
-    links = [(email, visit.deliver(email, secret, name, inviter)) for email, secret in made]
-    if visit.services.post.is_on:
-        return visit.redirect(path, note="invited")
-    return await visit.show(page, made=links)
+    links = [
+        (email, request.send_invitation(email, secret, name, inviter)) for email, secret in secrets
+    ]
+    if request.services.post.is_enabled:
+        return request.redirect(path, note="invited")
+    return await request.run_view(page, made=links)
 
 
-def show(visit: WebRequest, connection: Connection) -> Reply:
-    secret = visit.text("secret")
-    return visit.render(
+def show(request: WebRequest, connection: Connection) -> ViewResult:
+    secret = request.get_path_param("secret")
+    return request.render(
         "invitation.html", secret=secret, invited=invitations.find(connection, secret)
     )
 
 
-async def accept(visit: WebRequest) -> Reply:
-    account = visit.account()
-    secret = visit.text("secret")
-    name = await visit.write(invitations.accept, secret, account)
-    return visit.redirect(f"/u/{name}" if name else "/", note="joined" if name else "welcome")
+async def accept(request: WebRequest) -> ViewResult:
+    account = request.require_account()
+    secret = request.get_path_param("secret")
+    name = await request.write(invitations.accept, secret, account)
+    return request.redirect(f"/u/{name}" if name else "/", note="joined" if name else "welcome")
 
 
 ROUTES = (

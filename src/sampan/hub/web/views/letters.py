@@ -9,76 +9,82 @@ from sqlalchemy import Connection
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.hub.accounts import links, users
 from sampan.hub.accounts.users import Account
-from sampan.hub.mail.messages import Letter, LetterWriter
-from sampan.hub.web.visit import Reply, WebRequest, refilling
+from sampan.hub.mail.messages import Email, EmailComposer
+from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
 
-MOST_AT_ONCE = 5  # accounts of one address
-
-
-async def show_forgot(visit: WebRequest) -> Reply:
-    return visit.render("forgot.html", sent=False, name=visit.query("name"))
+MAX_ACCOUNTS_PER_ADDRESS = 5  # accounts of one address
 
 
-async def send_reset_link(visit: WebRequest) -> Reply:
+async def show_forgot(request: WebRequest) -> ViewResult:
+    return request.render("forgot.html", sent=False, name=request.query("name"))
+
+
+async def send_reset_link(request: WebRequest) -> ViewResult:
     """Email a link for a new password; the response doesn't reveal whether the account exists."""
-    post = visit.services.post
-    given = visit.form["name"].lower()
-    if not post.is_on:
+    mailer = request.services.post
+    login = request.form["name"].lower()
+    if not mailer.is_enabled:
         raise Unsupported("this hub doesn't send email: an administrator can set a new password")
-    post.count_request(visit.address)
-    letters = await visit.write(_write_letters, post.writer, given)
-    for letter in letters:
-        post.send(letter)
-    return visit.render("forgot.html", sent=True, name=given)
+    mailer.charge_reset_request(request.address)
+    emails = await request.write(_compose_reset_emails, mailer.composer, login)
+    for email in emails:
+        mailer.send(email)
+    return request.render("forgot.html", sent=True, name=login)
 
 
-def _write_letters(connection: Connection, writer: LetterWriter, given: str) -> list[Letter]:
+def _compose_reset_emails(
+    connection: Connection, composer: EmailComposer, login: str
+) -> list[Email]:
     """Create reset links and compose emails for the accounts with this name or address."""
-    if "@" in given:
-        accounts = users.list_by_email(connection, given)
+    if "@" in login:
+        accounts = users.list_by_email(connection, login)
     else:
-        accounts = [account for account in [users.find(connection, given)] if account]
-    letters = [
-        _write_letter(connection, writer, account)
-        for account in accounts[:MOST_AT_ONCE]
+        accounts = [account for account in [users.find(connection, login)] if account]
+    emails = [
+        _compose_reset_email(connection, composer, account)
+        for account in accounts[:MAX_ACCOUNTS_PER_ADDRESS]
         if account.email and account.is_active
     ]
-    if not letters:  # do the same work, so timing does not reveal whether the account exists
+    if not emails:  # do the same work, so timing does not reveal whether the account exists
         links.create(connection, links.PASSWORD)
-    return letters
+    return emails
 
 
-def _write_letter(connection: Connection, writer: LetterWriter, account: Account) -> Letter:
+def _compose_reset_email(
+    connection: Connection, composer: EmailComposer, account: Account
+) -> Email:
     """Create a reset link and compose its email; an SSO account gets a notice instead."""
     if account.password_hash is None and (account.by_ldap or account.by_oidc):
-        return writer.company_password(account)
-    secret = links.create_for(connection, links.PASSWORD, account)
-    return writer.new_password(account, secret)
+        return composer.compose_sso_password_notice(account)
+    secret = links.create_for_account(connection, links.PASSWORD, account)
+    return composer.compose_password_reset(account, secret)
 
 
-def show_password(visit: WebRequest, connection: Connection) -> Reply:
-    account = links.find_account(connection, links.PASSWORD, visit.text("secret"))
-    return visit.render("new_password.html", secret=visit.text("secret"), account=account)
+def show_password(request: WebRequest, connection: Connection) -> ViewResult:
+    account = links.get_account(connection, links.PASSWORD, request.get_path_param("secret"))
+    return request.render(
+        "new_password.html", secret=request.get_path_param("secret"), account=account
+    )
 
 
-@refilling(show_password, InvalidArgument)
-async def set_password(visit: WebRequest) -> Reply:
+@rerender_on_error(show_password, InvalidArgument)
+async def set_password(request: WebRequest) -> ViewResult:
     """Consume the reset link, set the password and revoke the account's sessions."""
-    secret = visit.text("secret")
-    account = await visit.read(links.find_account, links.PASSWORD, secret)
-    hashed = await visit.hash_password(visit.form["new_password"], account.name)
-    await visit.write(links.set_new_password, secret, hashed)
-    return visit.redirect("/login", note="new-password")
+    secret = request.get_path_param("secret")
+    account = await request.read(links.get_account, links.PASSWORD, secret)
+    password_hash = await request.hash_password(request.form["new_password"], account.name)
+    await request.write(links.reset_password, secret, password_hash)
+    return request.redirect("/login", note="new-password")
 
 
-def show_confirm(visit: WebRequest, connection: Connection) -> Reply:
-    account = links.find_account(connection, links.CONFIRM, visit.text("secret"))
-    return visit.render("confirm.html", secret=visit.text("secret"), account=account)
+def show_confirm(request: WebRequest, connection: Connection) -> ViewResult:
+    account = links.get_account(connection, links.CONFIRM, request.get_path_param("secret"))
+    return request.render("confirm.html", secret=request.get_path_param("secret"), account=account)
 
 
-def confirm(visit: WebRequest, connection: Connection) -> Reply:
-    links.confirm_address(connection, visit.text("secret"))
-    return visit.redirect("/settings" if visit.caller.account else "/login", note="confirmed")
+def confirm(request: WebRequest, connection: Connection) -> ViewResult:
+    links.confirm_address(connection, request.get_path_param("secret"))
+    return request.redirect("/settings" if request.caller.account else "/login", note="confirmed")
 
 
 ROUTES = (

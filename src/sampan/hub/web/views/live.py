@@ -13,31 +13,31 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from aiohttp import web
 from markupsafe import escape
 
-LOG_MARK = "<!--log-->"
-END_MARK = "<!--end-->"
-LOOK_EVERY_S = 0.5
-LONGEST_S = 3600.0
-PIECE_BYTES = 256 << 10
+LOG_MARKER = "<!--log-->"
+END_MARKER = "<!--end-->"
+POLL_INTERVAL_S = 0.5
+MAX_STREAM_S = 3600.0
+CHUNK_BYTES = 256 << 10
 
-Read = Callable[[int, int], Awaitable[bytes]]
+ReadLog = Callable[[int, int], Awaitable[bytes]]
 
 
-class Gone(Exception):
+class LogAccessLost(Exception):
     """The visitor has lost the right to see the log."""
 
 
 async def stream_log(
     request: web.Request,
     rendered: web.Response,
-    read: Read,
-    ended: Callable[[], Awaitable[str]],
+    read: ReadLog,
+    get_result: Callable[[], Awaitable[str]],
 ) -> web.StreamResponse:
-    """Send a page whose log grows until the build ends, or is idle after LONGEST_S.
+    """Send a page whose log grows until the build ends, or is idle after MAX_STREAM_S.
 
     `get_result` returns the result as HTML, or "" while the build runs. It may raise LogAccessLost.
     """
-    before, _, rest = (rendered.text or "").partition(LOG_MARK)
-    middle, _, after = rest.partition(END_MARK)
+    before, _, rest = (rendered.text or "").partition(LOG_MARKER)
+    middle, _, after = rest.partition(END_MARKER)
     response = web.StreamResponse(status=rendered.status, headers=rendered.headers)
     response.headers["X-Accel-Buffering"] = "no"  # nginx would wait for the whole page
     response.cookies.update(rendered.cookies)
@@ -45,35 +45,36 @@ async def stream_log(
     if request.method == "HEAD":
         return response
     await response.write(before.encode())
-    last = ""
+    final_result = ""
     try:
-        async for text, end in _read_pieces(read, ended):
-            last = end
+        async for text, result in _read_chunks(read, get_result):
+            final_result = result
             if text:
                 await response.write(str(escape(text)).encode())
-    except Gone:
-        last = ""
-    await response.write((middle + str(last) + after).encode())
+    except LogAccessLost:
+        final_result = ""
+    await response.write((middle + str(final_result) + after).encode())
     await response.write_eof()
     return response
 
 
-async def _read_pieces(
-    read: Read, ended: Callable[[], Awaitable[str]]
+async def _read_chunks(
+    read: ReadLog, get_result: Callable[[], Awaitable[str]]
 ) -> AsyncIterator[tuple[str, str]]:
     """Yield chunks of a growing log, each with the result HTML ("" while the build runs)."""
     decoder = codecs.getincrementaldecoder("utf-8")("replace")
     offset = 0
-    until = asyncio.get_running_loop().time() + LONGEST_S
-    end = ""
+    deadline = asyncio.get_running_loop().time() + MAX_STREAM_S
+    result = ""
     while True:
-        had_ended = bool(end)  # only a read that begins after the end gets the last lines
-        piece = await read(offset, PIECE_BYTES)
-        end = await ended() or end  # check permissions after the read, to cover all that was read
-        offset += len(piece)
-        yield decoder.decode(piece), end
-        if piece or (end and not had_ended):
+        had_result = bool(result)  # only a read that begins after the end gets the last lines
+        chunk = await read(offset, CHUNK_BYTES)
+        # Check permissions after the read, to cover all that was read.
+        result = await get_result() or result
+        offset += len(chunk)
+        yield decoder.decode(chunk), result
+        if chunk or (result and not had_result):
             continue
-        if end or asyncio.get_running_loop().time() > until:
+        if result or asyncio.get_running_loop().time() > deadline:
             return
-        await asyncio.sleep(LOOK_EVERY_S)
+        await asyncio.sleep(POLL_INTERVAL_S)

@@ -10,12 +10,12 @@ from sampan.hub.repositories import attachments, edits, stats, tags
 from sampan.hub.repositories.history import pair_with_layers
 from sampan.hub.storage.driver import StorageDriver
 from sampan.hub.v2 import releases
-from sampan.hub.web.frames import REPOSITORY, frame_repository
-from sampan.hub.web.visit import Page, Reply, WebRequest
+from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
+from sampan.hub.web.visit import Page, ViewResult, WebRequest
 
 TAGS_PER_PAGE = 25
-CONFIG_MOST_BYTES = 1 << 20
-SORTS = {
+MAX_CONFIG_BYTES = 1 << 20
+SORT_LABELS = {
     "newest": "Newest",
     "oldest": "Oldest",
     "-version": "Highest version",
@@ -24,62 +24,67 @@ SORTS = {
 }
 
 
-def show_overview(visit: WebRequest, connection: Connection) -> Reply:
-    seen = visit.see(connection)
-    newest, count = tags.list_tags(connection, seen.repository.id, limit=6, attached=False)
-    return frame_repository(visit, connection, seen, "")(
+def show_overview(request: WebRequest, connection: Connection) -> ViewResult:
+    visible = request.require_readable(connection)
+    newest, count = tags.list_tags(connection, visible.repository.id, limit=6, attached=False)
+    return make_repository_renderer(request, connection, visible, "")(
         "overview.html",
         newest=newest,
         tag_count=count,
-        pulls=stats.list_pulls(connection, seen.repository.id),
-        to_pull=tags.find_newest(connection, seen.repository.id),
+        pulls=stats.list_pulls(connection, visible.repository.id),
+        to_pull=tags.find_newest(connection, visible.repository.id),
     )
 
 
-def show_tags(visit: WebRequest, connection: Connection) -> Reply:
-    asked = visit.part(TAGS_PER_PAGE)
-    name = visit.query("filter")
-    seen = visit.see(connection)
-    order = visit.query("sort").replace("name", "version")  # as older links call it
-    order = order if order in SORTS else "newest"
-    only_attached = visit.query("attached") == "1"
-    repository_id = seen.repository.id
+def show_tags(request: WebRequest, connection: Connection) -> ViewResult:
+    requested = request.parse_paging(TAGS_PER_PAGE)
+    name = request.query("filter")
+    visible = request.require_readable(connection)
+    order = request.query("sort").replace("name", "version")  # as older links call it
+    order = order if order in SORT_LABELS else "newest"
+    only_attached = request.query("attached") == "1"
+    repository_id = visible.repository.id
     read = partial(tags.list_tags, connection, repository_id, name=name, attached=only_attached)
-    listed_tags, count = read(ordering=order, **asked.window)
-    part = asked.counted(count)
-    if part.page > part.last:  # its tags were just removed
-        part = replace(part, page=part.last)
-        listed_tags, _ = read(ordering=order, **part.window)
-    finder = visit.services.faults
+    listed_tags, count = read(ordering=order, **requested.window)
+    paging = requested.with_count(count)
+    if paging.page > paging.last:  # its tags were just removed
+        paging = replace(paging, page=paging.last)
+        listed_tags, _ = read(ordering=order, **paging.window)
+    finder = request.services.faults
     images = {tag.platforms[0].digest for tag in listed_tags if tag.platforms}
-    return frame_repository(visit, connection, seen, "/tags")(
+    return make_repository_renderer(request, connection, visible, "/tags")(
         "tags.html",
         name=name,
         sort=order,
-        sorts=SORTS,
+        sorts=SORT_LABELS,
         found=listed_tags,
         beside=attachments.list_for_tags(connection, repository_id, listed_tags),
         others=tags.list_tags(connection, repository_id, limit=0, attached=True)[1],
         only_attached=only_attached,
         aliases=tags.find_aliases(connection, repository_id, listed_tags),
         faults=finder.count(connection, images) if finder else None,
-        part=part,
+        part=paging,
         untagged=len(releases.list_untagged(connection, repository_id)),
     )
 
 
-async def show_tag(visit: WebRequest) -> Reply:
-    def work(connection: Connection) -> tuple[partial[Page], tags.ImageDetails | None]:
-        seen = visit.see(connection)
-        tag = tags.get_tag(connection, seen.repository.id, seen.repository.path, visit.text("tag"))
-        platform = tag.choose_platform(visit.query("platform"))
-        image = tags.get_image(connection, seen.repository.id, platform) if platform else None
-        beside = attachments.list_for_image(connection, seen.repository.id, tag)
-        render = frame_repository(visit, connection, seen, "/tags")
-        return partial(render, tag=tag, image=image, beside=beside), image
+async def show_tag(request: WebRequest) -> ViewResult:
+    def load(connection: Connection) -> tuple[partial[Page], tags.ImageDetails | None]:
+        visible = request.require_readable(connection)
+        tag = tags.get_tag(
+            connection,
+            visible.repository.id,
+            visible.repository.path,
+            request.get_path_param("tag"),
+        )
+        platform = tag.choose_platform(request.query("platform"))
+        image = tags.get_image(connection, visible.repository.id, platform) if platform else None
+        attached = attachments.list_for_image(connection, visible.repository.id, tag)
+        render = make_repository_renderer(request, connection, visible, "/tags")
+        return partial(render, tag=tag, image=image, beside=attached), image
 
-    render, image = await visit.read(work)
-    services = visit.services
+    render, image = await request.read(load)
+    services = request.services
     steps = []
     if image is not None:
         config = await services.workers.run(_read_config, services.storage, image.config_digest)
@@ -90,7 +95,7 @@ async def show_tag(visit: WebRequest) -> Reply:
 def _read_config(storage: StorageDriver, digest: str) -> bytes:
     """Read an image's config; empty if it is missing, too large or damaged."""
     size = storage.find_size(digest) if digest else None
-    if not size or size > CONFIG_MOST_BYTES:
+    if not size or size > MAX_CONFIG_BYTES:
         return b""
     try:
         with storage.open(digest, 0, size) as source:
@@ -99,14 +104,18 @@ def _read_config(storage: StorageDriver, digest: str) -> bytes:
         return b""
 
 
-def set_star(visit: WebRequest, connection: Connection) -> Reply:
-    edits.set_star(connection, visit.caller, *visit.repository, on=visit.form["on"] == "yes")
-    return visit.redirect_to(visit.see(connection).repository, "", note="")
+def set_star(request: WebRequest, connection: Connection) -> ViewResult:
+    edits.set_star(
+        connection, request.caller, *request.repository, starred=request.form["on"] == "yes"
+    )
+    return request.redirect_to_repository(
+        request.require_readable(connection).repository, "", note=""
+    )
 
 
 ROUTES = (
-    ("GET", REPOSITORY, show_overview),
-    ("GET", REPOSITORY + "/tags", show_tags),
-    ("GET", REPOSITORY + "/tags/{tag}", show_tag),
-    ("POST", REPOSITORY + "/star", set_star),
+    ("GET", REPOSITORY_PAGE, show_overview),
+    ("GET", REPOSITORY_PAGE + "/tags", show_tags),
+    ("GET", REPOSITORY_PAGE + "/tags/{tag}", show_tag),
+    ("POST", REPOSITORY_PAGE + "/star", set_star),
 )

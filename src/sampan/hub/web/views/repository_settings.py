@@ -4,138 +4,154 @@ from sqlalchemy import Connection
 
 from sampan.errors import AlreadyExists, Denied, InvalidArgument, NotFound
 from sampan.hub.accounts import organisations
-from sampan.hub.accounts.names import BadName
+from sampan.hub.accounts.names import InvalidField
 from sampan.hub.accounts.permissions import OrgRole, Right
-from sampan.hub.accounts.quota_settings import PrivateFull
+from sampan.hub.accounts.quota_settings import PrivateQuotaExceeded
 from sampan.hub.repositories import edits, moves
 from sampan.hub.v2 import releases
-from sampan.hub.web.frames import REPOSITORY, frame_repository
+from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
 from sampan.hub.web.pages import change_query
-from sampan.hub.web.visit import Reply, WebRequest, refilling
+from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
 
 
-def show_new(visit: WebRequest, connection: Connection) -> Reply:
-    account = visit.account()
-    mine = organisations.list_for_account(connection, account.id)
-    others = [
-        organisation.name for organisation, role in mine if role in (OrgRole.OWNER, OrgRole.EDITOR)
+def show_new(request: WebRequest, connection: Connection) -> ViewResult:
+    account = request.require_account()
+    memberships = organisations.list_for_account(connection, account.id)
+    organisation_names = [
+        organisation.name
+        for organisation, role in memberships
+        if role in (OrgRole.OWNER, OrgRole.EDITOR)
     ]
-    return visit.render(
+    return request.render(
         "new.html",
-        owners=[account.name, *others],
-        namespace=visit.form["namespace"] or visit.query("namespace"),
-        private=visit.form["visibility"] == "private" if visit.form else account.private_by_default,
+        owners=[account.name, *organisation_names],
+        namespace=request.form["namespace"] or request.query("namespace"),
+        private=request.form["visibility"] == "private"
+        if request.form
+        else account.private_by_default,
     )
 
 
-@refilling(show_new, InvalidArgument, AlreadyExists, Denied, NotFound)
-def create(visit: WebRequest, connection: Connection) -> Reply:
-    made = edits.create(
+@rerender_on_error(show_new, InvalidArgument, AlreadyExists, Denied, NotFound)
+def create(request: WebRequest, connection: Connection) -> ViewResult:
+    repository = edits.create(
         connection,
-        visit.caller,
-        visit.form["namespace"] or visit.caller.name,
-        visit.form["name"],
-        description=visit.form["description"],
-        is_private=visit.form["visibility"] == "private",
-        plan=visit.services.plan,
+        request.caller,
+        request.form["namespace"] or request.caller.name,
+        request.form["name"],
+        description=request.form["description"],
+        is_private=request.form["visibility"] == "private",
+        quotas=request.services.plan,
     )
-    return visit.redirect_to(made, "", "created")
+    return request.redirect_to_repository(repository, "", "created")
 
 
-def show_settings(visit: WebRequest, connection: Connection) -> Reply:
-    render = frame_repository(visit, connection, visit.demand(connection), "/settings")
+def show_settings(request: WebRequest, connection: Connection) -> ViewResult:
+    render = make_repository_renderer(
+        request, connection, request.require_right(connection), "/settings"
+    )
     return render("settings.html")
 
 
-@refilling(show_settings, BadName)
-def save(visit: WebRequest, connection: Connection) -> Reply:
-    repository = visit.demand(connection).repository
-    plan = visit.services.plan
-    short = visit.form["description"]
-    full = visit.form["full_description"]
-    edits.edit(connection, repository, description=short, full_description=full, plan=plan)
-    return visit.redirect_to(repository, "/settings")
+@rerender_on_error(show_settings, InvalidField)
+def save(request: WebRequest, connection: Connection) -> ViewResult:
+    repository = request.require_right(connection).repository
+    quotas = request.services.plan
+    description = request.form["description"]
+    overview = request.form["full_description"]
+    edits.edit(
+        connection, repository, description=description, full_description=overview, quotas=quotas
+    )
+    return request.redirect_to_repository(repository, "/settings")
 
 
-@refilling(show_settings, PrivateFull, field="visibility", status=409)
-def set_visibility(visit: WebRequest, connection: Connection) -> Reply:
-    repository = visit.demand(connection).repository
-    wanted = visit.form["visibility"]
-    if wanted not in {"public", "private"}:
+@rerender_on_error(show_settings, PrivateQuotaExceeded, field="visibility", status=409)
+def set_visibility(request: WebRequest, connection: Connection) -> ViewResult:
+    repository = request.require_right(connection).repository
+    visibility = request.form["visibility"]
+    if visibility not in {"public", "private"}:
         raise InvalidArgument("choose public or private")
-    edits.edit(connection, repository, is_private=wanted == "private", plan=visit.services.plan)
-    return visit.redirect_to(repository, "/settings")
+    edits.edit(
+        connection, repository, is_private=visibility == "private", quotas=request.services.plan
+    )
+    return request.redirect_to_repository(repository, "/settings")
 
 
-@refilling(show_settings, BadName, AlreadyExists)
-def rename(visit: WebRequest, connection: Connection) -> Reply:
-    visit.demand(connection, Right.DELETE)
-    repository = moves.rename(connection, visit.caller, *visit.repository, to=visit.form["name"])
-    return visit.redirect_to(repository, "/settings", "renamed")
+@rerender_on_error(show_settings, InvalidField, AlreadyExists)
+def rename(request: WebRequest, connection: Connection) -> ViewResult:
+    request.require_right(connection, Right.DELETE)
+    repository = moves.rename(
+        connection, request.caller, *request.repository, to=request.form["name"]
+    )
+    return request.redirect_to_repository(repository, "/settings", "renamed")
 
 
-@refilling(show_settings, NotFound, AlreadyExists, Denied, field="owner")
-def transfer(visit: WebRequest, connection: Connection) -> Reply:
-    visit.demand(connection, Right.DELETE)
-    to = visit.form["owner"].lower()
-    plan = visit.services.plan
-    repository = moves.transfer(connection, visit.caller, *visit.repository, to=to, plan=plan)
-    return visit.redirect_to(repository, "/settings", "transferred")
+@rerender_on_error(show_settings, NotFound, AlreadyExists, Denied, field="owner")
+def transfer(request: WebRequest, connection: Connection) -> ViewResult:
+    request.require_right(connection, Right.DELETE)
+    to = request.form["owner"].lower()
+    quotas = request.services.plan
+    repository = moves.transfer(
+        connection, request.caller, *request.repository, to=to, quotas=quotas
+    )
+    return request.redirect_to_repository(repository, "/settings", "transferred")
 
 
-@refilling(show_settings, BadName)
-async def remove(visit: WebRequest) -> Reply:
+@rerender_on_error(show_settings, InvalidField)
+async def remove(request: WebRequest) -> ViewResult:
     """Delete the repository and its unfinished uploads if the form confirms its name."""
 
-    def work(connection: Connection) -> list[str]:
-        repository = visit.demand(connection, Right.DELETE).repository
-        if visit.form["confirm"] not in {repository.path, repository.name}:
-            raise BadName("confirm", "type the repository's name to remove it")
-        return edits.remove(connection, visit.caller, *visit.repository)
+    def delete_repository(connection: Connection) -> list[str]:
+        repository = request.require_right(connection, Right.DELETE).repository
+        if request.form["confirm"] not in {repository.path, repository.name}:
+            raise InvalidField("confirm", "type the repository's name to remove it")
+        return edits.remove(connection, request.caller, *request.repository)
 
-    await visit.services.drop_uploads(await visit.write(work))
-    return visit.redirect("/", note="removed")
+    await request.services.drop_uploads(await request.write(delete_repository))
+    return request.redirect("/", note="removed")
 
 
-async def remove_tags(visit: WebRequest) -> Reply:
+async def remove_tags(request: WebRequest) -> ViewResult:
     """Remove the form's tags if `sure` is set; otherwise ask first."""
-    chosen = [tag for tag in (await visit.request.post()).getall("tag", []) if isinstance(tag, str)]
-    names = list(dict.fromkeys(chosen + visit.form["all"].split()))  # "all" names a page's tags
+    selected = [
+        tag for tag in (await request.request.post()).getall("tag", []) if isinstance(tag, str)
+    ]
+    names = list(dict.fromkeys(selected + request.form["all"].split()))  # "all" names a page's tags
     if not names:
         raise InvalidArgument("choose the tags to remove")
 
-    def work(connection: Connection) -> Reply:
-        seen = visit.demand(connection, Right.DELETE_TAGS)
-        services = visit.services
-        if visit.form["sure"] != "yes":
-            return frame_repository(visit, connection, seen, "/tags")(
+    def confirm_or_remove(connection: Connection) -> ViewResult:
+        visible = request.require_right(connection, Right.DELETE_TAGS)
+        services = request.services
+        if request.form["sure"] != "yes":
+            return make_repository_renderer(request, connection, visible, "/tags")(
                 "remove_tags.html", names=names
             )
-        edits.remove_tags(connection, seen.repository, names, services.plan, services.room)
-        query = change_query(visit.request.query).rstrip("?")
-        return visit.redirect_to(seen.repository, f"/tags{query}", "removed")
+        edits.remove_tags(connection, visible.repository, names, services.plan, services.room)
+        query = change_query(request.request.query).rstrip("?")
+        return request.redirect_to_repository(visible.repository, f"/tags{query}", "removed")
 
-    return await visit.write(work)
+    return await request.write(confirm_or_remove)
 
 
-def remove_untagged(visit: WebRequest, connection: Connection) -> Reply:
+def remove_untagged(request: WebRequest, connection: Connection) -> ViewResult:
     """Release untagged images from the quota; they are collected when their lease expires."""
-    repository = visit.demand(connection, Right.DELETE_TAGS).repository
+    repository = request.require_right(connection, Right.DELETE_TAGS).repository
     releases.release_manifests(
         connection, repository.id, releases.list_untagged(connection, repository.id)
     )
-    return visit.redirect_to(repository, "/tags", "removed")
+    return request.redirect_to_repository(repository, "/tags", "removed")
 
 
 ROUTES = (
     ("GET", "/new", show_new),
     ("POST", "/new", create),
-    ("GET", REPOSITORY + "/settings", show_settings),
-    ("POST", REPOSITORY + "/settings", save),
-    ("POST", REPOSITORY + "/visibility", set_visibility),
-    ("POST", REPOSITORY + "/tags/remove-untagged", remove_untagged),
-    ("POST", REPOSITORY + "/rename", rename),
-    ("POST", REPOSITORY + "/transfer", transfer),
-    ("POST", REPOSITORY + "/remove", remove),
-    ("POST", REPOSITORY + "/tags/remove", remove_tags),
+    ("GET", REPOSITORY_PAGE + "/settings", show_settings),
+    ("POST", REPOSITORY_PAGE + "/settings", save),
+    ("POST", REPOSITORY_PAGE + "/visibility", set_visibility),
+    ("POST", REPOSITORY_PAGE + "/tags/remove-untagged", remove_untagged),
+    ("POST", REPOSITORY_PAGE + "/rename", rename),
+    ("POST", REPOSITORY_PAGE + "/transfer", transfer),
+    ("POST", REPOSITORY_PAGE + "/remove", remove),
+    ("POST", REPOSITORY_PAGE + "/tags/remove", remove_tags),
 )

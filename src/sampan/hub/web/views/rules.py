@@ -7,110 +7,114 @@ from sqlalchemy import Connection
 
 from sampan.errors import InvalidArgument
 from sampan.hub.retention import rules, tidier
-from sampan.hub.retention.retention import BadTagRule, Retention, check
-from sampan.hub.web.frames import REPOSITORY, frame_owner, frame_repository
-from sampan.hub.web.visit import FormFields, Reply, WebRequest, refilling
+from sampan.hub.retention.retention import BadTagRule, RetentionRule, check_rule
+from sampan.hub.web.frames import REPOSITORY_PAGE, make_owner_renderer, make_repository_renderer
+from sampan.hub.web.visit import FormFields, ViewResult, WebRequest, rerender_on_error
 
-NUMBERS = ("newest", "younger_days", "pulled_days")
-PATTERNS = ("keep", "only")
+NUMBER_FIELDS = ("newest", "younger_days", "pulled_days")
+PATTERN_FIELDS = ("keep", "only")
 _NO_PREVIEW = {"decisions": None, "seen_rule": "", "fitting": None}
 
 
-def _read_rule(form: FormFields) -> tuple[Retention | None, str]:
+def _read_rule(form: FormFields) -> tuple[RetentionRule | None, str]:
     """Return the form's rule (None: remove it), and a token if it needs a preview first.
 
     The preview page puts the token into its form. Raises BadTagRule, BadTagPattern.
     """
     if form["action"] == "remove":
         return None, ""
-    for text in filter(None, (form[name] for name in NUMBERS)):
+    for text in filter(None, (form[name] for name in NUMBER_FIELDS)):
         if not (text.isascii() and text.isdecimal() and len(text) < 7):
             raise BadTagRule(f"{text!r} is not a number")
-    numbers = {name: int(form[name]) if form[name] else None for name in NUMBERS}
-    rule = check(
-        msgspec.convert(numbers | {name: form[name].split() for name in PATTERNS}, Retention)
+    numbers = {name: int(form[name]) if form[name] else None for name in NUMBER_FIELDS}
+    rule = check_rule(
+        msgspec.convert(
+            numbers | {name: form[name].split() for name in PATTERN_FIELDS}, RetentionRule
+        )
     )
-    mark = msgspec.json.encode(rule).decode()
-    return rule, "" if form["action"] == "save" and form["seen"] == mark else mark
+    preview_token = msgspec.json.encode(rule).decode()
+    return rule, "" if form["action"] == "save" and form["seen"] == preview_token else preview_token
 
 
-def _fill_form(visit: WebRequest, rule: Retention | None) -> dict[str, str]:
+def _fill_form(request: WebRequest, rule: RetentionRule | None) -> dict[str, str]:
     """Return the fields for a rule's form: as they were just sent, or else the stored rule's."""
-    sent = FormFields() if "immutable" in visit.form else visit.form
-    if sent or rule is None:
-        return sent
-    shown = {name: str(getattr(rule, name) or "") for name in NUMBERS}
-    return shown | {name: " ".join(getattr(rule, name)) for name in PATTERNS}
+    submitted = FormFields() if "immutable" in request.form else request.form
+    if submitted or rule is None:
+        return submitted
+    values = {name: str(getattr(rule, name) or "") for name in NUMBER_FIELDS}
+    return values | {name: " ".join(getattr(rule, name)) for name in PATTERN_FIELDS}
 
 
-def show(visit: WebRequest, connection: Connection, **preview: Any) -> Reply:
-    seen = visit.demand(connection)
-    repository = seen.repository
-    own = rules.read_retention(connection, repository.id)
+def show(request: WebRequest, connection: Connection, **preview: Any) -> ViewResult:
+    visible = request.require_right(connection)
+    repository = visible.repository
+    explicit = rules.read_retention(connection, repository.id)
     inherited = rules.read_namespace_retention(connection, repository.namespace)
     immutable = " ".join(rules.read_immutable(connection, repository.id))
-    return frame_repository(visit, connection, seen, "/rules")(
+    return make_repository_renderer(request, connection, visible, "/rules")(
         "rules.html",
-        immutable=" ".join(visit.form.get("immutable", immutable).split()),
-        has_rule=own is not None,
+        immutable=" ".join(request.form.get("immutable", immutable).split()),
+        has_rule=explicit is not None,
         inherited=inherited,
-        rule=_fill_form(visit, own or inherited),
+        rule=_fill_form(request, explicit or inherited),
         **_NO_PREVIEW | preview,
     )
 
 
-@refilling(show, InvalidArgument, field="immutable")
-def save_immutable(visit: WebRequest, connection: Connection) -> Reply:
+@rerender_on_error(show, InvalidArgument, field="immutable")
+def save_immutable(request: WebRequest, connection: Connection) -> ViewResult:
     """Save the patterns of immutable tags, after showing once which tags they match."""
-    repository = visit.demand(connection).repository
-    patterns = visit.form["immutable"].split()
-    if patterns and visit.form["seen"] != " ".join(patterns):
+    repository = request.require_right(connection).repository
+    patterns = request.form["immutable"].split()
+    if patterns and request.form["seen"] != " ".join(patterns):
         return show(
-            visit, connection, fitting=rules.list_fitting(connection, repository.id, patterns)
+            request,
+            connection,
+            fitting=rules.list_matching_tags(connection, repository.id, patterns),
         )
     rules.set_immutable(connection, repository.id, patterns)
-    return visit.redirect_to(repository, "/rules")
+    return request.redirect_to_repository(repository, "/rules")
 
 
-@refilling(show, InvalidArgument, field="newest")
-def save_retention(visit: WebRequest, connection: Connection) -> Reply:
+@rerender_on_error(show, InvalidArgument, field="newest")
+def save_retention(request: WebRequest, connection: Connection) -> ViewResult:
     """Save or remove the retention rule; show a preview instead if it was not yet previewed."""
-    repository = visit.demand(connection).repository
-    (rule, mark) = _read_rule(visit.form)
-    if rule and mark:
+    repository = request.require_right(connection).repository
+    (rule, preview_token) = _read_rule(request.form)
+    if rule and preview_token:
         decisions = tidier.preview(connection, repository.id, rule)
-        return show(visit, connection, decisions=decisions, seen_rule=mark)
+        return show(request, connection, decisions=decisions, seen_rule=preview_token)
     rules.set_retention(connection, repository.id, rule)
-    return visit.redirect_to(repository, "/rules")
+    return request.redirect_to_repository(repository, "/rules")
 
 
-def show_namespace(visit: WebRequest, connection: Connection, **preview: Any) -> Reply:
-    name = visit.govern(connection, "name")
+def show_namespace(request: WebRequest, connection: Connection, **preview: Any) -> ViewResult:
+    name = request.require_namespace_owner(connection, "name")
     rule = rules.read_namespace_retention(connection, name)
-    return frame_owner(visit, connection, name, "rules")(
+    return make_owner_renderer(request, connection, name, "rules")(
         "namespace_rules.html",
         has_rule=rule is not None,
-        rule=_fill_form(visit, rule),
+        rule=_fill_form(request, rule),
         **_NO_PREVIEW | preview,
     )
 
 
-@refilling(show_namespace, InvalidArgument)
-def save_namespace(visit: WebRequest, connection: Connection) -> Reply:
+@rerender_on_error(show_namespace, InvalidArgument)
+def save_namespace(request: WebRequest, connection: Connection) -> ViewResult:
     """Save or remove the namespace's rule; show a preview instead if it was not yet previewed."""
-    name = visit.govern(connection, "name")
-    (rule, mark) = _read_rule(visit.form)
-    if rule and mark:
+    name = request.require_namespace_owner(connection, "name")
+    (rule, preview_token) = _read_rule(request.form)
+    if rule and preview_token:
         decisions = tidier.preview_namespace(connection, name, rule)
-        return show_namespace(visit, connection, decisions=decisions, seen_rule=mark)
+        return show_namespace(request, connection, decisions=decisions, seen_rule=preview_token)
     rules.set_namespace_retention(connection, name, rule)
-    return visit.redirect(f"/u/{name}/rules", note="saved")
+    return request.redirect(f"/u/{name}/rules", note="saved")
 
 
 ROUTES = (
-    ("GET", REPOSITORY + "/rules", show),
-    ("POST", REPOSITORY + "/rules/immutable", save_immutable),
-    ("POST", REPOSITORY + "/rules/retention", save_retention),
+    ("GET", REPOSITORY_PAGE + "/rules", show),
+    ("POST", REPOSITORY_PAGE + "/rules/immutable", save_immutable),
+    ("POST", REPOSITORY_PAGE + "/rules/retention", save_retention),
     ("GET", "/u/{name}/rules", show_namespace),
     ("POST", "/u/{name}/rules", save_namespace),
 )

@@ -6,22 +6,22 @@ from sampan.errors import Conflict, InvalidArgument
 from sampan.hub.accounts import organisations, teams, users
 from sampan.hub.accounts.permissions import Role
 from sampan.hub.db.schema import ORGANISATION
-from sampan.hub.web.frames import REPOSITORY, frame_repository
-from sampan.hub.web.visit import Reply, WebRequest, refilling
+from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
+from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
 
-ROLES = {
+ROLE_LABELS = {
     Role.READ: "Read: pull",
     Role.WRITE: "Write: pull and push",
     Role.ADMIN: "Admin: also settings and tags",
 }
 
 
-def show(visit: WebRequest, connection: Connection) -> Reply:
-    seen = visit.demand(connection)
-    repository = seen.repository
-    return frame_repository(visit, connection, seen, "/collaborators")(
+def show(request: WebRequest, connection: Connection) -> ViewResult:
+    visible = request.require_right(connection)
+    repository = visible.repository
+    return make_repository_renderer(request, connection, visible, "/collaborators")(
         "sharing.html",
-        roles=ROLES,
+        roles=ROLE_LABELS,
         people=teams.list_collaborators(connection, repository.id),
         granted=teams.list_team_roles(connection, repository.id),
         teams=teams.list_teams(connection, repository.namespace_id),
@@ -29,23 +29,23 @@ def show(visit: WebRequest, connection: Connection) -> Reply:
     )
 
 
-@refilling(show, users.UserNotFound, Conflict)
-def set_person(visit: WebRequest, connection: Connection) -> Reply:
+@rerender_on_error(show, users.UserNotFound, Conflict)
+def set_collaborator(request: WebRequest, connection: Connection) -> ViewResult:
     """Set or remove a collaborator's role on the repository."""
-    repository = visit.demand(connection).repository
-    account = users.get(connection, visit.form["name"].lower())
-    teams.set_collaborator(connection, repository.id, account, _parse_role(visit.form["role"]))
-    return visit.redirect_to(repository, "/collaborators")
+    repository = request.require_right(connection).repository
+    account = users.get(connection, request.form["name"].lower())
+    teams.set_collaborator(connection, repository.id, account, _parse_role(request.form["role"]))
+    return request.redirect_to_repository(repository, "/collaborators")
 
 
-def set_team(visit: WebRequest, connection: Connection) -> Reply:
+def set_team(request: WebRequest, connection: Connection) -> ViewResult:
     """Set or remove a team's role on the repository."""
-    repository = visit.demand(connection).repository
+    repository = request.require_right(connection).repository
     team = teams.get(
-        connection, organisations.get(connection, repository.namespace), visit.form["team"]
+        connection, organisations.get(connection, repository.namespace), request.form["team"]
     )
-    teams.set_team_role(connection, repository.id, team, _parse_role(visit.form["role"]))
-    return visit.redirect_to(repository, "/collaborators")
+    teams.set_team_role(connection, repository.id, team, _parse_role(request.form["role"]))
+    return request.redirect_to_repository(repository, "/collaborators")
 
 
 def _parse_role(text: str) -> Role | None:
@@ -58,9 +58,9 @@ def _parse_role(text: str) -> Role | None:
         raise InvalidArgument("choose a role: read, write or admin") from None
 
 
-_BASE = REPOSITORY + "/collaborators"
+_BASE = REPOSITORY_PAGE + "/collaborators"
 ROUTES = (
     ("GET", _BASE, show),
-    ("POST", _BASE, set_person),
+    ("POST", _BASE, set_collaborator),
     ("POST", _BASE + "/teams", set_team),
 )

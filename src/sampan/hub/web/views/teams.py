@@ -6,30 +6,30 @@ from sampan.errors import AlreadyExists, InvalidArgument
 from sampan.hub.accounts import teams, users
 from sampan.hub.accounts.organisations import MemberNotFound
 from sampan.hub.accounts.repository_access import filter_visible_paths
-from sampan.hub.web.frames import ORGANISATION_PAGE, frame_organisation
-from sampan.hub.web.visit import Reply, WebRequest, refilling
+from sampan.hub.web.frames import ORGANISATION_PAGE, make_organisation_renderer
+from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
 
 
-def show_all(visit: WebRequest, connection: Connection) -> Reply:
-    organisation, owns = visit.enter(connection)
-    render = frame_organisation(visit, organisation, "teams", owns=owns)
+def show_all(request: WebRequest, connection: Connection) -> ViewResult:
+    organisation, is_owner = request.require_membership(connection)
+    render = make_organisation_renderer(request, organisation, "teams", is_owner=is_owner)
     return render("teams.html", teams=teams.list_teams(connection, organisation.id))
 
 
-@refilling(show_all, InvalidArgument, AlreadyExists)
-def create(visit: WebRequest, connection: Connection) -> Reply:
-    organisation = visit.own(connection)
-    made = teams.create(connection, organisation, visit.form["team"], visit.form["description"])
-    return visit.redirect(f"/u/{organisation.name}/teams/{made.name}", note="saved")
+@rerender_on_error(show_all, InvalidArgument, AlreadyExists)
+def create(request: WebRequest, connection: Connection) -> ViewResult:
+    organisation = request.require_ownership(connection)
+    team = teams.create(connection, organisation, request.form["team"], request.form["description"])
+    return request.redirect(f"/u/{organisation.name}/teams/{team.name}", note="saved")
 
 
-def show(visit: WebRequest, connection: Connection) -> Reply:
-    organisation, owns = visit.enter(connection)
-    team = teams.get(connection, organisation, visit.text("team"))
+def show(request: WebRequest, connection: Connection) -> ViewResult:
+    organisation, is_owner = request.require_membership(connection)
+    team = teams.get(connection, organisation, request.get_path_param("team"))
     roles = teams.list_roles_of_team(connection, team)
     by_path = {f"{organisation.name}/{role.name}": role for role in roles}
-    visible = filter_visible_paths(connection, visit.caller, list(by_path))
-    return frame_organisation(visit, organisation, "teams", owns=owns)(
+    visible = filter_visible_paths(connection, request.caller, list(by_path))
+    return make_organisation_renderer(request, organisation, "teams", is_owner=is_owner)(
         "team.html",
         team=team,
         people=teams.list_members(connection, team),
@@ -37,23 +37,23 @@ def show(visit: WebRequest, connection: Connection) -> Reply:
     )
 
 
-@refilling(show, users.UserNotFound, MemberNotFound)
-def set_member(visit: WebRequest, connection: Connection) -> Reply:
+@rerender_on_error(show, users.UserNotFound, MemberNotFound)
+def set_member(request: WebRequest, connection: Connection) -> ViewResult:
     """Add the form's account to the team, or remove it."""
-    organisation = visit.own(connection)
-    team = teams.get(connection, organisation, visit.text("team"))
-    account = users.get(connection, visit.form["member"].lower())
-    if visit.form["action"] == "remove":
+    organisation = request.require_ownership(connection)
+    team = teams.get(connection, organisation, request.get_path_param("team"))
+    account = users.get(connection, request.form["member"].lower())
+    if request.form["action"] == "remove":
         teams.remove_member(connection, team, account)
     else:
         teams.add_member(connection, organisation, team, account)
-    return visit.redirect(f"/u/{organisation.name}/teams/{team.name}", note="saved")
+    return request.redirect(f"/u/{organisation.name}/teams/{team.name}", note="saved")
 
 
-def remove(visit: WebRequest, connection: Connection) -> Reply:
-    organisation = visit.own(connection)
-    teams.remove(connection, teams.get(connection, organisation, visit.text("team")))
-    return visit.redirect(f"/u/{organisation.name}/teams", note="removed")
+def remove(request: WebRequest, connection: Connection) -> ViewResult:
+    organisation = request.require_ownership(connection)
+    teams.remove(connection, teams.get(connection, organisation, request.get_path_param("team")))
+    return request.redirect(f"/u/{organisation.name}/teams", note="removed")
 
 
 _BASE = ORGANISATION_PAGE + "/teams"

@@ -9,12 +9,12 @@ from sampan.errors import InvalidArgument
 from sampan.hub.accounts import access_tokens, organisation_tokens
 from sampan.hub.accounts.limits import make_limits
 from sampan.hub.accounts.permissions import TokenScope
-from sampan.hub.web.frames import ORGANISATION_PAGE, frame_organisation
-from sampan.hub.web.visit import Reply, WebRequest, refilling
+from sampan.hub.web.frames import ORGANISATION_PAGE, make_organisation_renderer
+from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
 
 DAY_NS = 24 * 3600 * 10**9
-LIVES = {"30": "30 days", "90": "90 days", "365": "a year", "": "never"}
-SCOPES = {
+LIFETIME_LABELS = {"30": "30 days", "90": "90 days", "365": "a year", "": "never"}
+SCOPE_LABELS = {
     TokenScope.READ: ("Read", "pull everything that you can pull"),
     TokenScope.WRITE: ("Read and write", "pull and push"),
     TokenScope.ADMIN: ("Everything", "also delete, change settings, create tokens"),
@@ -22,9 +22,9 @@ SCOPES = {
 }
 
 
-def _compute_end_ns(days: str) -> int | None:
+def _compute_expiry_ns(days: str) -> int | None:
     """Return when a token that lasts `days` from now expires, or None for "" (never)."""
-    if days not in LIVES:
+    if days not in LIFETIME_LABELS:
         raise InvalidArgument("choose when the token expires")
     return time.time_ns() + int(days) * DAY_NS if days else None
 
@@ -36,96 +36,106 @@ def _parse_scope(text: str) -> TokenScope:
         raise InvalidArgument("choose what the token may do") from None
 
 
-def show(visit: WebRequest, connection: Connection, made: str = "") -> Reply:
+def show(request: WebRequest, connection: Connection, new_token: str = "") -> ViewResult:
     """Render the user's access tokens; `new_token` is a value that no later page shows."""
-    tokens, _, _ = access_tokens.list_tokens(connection, visit.account().id, limit=500)
-    render = partial(visit.render, now_ns=time.time_ns(), scopes=SCOPES, lives=LIVES)
-    return render("tokens.html", tab="tokens", tokens=tokens, made=made)
+    tokens, _, _ = access_tokens.list_tokens(connection, request.require_account().id, limit=500)
+    render = partial(
+        request.render, now_ns=time.time_ns(), scopes=SCOPE_LABELS, lives=LIFETIME_LABELS
+    )
+    return render("tokens.html", tab="tokens", tokens=tokens, made=new_token)
 
 
-@refilling(show, InvalidArgument)
-def create(visit: WebRequest, connection: Connection) -> Reply:
+@rerender_on_error(show, InvalidArgument)
+def create(request: WebRequest, connection: Connection) -> ViewResult:
     """Create a personal access token and show its value once."""
     _, value = access_tokens.create(
         connection,
-        visit.account().id,
-        label=visit.form["label"],
-        expires_ns=_compute_end_ns(visit.form["life"]),
-        scope=_parse_scope(visit.form["scope"]),
-        repositories=visit.form["repositories"].split(),
+        request.require_account().id,
+        label=request.form["label"],
+        expires_ns=_compute_expiry_ns(request.form["life"]),
+        scope=_parse_scope(request.form["scope"]),
+        repositories=request.form["repositories"].split(),
     )
-    return show(visit, connection, value)
+    return show(request, connection, value)
 
 
-def switch(visit: WebRequest, connection: Connection) -> Reply:
+def set_enabled(request: WebRequest, connection: Connection) -> ViewResult:
     """Enable or disable a personal token. Disabling also disables the tokens it created."""
-    on = visit.form["on"] == "yes"
-    token = access_tokens.edit(connection, visit.account().id, visit.text("id"), is_active=on)
-    if token.scope is TokenScope.ADMIN and not on:
-        return visit.redirect("/settings/tokens", note="admin-token-ended")
-    return visit.redirect("/settings/tokens", note="saved")
+    enabled = request.form["on"] == "yes"
+    token = access_tokens.edit(
+        connection, request.require_account().id, request.get_path_param("id"), is_active=enabled
+    )
+    if token.scope is TokenScope.ADMIN and not enabled:
+        return request.redirect("/settings/tokens", note="admin-token-ended")
+    return request.redirect("/settings/tokens", note="saved")
 
 
-def remove(visit: WebRequest, connection: Connection) -> Reply:
+def remove(request: WebRequest, connection: Connection) -> ViewResult:
     """Revoke a personal token and the tokens it created."""
-    token = access_tokens.get(connection, visit.account().id, visit.text("id"))
+    token = access_tokens.get(
+        connection, request.require_account().id, request.get_path_param("id")
+    )
     access_tokens.remove(connection, token.account_id, token.id)
     if token.scope is TokenScope.ADMIN:
-        return visit.redirect("/settings/tokens", note="admin-token-ended")
-    return visit.redirect("/settings/tokens", note="token-removed")
+        return request.redirect("/settings/tokens", note="admin-token-ended")
+    return request.redirect("/settings/tokens", note="token-removed")
 
 
-def show_shared(visit: WebRequest, connection: Connection, made: str = "") -> Reply:
+def show_organisation_tokens(
+    request: WebRequest, connection: Connection, new_token: str = ""
+) -> ViewResult:
     """Render the organisation's access tokens, as `show` does."""
-    organisation = visit.own(connection)
-    return frame_organisation(visit, organisation, "tokens")(
+    organisation = request.require_ownership(connection)
+    return make_organisation_renderer(request, organisation, "tokens")(
         "organisation_tokens.html",
         tokens=organisation_tokens.list_tokens(connection, organisation)[0],
         now_ns=time.time_ns(),
-        scopes={scope: SCOPES[scope][0] for scope in (TokenScope.READ, TokenScope.WRITE)},
-        lives=LIVES,
-        made=made,
+        scopes={scope: SCOPE_LABELS[scope][0] for scope in (TokenScope.READ, TokenScope.WRITE)},
+        lives=LIFETIME_LABELS,
+        made=new_token,
     )
 
 
-@refilling(show_shared, InvalidArgument)
-def create_shared(visit: WebRequest, connection: Connection) -> Reply:
+@rerender_on_error(show_organisation_tokens, InvalidArgument)
+def create_organisation_token(request: WebRequest, connection: Connection) -> ViewResult:
     """Create an organisation access token and show its value once."""
-    organisation = visit.own(connection)
-    form = visit.form
-    given = form["repositories"].split() or ["*"]
-    paths = [limit if "/" in limit else f"{organisation.name}/{limit}" for limit in given]
+    organisation = request.require_ownership(connection)
+    form = request.form
+    names = form["repositories"].split() or ["*"]
+    paths = [limit if "/" in limit else f"{organisation.name}/{limit}" for limit in names]
     scope = TokenScope.WRITE if form["scope"] == TokenScope.WRITE else TokenScope.READ
     limits = make_limits(paths, scope)
-    expires_ns = _compute_end_ns(form["life"])
+    expires_ns = _compute_expiry_ns(form["life"])
     _, value = organisation_tokens.create(
-        connection, organisation, label=form["label"], given=limits, expires_ns=expires_ns
+        connection, organisation, label=form["label"], token_limits=limits, expires_ns=expires_ns
     )
-    return show_shared(visit, connection, value)
+    return show_organisation_tokens(request, connection, value)
 
 
-def switch_shared(visit: WebRequest, connection: Connection) -> Reply:
+def set_organisation_token_enabled(request: WebRequest, connection: Connection) -> ViewResult:
     """Enable or disable an organisation access token."""
-    organisation = visit.own(connection)
-    on = visit.form["on"] == "yes"
-    organisation_tokens.edit(connection, organisation, visit.text("id"), is_active=on)
-    return visit.redirect(f"/u/{organisation.name}/tokens", note="saved")
+    organisation = request.require_ownership(connection)
+    enabled = request.form["on"] == "yes"
+    organisation_tokens.edit(
+        connection, organisation, request.get_path_param("id"), is_active=enabled
+    )
+    return request.redirect(f"/u/{organisation.name}/tokens", note="saved")
 
 
-def remove_shared(visit: WebRequest, connection: Connection) -> Reply:
+def remove_organisation_token(request: WebRequest, connection: Connection) -> ViewResult:
     """Revoke an organisation access token."""
-    organisation = visit.own(connection)
-    organisation_tokens.remove(connection, organisation, visit.text("id"))
-    return visit.redirect(f"/u/{organisation.name}/tokens", note="token-removed")
+    organisation = request.require_ownership(connection)
+    organisation_tokens.remove(connection, organisation, request.get_path_param("id"))
+    return request.redirect(f"/u/{organisation.name}/tokens", note="token-removed")
 
 
 ROUTES = (
     ("GET", "/settings/tokens", show),
     ("POST", "/settings/tokens", create),
-    ("POST", "/settings/tokens/{id}/switch", switch),
+    ("POST", "/settings/tokens/{id}/switch", set_enabled),
     ("POST", "/settings/tokens/{id}/remove", remove),
-    ("GET", ORGANISATION_PAGE + "/tokens", show_shared),
-    ("POST", ORGANISATION_PAGE + "/tokens", create_shared),
-    ("POST", ORGANISATION_PAGE + "/tokens/{id}/switch", switch_shared),
-    ("POST", ORGANISATION_PAGE + "/tokens/{id}/remove", remove_shared),
+    ("GET", ORGANISATION_PAGE + "/tokens", show_organisation_tokens),
+    ("POST", ORGANISATION_PAGE + "/tokens", create_organisation_token),
+    ("POST", ORGANISATION_PAGE + "/tokens/{id}/switch", set_organisation_token_enabled),
+    ("POST", ORGANISATION_PAGE + "/tokens/{id}/remove", remove_organisation_token),
 )

@@ -9,76 +9,90 @@ from sampan.hub.accounts import two_factor, users
 from sampan.hub.accounts.throttle import TooManyAttempts
 from sampan.hub.accounts.two_factor import DIGITS, STEP_S, WrongCode
 from sampan.hub.accounts.users import Account
-from sampan.hub.web.visit import Reply, WebRequest, refilling
+from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
 
 
-def draw_code(secret: str, *, name: str, host: str) -> str:
+def make_qr_code(secret: str, *, name: str, host: str) -> str:
     """Draw the QR code that authenticator apps scan, as the data URL of an SVG image."""
     import segno
 
     label = f"{quote(f'Sampan Hub {host}')}:{quote(name)}"
-    facts = f"secret={secret}&issuer={quote(f'Sampan Hub {host}')}&digits={DIGITS}&period={STEP_S}"
-    qr_code = segno.make(f"otpauth://totp/{label}?{facts}", error="m", micro=False)
+    parameters = (
+        f"secret={secret}&issuer={quote(f'Sampan Hub {host}')}&digits={DIGITS}&period={STEP_S}"
+    )
+    qr_code = segno.make(f"otpauth://totp/{label}?{parameters}", error="m", micro=False)
     return str(qr_code.svg_data_uri(scale=5, light="#fff", border=3))
 
 
-def show(visit: WebRequest, connection: Connection, made: Sequence[str] = ()) -> Reply:
+def show(
+    request: WebRequest, connection: Connection, recovery_codes: Sequence[str] = ()
+) -> ViewResult:
     """Render the settings, with any new `recovery_codes`."""
-    left = two_factor.count_recovery_codes(connection, visit.account().id)
-    return visit.render("codes.html", tab="codes", left=left, made=made, secret="")
+    remaining = two_factor.count_recovery_codes(connection, request.require_account().id)
+    return request.render("codes.html", tab="codes", left=remaining, made=recovery_codes, secret="")
 
 
-async def begin(visit: WebRequest) -> Reply:
+async def begin_setup(request: WebRequest) -> ViewResult:
     """Start setting up two-factor codes, and show the secret with its QR code."""
-    account = visit.account()
-    known = visit.services.second_step.codes
-    secret = await visit.write(known.begin, account)
-    picture = draw_code(secret, name=account.name, host=visit.services.registry_host(visit.request))
-    return visit.render("codes.html", tab="codes", left=0, made=(), secret=secret, picture=picture)
+    account = request.require_account()
+    codes = request.services.second_step.codes
+    secret = await request.write(codes.begin_setup, account)
+    qr_code = make_qr_code(
+        secret, name=account.name, host=request.services.get_registry_host(request.request)
+    )
+    return request.render(
+        "codes.html", tab="codes", left=0, made=(), secret=secret, picture=qr_code
+    )
 
 
-@refilling(begin, WrongCode)
-async def turn_on(visit: WebRequest) -> Reply:
+@rerender_on_error(begin_setup, WrongCode)
+async def enable(request: WebRequest) -> ViewResult:
     """Verify the code, enable two-factor authentication and show the recovery codes.
 
     Replaces all of the account's sessions with a new session.
     """
-    account = visit.account()
-    services = visit.services
+    account = request.require_account()
+    services = request.services
 
-    def work(connection: Connection) -> tuple[list[str], Account]:
-        made = services.second_step.codes.turn_on(connection, account, visit.form["code"])
-        return made, users.get(connection, account.name)
+    def enable_codes(connection: Connection) -> tuple[list[str], Account]:
+        recovery_codes = services.second_step.codes.enable(
+            connection, account, request.form["code"]
+        )
+        return recovery_codes, users.get(connection, account.name)
 
-    made, changed = await visit.write(work)
-    session_id = await services.workers.run(services.logins.open_session, changed)
-    return await visit.go_on(changed, session_id).show(show, made=made)
+    recovery_codes, updated = await request.write(enable_codes)
+    session_id = await services.workers.run(services.logins.open_session, updated)
+    return await request.with_session(updated, session_id).run_view(
+        show, recovery_codes=recovery_codes
+    )
 
 
-@refilling(show, WrongCode, TooManyAttempts)
-async def change(visit: WebRequest) -> Reply:
+@rerender_on_error(show, WrongCode, TooManyAttempts)
+async def renew_or_disable(request: WebRequest) -> ViewResult:
     """Renew the recovery codes or disable two-factor authentication; both need a valid code.
 
     Disabling replaces all of the account's sessions with a new session.
     """
-    account = visit.account()
-    step = visit.services.second_step
-    await visit.services.workers.run(step.check_code, account, visit.form["code"], visit.address)
-    if visit.form["action"] != "off":
-        made = await visit.write(step.codes.renew_recovery_codes, account)
-        return await visit.show(show, made=made)
+    account = request.require_account()
+    login = request.services.second_step
+    await request.services.workers.run(
+        login.consume_code, account, request.form["code"], request.address
+    )
+    if request.form["action"] != "off":
+        recovery_codes = await request.write(login.codes.renew_recovery_codes, account)
+        return await request.run_view(show, recovery_codes=recovery_codes)
 
-    def work(connection: Connection) -> Account:
-        two_factor.turn_off(connection, account)
+    def disable_codes(connection: Connection) -> Account:
+        two_factor.disable(connection, account)
         return users.get(connection, account.name)
 
-    await visit.open_session(await visit.write(work))
-    return visit.redirect("/settings/codes", note="codes-off")
+    await request.open_session(await request.write(disable_codes))
+    return request.redirect("/settings/codes", note="codes-off")
 
 
 ROUTES = (
     ("GET", "/settings/codes", show),
-    ("POST", "/settings/codes/begin", begin),
-    ("POST", "/settings/codes/on", turn_on),
-    ("POST", "/settings/codes", change),
+    ("POST", "/settings/codes/begin", begin_setup),
+    ("POST", "/settings/codes/on", enable),
+    ("POST", "/settings/codes", renew_or_disable),
 )

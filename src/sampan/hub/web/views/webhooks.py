@@ -7,113 +7,117 @@ import msgspec
 from sqlalchemy import Connection
 
 from sampan.errors import AlreadyExists, Conflict, InvalidArgument
-from sampan.hub.accounts.repository_access import Seen
-from sampan.hub.automation.rights import can_act, name_webhook_holder
+from sampan.hub.accounts.repository_access import VisibleRepository
+from sampan.hub.automation.rights import can_act, choose_webhook_holder
 from sampan.hub.automation.webhooks import deliveries, hooks
 from sampan.hub.automation.webhooks.hooks import Webhook, WebhookNotFound
-from sampan.hub.web.frames import REPOSITORY, frame_repository
-from sampan.hub.web.visit import Reply, WebRequest, refilling
+from sampan.hub.web.frames import REPOSITORY_PAGE, make_repository_renderer
+from sampan.hub.web.visit import ViewResult, WebRequest, rerender_on_error
 
 DELIVERIES_PER_PAGE = 20
 
 
 def show_all(
-    visit: WebRequest, connection: Connection, made: Webhook | None = None, secret: str = ""
-) -> Reply:
+    request: WebRequest, connection: Connection, created: Webhook | None = None, secret: str = ""
+) -> ViewResult:
     """Render the repository's webhooks, with the `secret` of one that was just `created`."""
-    seen = visit.demand(connection)
-    listed = hooks.list_webhooks(connection, seen.repository.id)
-    sent = [deliveries.list_deliveries(connection, webhook.id, limit=1)[0] for webhook in listed]
-    return frame_repository(visit, connection, seen, "/webhooks")(
+    visible = request.require_right(connection)
+    webhooks = hooks.list_webhooks(connection, visible.repository.id)
+    latest = [
+        deliveries.list_deliveries(connection, webhook.id, limit=1)[0] for webhook in webhooks
+    ]
+    return make_repository_renderer(request, connection, visible, "/webhooks")(
         "webhooks.html",
-        hooks=listed,
+        hooks=webhooks,
         on={
             webhook.id
-            for webhook in listed
+            for webhook in webhooks
             if can_act(connection, webhook.creator, webhook.repository_id)
         },
-        last={delivery[0].webhook_id: delivery[0] for delivery in sent if delivery},
-        made=made,
+        last={delivery[0].webhook_id: delivery[0] for delivery in latest if delivery},
+        made=created,
         secret=secret,
     )
 
 
-@refilling(show_all, InvalidArgument, AlreadyExists, Conflict)
-def create(visit: WebRequest, connection: Connection) -> Reply:
-    seen = visit.demand(connection)
-    made, secret = hooks.create(
+@rerender_on_error(show_all, InvalidArgument, AlreadyExists, Conflict)
+def create(request: WebRequest, connection: Connection) -> ViewResult:
+    visible = request.require_right(connection)
+    webhook, secret = hooks.create(
         connection,
-        seen.repository.id,
-        name=visit.form["name"],
-        url=visit.form["url"],
-        creator=name_webhook_holder(seen, visit.caller),
-        sealer=visit.services.automation.sealer,
-        secret=visit.form["secret"],
+        visible.repository.id,
+        name=request.form["name"],
+        url=request.form["url"],
+        creator=choose_webhook_holder(visible, request.caller),
+        sealer=request.services.automation.sealer,
+        secret=request.form["secret"],
     )
-    return show_all(visit, connection, made, secret)
+    return show_all(request, connection, webhook, secret)
 
 
-def _get_webhook(visit: WebRequest, connection: Connection) -> tuple[Seen, Webhook]:
-    seen = visit.demand(connection)
-    text = visit.text("id")
+def _get_webhook(request: WebRequest, connection: Connection) -> tuple[VisibleRepository, Webhook]:
+    visible = request.require_right(connection)
+    text = request.get_path_param("id")
     if not (text.isascii() and text.isdecimal() and len(text) < 18):
         raise WebhookNotFound
-    return seen, hooks.get(connection, seen.repository.id, int(text))
+    return visible, hooks.get(connection, visible.repository.id, int(text))
 
 
-def show(visit: WebRequest, connection: Connection, secret: str = "") -> Reply:
+def show(request: WebRequest, connection: Connection, secret: str = "") -> ViewResult:
     """Render one webhook with a page of its deliveries, and its new `secret`, if any."""
-    asked = visit.part(DELIVERIES_PER_PAGE)
-    (seen, webhook) = _get_webhook(visit, connection)
-    listed, count = deliveries.list_deliveries(connection, webhook.id, **asked.window)
-    attempts = deliveries.list_attempts(connection, [delivery.id for delivery in listed])
-    return frame_repository(visit, connection, seen, "/webhooks")(
+    paging = request.parse_paging(DELIVERIES_PER_PAGE)
+    (visible, webhook) = _get_webhook(request, connection)
+    page, count = deliveries.list_deliveries(connection, webhook.id, **paging.window)
+    attempts = deliveries.list_attempts(connection, [delivery.id for delivery in page])
+    return make_repository_renderer(request, connection, visible, "/webhooks")(
         "webhook.html",
         hook=webhook,
         is_on=webhook.is_active and can_act(connection, webhook.creator, webhook.repository_id),
-        listed=listed,
+        listed=page,
         last={
             key: delivery_attempts[-1]
             for key, delivery_attempts in attempts.items()
             if delivery_attempts
         },
-        part=asked.counted(count),
+        part=paging.with_count(count),
         secret=secret,
     )
 
 
-def switch(visit: WebRequest, connection: Connection) -> Reply:
+def set_enabled(request: WebRequest, connection: Connection) -> ViewResult:
     """Enable or disable the webhook. Enabling makes the caller or organisation its holder."""
-    seen, webhook = _get_webhook(visit, connection)
-    who = name_webhook_holder(seen, visit.caller)
-    hooks.switch(connection, webhook, on=visit.form["on"] == "yes", who=who)
-    return visit.redirect_to(seen.repository, f"/webhooks/{webhook.id}")
+    visible, webhook = _get_webhook(request, connection)
+    holder = choose_webhook_holder(visible, request.caller)
+    hooks.set_enabled(connection, webhook, enabled=request.form["on"] == "yes", holder=holder)
+    return request.redirect_to_repository(visible.repository, f"/webhooks/{webhook.id}")
 
 
-def renew_secret(visit: WebRequest, connection: Connection) -> Reply:
-    _, webhook = _get_webhook(visit, connection)
-    secret = hooks.renew_secret(connection, webhook, visit.services.automation.sealer)
-    return show(visit, connection, secret)
+def rotate_secret(request: WebRequest, connection: Connection) -> ViewResult:
+    _, webhook = _get_webhook(request, connection)
+    secret = hooks.rotate_secret(connection, webhook, request.services.automation.sealer)
+    return show(request, connection, secret)
 
 
-def remove(visit: WebRequest, connection: Connection) -> Reply:
-    seen, webhook = _get_webhook(visit, connection)
+def remove(request: WebRequest, connection: Connection) -> ViewResult:
+    visible, webhook = _get_webhook(request, connection)
     hooks.remove(connection, webhook)
-    return visit.redirect_to(seen.repository, "/webhooks", "removed")
+    return request.redirect_to_repository(visible.repository, "/webhooks", "removed")
 
 
-def send_test(visit: WebRequest, connection: Connection) -> Reply:
-    seen, webhook = _get_webhook(visit, connection)
-    base = visit.services.automation.config.url
-    made = deliveries.add_test(connection, webhook, visit.caller.name, base)
-    visit.wake_automation()
-    return visit.redirect_to(seen.repository, f"/webhooks/{webhook.id}/deliveries/{made}", "sent")
+def send_test(request: WebRequest, connection: Connection) -> ViewResult:
+    visible, webhook = _get_webhook(request, connection)
+    base_url = request.services.automation.config.url
+    delivery_id = deliveries.enqueue_test(connection, webhook, request.caller.name, base_url)
+    request.wake_automation()
+    return request.redirect_to_repository(
+        visible.repository, f"/webhooks/{webhook.id}/deliveries/{delivery_id}", "sent"
+    )
 
 
-def show_delivery(visit: WebRequest, connection: Connection) -> Reply:
-    seen, webhook = _get_webhook(visit, connection)
-    delivery = deliveries.get(connection, webhook.id, visit.text("delivery"))
-    return frame_repository(visit, connection, seen, "/webhooks")(
+def show_delivery(request: WebRequest, connection: Connection) -> ViewResult:
+    visible, webhook = _get_webhook(request, connection)
+    delivery = deliveries.get(connection, webhook.id, request.get_path_param("delivery"))
+    return make_repository_renderer(request, connection, visible, "/webhooks")(
         "delivery.html",
         hook=webhook,
         delivery=delivery,
@@ -122,22 +126,24 @@ def show_delivery(visit: WebRequest, connection: Connection) -> Reply:
     )
 
 
-def replay(visit: WebRequest, connection: Connection) -> Reply:
-    seen, webhook = _get_webhook(visit, connection)
-    made = deliveries.replay(
-        connection, deliveries.get(connection, webhook.id, visit.text("delivery"))
+def replay(request: WebRequest, connection: Connection) -> ViewResult:
+    visible, webhook = _get_webhook(request, connection)
+    delivery_id = deliveries.replay(
+        connection, deliveries.get(connection, webhook.id, request.get_path_param("delivery"))
     )
-    visit.wake_automation()
-    return visit.redirect_to(seen.repository, f"/webhooks/{webhook.id}/deliveries/{made}", "sent")
+    request.wake_automation()
+    return request.redirect_to_repository(
+        visible.repository, f"/webhooks/{webhook.id}/deliveries/{delivery_id}", "sent"
+    )
 
 
-_BASE = REPOSITORY + "/webhooks"
+_BASE = REPOSITORY_PAGE + "/webhooks"
 ROUTES = (
     ("GET", _BASE, show_all),
     ("POST", _BASE, create),
     ("GET", _BASE + "/{id}", show),
-    ("POST", _BASE + "/{id}/switch", switch),
-    ("POST", _BASE + "/{id}/secret", renew_secret),
+    ("POST", _BASE + "/{id}/switch", set_enabled),
+    ("POST", _BASE + "/{id}/secret", rotate_secret),
     ("POST", _BASE + "/{id}/remove", remove),
     ("POST", _BASE + "/{id}/test", send_test),
     ("GET", _BASE + "/{id}/deliveries/{delivery}", show_delivery),
