@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from sampan.cli.commands.help.label_texts import INTERNAL_LABELS, REPLACEMENTS, TOPICS
-from sampan.lib.labels import KNOWN, PREFIX
+from sampan.lib.labels import KNOWN_LABELS, PREFIX
 
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "labels.md"
 BEGIN = "<!-- made of lib/labels.py and cli/commands/help/label_texts.py -->"
@@ -22,7 +22,7 @@ SHORT_KEYS = {  # directly under `x-sampan`, with the settings that they stand f
 
 
 def format_values(name: str) -> str:
-    known = KNOWN[PREFIX + name]
+    known = KNOWN_LABELS[PREFIX + name]
     words = ", ".join(f"`{word}`" for word in known.words)
     return "; ".join(filter(None, [words, known.form]))
 
@@ -36,7 +36,7 @@ def list_label_lines() -> Iterator[str]:
         yield from ("", f"## {topic}", "")
         yield from ("| label | applies to | values | default | effect |", "|---|---|---|---|---|")
         for name, text in texts.items():
-            places = ", ".join(KNOWN[PREFIX + name].places)
+            places = ", ".join(KNOWN_LABELS[PREFIX + name].places)
             default = text.default and f"`{text.default}`"
             yield format_row(
                 f"`{PREFIX}{name}`", places, format_values(name), default, text.meaning

@@ -89,7 +89,7 @@ def check(words):
         return
     command = cli.load_command(verb)
     flags, arguments = parse(command.flags, rest, interspersed=command.interspersed)
-    if not flags.on("help") and (complaint := command.find_arg_count_error(len(arguments))):
+    if not flags.get_bool("help") and (complaint := command.find_arg_count_error(len(arguments))):
         raise Wrong(f"{verb} {complaint}")
 
 

@@ -13,7 +13,7 @@ from sampan.cli.commands.help.examples import read_examples
 from sampan.cli.commands.help.label_texts import LABEL_TEXTS
 from sampan.cli.commands.help.lessons import LABELS_BY_COMMAND, format_help_sections
 from sampan.cli.verbs import EXTRA_NAMES
-from sampan.lib.labels import KNOWN, PREFIX, check_labels, read_labels
+from sampan.lib.labels import KNOWN_LABELS, PREFIX, check_labels, read_labels
 
 DOCKER_GROUPS = "builder buildx container context image manifest plugin stack swarm system"
 DOCKER_VERBS = {
@@ -73,7 +73,7 @@ def test_the_labels_in_examples_are_valid():
     labels = dict(re.findall(r"(org\.sampan\.\S+)=(\S+)", text))
     assert labels
     for key, value in read_labels(labels).items():
-        assert check_labels({key: value}, KNOWN[key].places[0]) == []
+        assert check_labels({key: value}, KNOWN_LABELS[key].places[0]) == []
 
 
 def test_all_examples_and_labels_are_shown(helps):

@@ -11,7 +11,7 @@ from sampan.compose.load.load import LoadOptions, load_project
 from sampan.compose.model.label_checks import EXTENSION_KEYS
 from sampan.compose.model.updates import read_update_settings
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import DOMAIN_LOGIN, KNOWN, PREFIX, UPDATE_SETTING, check_labels
+from sampan.lib.labels import DOMAIN_LOGIN, KNOWN_LABELS, PREFIX, UPDATE_SETTING, check_labels
 
 _NAME = r"([a-z][a-z0-9.-]*)"
 _WRITTEN = re.compile(rf"org\.sampan\.{_NAME}")
@@ -35,7 +35,7 @@ def test_the_code_reads_no_label_that_the_table_lacks():
         if path.suffix in {".py", ".html"}:
             read |= list_labels(path.read_text())
     assert len(read) > 25
-    assert read - KNOWN.keys() - _BEGINNINGS == set(), "add a row to KNOWN in lib/labels.py"
+    assert read - KNOWN_LABELS.keys() - _BEGINNINGS == set(), "add a row to KNOWN in lib/labels.py"
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,7 @@ def test_a_label_in_the_code_is_found(code, label):
 
 def test_each_label_has_a_text():
     explained = {PREFIX + name for name in LABEL_TEXTS | INTERNAL_LABELS}
-    assert explained == KNOWN.keys(), "explain it in cli/commands/help/label_texts.py"
+    assert explained == KNOWN_LABELS.keys(), "explain it in cli/commands/help/label_texts.py"
 
 
 def test_examples_and_defaults_are_valid():
@@ -60,7 +60,7 @@ def test_examples_and_defaults_are_valid():
         label = PREFIX + name
         if label != DOMAIN_LOGIN:  # its example is a form, so that nobody copies a known password
             for value in filter(None, (text.example, text.default)):
-                assert check_labels({label: value}, KNOWN[label].places[0]) == []
+                assert check_labels({label: value}, KNOWN_LABELS[label].places[0]) == []
 
 
 def test_the_page_has_the_keys_that_compose_takes(tmp_path):

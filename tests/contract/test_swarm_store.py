@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.lib.concurrency.clock import SystemClock
-from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.tasks import background_tasks
 from sampan.swarm import model
 from sampan.swarm.etcd.client import EtcdClient, EtcdSilent, encode_base64
 from sampan.swarm.etcd.process import EtcdProcess, MemberSettings
@@ -45,7 +45,7 @@ async def etcd_member(folder, *names):
     peer = f"127.0.0.1:{find_free_port()}"
     settings = MemberSettings("one", folder / "etcd", find_free_port(), peer, peer)
     client = EtcdClient([settings.endpoint])
-    async with tasks_beside() as beside, AsyncExitStack() as stack:
+    async with background_tasks() as beside, AsyncExitStack() as stack:
         stack.push_async_callback(client.close)
         beside.create_task(EtcdProcess(settings).run())
         for _ in range(200):
@@ -74,7 +74,7 @@ async def test_what_one_manager_has_confirmed_is_true_on_the_next_after_a_refres
 
 async def test_two_managers_that_lead_at_once_make_each_task_of_a_job_once(tmp_path):
     mode = ServiceMode(ReplicatedJob=ReplicatedJobMode(MaxConcurrent=4, TotalCompletions=4))
-    async with etcd_member(tmp_path, "one", "two") as (first, two), tasks_beside() as leading:
+    async with etcd_member(tmp_path, "one", "two") as (first, two), background_tasks() as leading:
         for store in (first, two):
             leading.create_task(Jobs(store, SystemClock()).run())
         for number in range(20):

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 from msgspec.structs import replace
 
-from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.tasks import background_tasks
 from sampan.swarm.allocator.subnets import make_ingress_network
 from sampan.swarm.components import make_components
 from sampan.swarm.model import (
@@ -50,7 +50,7 @@ class Swarm:
             Create(Cluster(id=generate_id(), spec=SwarmSpec(Name="default"))),
             Create(make_ingress_network()),
         )
-        async with tasks_beside() as group:
+        async with background_tasks() as group:
             self._group = group
             if self._lawful:
                 group.create_task(self._watch_laws())

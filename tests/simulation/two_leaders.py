@@ -7,7 +7,7 @@ what is true then.
 import asyncio
 from contextlib import asynccontextmanager
 
-from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.tasks import background_tasks
 from sampan.swarm.components import make_components
 from sampan.swarm.store.interface import StoreAction
 from sampan.swarm.store.tables import Tables
@@ -65,7 +65,7 @@ class Replica:
 async def two_leaders(swarm, behind_s=0.01, write_s=0.04):
     """In place of the swarm's one."""
     swarm.end_leader()
-    async with tasks_beside() as group:
+    async with background_tasks() as group:
         for number in range(2):
             replica = Replica(swarm.store, behind_s, write_s * (1 + number / 10))
             group.create_task(replica.run())

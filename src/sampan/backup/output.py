@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 
 _PROGRESS_INTERVAL_S = 1.0
 _stdout_lock = threading.Lock()  # restic's notices come from a thread
@@ -41,8 +41,8 @@ class StepCounter:
         """Report progress if enabled, at most once a second."""
         if self._shows_bytes and time.monotonic() > self._last_report_s + _PROGRESS_INTERVAL_S:
             self._last_report_s = time.monotonic()
-            suffix = f" of {human_size(max(total_bytes, done_bytes))}" if total_bytes else ""
-            send(progress=human_size(done_bytes) + suffix)
+            suffix = f" of {format_human_size(max(total_bytes, done_bytes))}" if total_bytes else ""
+            send(progress=format_human_size(done_bytes) + suffix)
 
     def count(self, chunks: Iterable[bytes], total_bytes: int = 0) -> Iterator[bytes]:
         """Yield the chunks, and report their cumulative size as progress."""

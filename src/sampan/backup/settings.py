@@ -13,7 +13,7 @@ from sampan.engine.backups.patterns import is_pattern
 from sampan.engine.backups.sources import KERNEL_TREES, EngineData, is_within, list_sources
 from sampan.errors import InvalidArgument
 from sampan.lib.cron import parse_schedule
-from sampan.lib.labels import tidy_span
+from sampan.lib.labels import normalize_duration
 
 
 def merge_settings(stored: BackupSettings, overrides: Mapping[str, object]) -> BackupSettings:
@@ -24,8 +24,8 @@ def merge_settings(stored: BackupSettings, overrides: Mapping[str, object]) -> B
     try:
         merged = msgspec.convert(asdict(stored) | dict(overrides), BackupSettings)
         durations = {
-            "max_pause": tidy_span(merged.max_pause),
-            "max_dump": tidy_span(merged.max_dump),
+            "max_pause": normalize_duration(merged.max_pause),
+            "max_dump": normalize_duration(merged.max_dump),
         }
     except ValueError as error:
         raise InvalidArgument(f"invalid backup settings: {error}") from error

@@ -18,7 +18,7 @@ from sampan.backup.session import BackupSession
 from sampan.engine.backups.sources import is_within
 from sampan.engine.trash.rules import compute_reserve_bytes
 from sampan.errors import NotFound, Unavailable
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.sync import sync_folder
 from sampan.volumes.folders import remove_folder
@@ -140,8 +140,8 @@ def check_free_space(session: BackupSession, directory: Path, needed_bytes: int)
         qualifier = " without emptying the trash"
     if needed_bytes > max(free_bytes, 0):
         raise InsufficientDiskSpace(
-            f"not enough disk space: the files need {human_size(needed_bytes)}, and "
-            f"{directory.parent} can spare {human_size(max(free_bytes, 0))}{qualifier}"
+            f"not enough disk space: the files need {format_human_size(needed_bytes)}, and "
+            f"{directory.parent} can spare {format_human_size(max(free_bytes, 0))}{qualifier}"
         )
 
 

@@ -15,7 +15,7 @@ from sampan.backup.restic import Restic
 from sampan.engine.backups.sources import find_bound_directory, is_within
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.errors import InvalidArgument, NotFound
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 
 
 class SavedTarget(Struct, frozen=True):
@@ -44,7 +44,7 @@ def find_target(restic: Restic, index: BackupIndex, text: str) -> SavedTarget:
     if container and _find_mount(container.Mounts, file):
         return _find_in_container(restic, index, container, text)
     short_names = {
-        volume.Name: (volume.Labels or {}).get(f"{COMPOSE}volume", "")
+        volume.Name: (volume.Labels or {}).get(f"{COMPOSE_PREFIX}volume", "")
         for volume in index.definitions.Volumes
     }
     volume = _resolve_name(name, dict.fromkeys(volumes, "") | short_names)
@@ -70,8 +70,11 @@ def find_container(index: BackupIndex, name: str) -> ContainerDefinition | None:
     services: dict[tuple[str, str], str] = {}
     for full_name, container in sorted(containers.items()):
         labels = container.Request.Labels or {}
-        if labels.get(f"{COMPOSE}oneoff") != "True":
-            key = (labels.get(f"{COMPOSE}project", ""), labels.get(f"{COMPOSE}service", ""))
+        if labels.get(f"{COMPOSE_PREFIX}oneoff") != "True":
+            key = (
+                labels.get(f"{COMPOSE_PREFIX}project", ""),
+                labels.get(f"{COMPOSE_PREFIX}service", ""),
+            )
             services.setdefault(key, full_name)
     short_names = {full_name: service for (_, service), full_name in services.items()}
     return containers.get(_resolve_name(name, dict.fromkeys(containers, "") | short_names))

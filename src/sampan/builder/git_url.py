@@ -16,7 +16,7 @@ from msgspec import Struct
 
 from sampan.errors import InvalidArgument
 from sampan.lib.go.gobool import BOOLEANS
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 
 _SCP_ADDRESS = re.compile(r"[A-Za-z0-9._-]+@[A-Za-z0-9.-]+:(?!/?/).+")
 _COMMIT_PREFIX = re.compile(r"[0-9a-f]{7,64}")
@@ -37,7 +37,7 @@ _QUERY_PARAMETERS = {
 
 class BadGitSource(InvalidArgument):
     def __init__(self, url: str, reason: str) -> None:
-        super().__init__(f"invalid git repository {hide_credentials(url)}: {reason}")
+        super().__init__(f"invalid git repository {redact_credentials(url)}: {reason}")
 
 
 class GitUrl(Struct, frozen=True):

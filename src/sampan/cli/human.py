@@ -3,7 +3,7 @@
 import time
 from _collections_abc import Callable, Mapping
 
-from sampan.lib.units import human_duration, human_size
+from sampan.lib.units import format_human_duration, format_human_size
 
 SHORT_ID_LENGTH = 12
 ELLIPSIS = "…"
@@ -18,7 +18,7 @@ def shorten(text: str, length: int) -> str:
 
 
 def format_age(created_s: float) -> str:
-    return human_duration(time.time() - created_s) + " ago"
+    return format_human_duration(time.time() - created_s) + " ago"
 
 
 def format_local_time(timestamp_s: float) -> str:
@@ -43,7 +43,7 @@ def format_utc(timestamp: str) -> str:
 
 def format_size(size_bytes: float) -> str:
     """Format a size with three digits, as listings of containers and images do."""
-    return human_size(size_bytes, digits=3)
+    return format_human_size(size_bytes, digits=3)
 
 
 def parse_seconds(timestamp: str) -> float:

@@ -105,8 +105,8 @@ def load_command(command_name: str) -> Command:
 
 def find_tls_files(flags: Flags, environment: dict[str, str]) -> TlsFiles | None:
     """Return the client's TLS files from flags and environment; None if TLS is off."""
-    verify = flags.on("tlsverify") or bool(environment.get("DOCKER_TLS_VERIFY"))
-    if not (verify or flags.on("tls")):
+    verify = flags.get_bool("tlsverify") or bool(environment.get("DOCKER_TLS_VERIFY"))
+    if not (verify or flags.get_bool("tls")):
         return None
 
     from sampan.client.transport import TlsFiles
@@ -115,8 +115,10 @@ def find_tls_files(flags: Flags, environment: dict[str, str]) -> TlsFiles | None
     # The client certificate is optional.
     default_paths = (f"{directory}/cert.pem", f"{directory}/key.pem")
     cert, key = (path if os.access(path, os.F_OK) else "" for path in default_paths)
-    ca = flags.text("tlscacert") or f"{directory}/ca.pem"
-    return TlsFiles(ca, flags.text("tlscert") or cert, flags.text("tlskey") or key, verify=verify)
+    ca = flags.get_text("tlscacert") or f"{directory}/ca.pem"
+    return TlsFiles(
+        ca, flags.get_text("tlscert") or cert, flags.get_text("tlskey") or key, verify=verify
+    )
 
 
 def _print_help_or_error(args: list[str]) -> int:
@@ -188,7 +190,7 @@ def _run_subcommand(context: Context, command_name: str, arguments: list[str]) -
         return _report_flag_error(command_name, command.usage, error)
     except SampanError as error:  # a well-formed value that is not supported
         return _report_failure(command_name, command, error)
-    if flags.on("help"):
+    if flags.get_bool("help"):
         from sampan.cli.usage import format_command_help
 
         sys.stdout.write(format_command_help(command_name, command))
@@ -215,16 +217,16 @@ def _run_subcommand(context: Context, command_name: str, arguments: list[str]) -
 
 def read_host(flags: Flags) -> str:
     """Return the value of -H, or "". Raises Exit if -H is repeated or combined with --context."""
-    hosts = flags.items("host")
+    hosts = flags.get_list("host")
     if len(hosts) > 1:
         raise Exit(1, "Specify only one -H")
-    if hosts and flags.text("context"):
+    if hosts and flags.get_text("context"):
         raise Exit(1, "conflicting options: cannot specify both --host and --context")
     return "".join(hosts)
 
 
 def _check_log_level(flags: Flags) -> None:
-    level = flags.text("log-level")
+    level = flags.get_text("log-level")
     if level.lower() not in LOG_LEVELS:
         raise Exit(1, f"unable to parse logging level: {level}")
 
@@ -234,8 +236,8 @@ def _check_content_trust(context: Context, command: Command, flags: Flags) -> No
     if not any(flag.name == DISABLE_TRUST_FLAG for flag in command.flags):
         return
     is_requested = context.environment.get("DOCKER_CONTENT_TRUST", "").lower() in {"1", "t", "true"}
-    if flags.given(DISABLE_TRUST_FLAG):
-        is_requested = not flags.on(DISABLE_TRUST_FLAG)
+    if flags.is_set(DISABLE_TRUST_FLAG):
+        is_requested = not flags.get_bool(DISABLE_TRUST_FLAG)
     if is_requested:
         raise SampanError(
             "content trust is not supported: signatures can't be checked",
@@ -250,10 +252,10 @@ def main(arguments: list[str], environment: dict[str, str]) -> int:
     """Run one command line and return its exit status."""
     try:
         flags, args = parse(GLOBAL_FLAGS, arguments, interspersed=False)
-        if flags.on("version"):
+        if flags.get_bool("version"):
             sys.stdout.write(_format_version())
             return 0
-        if flags.on("help"):
+        if flags.get_bool("help"):
             args = []
         elif args[:1] == ["help"]:
             args = [*args[1:], "--help"] if args[1:] else []
@@ -266,10 +268,10 @@ def main(arguments: list[str], environment: dict[str, str]) -> int:
         context = Context(
             environment,
             host=read_host(flags),
-            context_flag=flags.text("context"),
+            context_flag=flags.get_text("context"),
             tls=find_tls_files(flags, environment),
-            config_dir=flags.text("config"),
-            debug=flags.on("debug"),
+            config_dir=flags.get_text("config"),
+            debug=flags.get_bool("debug"),
         )
     except FlagError as error:
         return _report_flag_error("", "[OPTIONS] COMMAND [ARG...]", error)

@@ -65,8 +65,8 @@ class Listing:
 
         --quiet prints IDs, or names if the listing has no ID column.
         """
-        format_text = flags.text("format")
-        if flags.on("quiet") and format_text in {"", "table"}:
+        format_text = flags.get_text("format")
+        if flags.get_bool("quiet") and format_text in {"", "table"}:
             _, identify = self.columns.get("ID") or self.columns["Name"]
             context.out("".join(f"{identify(item)}\n" for item in items))
         else:

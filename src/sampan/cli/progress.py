@@ -8,7 +8,7 @@ import time
 
 from sampan.cli.command import Exit
 from sampan.cli.hints import Any, Iterable, TextIO
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 
 BAR_WIDTH = 50
 MIN_COLUMNS_FOR_BAR = 110
@@ -22,7 +22,7 @@ def format_progress(detail: dict[str, Any], columns: int, now_s: float) -> str:
         return ""
     if detail.get("units"):
         return f"{current}/{total} {detail['units']}" if total > 0 else f"{current} units"
-    size = human_size(current)
+    size = format_human_size(current)
     if total <= 0:
         return f"{size:>8}"
     bar = ""
@@ -30,7 +30,7 @@ def format_progress(detail: dict[str, Any], columns: int, now_s: float) -> str:
         filled = min(int(current * BAR_WIDTH / total), BAR_WIDTH)
         head = "=" * filled + ">"
         bar = f"[{head}{' ' * max(BAR_WIDTH - filled, 0)}] "
-    counts = "" if detail.get("hidecounts") else f"{size:>8}/{human_size(total)}"
+    counts = "" if detail.get("hidecounts") else f"{size:>8}/{format_human_size(total)}"
     if current > total:
         counts = f"{size:>8}"
     eta = ""

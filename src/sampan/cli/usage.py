@@ -58,8 +58,8 @@ _EQUIVALENT_COMMANDS = {
 
 def _format_flag_help(flag: Flag) -> str:
     """Return a flag's help text, followed by its default if it has one."""
-    if flag.shown:
-        return f"{flag.text} (default {flag.shown})"
+    if flag.shown_default:
+        return f"{flag.text} (default {flag.shown_default})"
     if flag.default in (None, "", False, 0):
         return flag.text
     if flag.default is True:

@@ -19,7 +19,7 @@ from sampan.lib.features import (
     READY_PROGRESS,
     RECORDER,
     ROLLING_UPDATES,
-    UPDATE_FORECAST,
+    UPDATE_PREVIEW,
 )
 
 Json = dict[str, Any]
@@ -110,7 +110,7 @@ class EngineApi:
 
     def list_updating(self, project: str) -> list[str]:
         """Return the ids of the containers that an earlier command is still replacing."""
-        if not self.client.has_feature(UPDATE_FORECAST):
+        if not self.client.has_feature(UPDATE_PREVIEW):
             return []
         try:
             return list(self.client.get(f"/sampan/projects/{quote(project)}/updating"))
@@ -129,7 +129,7 @@ class EngineApi:
 
         Returns None if no preview is available; the update itself then reports any error.
         """
-        if self.client.has_feature(UPDATE_FORECAST):
+        if self.client.has_feature(UPDATE_PREVIEW):
             with suppress(EngineError):
                 path = f"/sampan/containers/{container}/forecast"
                 return dict(self.client.post(path, body=request))

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from sampan.daemon.instance import DATABASE_NAME, Instance
 from sampan.errors import Conflict
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.files.private_roots import RootLayout, close_root
+from sampan.lib.files.private_roots import RootLayout, make_root_private
 
 # Startup deletes everything in these directories that has no record.
 _SWEPT_DIRECTORIES = (
@@ -89,10 +89,10 @@ def check_data_root(instance: Instance) -> None:
 
 
 def restrict_roots(instance: Instance, *, is_rootless: bool) -> None:
-    """Restrict other users' access to both roots, under their locks. Raises StaysOpen."""
+    """Restrict other users' access to both roots, under their locks. Raises PathNotPrivate."""
     exec_layout = replace(EXEC_ROOT, mode=0o700) if is_rootless else EXEC_ROOT
-    close_root(instance.exec_root, exec_layout, owner=os.geteuid())
-    close_root(instance.data_root, DATA_ROOT, owner=os.geteuid())
+    make_root_private(instance.exec_root, exec_layout, owner=os.geteuid())
+    make_root_private(instance.data_root, DATA_ROOT, owner=os.geteuid())
 
 
 class RootLock:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from sampan.engine.builds.prune_options import CachePruneOptions
-from sampan.lib.concurrency.tasks import repeat
+from sampan.lib.concurrency.tasks import run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.store.gc import GarbageCollector
@@ -40,8 +40,11 @@ async def collect_garbage(collector: GarbageCollector, workers: Workers) -> None
             log.info(fields("garbage collected", **counts, freed_bytes=result.freed_bytes))
 
     failure_message = "garbage collection failed"
-    await repeat(
-        collect, every_s=GC_INTERVAL_S, first_after_s=INITIAL_DELAY_S, complaint=failure_message
+    await run_periodically(
+        collect,
+        interval_s=GC_INTERVAL_S,
+        initial_delay_s=INITIAL_DELAY_S,
+        error_message=failure_message,
     )
 
 
@@ -62,11 +65,11 @@ async def collect_cache(cache_use: "BuildCacheUsage", rules: Sequence[CachePrune
                 log.info(fields("build cache collected", records=count, freed_bytes=freed))
 
     failure_message = "collecting the build cache failed"
-    await repeat(
+    await run_periodically(
         collect,
-        every_s=CACHE_GC_INTERVAL_S,
-        first_after_s=INITIAL_DELAY_S / 2,
-        complaint=failure_message,
+        interval_s=CACHE_GC_INTERVAL_S,
+        initial_delay_s=INITIAL_DELAY_S / 2,
+        error_message=failure_message,
     )
 
 
@@ -80,4 +83,4 @@ async def trim_cache(cache_use: "BuildCacheUsage") -> None:
         if count := await cache_use.trim():
             log.info(fields("build cache trimmed", records=count))
 
-    await repeat(trim, every_s=0, complaint="trimming the build cache failed")
+    await run_periodically(trim, interval_s=0, error_message="trimming the build cache failed")

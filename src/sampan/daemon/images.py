@@ -25,7 +25,7 @@ from sampan.engine.images.remove import ImageRemover
 from sampan.engine.images.tag import Tagger
 from sampan.engine.images.tar import Importer, Loader, Saver
 from sampan.engine.trash.sweeper import TrashSweeper
-from sampan.lib.user_places import find_base_folder
+from sampan.lib.user_places import find_base_directory
 from sampan.lib.web.proxies import read_proxies
 from sampan.registry.client import Registries
 from sampan.registry.resolver import ManifestResolver
@@ -40,7 +40,7 @@ CERTS_DIR = Path("/etc/docker/certs.d")  # Docker's location, so existing certif
 def _find_certs_dir(config: DaemonConfig, environment: dict[str, str]) -> Path:
     """Return the registry certificate directory; a rootless engine uses the user's own."""
     if config.rootless:
-        return Path(find_base_folder("CONFIG", environment), "docker/certs.d")
+        return Path(find_base_directory("CONFIG", environment), "docker/certs.d")
     return CERTS_DIR
 
 

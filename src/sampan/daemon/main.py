@@ -36,7 +36,7 @@ from sampan.daemon.instance import Instance, derive_instance
 from sampan.daemon.listeners import PLAIN_PORT, TLS_PORT, Listeners, open_listeners
 from sampan.errors import Internal, SampanError, Unsupported
 from sampan.lib import log as logs
-from sampan.lib.concurrency.tasks import handle_signal, tasks_beside
+from sampan.lib.concurrency.tasks import background_tasks, handle_signal
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
 from sampan.linux.heap import share_one_heap
@@ -154,10 +154,10 @@ def _set_up_privileges(config: DaemonConfig, instance: Instance) -> None:
     This comes before the engine's modules are loaded, some of which read the privileges.
     """
     if config.rootless:
-        from sampan.lib.user_places import find_runtime_folder
+        from sampan.lib.user_places import find_runtime_directory
         from sampan.runtime import rootless
 
-        os.environ["XDG_RUNTIME_DIR"] = find_runtime_folder(os.environ)  # for reloads, as uid 0
+        os.environ["XDG_RUNTIME_DIR"] = find_runtime_directory(os.environ)  # for reloads, as uid 0
         rootless.enter(instance.engine_netns)
     elif read_privileges().ids:
         check_nesting(instance.exec_root)
@@ -224,7 +224,7 @@ async def _serve(
         gc.collect()
         gc.freeze()
         gc.enable()
-        async with tasks_beside() as tasks:
+        async with background_tasks() as tasks:
             tasks.create_task(_report_ready(daemon, instance))
             await stop.wait()
         notify("STOPPING=1")

@@ -49,7 +49,7 @@ class LazySwarm:
         self._factory = factory
         self._wiring: SwarmWiring | None = None
         self._lock = asyncio.Lock()
-        self._install_stamp = provenance.read_stamp()
+        self._install_stamp = provenance.read_install_stamp()
 
     @property
     def is_member(self) -> bool:
@@ -68,7 +68,7 @@ class LazySwarm:
         """Load and start the swarm's modules, once. Raises DaemonUpgraded."""
         async with self._lock:
             if self._wiring is None:
-                if provenance.read_stamp() != self._install_stamp:
+                if provenance.read_install_stamp() != self._install_stamp:
                     raise DaemonUpgraded
                 wiring = await self._workers.run(self._factory)
                 await wiring.start()

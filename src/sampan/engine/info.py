@@ -17,7 +17,7 @@ from msgspec import Struct, field
 from sampan.lib.go import gotime
 from sampan.lib.structs import Collaborator
 from sampan.lib.web.proxies import read_proxies
-from sampan.lib.web.url_secrets import hide_in_address
+from sampan.lib.web.url_secrets import redact_address
 from sampan.linux.privileges import read_privileges
 from sampan.wire.services import parse_generic_resource
 from sampan.wire.swarm_views import SwarmInfo
@@ -221,8 +221,8 @@ class SystemInfo(Collaborator, kw_only=True):
             or None,
             CDISpecDirs=list(properties.cdi_folders),
             DockerRootDir=str(properties.data_root),
-            HttpProxy=hide_in_address(proxies.http),
-            HttpsProxy=hide_in_address(proxies.https),
+            HttpProxy=redact_address(proxies.http),
+            HttpsProxy=redact_address(proxies.https),
             NoProxy=proxies.no_proxy,
             Labels=list(properties.labels),
             RegistryConfig=_make_registry_config(properties),

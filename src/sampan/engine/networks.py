@@ -20,7 +20,7 @@ from sampan.engine.trash.rules import NETWORK
 from sampan.engine.trash.store import Trash, plan_entry
 from sampan.errors import AlreadyExists, Denied, InvalidArgument, NotFound
 from sampan.lib.go import gotime
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.lib.structs import Collaborator
 from sampan.network.model import (
     BRIDGE,
@@ -165,7 +165,7 @@ class LocalNetworks(Collaborator, kw_only=True):
         filters.check_keys(PRUNE_FILTERS)
         until = filters.get("until")
         try:
-            before_ns = min(map(gotime.parse_moment_ns, until)) if until else None
+            before_ns = min(map(gotime.parse_since_until_ns, until)) if until else None
         except ValueError as error:
             raise InvalidFilter("until", until[0]) from error
         networks = await self.service.list()
@@ -180,7 +180,7 @@ class LocalNetworks(Collaborator, kw_only=True):
             for network in networks
             if not network.config_only
             and network.id not in needed
-            and job_networks.isdisjoint((network.name, network.id, short(network.id)))
+            and job_networks.isdisjoint((network.name, network.id, shorten_id(network.id)))
             and network.scope == "local"
             and (before_ns is None or network.created_ns < before_ns)
             and filters.match_labels(network.labels)

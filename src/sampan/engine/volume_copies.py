@@ -18,9 +18,9 @@ from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.engine.volumes import Volumes
 from sampan.errors import Cancelled, Conflict, NotFound, Unsupported
 from sampan.lib.concurrency.thread_streams import stream_from_thread, stream_to_thread
-from sampan.lib.concurrency.workers import finish
+from sampan.lib.concurrency.workers import await_completion
 from sampan.lib.go import gotime
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 from sampan.linux.sync import sync_folder
 from sampan.store.disk import measure_allocated, measure_files
 from sampan.store.metadata import Documents
@@ -65,7 +65,7 @@ async def stream_copy_progress(
         yield {"aux": {"Name": task.result(), "Warnings": progress.warnings}}
     finally:
         progress.cancelled.set()
-        await finish(asyncio.gather(task, return_exceptions=True))
+        await await_completion(asyncio.gather(task, return_exceptions=True))
 
 
 class VolumeCopier(ContainerOperation, kw_only=True):
@@ -274,7 +274,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
             trash = self.sweeper.trash
             free_bytes += sum(trash.measure(trash.list_entries()).values())
             if (needed_bytes := measure_allocated(source)) > free_bytes:
-                raise NoSpace(f"a copy of {human_size(needed_bytes)}")
+                raise NoSpace(f"a copy of {format_human_size(needed_bytes)}")
         return size_bytes
 
 

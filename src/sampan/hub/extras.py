@@ -24,7 +24,7 @@ from sampan.hub.repositories.stats import RECOUNT_INTERVAL_S
 from sampan.hub.services import HubServices
 from sampan.hub.v2.calls import RegistryServices
 from sampan.hub.web.routes import WebSite
-from sampan.lib.concurrency.tasks import TaskGroup, repeat
+from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 
 API_VERSION = "2.0"
 
@@ -94,7 +94,9 @@ class HubExtras:
         self._login_providers.start(tasks)
         recount = partial(self.services.database.read, self.services.census.recount)
         tasks.create_task(
-            repeat(recount, every_s=RECOUNT_INTERVAL_S, complaint="storage not counted")
+            run_periodically(
+                recount, interval_s=RECOUNT_INTERVAL_S, error_message="storage not counted"
+            )
         )
 
     def start_jobs(self, tasks: TaskGroup) -> None:

@@ -18,7 +18,7 @@ from sampan.hub.company.suspension import WARNING_DAYS, mark_due_warnings, suspe
 from sampan.hub.config import HubConfig
 from sampan.hub.db.engine import HubDatabase
 from sampan.hub.mail.messages import EmailComposer, Mailer
-from sampan.lib.concurrency.tasks import TaskGroup, repeat
+from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 from sampan.lib.concurrency.workers import Workers
 
 if TYPE_CHECKING:
@@ -85,15 +85,21 @@ class LoginProviders:
         error_message = "people not checked"
         if oidc := self._settings.oidc:
             check = partial(self.check_inactive_users, workers, oidc)
-            tasks.create_task(repeat(check, every_s=HOUR_S, complaint=error_message))
+            tasks.create_task(
+                run_periodically(check, interval_s=HOUR_S, error_message=error_message)
+            )
         if (ldap := self._settings.ldap) and (authenticator := self.directory):
             if authenticator.directory.can_list:
                 synchronize = partial(workers.run, authenticator.synchronize)
                 every_s = ldap.check_minutes * 60.0
-                tasks.create_task(repeat(synchronize, every_s=every_s, complaint=error_message))
+                tasks.create_task(
+                    run_periodically(synchronize, interval_s=every_s, error_message=error_message)
+                )
             else:
                 suspend = partial(self._suspend_inactive, workers, LDAP, ldap.again_days)
-                tasks.create_task(repeat(suspend, every_s=HOUR_S, complaint=error_message))
+                tasks.create_task(
+                    run_periodically(suspend, interval_s=HOUR_S, error_message=error_message)
+                )
 
     async def check_inactive_users(self, workers: Workers, oidc: OidcSettings) -> None:
         """Revalidate inactive users with the OpenID provider, and suspend those overdue."""

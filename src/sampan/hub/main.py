@@ -28,7 +28,7 @@ from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.hub.config import BadHubUsage, HubConfig, load
 from sampan.hub.stalls import watch_stalls
 from sampan.lib import log as logs
-from sampan.lib.concurrency.tasks import handle_signal, tasks_beside
+from sampan.lib.concurrency.tasks import background_tasks, handle_signal
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
 
@@ -151,7 +151,7 @@ async def _serve(config: HubConfig, listener: socket.socket, tls: ssl.SSLContext
             log.info(fields("hub ready", root=config.root, listen=address, tls=tls is not None))
             server = runner.server
             assert server is not None
-            async with tasks_beside() as tasks:
+            async with background_tasks() as tasks:
                 tasks.create_task(watch_stalls(server))
                 await stop.wait()
             notify("STOPPING=1")

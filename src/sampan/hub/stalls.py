@@ -17,7 +17,7 @@ from functools import partial
 
 from aiohttp import web
 
-from sampan.lib.concurrency.tasks import repeat
+from sampan.lib.concurrency.tasks import run_periodically
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -36,7 +36,9 @@ def count_unsent(transport: asyncio.BaseTransport) -> int:
 async def watch_stalls(server: web.Server) -> None:
     """Disconnect the server's stalled clients until cancelled."""
     check = partial(_disconnect_stalled, server, {})
-    await repeat(check, every_s=POLL_INTERVAL_S, complaint="stalled clients not disconnected")
+    await run_periodically(
+        check, interval_s=POLL_INTERVAL_S, error_message="stalled clients not disconnected"
+    )
 
 
 async def _disconnect_stalled(

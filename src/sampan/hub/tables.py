@@ -11,7 +11,7 @@ from sampan.hub.db.migrations import SchemaPart, migrate
 from sampan.hub.replication import schema as copying
 from sampan.hub.v2 import pulls
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.files.private_roots import RootLayout, close_root
+from sampan.lib.files.private_roots import RootLayout, make_root_private
 
 # in the order of their references; other parts of the hub add theirs at the end
 SCHEMA_PARTS: tuple[SchemaPart, ...] = (
@@ -36,7 +36,7 @@ ROOT_LAYOUT = RootLayout(
 
 def open_database(config: HubConfig, workers: Workers) -> HubDatabase:
     """Restrict the root's permissions, then connect to the database and migrate it. Blocks."""
-    close_root(config.root, ROOT_LAYOUT)
+    make_root_private(config.root, ROOT_LAYOUT)
     database = HubDatabase(config.database, workers)
     try:
         migrate(database, SCHEMA_PARTS)

@@ -44,7 +44,7 @@ from sampan.hub.v2.routes import add_registry_routes
 from sampan.hub.v2.serving import BlobSender
 from sampan.hub.v2.uploads import BlobUploads
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.concurrency.tasks import TaskGroup, repeat, tasks_beside
+from sampan.lib.concurrency.tasks import TaskGroup, background_tasks, run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.linux.heap import give_back_memory
@@ -144,12 +144,15 @@ class Hub:
         self.application.router.register_resource(self._deferred_routes)
         pulls = self._registry.pulls
         exit_stack.push_async_callback(run_shielded, pulls.flush, what="pull counts")
-        self._tasks = await exit_stack.enter_async_context(tasks_beside())
+        self._tasks = await exit_stack.enter_async_context(background_tasks())
         exit_stack.callback(self._collector.stop)
         self._tasks.create_task(self._run_low_space_gc())
         self._tasks.create_task(give_back_memory(workers))
         flush = partial(
-            repeat, pulls.flush, every_s=FLUSH_INTERVAL_S, first_after_s=FLUSH_INTERVAL_S
+            run_periodically,
+            pulls.flush,
+            interval_s=FLUSH_INTERVAL_S,
+            initial_delay_s=FLUSH_INTERVAL_S,
         )
         self._tasks.create_task(flush(complaint="pull counts not written"))
 
@@ -198,7 +201,9 @@ class Hub:
             start(self._tasks)
             return
         clear = partial(workers.run, self._collector.clear_staged)
-        self._tasks.create_task(repeat(clear, every_s=HOUR_S, complaint="old uploads not removed"))
+        self._tasks.create_task(
+            run_periodically(clear, interval_s=HOUR_S, error_message="old uploads not removed")
+        )
         self._tasks.create_task(
             run_while_leader(AdvisoryLock(database, JOBS_LOCK_KEY), workers, start)
         )
@@ -247,11 +252,11 @@ class Hub:
             if self._registry.room.is_low():
                 self._collector.collect_released()
 
-        await repeat(
+        await run_periodically(
             partial(self._registry.workers.run, collect_if_low),
-            every_s=LOW_SPACE_CHECK_INTERVAL_S,
-            first_after_s=LOW_SPACE_CHECK_INTERVAL_S,
-            complaint="no room made on the disk",
+            interval_s=LOW_SPACE_CHECK_INTERVAL_S,
+            initial_delay_s=LOW_SPACE_CHECK_INTERVAL_S,
+            error_message="no room made on the disk",
         )
 
     def _run_maintenance(self) -> GarbageCounts:
@@ -270,9 +275,9 @@ class Hub:
         interval_s = self._config.gc_interval_s
         if not interval_s:
             return
-        await repeat(
+        await run_periodically(
             partial(self._registry.workers.run, self._run_maintenance),
-            every_s=interval_s,
-            first_after_s=interval_s * random.uniform(0.1, 1.0),  # noqa: S311 - no secret
-            complaint="garbage collection failed",
+            interval_s=interval_s,
+            initial_delay_s=interval_s * random.uniform(0.1, 1.0),  # noqa: S311 - no secret
+            error_message="garbage collection failed",
         )

@@ -5,16 +5,18 @@ import tempfile
 from pathlib import Path
 
 
-def write_all(descriptor: int, data: bytes | bytearray | memoryview, at: int | None = None) -> None:
+def write_all(
+    descriptor: int, data: bytes | bytearray | memoryview, offset: int | None = None
+) -> None:
     """Write all of `data`, at `offset` if given, retrying short writes (as on a full disk)."""
-    rest = memoryview(data)
-    while rest:
-        if at is None:
-            rest = rest[os.write(descriptor, rest) :]
+    remaining = memoryview(data)
+    while remaining:
+        if offset is None:
+            remaining = remaining[os.write(descriptor, remaining) :]
         else:
-            written = os.pwrite(descriptor, rest, at)
-            rest = rest[written:]
-            at = at + written
+            written = os.pwrite(descriptor, remaining, offset)
+            remaining = remaining[written:]
+            offset = offset + written
 
 
 def is_special_file(path: Path) -> bool:

@@ -18,8 +18,8 @@ from sampan.lib.units import NANOS
 
 MINUTE_S = 60
 ALL_HOURS = frozenset(range(24))
-LONGEST_DAYS = 366 * 8 + 2  # a 29 February may be eight years away
-SHORT = {
+MAX_SEARCH_DAYS = 366 * 8 + 2  # a 29 February may be eight years away
+MACROS = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
     "@monthly": "0 0 1 * *",
@@ -40,8 +40,8 @@ WEEKDAYS = {
 
 
 class BadSchedule(InvalidArgument):
-    def __init__(self, text: str, why: str) -> None:
-        super().__init__(f'invalid schedule "{text}": {why}')
+    def __init__(self, text: str, reason: str) -> None:
+        super().__init__(f'invalid schedule "{text}": {reason}')
 
 
 class CronSchedule(Struct, frozen=True):
@@ -55,72 +55,74 @@ class CronSchedule(Struct, frozen=True):
     either: bool
     zone: tzinfo
 
-    def find_next_after(self, moment_ns: int) -> int | None:
+    def find_next_after(self, time_ns: int) -> int | None:
         """Return the first due time after `time_ns`; None if there is none in eight years."""
-        moment_s = (moment_ns // NANOS // MINUTE_S + 1) * MINUTE_S
-        end_s = moment_s + LONGEST_DAYS * 86400
-        before = self._local(moment_s - MINUTE_S)
-        while moment_s < end_s:
-            local = self._local(moment_s)
-            if self._fits(local) or self._was_left_out(before, local):
-                return moment_s * NANOS
-            step = self._step(local)
-            before = self._local(moment_s + step - MINUTE_S)
-            moment_s += step
+        time_s = (time_ns // NANOS // MINUTE_S + 1) * MINUTE_S
+        end_s = time_s + MAX_SEARCH_DAYS * 86400
+        previous = self._to_local(time_s - MINUTE_S)
+        while time_s < end_s:
+            local = self._to_local(time_s)
+            if self._matches(local) or self._was_skipped_by_dst(previous, local):
+                return time_s * NANOS
+            step = self._compute_step_s(local)
+            previous = self._to_local(time_s + step - MINUTE_S)
+            time_s += step
         return None
 
-    def _local(self, moment_s: int) -> datetime:
+    def _to_local(self, time_s: int) -> datetime:
         """Convert a Unix time to the schedule's time zone."""
-        return datetime.fromtimestamp(moment_s, self.zone)
+        return datetime.fromtimestamp(time_s, self.zone)
 
-    def _fits(self, local: datetime) -> bool:
+    def _matches(self, local: datetime) -> bool:
         """Return whether the time matches; an hour repeated by DST only does if all hours do."""
-        again = local.fold == 1 and self.hours != ALL_HOURS
-        return self._fits_wall(local) and not again
+        is_repeated = local.fold == 1 and self.hours != ALL_HOURS
+        return self._matches_wall_clock(local) and not is_repeated
 
-    def _fits_wall(self, local: datetime) -> bool:
+    def _matches_wall_clock(self, local: datetime) -> bool:
         """Return whether the wall-clock time matches the fields, regardless of DST."""
-        return local.minute in self.minutes and local.hour in self.hours and self._fits_day(local)
+        return (
+            local.minute in self.minutes and local.hour in self.hours and self._matches_day(local)
+        )
 
-    def _fits_day(self, local: datetime) -> bool:
+    def _matches_day(self, local: datetime) -> bool:
         if local.month not in self.months:
             return False
         by_number = local.day in self.days
         by_weekday = local.isoweekday() % 7 in self.weekdays
         return by_number or by_weekday if self.either else by_number and by_weekday
 
-    def _was_left_out(self, before: datetime, local: datetime) -> bool:
+    def _was_skipped_by_dst(self, previous: datetime, local: datetime) -> bool:
         """Return whether a daylight saving time change has just skipped a matching time."""
-        jump = (local.utcoffset() or timedelta()) - (before.utcoffset() or timedelta())
+        jump = (local.utcoffset() or timedelta()) - (previous.utcoffset() or timedelta())
         if jump <= timedelta() or self.hours == ALL_HOURS:
             return False
         missing = range(1, int(jump.total_seconds()) // MINUTE_S + 1)
-        wall = before.replace(tzinfo=None)
-        return any(self._fits_wall(wall + timedelta(minutes=minute)) for minute in missing)
+        wall = previous.replace(tzinfo=None)
+        return any(self._matches_wall_clock(wall + timedelta(minutes=minute)) for minute in missing)
 
-    def _step(self, local: datetime) -> int:
+    def _compute_step_s(self, local: datetime) -> int:
         """Return the seconds to the next minute, quarter hour or day that may match.
 
         UTC offsets change on quarter hours, so no change is skipped.
         """
         if (
-            not self._fits_day(local)
+            not self._matches_day(local)
             and local.hour < 22
             and local.utcoffset() == (local + timedelta(days=1)).utcoffset()
         ):
             return (23 - local.hour) * 3600 + (60 - local.minute) * MINUTE_S
-        if local.hour not in self.hours or not self._fits_day(local):
+        if local.hour not in self.hours or not self._matches_day(local):
             return (15 - local.minute % 15) * MINUTE_S
         return MINUTE_S
 
 
 def parse_schedule(text: str, zone: str = "") -> CronSchedule:
     """Parse cron's five fields. `zone` is an IANA name; UTC without one. Raises BadSchedule."""
-    fields = SHORT.get(text.strip().lower(), text).split()
+    fields = MACROS.get(text.strip().lower(), text).split()
     if len(fields) != 5:
         raise BadSchedule(text, "five fields are needed: minute hour day month weekday")
     try:
-        place = UTC if zone in {"", "UTC"} else ZoneInfo(zone)  # UTC needs no tz database
+        time_zone = UTC if zone in {"", "UTC"} else ZoneInfo(zone)  # UTC needs no tz database
     except (OSError, ValueError, KeyError) as error:
         raise BadSchedule(text, f"unknown time zone {zone}") from error
     weekdays = _parse_field(text, fields[4], 0, 7, WEEKDAYS)
@@ -131,7 +133,7 @@ def parse_schedule(text: str, zone: str = "") -> CronSchedule:
         months=_parse_field(text, fields[3], 1, 12, MONTHS),
         weekdays=frozenset(day % 7 for day in weekdays),
         either=not (fields[2].startswith("*") or fields[4].startswith("*")),
-        zone=place,
+        zone=time_zone,
     )
     if schedule.find_next_after(0) is None:
         raise BadSchedule(text, "there is no such day")
@@ -139,28 +141,28 @@ def parse_schedule(text: str, zone: str = "") -> CronSchedule:
 
 
 def _parse_field(
-    text: str, field: str, least: int, most: int, names: Mapping[str, int] | None = None
+    text: str, field: str, minimum: int, maximum: int, names: Mapping[str, int] | None = None
 ) -> frozenset[int]:
     """Return the numbers that one `field` of the cron schedule `text` selects."""
 
-    def number(word: str) -> int:
-        named_value = (names or {}).get(word.lower())
-        if named_value is None and not (word.isascii() and word.isdecimal()):
-            raise BadSchedule(text, f'"{word}" in "{field}" isn\'t a number')
-        return int(word) if named_value is None else named_value
+    def parse_number(token: str) -> int:
+        named_value = (names or {}).get(token.lower())
+        if named_value is None and not (token.isascii() and token.isdecimal()):
+            raise BadSchedule(text, f'"{token}" in "{field}" isn\'t a number')
+        return int(token) if named_value is None else named_value
 
     values: set[int] = set()
     for part in field.split(","):
         span, slash, step = part.partition("/")
         first, dash, last = span.partition("-")
         if span == "*":
-            low = least
-            high = most
+            low = minimum
+            high = maximum
         else:
-            low = number(first)
-            high = number(last) if dash else most if slash else low
-        every = number(step) if slash else 1
-        if not least <= low <= high <= most or not every:
-            raise BadSchedule(text, f'"{part}" isn\'t between {least} and {most}')
-        values.update(range(low, high + 1, every))
+            low = parse_number(first)
+            high = parse_number(last) if dash else maximum if slash else low
+        increment = parse_number(step) if slash else 1
+        if not minimum <= low <= high <= maximum or not increment:
+            raise BadSchedule(text, f'"{part}" isn\'t between {minimum} and {maximum}')
+        values.update(range(low, high + 1, increment))
     return frozenset(values)

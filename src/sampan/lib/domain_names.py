@@ -3,20 +3,20 @@
 Accepted values have no spaces, quotes or braces, so they cannot inject Caddyfile syntax.
 """
 
-from sampan.lib.text.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_lazily
 
-DOMAIN_FORM = "comma-separated domains such as shop.example.com[:PORT][/PATH]; no wildcards"
-NAMES_FORM = "comma-separated domains such as www.example.com"
-LOGIN_FORM = "USER:HASH, as `sampan domains password USER` prints it"
+DOMAIN_SYNTAX = "comma-separated domains such as shop.example.com[:PORT][/PATH]; no wildcards"
+NAMES_SYNTAX = "comma-separated domains such as www.example.com"
+LOGIN_SYNTAX = "USER:HASH, as `sampan domains password USER` prints it"
 PROTOCOLS = ("http", "https", "h2c")
-USER_NAME = compile_late(r"\w[\w.@+-]{0,63}")
+USER_NAME = compile_lazily(r"\w[\w.@+-]{0,63}")
 
-_BCRYPT = compile_late(r"\$2[aby]\$(?:0[4-9]|1[0-6])\$[./A-Za-z0-9]{53}")
-_ENTRY = compile_late(r"(?i:https://)?([^:/]+)(?::([0-9]{1,5}))?((?:/[A-Za-z0-9._~-]+)*)/?")
-_PART = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
-_NAME = compile_late(rf"localhost|(?:{_PART}\.)+(?=[a-z]){_PART}")
-_LONGEST = 253
-_MOST_PORT = 65535
+_BCRYPT = compile_lazily(r"\$2[aby]\$(?:0[4-9]|1[0-6])\$[./A-Za-z0-9]{53}")
+_ENTRY = compile_lazily(r"(?i:https://)?([^:/]+)(?::([0-9]{1,5}))?((?:/[A-Za-z0-9._~-]+)*)/?")
+_DNS_LABEL = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
+_NAME = compile_lazily(rf"localhost|(?:{_DNS_LABEL}\.)+(?=[a-z]){_DNS_LABEL}")
+_MAX_NAME_LENGTH = 253
+_MAX_PORT = 65535
 
 
 def parse_domains(text: str) -> dict[tuple[str, str], int]:
@@ -26,28 +26,28 @@ def parse_domains(text: str) -> dict[tuple[str, str], int]:
     for entry in filter(None, map(str.strip, text.split(","))):
         if not (parts := _ENTRY.fullmatch(entry)):
             raise ValueError(entry)
-        name = tidy_name(parts[1])
+        name = normalize_hostname(parts[1])
         port = int(parts[2] or 0)
         path = parts[3]
-        if (parts[2] and not 0 < port <= _MOST_PORT) or "./" in f"{path}/":
+        if (parts[2] and not 0 < port <= _MAX_PORT) or "./" in f"{path}/":
             raise ValueError(entry)
-        place = name + path.lower()
-        if place not in ports:
-            ports[place] = routes[name, path] = port
-        elif ports[place] != port:
+        route_key = name + path.lower()
+        if route_key not in ports:
+            ports[route_key] = routes[name, path] = port
+        elif ports[route_key] != port:
             raise ValueError(entry)
     return routes
 
 
-def tidy_name(text: str) -> str:
+def normalize_hostname(text: str) -> str:
     """Return a host name in lower case and in ASCII. Raises ValueError."""
-    name = _encode(text.strip().lower().removesuffix("."))
-    if not _NAME.fullmatch(name) or len(name) > _LONGEST:
+    name = _encode_punycode(text.strip().lower().removesuffix("."))
+    if not _NAME.fullmatch(name) or len(name) > _MAX_NAME_LENGTH:
         raise ValueError(text)
     return name
 
 
-def _encode(name: str) -> str:
+def _encode_punycode(name: str) -> str:
     """Encode a domain's non-ASCII labels as Punycode (`xn--`), as browsers do."""
     if name.isascii():
         return name
@@ -59,27 +59,31 @@ def _encode(name: str) -> str:
     )
 
 
-def tidy_names(text: str) -> str:
+def normalize_hostnames(text: str) -> str:
     """Normalize a comma-separated list of domains. Raises ValueError."""
     entries = filter(None, map(str.strip, text.lower().split(",")))
-    return ",".join(tidy_name(entry.removeprefix("https://").rstrip("/")) for entry in entries)
+    return ",".join(
+        normalize_hostname(entry.removeprefix("https://").rstrip("/")) for entry in entries
+    )
 
 
-def tidy_login(text: str) -> str:
+def normalize_login(text: str) -> str:
     """Normalize comma-separated `USER:HASH` entries to base64 bcrypt hashes. Raises ValueError."""
     from base64 import b64decode, b64encode  # few containers need it
 
     accounts = {}
     for entry in text.split(","):
         user, _, secret = entry.strip().partition(":")
-        plain = secret if secret.startswith("$") else b64decode(secret, validate=True).decode()
-        if not USER_NAME.fullmatch(user) or not _BCRYPT.fullmatch(plain) or user in accounts:
+        bcrypt_hash = (
+            secret if secret.startswith("$") else b64decode(secret, validate=True).decode()
+        )
+        if not USER_NAME.fullmatch(user) or not _BCRYPT.fullmatch(bcrypt_hash) or user in accounts:
             raise ValueError(user)
-        accounts[user] = b64encode(plain.encode()).decode()
+        accounts[user] = b64encode(bcrypt_hash.encode()).decode()
     return ",".join(f"{user}:{secret}" for user, secret in accounts.items())
 
 
-def is_decodable(name: str) -> bool:
+def is_valid_punycode(name: str) -> bool:
     """Return whether each `xn--` label is valid Punycode for a non-ASCII label."""
     for part in name.split("."):
         if part.startswith("xn--"):
@@ -92,7 +96,7 @@ def is_decodable(name: str) -> bool:
     return True
 
 
-def tidy_domains(text: str) -> str:
+def normalize_domains(text: str) -> str:
     """Normalize the domain label's value; an empty value means no domains. Raises ValueError."""
     routes = parse_domains(text).items()
     return ",".join(

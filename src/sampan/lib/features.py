@@ -11,7 +11,8 @@ HEADER = "Sampan-Features"
 ROLLING_UPDATES = "rolling-updates"  # with a project's history
 AUTO_UPDATES = "auto-updates"
 BACKUPS = "backups"
-BACKUP_CHOICES = "backup-choices"  # include, exclude, max-dump, plans; projects and paths restored
+# include, exclude, max-dump, plans; projects and paths restored.
+BACKUP_SELECTION = "backup-choices"
 # `backup files`, patterns in --exclude; restore --unguarded, --swarm, by date and into a directory
 BACKUP_FILES = "backup-files"
 DATA_ROLLBACK = "data-rollback"  # snapshots that belong to a change, and restoring them
@@ -25,12 +26,12 @@ RECORDER = "recorder"
 RESTRICTED_SOCKETS = "restricted-sockets"
 STORED_RESTORES = "stored-restores"  # a restore outlives its client; restore --abort
 TRASH_REPLACE = "trash-replace"
-UPDATE_FORECAST = "update-forecast"  # a container's `forecast`, and a project's `updating`
+UPDATE_PREVIEW = "update-forecast"  # a container's `forecast`, and a project's `updating`
 
-_OF_0_1 = (ROLLING_UPDATES, AUTO_UPDATES, BACKUPS)
-_OF_0_2 = (
-    *_OF_0_1,
-    BACKUP_CHOICES,
+_FEATURES_0_1 = (ROLLING_UPDATES, AUTO_UPDATES, BACKUPS)
+_FEATURES_0_2 = (
+    *_FEATURES_0_1,
+    BACKUP_SELECTION,
     DATA_ROLLBACK,
     DOMAINS,
     RECORDER,
@@ -38,17 +39,17 @@ _OF_0_2 = (
     TRASH_REPLACE,
 )
 # The releases that send no such header, by their `Server` header.
-_EARLIER = {
-    "Docker/29.10.1+sampan0.1.0 (linux)": _OF_0_1,
-    "Docker/29.10.1+sampan0-2-0 (linux)": _OF_0_2,
+_FEATURES_BY_SERVER_HEADER = {
+    "Docker/29.10.1+sampan0.1.0 (linux)": _FEATURES_0_1,
+    "Docker/29.10.1+sampan0-2-0 (linux)": _FEATURES_0_2,
 }
 
 # The features of the current version.
 FEATURES = (
-    *_OF_0_2,
+    *_FEATURES_0_2,
     DEBUG,
     PROJECT_CHANGES,
-    UPDATE_FORECAST,
+    UPDATE_PREVIEW,
     BACKUP_FILES,
     DOMAIN_ROUTES,
     PROJECT_FILES,
@@ -59,7 +60,7 @@ FEATURES = (
 
 def read_features(headers: dict[str, str]) -> frozenset[str]:
     """Return the features of the engine that sent these headers, whose names are in lower case."""
-    listed = headers.get(HEADER.lower())
-    if listed is None:
-        return frozenset(_EARLIER.get(headers.get("server", ""), ()))
-    return frozenset(listed.split(","))
+    header = headers.get(HEADER.lower())
+    if header is None:
+        return frozenset(_FEATURES_BY_SERVER_HEADER.get(headers.get("server", ""), ()))
+    return frozenset(header.split(","))

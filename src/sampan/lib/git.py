@@ -18,7 +18,7 @@ from pathlib import Path
 from sampan.errors import Unavailable, Unsupported
 from sampan.lib import needs
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 
 NETWORK_PROTOCOLS = ("http", "https", "git", "ssh")
 # Ignore the SSH keys and configuration of the daemon's user, except for known hosts.
@@ -28,8 +28,10 @@ _SETTINGS = (
     *("credential.helper=", "protocol.allow=never", "init.defaultBranch=main"),
     *("advice.detachedHead=false", "gc.auto=0"),
 )
-_PASSED_ON = re.compile(r"(?i)(?:https?|all|no)_proxy|SSL_CERT_(?:FILE|DIR)|GIT_SSL_CAINFO|PATH")
-_SAID_BYTES = 4096
+_INHERITED_ENV = re.compile(
+    r"(?i)(?:https?|all|no)_proxy|SSL_CERT_(?:FILE|DIR)|GIT_SSL_CAINFO|PATH"
+)
+_MAX_STDERR_BYTES = 4096
 
 
 class GitNotInstalled(Unsupported):
@@ -40,12 +42,12 @@ class GitNotInstalled(Unsupported):
 
 
 class GitFailed(Unavailable):
-    def __init__(self, said: str) -> None:
-        super().__init__(said)
+    def __init__(self, stderr: str) -> None:
+        super().__init__(stderr)
 
 
 class Git:
-    """Runs git in `folder`, with `home` as the user's home. `settings` are `name=value`.
+    """Runs git in `directory`, with `home` as the user's home. `settings` are `name=value`.
 
     `config_file` is for settings that the other end of a local fetch needs too, and for secrets,
     since everybody can see arguments. `agent` is the socket of an ssh agent.
@@ -53,7 +55,7 @@ class Git:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         *,
         home: Path,
         protocols: Sequence[str] = NETWORK_PROTOCOLS,
@@ -62,11 +64,11 @@ class Git:
         config_file: str = "/dev/null",
         agent: Path | None = None,
     ) -> None:
-        self._folder = folder
+        self._directory = directory
         allowed = [f"protocol.{name}.allow=always" for name in protocols]
-        ssh = ssh_command or _compose_ssh(home)
-        chosen = [*_SETTINGS, f"core.sshCommand={ssh}", *allowed, *settings]
-        self._settings = [word for setting in chosen for word in ("-c", setting)]
+        ssh = ssh_command or _make_ssh_command(home)
+        all_settings = [*_SETTINGS, f"core.sshCommand={ssh}", *allowed, *settings]
+        self._settings = [arg for setting in all_settings for arg in ("-c", setting)]
         self._environment = _make_environment(home, protocols, config_file)
         if agent is not None:
             self._environment["SSH_AUTH_SOCK"] = str(agent)
@@ -78,7 +80,7 @@ class Git:
                 "git",
                 *self._settings,
                 *arguments,
-                cwd=self._folder,
+                cwd=self._directory,
                 env=self._environment,
                 stdin=DEVNULL,
                 stdout=PIPE,
@@ -88,28 +90,28 @@ class Git:
         except FileNotFoundError as error:
             raise GitNotInstalled from error
         try:
-            output, said = await process.communicate()
+            output, stderr = await process.communicate()
         except BaseException:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             await run_shielded(process.wait, what="git of somebody cancelled")
             raise
         if process.returncode:
-            reason = said[-_SAID_BYTES:].decode("utf-8", "replace").strip()
-            raise GitFailed(hide_credentials(reason) or f"git {arguments[0]} failed")
+            reason = stderr[-_MAX_STDERR_BYTES:].decode("utf-8", "replace").strip()
+            raise GitFailed(redact_credentials(reason) or f"git {arguments[0]} failed")
         return output.decode("utf-8", "replace")
 
 
-def _compose_ssh(home: Path) -> str:
+def _make_ssh_command(home: Path) -> str:
     """Return the ssh command for git, which records new hosts only in `home`."""
-    known = f'"{home}/known_hosts" ~/.ssh/known_hosts'
-    return f"{_SSH} {shlex.quote(f'-oUserKnownHostsFile={known}')}"
+    known_hosts = f'"{home}/known_hosts" ~/.ssh/known_hosts'
+    return f"{_SSH} {shlex.quote(f'-oUserKnownHostsFile={known_hosts}')}"
 
 
 def _make_environment(home: Path, protocols: Sequence[str], config_file: str) -> dict[str, str]:
     """Build an environment for git without prompts or system config, for `protocols` only."""
     return {
-        **{name: value for name, value in os.environ.items() if _PASSED_ON.fullmatch(name)},
+        **{name: value for name, value in os.environ.items() if _INHERITED_ENV.fullmatch(name)},
         "HOME": str(home),
         "LC_ALL": "C",
         "GIT_CONFIG_NOSYSTEM": "1",

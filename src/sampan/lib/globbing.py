@@ -15,84 +15,86 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-_FEW_STARS = 2
+_MAX_REGEX_WILDCARDS = 2
 
 Matcher = Callable[[str], bool]
 
 STAR = "[^/]*"
 ANY = ".*"
-FOLDERS = "(?:.*/)?"
-_STARS = frozenset({STAR, ANY, FOLDERS})
+DIRECTORIES = "(?:.*/)?"
+_WILDCARDS = frozenset({STAR, ANY, DIRECTORIES})
 
 
-def match_parts(parts: Sequence[str], *, below: bool = False) -> Matcher:
+def compile_glob(parts: Sequence[str], *, match_descendants: bool = False) -> Matcher:
     """Return a function that returns whether a whole name matches a pattern.
 
-    `parts` are regular expressions of one character each, and STAR, ANY and FOLDERS. With
+    `parts` are regular expressions of one character each, and STAR, ANY and DIRECTORIES. With
     `match_descendants`, names under a matching directory match too.
     """
-    whole = re.compile("".join(parts) + (r"(?:/.*)?" if below else ""), re.DOTALL)
-    if sum(part in _STARS for part in parts) <= _FEW_STARS:
-        return lambda name: whole.fullmatch(name) is not None
-    positions = Positions()
+    regex = re.compile("".join(parts) + (r"(?:/.*)?" if match_descendants else ""), re.DOTALL)
+    if sum(part in _WILDCARDS for part in parts) <= _MAX_REGEX_WILDCARDS:
+        return lambda name: regex.fullmatch(name) is not None
+    automaton = GlobAutomaton()
     for part in parts:
-        positions.add(part)
-    return lambda name: positions.match(name, below=below)
+        automaton.add(part)
+    return lambda name: automaton.match(name, match_descendants=match_descendants)
 
 
 @dataclass(slots=True)
-class Positions:
+class GlobAutomaton:
     """A pattern as bit masks of positions. `transitions` is a cache by character."""
 
     elements: list[re.Pattern[str] | None] = field(default_factory=list)
-    narrow: int = 0  # loops on all but "/"
-    wide: int = 0  # loops on everything
+    star_loops: int = 0  # loops on all but "/"
+    globstar_loops: int = 0  # loops on everything
     skips: int = 0  # may advance by one or two positions without consuming a character
-    moves: dict[str, int] = field(default_factory=dict)
+    transitions: dict[str, int] = field(default_factory=dict)
 
     def add(self, part: str) -> None:
         """Append one part of a glob: a wildcard, or the regex for a single character."""
-        here = 1 << len(self.elements)
+        bit = 1 << len(self.elements)
         if part == STAR:
-            self.narrow |= here
+            self.star_loops |= bit
         elif part == ANY:
-            self.wide |= here
-        elif part == FOLDERS:
-            self.skips |= here
-            self.wide |= here << 1
+            self.globstar_loops |= bit
+        elif part == DIRECTORIES:
+            self.skips |= bit
+            self.globstar_loops |= bit << 1
             self.elements += [None, re.compile("/")]
         else:
             self.elements.append(re.compile(part, re.DOTALL))
 
-    def match(self, name: str, *, below: bool) -> bool:
+    def match(self, name: str, *, match_descendants: bool) -> bool:
         """Return whether the glob matches `name` or, with `match_descendants`, a parent."""
         accepting = 1 << len(self.elements)
-        present = self._follow_skips(1)
+        active = self._follow_skips(1)
         for char in name:
-            if below and char == "/" and present & accepting:
+            if match_descendants and char == "/" and active & accepting:
                 return True
-            stays = present & (self.wide if char == "/" else self.wide | self.narrow)
-            present = self._follow_skips((present & self._find_moves(char)) << 1 | stays)
-            if not present:
+            looping = active & (
+                self.globstar_loops if char == "/" else self.globstar_loops | self.star_loops
+            )
+            active = self._follow_skips((active & self._get_transitions(char)) << 1 | looping)
+            if not active:
                 return False
-        return bool(present & accepting)
+        return bool(active & accepting)
 
-    def _follow_skips(self, present: int) -> int:
+    def _follow_skips(self, active: int) -> int:
         """Add the positions reachable without consuming a character; skips may be chained."""
-        while (skipping := present & self.skips) and (
-            more := (skipping << 1 | skipping << 2) & ~present
+        while (skipping := active & self.skips) and (
+            reached := (skipping << 1 | skipping << 2) & ~active
         ):
-            present |= more
-        return present
+            active |= reached
+        return active
 
-    def _find_moves(self, char: str) -> int:
+    def _get_transitions(self, char: str) -> int:
         """Return the mask of the positions whose element matches `char`."""
-        known = self.moves.get(char)
-        if known is None:
-            known = sum(
+        mask = self.transitions.get(char)
+        if mask is None:
+            mask = sum(
                 1 << index
                 for index, element in enumerate(self.elements)
                 if element is not None and element.fullmatch(char)
             )
-            self.moves[char] = known
-        return known
+            self.transitions[char] = mask
+        return mask

@@ -8,23 +8,23 @@ ExecId = NewType("ExecId", str)
 NetworkId = NewType("NetworkId", str)
 EndpointId = NewType("EndpointId", str)
 
-SHORT = 12
+SHORT_ID_LENGTH = 12
 
 
 def random_id() -> str:
     """Return 64 random hexadecimal digits. The first 12, a hostname, are never all decimal."""
     while True:
         identifier = secrets.token_hex(32)
-        if not identifier[:SHORT].isdecimal():
+        if not identifier[:SHORT_ID_LENGTH].isdecimal():
             return identifier
 
 
-def short(identifier: str) -> str:
+def shorten_id(identifier: str) -> str:
     """Return the first 12 digits of an id, without a `sha256:` prefix."""
-    return identifier.removeprefix("sha256:")[:SHORT]
+    return identifier.removeprefix("sha256:")[:SHORT_ID_LENGTH]
 
 
 def describe_volume(name: str) -> str:
     """Return a volume's name or a bind mount's path for a message, with a random name shortened."""
     is_random = len(name) == 64 and not name.strip("0123456789abcdef")
-    return f"anonymous volume {name[:SHORT]}" if is_random else name
+    return f"anonymous volume {name[:SHORT_ID_LENGTH]}" if is_random else name

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import Any
 
-_BLANK = " \t\r\n"
+_WHITESPACE = " \t\r\n"
 _CONSTANTS = {"NaN": float("nan"), "Infinity": float("inf"), "-Infinity": float("-inf")}
 
 
@@ -33,7 +33,7 @@ class _Context:
     memo: dict[str, str] = {}  # noqa: RUF012 - the C scanner clears it after each value
 
 
-def _refuse_value(value: object) -> Any:
+def _reject_value(value: object) -> Any:
     """Raise TypeError for a value that has no JSON form."""
     raise TypeError(f"{type(value).__name__} has no JSON form")
 
@@ -47,7 +47,7 @@ try:
 
     def _write(value: object, sort_keys: bool, only_ascii: bool) -> str:
         quoting = _quote_ascii if only_ascii else quote
-        settings = (None, _refuse_value, quoting, None, ":", ",", sort_keys, False, True)
+        settings = (None, _reject_value, quoting, None, ":", ",", sort_keys, False, True)
         return "".join(_json.make_encoder(*settings)(value, 0))
 
     _write(None, False, False)
@@ -66,16 +66,16 @@ except (ImportError, AttributeError, TypeError):
 
 
 # SystemError: the scanner's own errors are defined in `json.decoder`, which isn't loaded
-_FAILURES = (StopIteration, ValueError, RecursionError, SystemError)
+_SCAN_ERRORS = (StopIteration, ValueError, RecursionError, SystemError)
 
 
 class NotJson(ValueError):
     """The text isn't a JSON value."""
 
 
-def _skip_blank(text: str, start: int) -> int:
+def _skip_whitespace(text: str, start: int) -> int:
     end = len(text)
-    while start < end and text[start] in _BLANK:
+    while start < end and text[start] in _WHITESPACE:
         start += 1
     return start
 
@@ -84,10 +84,10 @@ def decode(data: bytes | str) -> Any:
     """Parse the one JSON value in `data`. Raises NotJson."""
     text = data if isinstance(data, str) else data.decode("utf-8", "replace")
     try:
-        value, end = _scan(text, _skip_blank(text, 0))
-    except _FAILURES as error:
+        value, end = _scan(text, _skip_whitespace(text, 0))
+    except _SCAN_ERRORS as error:
         raise NotJson(f"invalid JSON: {text[:60]!r}") from error
-    if _skip_blank(text, end) != len(text):
+    if _skip_whitespace(text, end) != len(text):
         raise NotJson(f"trailing text after a JSON value: {text[end : end + 60]!r}")
     return value
 
@@ -111,14 +111,14 @@ def decode_stream(chunks: Iterator[bytes]) -> Iterator[Any]:
 def _decode_line(line: bytes) -> Iterator[Any]:
     """Yield each JSON value in the line; raise NotJson at invalid text."""
     text = line.decode("utf-8", "replace")
-    position = _skip_blank(text, 0)
+    position = _skip_whitespace(text, 0)
     while position < len(text):
         try:
             value, position = _scan(text, position)
-        except _FAILURES as error:
+        except _SCAN_ERRORS as error:
             raise NotJson(f"invalid JSON: {text[position : position + 60]!r}") from error
         yield value
-        position = _skip_blank(text, position)
+        position = _skip_whitespace(text, position)
 
 
 def encode(

@@ -21,7 +21,7 @@ LEVELS = {
 }
 
 
-class OneLine(logging.Formatter):
+class TextFormatter(logging.Formatter):
     """Formats a record as one line of text, with a traceback indented below it."""
 
     def __init__(self) -> None:
@@ -40,24 +40,24 @@ class OneLine(logging.Formatter):
         return "\n".join(f"  {escape(line)}" for line in super().formatException(ei).split("\n"))
 
 
-class JsonLine(logging.Formatter):
+class JsonFormatter(logging.Formatter):
     """Formats a record as one line of JSON, with dockerd's keys."""
 
     def format(self, record: logging.LogRecord) -> str:
-        moment = datetime.fromtimestamp(record.created, UTC).isoformat().replace("+00:00", "Z")
-        entry = {"level": record.levelname.lower(), "msg": record.getMessage(), "time": moment}
+        timestamp = datetime.fromtimestamp(record.created, UTC).isoformat().replace("+00:00", "Z")
+        entry = {"level": record.levelname.lower(), "msg": record.getMessage(), "time": timestamp}
         if record.exc_info:
             entry["error"] = self.formatException(record.exc_info)
         return json.dumps(entry | {"logger": record.name})
 
 
-def configure(level: str, form: str = "text") -> None:
+def configure(level: str, log_format: str = "text") -> None:
     """Send all loggers to stderr at `level` (dockerd's names), in one of FORMATS.
 
     Replaces the root logger's existing handlers.
     """
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(JsonLine() if form == "json" else OneLine())
+    handler.setFormatter(JsonFormatter() if log_format == "json" else TextFormatter())
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(LEVELS[level])
@@ -72,11 +72,11 @@ def escape(text: str) -> str:
     )
 
 
-def fields(event: str, **facts: object) -> str:
+def fields(event: str, **values: object) -> str:
     """Format a log message as `event key=value ...`, quoting values that need it."""
     parts = [event]
-    for key, value in facts.items():
+    for key, value in values.items():
         text = str(value)
-        plain = text.isprintable() and " " not in text
-        parts.append(f"{key}={text}" if plain else f"{key}={text!r}")
+        is_plain = text.isprintable() and " " not in text
+        parts.append(f"{key}={text}" if is_plain else f"{key}={text!r}")
     return " ".join(parts)

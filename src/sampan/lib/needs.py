@@ -23,7 +23,7 @@ _FAMILIES = {
     "centos": "dnf",
     "alpine": "apk",
 }
-_INSTALL = {
+_INSTALL_COMMANDS = {
     "apt": ("apt-get", "install", "-y", "--no-install-recommends"),
     "dnf": ("dnf", "install", "-y"),
     "apk": ("apk", "add"),
@@ -36,11 +36,11 @@ def find_program(name: str) -> str | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Need:
+class HostDependency:
     """A required program or library. The first of `programs` that is found is used."""
 
     name: str
-    why: str
+    purpose: str
     packages: Mapping[str, str] = field(default_factory=dict)
     programs: tuple[str, ...] = ()
     library: str = ""
@@ -54,24 +54,24 @@ class Need:
 
     def hint(self, release: Path = OS_RELEASE) -> str:
         """Return advice on how to install it on this machine."""
-        command = make_install_command([self], find_family(release))
+        command = make_install_command([self], find_package_manager(release))
         return f"install it: {' '.join(command)}" if command else f"install {self.name}"
 
 
-def _name_everywhere(name: str) -> dict[str, str]:
+def _map_same_package(name: str) -> dict[str, str]:
     """Map each package manager (apt, dnf, apk) to the same package name."""
     return {"apt": name, "dnf": name, "apk": name}
 
 
-RUNTIME = Need(
+RUNTIME = HostDependency(
     "crun",
     "OCI runtime: starts containers (runc also works, but takes twice as long)",
-    _name_everywhere("crun"),
+    _map_same_package("crun"),
     programs=("crun", "runc"),
     required=True,
     basic=True,
 )
-NFTABLES = Need(
+NFTABLES = HostDependency(
     "libnftables",
     "published ports, NAT and isolation",
     {"apt": "libnftables1", "dnf": "nftables", "apk": "nftables"},
@@ -79,64 +79,64 @@ NFTABLES = Need(
     required=True,
     basic=True,
 )
-NFT = Need(
+NFT = HostDependency(
     "nft",
     "inspecting firewall rules manually",
-    _name_everywhere("nftables"),
+    _map_same_package("nftables"),
     programs=("nft",),
     basic=True,
 )
-SECCOMP = Need(
+SECCOMP = HostDependency(
     "libseccomp",
     "compiles seccomp filters once instead of at each start",
     {"apt": "libseccomp2", "dnf": "libseccomp", "apk": "libseccomp"},
     library="libseccomp.so.2",
 )
-INIT = Need(
+INIT = HostDependency(
     "tini",
     "run --init",
-    _name_everywhere("tini"),
+    _map_same_package("tini"),
     programs=("docker-init", "tini-static", "tini"),
     basic=True,
 )
-CERTIFICATES = Need(
+CERTIFICATES = HostDependency(
     "ca-certificates",
     "HTTPS connections to registries",
-    _name_everywhere("ca-certificates"),
+    _map_same_package("ca-certificates"),
     basic=True,
 )
-PS = Need(
+PS = HostDependency(
     "ps",
     "docker top",
     {"apt": "procps", "dnf": "procps-ng", "apk": "procps-ng"},
     programs=("ps",),
 )
-APPARMOR_PARSER = Need(
+APPARMOR_PARSER = HostDependency(
     "apparmor_parser",
     "confines containers where the kernel has AppArmor (profile docker-default)",
     {"apt": "apparmor", "apk": "apparmor"},
     programs=("apparmor_parser",),
 )
-JOURNALCTL = Need(
+JOURNALCTL = HostDependency(
     "journalctl",
     "reading logs of the journald driver (part of systemd)",
     programs=("journalctl",),
 )
-GIT = Need(
+GIT = HostDependency(
     "git",
     "builds from git repositories",
-    _name_everywhere("git"),
+    _map_same_package("git"),
     programs=("git",),
     area="builds, hub",
 )
-SSH = Need(
+SSH = HostDependency(
     "ssh",
     "git repositories over SSH, keys for build --ssh",
     {"apt": "openssh-client", "dnf": "openssh-clients", "apk": "openssh-client"},
     programs=("ssh",),
     area="builds, hub",
 )
-ETCD = Need(
+ETCD = HostDependency(
     "etcd",
     "a swarm manager's store (unless an external etcd is used)",
     {"apt": "etcd-server", "dnf": "etcd", "apk": "etcd"},
@@ -144,7 +144,7 @@ ETCD = Need(
     area="swarm",
     basic=True,
 )
-ETCD_RESTORE = Need(
+ETCD_RESTORE = HostDependency(
     "etcdctl",
     "restoring a backup of the store",
     {"apt": "etcd-client", "dnf": "etcd", "apk": "etcd-ctl"},
@@ -152,35 +152,35 @@ ETCD_RESTORE = Need(
     area="swarm",
     basic=True,
 )
-SETPRIV = Need(
+SETPRIV = HostDependency(
     "setpriv",
     "stops a manager's etcd with the engine; runs Caddy without root",
     {"apt": "util-linux", "dnf": "util-linux", "apk": "setpriv"},
     programs=("setpriv",),
     area="swarm",
 )
-RESTIC = Need(
+RESTIC = HostDependency(
     "restic",
     "sampan backup and sampan restore",
-    _name_everywhere("restic"),
+    _map_same_package("restic"),
     programs=("restic",),
     area="backups",
 )
-CADDY = Need(
+CADDY = HostDependency(
     "caddy",
     "domains with HTTPS (the label org.sampan.domain)",
-    _name_everywhere("caddy"),
+    _map_same_package("caddy"),
     programs=("caddy",),
     area="domains",
 )
-APPRISE = Need(
+APPRISE = HostDependency(
     "apprise",
     "alerts by email, ntfy, Slack, Telegram and others (not needed for webhooks)",
-    _name_everywhere("apprise"),
+    _map_same_package("apprise"),
     programs=("apprise",),
     area="alerts",
 )
-MMDEBSTRAP = Need(
+MMDEBSTRAP = HostDependency(
     "mmdebstrap",
     "stand-in images when no registry is reachable (scripts/offline-images)",
     {"apt": "mmdebstrap"},
@@ -188,7 +188,7 @@ MMDEBSTRAP = Need(
     area="stand-ins",
     basic=True,
 )
-BUSYBOX = Need(
+BUSYBOX = HostDependency(
     "busybox",
     "sampan debug, and stand-in images (must be statically linked)",
     {"apt": "busybox-static", "dnf": "busybox", "apk": "busybox-static"},
@@ -196,13 +196,13 @@ BUSYBOX = Need(
     basic=True,
 )
 
-EMULATORS = Need(
+EMULATORS = HostDependency(
     "qemu-user-static",
     "emulates other CPU architectures, to run images for another platform",
     {"apt": "qemu-user-static", "dnf": "qemu-user-static"},
     programs=("qemu-aarch64-static", "qemu-x86_64-static", "qemu-aarch64", "qemu-x86_64"),
 )
-UIDMAP = Need(
+UIDMAP = HostDependency(
     "newuidmap",
     "gives a rootless engine the account's subordinate ids",
     {"apt": "uidmap", "dnf": "shadow-utils", "apk": "shadow-subids"},
@@ -210,17 +210,17 @@ UIDMAP = Need(
     area="rootless",
     required=True,
 )
-UPLINK = Need(
+UPLINK = HostDependency(
     "pasta",
     "outbound networking for a rootless engine's containers (slirp4netns also works)",
-    _name_everywhere("passt"),
+    _map_same_package("passt"),
     programs=("pasta", "slirp4netns"),
     area="rootless",
     required=True,
 )
 
-ROOTLESS_NEEDS = (UIDMAP, UPLINK)
-NEEDS = (
+ROOTLESS_DEPENDENCIES = (UIDMAP, UPLINK)
+DEPENDENCIES = (
     RUNTIME,
     NFTABLES,
     SECCOMP,
@@ -244,24 +244,26 @@ NEEDS = (
 )
 
 
-def find_family(release: Path = OS_RELEASE) -> str:
+def find_package_manager(release: Path = OS_RELEASE) -> str:
     """Return this distribution's package manager by os-release(5): apt, dnf, apk or ""."""
     try:
-        rows = release.read_text().splitlines()
+        lines = release.read_text().splitlines()
     except OSError:
         return ""
-    facts = {key: value.strip("\"'") for key, _, value in (row.partition("=") for row in rows)}
-    words = [facts.get("ID", ""), *facts.get("ID_LIKE", "").split()]
-    return next((_FAMILIES[word] for word in words if word in _FAMILIES), "")
+    os_release = {
+        key: value.strip("\"'") for key, _, value in (line.partition("=") for line in lines)
+    }
+    distro_ids = [os_release.get("ID", ""), *os_release.get("ID_LIKE", "").split()]
+    return next((_FAMILIES[distro_id] for distro_id in distro_ids if distro_id in _FAMILIES), "")
 
 
-def list_packages(needs: Iterable[Need], of_family: str) -> list[str]:
+def list_packages(dependencies: Iterable[HostDependency], package_manager: str) -> list[str]:
     """Return the names of the dependencies' packages, each once, in order."""
-    packages = (need.packages.get(of_family, "") for need in needs)
+    packages = (dependency.packages.get(package_manager, "") for dependency in dependencies)
     return list(dict.fromkeys(filter(None, packages)))
 
 
-def make_install_command(needs: Iterable[Need], of_family: str) -> list[str]:
+def make_install_command(dependencies: Iterable[HostDependency], package_manager: str) -> list[str]:
     """Return the command that installs the dependencies; it is empty if no package is known."""
-    names = list_packages(needs, of_family)
-    return [*_INSTALL[of_family], *names] if names else []
+    names = list_packages(dependencies, package_manager)
+    return [*_INSTALL_COMMANDS[package_manager], *names] if names else []

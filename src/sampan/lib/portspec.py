@@ -31,15 +31,15 @@ class PortMapping:
 
 def parse_published(spec: str) -> list[PortMapping]:
     """Parse a `-p` value into one entry for each container port, in order. Raises BadPort."""
-    *before, container = spec.split(":")
-    host = before.pop() if before else ""
-    address = _read_address(":".join(before))
+    *host_parts, container = spec.split(":")
+    host = host_parts.pop() if host_parts else ""
+    address = _parse_address(":".join(host_parts))
     number, _, protocol = container.partition("/")
     protocol = (protocol or "tcp").lower()
     if not number:
         raise BadPort(f"no port specified: {spec}<empty>")
-    first, last = _read_named(number, "containerPort")
-    low, high = _read_named(host, "hostPort") if host else (0, 0)
+    first, last = _parse_named_range(number, "containerPort")
+    low, high = _parse_named_range(host, "hostPort") if host else (0, 0)
     if host and first != last and last - first != high - low:
         raise BadPort(f"invalid ranges specified for container and host Ports: {number} and {host}")
     if protocol not in PROTOCOLS:
@@ -47,12 +47,12 @@ def parse_published(spec: str) -> list[PortMapping]:
     if first == last and low != high:
         return [PortMapping(first, protocol, f"{low}-{high}", address)]
     return [
-        PortMapping(first + step, protocol, str(low + step) if host else "", address)
-        for step in range(last - first + 1)
+        PortMapping(first + offset, protocol, str(low + offset) if host else "", address)
+        for offset in range(last - first + 1)
     ]
 
 
-def _read_address(text: str) -> str:
+def _parse_address(text: str) -> str:
     """Return the IP address, which may be empty, without brackets; raise BadPort if invalid."""
     bare = text.removeprefix("[").removesuffix("]")
     if bare:
@@ -65,25 +65,25 @@ def _read_address(text: str) -> str:
     return bare
 
 
-def _read_named(text: str, word: str) -> tuple[int, int]:
+def _parse_named_range(text: str, field_name: str) -> tuple[int, int]:
     """Parse a port or range into its first and last port; BadPort mentions `field_name`."""
     try:
-        return read_range(text)
+        return parse_port_range(text)
     except ValueError as error:
-        raise BadPort(f"invalid {word}: {text}") from error
+        raise BadPort(f"invalid {field_name}: {text}") from error
 
 
-def read_range(text: str) -> tuple[int, int]:
+def parse_port_range(text: str) -> tuple[int, int]:
     """Parse `80` or `80-90` into the first and last port. Raises ValueError with Go's message."""
     first, dash, last = text.partition("-")
-    low = _read_port(first)
-    high = _read_port(last) if dash else low
+    low = _parse_port(first)
+    high = _parse_port(last) if dash else low
     if high < low:
         raise ValueError(f"invalid range specified for port: {text}")
     return low, high
 
 
-def _read_port(text: str) -> int:
+def _parse_port(text: str) -> int:
     if not (text.isascii() and text.isdecimal()):
         raise ValueError(f'strconv.ParseUint: parsing "{text}": invalid syntax')
     if int(text) > MAX_PORT:

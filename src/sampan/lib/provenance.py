@@ -17,7 +17,7 @@ from sampan.lib.release import RELEASE
 from sampan.lib.units import NANOS
 
 UNKNOWN = "unknown"
-SHORT = 7  # as git and Docker show commits
+SHORT_COMMIT_LENGTH = 7  # as git and Docker show commits
 _PACKAGE = Path(__file__).parents[1]
 
 
@@ -33,8 +33,8 @@ def read_commit(package: Path = _PACKAGE) -> str:
     """Return the short commit id, or "unknown" for files that were copied out of a checkout."""
     try:
         if (package / "build.txt").exists():
-            return (package / "build.txt").read_text().split()[1][:SHORT]
-        return (_read_head(package.parents[1] / ".git") or UNKNOWN)[:SHORT]
+            return (package / "build.txt").read_text().split()[1][:SHORT_COMMIT_LENGTH]
+        return (_read_head(package.parents[1] / ".git") or UNKNOWN)[:SHORT_COMMIT_LENGTH]
     except OSError:
         return UNKNOWN
 
@@ -48,7 +48,7 @@ def read_build_time(package: Path = _PACKAGE) -> str:
     return gotime.format_ns(seconds * NANOS)
 
 
-def read_stamp(package: Path = _PACKAGE) -> tuple[int, int]:
+def read_install_stamp(package: Path = _PACKAGE) -> tuple[int, int]:
     """Return a value that changes when an upgrade replaces the program's files."""
     try:
         file_stat = (package / "__init__.py").stat()

@@ -32,25 +32,26 @@ class LightRecord:
     __frozen__: ClassVar[bool] = False
 
     def __init_subclass__(cls, *, frozen: bool = False, kw_only: bool = False) -> None:
-        own = cls.__annotations__  # not inherited; inspect.get_annotations would load ast, dis
-        cls.__fields__ = tuple(dict.fromkeys((*cls.__fields__, *own)))
-        given = {name: cls.__dict__[name] for name in own if name in cls.__dict__}
-        cls.__defaults__ = {**cls.__defaults__, **given}
+        # Not inherited; inspect.get_annotations would load ast, dis.
+        own_fields = cls.__annotations__
+        cls.__fields__ = tuple(dict.fromkeys((*cls.__fields__, *own_fields)))
+        own_defaults = {name: cls.__dict__[name] for name in own_fields if name in cls.__dict__}
+        cls.__defaults__ = {**cls.__defaults__, **own_defaults}
         cls.__required__ = frozenset(cls.__fields__) - cls.__defaults__.keys()
         cls.__kw_only__ = kw_only
         cls.__frozen__ = frozen
 
     if not TYPE_CHECKING:  # type checkers synthesize these methods from the fields
 
-        def __init__(self, *values: object, **more: object) -> None:
+        def __init__(self, *values: object, **keywords: object) -> None:
             cls = type(self)
             attributes = self.__dict__
             attributes.update(cls.__defaults__)
             if values:
-                more = _name_values(cls, values, more)
-            attributes.update(more)
-            if len(attributes) != len(cls.__fields__) or not cls.__required__ <= more.keys():
-                raise TypeError(_describe_mismatch(cls, more))
+                keywords = _bind_arguments(cls, values, keywords)
+            attributes.update(keywords)
+            if len(attributes) != len(cls.__fields__) or not cls.__required__ <= keywords.keys():
+                raise TypeError(_describe_mismatch(cls, keywords))
 
         def __setattr__(self, name: str, value: object) -> None:
             if self.__frozen__ or name not in self.__fields__:
@@ -68,19 +69,19 @@ class LightRecord:
         return f"{type(self).__name__}({inner})"
 
 
-def _name_values(
-    cls: type[LightRecord], values: tuple[object, ...], more: dict[str, object]
+def _bind_arguments(
+    cls: type[LightRecord], values: tuple[object, ...], keywords: dict[str, object]
 ) -> dict[str, object]:
     """Merge positional `values`, keyed by the record's field names, with `keywords`."""
     names = cls.__fields__[: len(values)]
-    if len(values) > len(names) or cls.__kw_only__ or not more.keys().isdisjoint(names):
+    if len(values) > len(names) or cls.__kw_only__ or not keywords.keys().isdisjoint(names):
         raise TypeError(f"{cls.__name__} doesn't take {len(values)} positional values here")
-    return {**dict(zip(names, values, strict=True)), **more}
+    return {**dict(zip(names, values, strict=True)), **keywords}
 
 
-def _describe_mismatch(cls: type[LightRecord], given: Mapping[str, object]) -> str:
-    missing = sorted(cls.__required__ - given.keys())
-    unknown = sorted(given.keys() - set(cls.__fields__))
+def _describe_mismatch(cls: type[LightRecord], arguments: Mapping[str, object]) -> str:
+    missing = sorted(cls.__required__ - arguments.keys())
+    unknown = sorted(arguments.keys() - set(cls.__fields__))
     return f"{cls.__name__}: missing fields {missing}, unknown fields {unknown}"
 
 
@@ -89,6 +90,6 @@ def replace(record: T, **changes: object) -> T:
     return type(record)(**{**record.__dict__, **changes})
 
 
-def defaults(kind: type[LightRecord]) -> list[tuple[str, Any]]:
+def list_field_defaults(kind: type[LightRecord]) -> list[tuple[str, Any]]:
     """Return the fields' names in order, each with its default, or None if it has none."""
     return [(name, kind.__defaults__.get(name)) for name in kind.__fields__]

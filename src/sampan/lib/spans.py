@@ -17,17 +17,17 @@ log = logging.getLogger(__name__)
 
 
 @contextmanager
-def span(what: str) -> Iterator[None]:
+def span(name: str) -> Iterator[None]:
     """Log how long the block takes, even if it raises."""
-    begun_s = time.perf_counter()
+    start_s = time.perf_counter()
     try:
         yield
     finally:
-        note(what, begun_s, time.perf_counter())
+        record_span(name, start_s, time.perf_counter())
 
 
-def note(what: str, begun_s: float, ended_s: float) -> None:
+def record_span(name: str, start_s: float, end_s: float) -> None:
     """Log a span that the caller has timed."""
-    took_ms = (ended_s - begun_s) * 1000
+    took_ms = (end_s - start_s) * 1000
     if log.isEnabledFor(logging.DEBUG):
-        log.debug(fields("span", what=what, begin_s=f"{begun_s:.6f}", took_ms=f"{took_ms:.3f}"))
+        log.debug(fields("span", what=name, begin_s=f"{start_s:.6f}", took_ms=f"{took_ms:.3f}"))

@@ -16,31 +16,31 @@ SPARE_PAGES = 256
 PAGE_BYTES = 4096
 
 
-def keep_spare_pages(connection: sqlite3.Connection) -> None:
+def ensure_spare_pages(connection: sqlite3.Connection) -> None:
     """Add free pages to the database if it has too few; do nothing if the disk is full.
 
     Call this outside of a transaction, while nobody else writes.
     """
-    run = connection.execute
-    if run("PRAGMA freelist_count").fetchone()[0] >= SPARE_PAGES // 2:
+    execute = connection.execute
+    if execute("PRAGMA freelist_count").fetchone()[0] >= SPARE_PAGES // 2:
         return
     with suppress(sqlite3.OperationalError):  # the disk is already full
-        run("DROP TABLE IF EXISTS spare")
-        run("BEGIN IMMEDIATE")
-        run("CREATE TABLE spare (pages BLOB)")
-        run("INSERT INTO spare VALUES (zeroblob(?))", (SPARE_PAGES * PAGE_BYTES,))
-        run("COMMIT")
-        run("DROP TABLE spare")
-        run("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        execute("DROP TABLE IF EXISTS spare")
+        execute("BEGIN IMMEDIATE")
+        execute("CREATE TABLE spare (pages BLOB)")
+        execute("INSERT INTO spare VALUES (zeroblob(?))", (SPARE_PAGES * PAGE_BYTES,))
+        execute("COMMIT")
+        execute("DROP TABLE spare")
+        execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
     if connection.in_transaction:
-        run("ROLLBACK")
+        execute("ROLLBACK")
 
 
-def reserve_log(path: Path, size_bytes: int = RESERVED_BYTES) -> None:
+def reserve_wal(path: Path, size_bytes: int = RESERVED_BYTES) -> None:
     """Preallocate an open database's write-ahead log if possible; SQLite ignores the padding."""
-    log = os.open(f"{path}-wal", os.O_RDWR | os.O_CLOEXEC)
+    wal_fd = os.open(f"{path}-wal", os.O_RDWR | os.O_CLOEXEC)
     try:
         with suppress(OSError):  # the disk is full, or the file system does not support it
-            os.posix_fallocate(log, 0, size_bytes)
+            os.posix_fallocate(wal_fd, 0, size_bytes)
     finally:
-        os.close(log)
+        os.close(wal_fd)

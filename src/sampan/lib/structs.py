@@ -14,23 +14,25 @@ class Collaborator(Struct, eq=False):
         return object.__repr__(self)
 
 
-class NotedDefault(Struct, frozen=True):
+class AnnotatedDefault(Struct, frozen=True):
     """A field's default (a value or a `msgspec.field`) with metadata (`note`) about that field."""
 
     default: object
     note: object
 
 
-class NoteCollector(msgspec.StructMeta):
-    """The metaclass of records whose defaults may be `NotedDefault`s."""
+class FieldMetadataMeta(msgspec.StructMeta):
+    """The metaclass of records whose defaults may be `AnnotatedDefault`s."""
 
     field_notes: Mapping[str, Any]  # by the fields' names
 
     # Any: whatever a class statement holds.
     def __new__(
         cls, name: str, bases: tuple[type, ...], members: dict[str, Any], **options: Any
-    ) -> "NoteCollector":
-        noted = {key: member for key, member in members.items() if isinstance(member, NotedDefault)}
-        members |= {key: field.default for key, field in noted.items()}
-        members["field_notes"] = {key: field.note for key, field in noted.items()}
+    ) -> "FieldMetadataMeta":
+        annotated = {
+            key: member for key, member in members.items() if isinstance(member, AnnotatedDefault)
+        }
+        members |= {key: field.default for key, field in annotated.items()}
+        members["field_notes"] = {key: field.note for key, field in annotated.items()}
         return super().__new__(cls, name, bases, members, **options)

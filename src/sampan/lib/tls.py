@@ -4,7 +4,7 @@ import ssl
 from pathlib import Path
 
 
-def client_context(ca: Path | str | None = None) -> ssl.SSLContext:
+def make_client_context(ca: Path | str | None = None) -> ssl.SSLContext:
     """Return a context that verifies certificate and host name against `ca` or the system CAs.
 
     Python 3.13's strict X.509 verification is disabled, because it requires more of a CA than Go

@@ -1,7 +1,15 @@
 """Parse and format sizes and durations, as Docker's go-units does."""
 
 NANOS = 1_000_000_000  # in a second
-_BINARY = {"": 1, "b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "p": 1 << 50}
+_BINARY_MULTIPLIERS = {
+    "": 1,
+    "b": 1,
+    "k": 1 << 10,
+    "m": 1 << 20,
+    "g": 1 << 30,
+    "t": 1 << 40,
+    "p": 1 << 50,
+}
 
 
 def parse_size_bytes(text: str) -> int:
@@ -10,25 +18,25 @@ def parse_size_bytes(text: str) -> int:
     Written without `re`: the CLI imports this module, and its startup time matters.
     """
     body = text.strip()
-    digits = len(body)
-    while digits and body[digits - 1] not in "0123456789.":
-        digits -= 1
-    number = body[:digits]
-    unit = body[digits:].removeprefix(" ").lower()
+    number_end = len(body)
+    while number_end and body[number_end - 1] not in "0123456789.":
+        number_end -= 1
+    number = body[:number_end]
+    unit = body[number_end:].removeprefix(" ").lower()
     mantissa, has_exponent, exponent = number.lower().removeprefix("+").partition("e")
     is_number = mantissa.replace(".", "", 1).isdecimal() and number.isascii()
     if not is_number or (has_exponent and not exponent.lstrip("+-").isdecimal()):
         raise ValueError(f"invalid size: '{text}'")
-    short = unit[:1] if unit[1:] in {"", "b", "ib"} else "?"
-    if short not in _BINARY:
+    prefix = unit[:1] if unit[1:] in {"", "b", "ib"} else "?"
+    if prefix not in _BINARY_MULTIPLIERS:
         raise ValueError(f"invalid suffix: '{unit}'")
-    size_bytes = float(number) * _BINARY[short]
+    size_bytes = float(number) * _BINARY_MULTIPLIERS[prefix]
     if size_bytes > 1 << 63:
         raise ValueError(f"size is too large: '{text}'")
     return int(size_bytes)
 
 
-def _format(value: float, base: float, units: list[str], digits: int) -> str:
+def _format_scaled(value: float, base: float, units: list[str], digits: int) -> str:
     """Format the value in the largest fitting unit, to `digits` significant digits."""
     index = 0
     while value >= base and index < len(units) - 1:
@@ -37,27 +45,27 @@ def _format(value: float, base: float, units: list[str], digits: int) -> str:
     return f"{value:.{digits}g}{units[index]}"
 
 
-def human_size(size_bytes: float, *, digits: int = 4) -> str:
+def format_human_size(size_bytes: float, *, digits: int = 4) -> str:
     """Format a size in decimal units: 1500 is "1.5kB" (go-units HumanSize)."""
-    return _format(size_bytes, 1000.0, ["B", "kB", "MB", "GB", "TB", "PB"], digits)
+    return _format_scaled(size_bytes, 1000.0, ["B", "kB", "MB", "GB", "TB", "PB"], digits)
 
 
-def binary_size(size_bytes: float) -> str:
+def format_binary_size(size_bytes: float) -> str:
     """Format a size in binary units: 1536 is "1.5KiB" (go-units BytesSize)."""
-    return _format(size_bytes, 1024.0, ["B", "KiB", "MiB", "GiB", "TiB", "PiB"], 4)
+    return _format_scaled(size_bytes, 1024.0, ["B", "KiB", "MiB", "GiB", "TiB", "PiB"], 4)
 
 
-def human_duration(seconds: float) -> str:
+def format_human_duration(seconds: float) -> str:
     """Format a duration roughly: "About a minute", "3 weeks" (go-units HumanDuration)."""
-    whole = int(seconds)
-    if whole < 1:
+    whole_seconds = int(seconds)
+    if whole_seconds < 1:
         return "Less than a second"
-    if whole == 1:
+    if whole_seconds == 1:
         return "1 second"
-    minutes = whole // 60
+    minutes = whole_seconds // 60
     hours = int(seconds / 3600 + 0.5)
-    if whole < 60:
-        return f"{whole} seconds"
+    if whole_seconds < 60:
+        return f"{whole_seconds} seconds"
     if minutes == 1:
         return "About a minute"
     if minutes < 60:

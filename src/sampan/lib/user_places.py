@@ -14,19 +14,19 @@ if TYPE_CHECKING:
 _DEFAULTS = {"CONFIG": ".config", "DATA": ".local/share", "STATE": ".local/state"}
 
 
-def find_base_folder(kind: str, environment: Mapping[str, str]) -> str:
+def find_base_directory(kind: str, environment: Mapping[str, str]) -> str:
     """Return the user's directory for CONFIG, DATA or STATE."""
     home = environment.get("HOME") or os.path.expanduser("~")  # noqa: PTH111 - no pathlib here
     return environment.get(f"XDG_{kind}_HOME") or f"{home}/{_DEFAULTS[kind]}"
 
 
-def find_runtime_folder(environment: Mapping[str, str]) -> str:
+def find_runtime_directory(environment: Mapping[str, str]) -> str:
     """Return the directory for the socket and exec root, falling back to the state directory."""
-    for folder in (environment.get("XDG_RUNTIME_DIR", ""), f"/run/user/{os.geteuid()}"):
-        if os.access(folder, os.W_OK):  # after `su`, XDG_RUNTIME_DIR may be another user's
-            return folder
-    return f"{find_base_folder('STATE', environment)}/sampan"
+    for directory in (environment.get("XDG_RUNTIME_DIR", ""), f"/run/user/{os.geteuid()}"):
+        if os.access(directory, os.W_OK):  # after `su`, XDG_RUNTIME_DIR may be another user's
+            return directory
+    return f"{find_base_directory('STATE', environment)}/sampan"
 
 
 def find_user_socket(environment: Mapping[str, str]) -> str:
-    return f"{find_runtime_folder(environment)}/sampan.sock"
+    return f"{find_runtime_directory(environment)}/sampan.sock"

@@ -9,11 +9,11 @@ import os
 
 def find_current_directory() -> str:
     """Return $PWD if it refers to the working directory, else the resolved path."""
-    said = os.environ.get("PWD", "")
-    if said.startswith("/"):
+    pwd = os.environ.get("PWD", "")
+    if pwd.startswith("/"):
         try:
-            if os.path.samefile(said, "."):  # noqa: PTH121 - the client does without pathlib
-                return said
+            if os.path.samefile(pwd, "."):  # noqa: PTH121 - the client does without pathlib
+                return pwd
         except OSError:
             pass  # $PWD no longer exists
     return os.getcwd()  # noqa: PTH109 - pathlib is slow to load

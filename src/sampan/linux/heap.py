@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from sampan.lib.concurrency.tasks import repeat
+from sampan.lib.concurrency.tasks import run_periodically
 from sampan.lib.concurrency.workers import Workers
 
 EVERY_S = 15.0
@@ -56,4 +56,6 @@ async def give_back_memory(workers: Workers) -> None:
     """Return free heap pages to the kernel every `EVERY_S`, until cancelled."""
     heap = Heap(find_trim(), workers)
     complaint = "memory not given back"
-    await repeat(heap.tidy, every_s=EVERY_S, first_after_s=EVERY_S, complaint=complaint)
+    await run_periodically(
+        heap.tidy, interval_s=EVERY_S, initial_delay_s=EVERY_S, error_message=complaint
+    )

@@ -16,7 +16,7 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.logs.queue import QueuedLine
 
 if TYPE_CHECKING:
@@ -51,7 +51,7 @@ class Destination:
 
     def make_tls_context(self) -> ssl.SSLContext:
         tls = self.settings.get("tls", {})
-        context = client_context(tls.get("ca"))
+        context = make_client_context(tls.get("ca"))
         if not tls.get("verify", True):
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE

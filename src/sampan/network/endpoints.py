@@ -7,7 +7,7 @@ from ipaddress import ip_network
 from msgspec.structs import replace
 
 from sampan.errors import Conflict, Denied, InvalidArgument
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.network.bridge.interface_settings import parse_settings
 from sampan.network.model import (
     BRIDGE,
@@ -105,7 +105,7 @@ def list_container_names(
     container_id: str, container_name: str, aliases: Iterable[str], hostname: str
 ) -> tuple[str, ...]:
     """Return the container's DNS names, without repeats: name, aliases, short id, hostname."""
-    names = [container_name, *aliases, short(container_id), hostname]
+    names = [container_name, *aliases, shorten_id(container_id), hostname]
     return tuple({name: None for name in names if name})
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec import Struct, field
 
 from sampan.errors import Denied, InvalidArgument, NotFound
-from sampan.lib.labels import BACKUP_TRIAL
+from sampan.lib.labels import BACKUP_RESTORE_TEST
 
 BRIDGE = "bridge"
 HOST = "host"
@@ -227,7 +227,7 @@ class LocalNetwork(Struct, frozen=True):
         The host has no address or route there, so the copy may reuse the original's subnet.
         """
         is_sealed = self.internal and self.is_host_isolated(4) and self.is_host_isolated(6)
-        return is_sealed and BACKUP_TRIAL in self.labels
+        return is_sealed and BACKUP_RESTORE_TEST in self.labels
 
     def is_host_unaddressed(self, version: int) -> bool:
         """Return whether the bridge gets no address of this IP version."""

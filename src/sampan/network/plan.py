@@ -7,7 +7,7 @@ from ipaddress import IPv6Network, ip_address, ip_network
 from msgspec.structs import replace
 
 from sampan.errors import Denied, Internal, InvalidArgument, NotFound, Unavailable
-from sampan.lib.ids import random_id, short
+from sampan.lib.ids import random_id, shorten_id
 from sampan.network.bridge.parents import name_dummy_parent
 from sampan.network.ipam import (
     AddressInUse,
@@ -181,8 +181,10 @@ def _add_gateway(network: LocalNetwork, pool: Pool) -> Pool:
 def _choose_device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str]) -> str:
     """Return the name of the network's bridge or parent. Raises Denied for a bridge in use."""
     if spec.driver in {MACVLAN, IPVLAN}:
-        return spec.options.get(OPTION_PARENT) or name_dummy_parent(spec.driver, short(identifier))
-    name = spec.options.get(OPTION_BRIDGE_NAME) or f"br-{short(identifier)}"
+        return spec.options.get(OPTION_PARENT) or name_dummy_parent(
+            spec.driver, shorten_id(identifier)
+        )
+    name = spec.options.get(OPTION_BRIDGE_NAME) or f"br-{shorten_id(identifier)}"
     if name in taken:
         raise Denied(
             f"cannot create network {identifier} ({name}): conflicts with network "

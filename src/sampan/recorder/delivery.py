@@ -16,7 +16,7 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.needs import APPRISE
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.proxies import read_proxies
@@ -188,7 +188,7 @@ async def send(receiver: AlertReceiver, message: QueuedMessage | None, workers: 
                 receiver.url,
                 data=request.body if request else None,
                 headers=request.headers if request else None,
-                ssl=await workers.run(client_context),
+                ssl=await workers.run(make_client_context),
                 proxy=read_proxies(os.environ).find(receiver.url),
                 allow_redirects=request is None,  # a redirected POST loses its body
             ) as answer,

@@ -147,7 +147,7 @@ class DiskWatch(ContainerOperation, kw_only=True):
         if place and time.monotonic() - place.found_s < self.settings.calm_s:
             return
         try:
-            self._places[source] = await self.workers.run_within(
+            self._places[source] = await self.workers.run_with_timeout(
                 _ANSWER_S, _find_place, source, key=f"mount of {source}"
             )
         except OSError:  # TimeoutError too
@@ -171,7 +171,7 @@ class DiskWatch(ContainerOperation, kw_only=True):
     async def _measure(self, path: str) -> DiskSpace | None:
         """Return the disk's space, or None if it is gone or unresponsive; track which."""
         try:
-            space = await self.workers.run_within(
+            space = await self.workers.run_with_timeout(
                 _ANSWER_S, measure_disk, path, key=f"space of {path}"
             )
         except _NOT_OURS:  # unmounted, and its directory removed

@@ -20,7 +20,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.events import EngineEvent, EventNote
 from sampan.errors import Unavailable
 from sampan.lib.go.gotime import now_ns
-from sampan.lib.labels import COMPOSE, PREFIX
+from sampan.lib.labels import COMPOSE_PREFIX, PREFIX
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.recorder import trimming
@@ -240,7 +240,7 @@ def _shorten(event: EngineEvent) -> EngineEvent:
         return event
 
     def rank(key: str) -> tuple[bool, int]:
-        is_foreign = "." in key and not key.startswith((COMPOSE, PREFIX))
+        is_foreign = "." in key and not key.startswith((COMPOSE_PREFIX, PREFIX))
         return is_foreign, len(key) + len(attributes[key])
 
     kept = {}

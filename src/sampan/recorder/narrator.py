@@ -15,7 +15,7 @@ from sampan.engine.causes import HEALTH_CHECK, RESTART_POLICY, SHUTDOWN
 from sampan.engine.containers.kinds import JOB_RUN, ORDINARY, RESTORE_TEST, TASK
 from sampan.engine.containers.record import HEALTH_UNHEALTHY, ROLE_RETIRED, Container
 from sampan.engine.events import ContainerRunExit, EngineEvent, EventNote
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.lib.labels import ALERTS, TRASH
 from sampan.lib.units import NANOS
 from sampan.logs.jsonfile import JsonLogRecord
@@ -102,7 +102,7 @@ def name_change(old: ImageVersion, new: ImageVersion, *, is_rollback: bool = Fal
     if not (old.id and new.id) or old.id == new.id:
         return "to the previous settings" if is_rollback else "to new settings"
     image = "the previous image" if is_rollback else "a new image"
-    return f"to {image} of {new_name.removesuffix(':latest')} ({short(new.id)})"
+    return f"to {image} of {new_name.removesuffix(':latest')} ({shorten_id(new.id)})"
 
 
 class EventTranslator:

@@ -22,7 +22,7 @@ from sampan.engine.backups.coverage import BackupCoverage
 from sampan.engine.domains.targets import list_domains
 from sampan.engine.events import EngineEvent
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.lib.ids import SHORT
+from sampan.lib.ids import SHORT_ID_LENGTH
 from sampan.lib.structs import Collaborator
 from sampan.recorder.alert_formats import recognize
 from sampan.recorder.delivery import AlertReceiver
@@ -68,7 +68,7 @@ class RecorderRouter(Collaborator, kw_only=True):
         recorder = self.recorder
         await recorder.flush()
         container = recorder.registry.find(text) if "/" not in text else None
-        if container and (text == container.name or len(text) >= SHORT):
+        if container and (text == container.name or len(text) >= SHORT_ID_LENGTH):
             return find_subject(container)
         from sampan.recorder.names import NothingRecorded, look_up
 

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import tidy_span
+from sampan.lib.labels import normalize_duration
 from sampan.lib.units import parse_size_bytes
 
 _DEFAULTS = {"keep": "30d", "max": "50m", "calm": "5m"}
@@ -39,7 +39,9 @@ def parse_recording(setting: Mapping[str, str]) -> RecorderSettings:
     """Parse the setting. Raises InvalidArgument."""
     given = {**_DEFAULTS, **setting}
     try:
-        keep_s, calm_s = (parse_duration_ns(tidy_span(given[k])) / 1e9 for k in ("keep", "calm"))
+        keep_s, calm_s = (
+            parse_duration_ns(normalize_duration(given[k])) / 1e9 for k in ("keep", "calm")
+        )
         settings = RecorderSettings(keep_s, parse_size_bytes(given["max"]), calm_s)
     except ValueError:
         settings = None

@@ -28,7 +28,7 @@ import msgspec
 
 from sampan.errors import Unavailable
 from sampan.lib.log import fields
-from sampan.lib.sqlitespare import reserve_log
+from sampan.lib.sqlitespare import reserve_wal
 
 log = logging.getLogger(__name__)
 
@@ -137,7 +137,7 @@ class RecorderStore:
             if not version:
                 self._connection.executescript(_SCHEMA)
             self._connection.executescript(_ADDITIONS)
-            reserve_log(self.path, _LOG_BYTES)
+            reserve_wal(self.path, _LOG_BYTES)
         except BaseException:
             self.close()
             raise
@@ -198,4 +198,4 @@ class RecorderStore:
                 connection.executemany("UPDATE records SET log = NULL WHERE id = ?", doomed)
             # The WAL still contains the deleted lines. Truncating it also frees the reserved space.
             self.query("PRAGMA wal_checkpoint(TRUNCATE)")
-            reserve_log(self.path, _LOG_BYTES)
+            reserve_wal(self.path, _LOG_BYTES)

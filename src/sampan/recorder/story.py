@@ -27,7 +27,7 @@ from sampan.engine.trash.store import Trash
 from sampan.engine.updates.history import ProjectHistories
 from sampan.errors import NotFound, Unavailable
 from sampan.lib.go.gotime import now_ns
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.lib.labels import TRASH
 from sampan.lib.structs import Collaborator
 from sampan.lib.units import NANOS
@@ -276,7 +276,7 @@ class Stories(Collaborator):
             yield Advice("Its log was removed with it. To keep the log, run it again without --rm")
         last = (story.Facts or [headline])[-1].ContainerId
         if not members and self.trash.find(last):
-            yield Advice("Restore it", make_command("trash restore", short(last)))
+            yield Advice("Restore it", make_command("trash restore", shorten_id(last)))
 
     async def make_message(self, fact: RecordedFact, *, is_reminder: bool) -> QueuedMessage:
         """Return the alert for an open problem, or for the fact that resolves one."""

@@ -21,9 +21,9 @@ from msgspec.structs import replace
 from yarl import URL
 
 from sampan.errors import InvalidArgument
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import AS_STORED, open_session, read_chunks
-from sampan.lib.web.download import REDIRECT_STATUSES, REDIRECTS, is_same_origin, parse_url
+from sampan.lib.web.download import MAX_REDIRECTS, REDIRECT_STATUSES, is_same_origin, parse_url
 from sampan.lib.web.proxies import split_port
 from sampan.registry.agent import format_agent
 from sampan.registry.failures import ErrorAnswer, ErrorItem, unreachable
@@ -170,7 +170,7 @@ class Transport:
     ) -> aiohttp.ClientResponse:
         """Send the request, following redirects; other origins get no token."""
         followed = REDIRECT_STATUSES if sending.method in {"GET", "HEAD"} else _KEEP_METHOD
-        for _ in range(REDIRECTS):
+        for _ in range(MAX_REDIRECTS):
             response = await self._send(stack, url, sending)
             location = response.headers.get("Location")
             if response.status not in followed or location is None:
@@ -183,7 +183,7 @@ class Transport:
             url = target
         raise ErrorAnswer(
             status=response.status,
-            items=(ErrorItem("", f"stopped after {REDIRECTS} redirects"),),
+            items=(ErrorItem("", f"stopped after {MAX_REDIRECTS} redirects"),),
             reason="",
         )
 
@@ -243,7 +243,7 @@ class Transport:
         """Return aiohttp's `ssl` argument; contexts are cached until their files change."""
         host = url.raw_authority
         if url.scheme != "https":
-            return client_context() if proxy and proxy.startswith("https:") else True
+            return make_client_context() if proxy and proxy.startswith("https:") else True
         files = _list_certificates(self.settings.certs_dir / host)
         if registry != host:
             files |= _list_certificates(self.settings.certs_dir / registry)
@@ -299,7 +299,7 @@ def _context(settings: RegistrySettings, host: str, files: list[Path]) -> ssl.SS
     """Build the host's TLS context from certificate `files`; False if the host is insecure."""
     if is_insecure(settings, host):
         return False
-    context = client_context()
+    context = make_client_context()
     for path in files:
         _add_certificate(context, path, files)
     return context

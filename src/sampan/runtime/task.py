@@ -25,7 +25,7 @@ import msgspec
 from sampan.errors import Conflict, Internal, Unavailable
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.spans import note, span
+from sampan.lib.spans import record_span, span
 from sampan.linux.pidfd import PidFd
 from sampan.runtime.cgroup_warmup import GroupWarmth
 from sampan.runtime.exec_task import ExecTask, ensure_crun_root, make_request
@@ -136,8 +136,8 @@ class ContainerTask:
                 facts = await self.control.call("launch")
             self.take_over(facts)
             before_ns, between_ns, after_ns = facts["moments_ns"]
-            note("start.runtime create", before_ns / 1e9, between_ns / 1e9)
-            note("start.runtime start", between_ns / 1e9, after_ns / 1e9)
+            record_span("start.runtime create", before_ns / 1e9, between_ns / 1e9)
+            record_span("start.runtime start", between_ns / 1e9, after_ns / 1e9)
         except MonitorRefused as error:
             raise make_launch_error(
                 error.message, runtime=self.program.name, command=self._read_command()

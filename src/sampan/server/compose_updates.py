@@ -14,7 +14,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.views.listing import Lister
 from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.updates.compose_updates import ComposeStep, ComposeUpdates, is_rolling_requested
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.lib.structs import Collaborator
 from sampan.server.call import EngineCall
 from sampan.server.old_creation import adapt_request
@@ -25,9 +25,10 @@ from sampan.wire.versions import ApiVersion
 
 _OWN_AGENT = "Sampan-Client/"  # requests updates explicitly, so its recreations are intended
 _ALL_NETWORKS_SINCE = ApiVersion(1, 44)  # earlier, Compose connects networks separately
-_PROJECT_FILTER = f"{COMPOSE}project="
-_STARTS_FILTER = f"{COMPOSE}oneoff=False"  # Compose starts the containers of this list
-_HASH = f"{COMPOSE}config-hash"  # also the filter of the list that `up` compares with its file
+_PROJECT_FILTER = f"{COMPOSE_PREFIX}project="
+_STARTS_FILTER = f"{COMPOSE_PREFIX}oneoff=False"  # Compose starts the containers of this list
+# Also the filter of the list that `up` compares with its file.
+_HASH = f"{COMPOSE_PREFIX}config-hash"
 
 _Wrapper = Callable[[Handler, EngineCall], Awaitable[web.StreamResponse]]
 

@@ -15,14 +15,14 @@ import socket
 from aiohttp import StreamReader
 
 from sampan.errors import Cancelled, InvalidArgument
-from sampan.lib.concurrency.thread_streams import CHUNK_BYTES, ThreadInlet
+from sampan.lib.concurrency.thread_streams import CHUNK_BYTES, DirectSource
 from sampan.server.connection import ClientConnection
 
 _BETWEEN_CHUNKS = re.compile(rb"\r\n([0-9a-fA-F]{1,16})[ \t]*(?:;[^\r\n]*)?\r\n")
 _LONGEST_LINE_BYTES = 8 << 10
 
 
-class SocketInlet(ThreadInlet):
+class SocketInlet(DirectSource):
     """The body of one request, for the event loop as an iterator or for a thread as a file."""
 
     _socket: socket.socket  # set by `open`

@@ -16,7 +16,7 @@ from sampan.server.call import EngineCall
 
 
 class SocketOutlet:
-    """A duplicate of the client's socket for one response: implements `ThreadOutlet`."""
+    """A duplicate of the client's socket for one response: implements `DirectSink`."""
 
     response: web.StreamResponse  # set by `streams.send_bytes`
     _socket: socket.socket  # set by `open`

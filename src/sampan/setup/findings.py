@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from sampan.lib.needs import Need
+from sampan.lib.needs import HostDependency
 
 
 class FindingStatus(StrEnum):
@@ -30,7 +30,7 @@ class Finding:
     why: str
     area: str = "engine"
     remedy: str = ""
-    need: Need | None = None  # the dependency to install, if a package fixes the finding
+    need: HostDependency | None = None  # the dependency to install, if a package fixes the finding
 
 
 def rate_absence(*, required: bool) -> FindingStatus:
@@ -43,7 +43,7 @@ def can_engine_run(findings: Sequence[Finding]) -> bool:
     return all(finding.status in {FindingStatus.OK, FindingStatus.OPTIONAL} for finding in findings)
 
 
-def list_needs(findings: Sequence[Finding], *statuses: FindingStatus) -> list[Need]:
+def list_needs(findings: Sequence[Finding], *statuses: FindingStatus) -> list[HostDependency]:
     """Return the installable programs and libraries of the findings with these statuses."""
     return [
         finding.need

@@ -48,7 +48,13 @@ def inspect(place: EnginePlaces, family: str) -> list[Finding]:
 
 def inspect_rootless(data_root: Path, family: str) -> list[Finding]:
     """Check this machine and this unprivileged account for a rootless engine."""
-    wanted = (needs.RUNTIME, needs.NFTABLES, needs.SECCOMP, needs.INIT, *needs.ROOTLESS_NEEDS)
+    wanted = (
+        needs.RUNTIME,
+        needs.NFTABLES,
+        needs.SECCOMP,
+        needs.INIT,
+        *needs.ROOTLESS_DEPENDENCIES,
+    )
     findings = [*programs.check_programs(family, wanted), *account.check_account()]
     if not can_engine_run(findings):
         return findings

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from sampan.lib import needs
 from sampan.lib.files.linkage import is_static
-from sampan.lib.needs import Need
+from sampan.lib.needs import HostDependency
 from sampan.setup.findings import Finding, FindingStatus, rate_absence
 
 _ASK_S = 10.0
@@ -48,26 +48,28 @@ def is_too_old(program: str, said: str) -> bool:
     return bool(said) and tuple(map(int, said.split(".")[:2])) < OLDEST.get(program, (0, 0))
 
 
-def check_programs(family: str, wanted: Sequence[Need] = needs.NEEDS) -> list[Finding]:
+def check_programs(
+    family: str, wanted: Sequence[HostDependency] = needs.DEPENDENCIES
+) -> list[Finding]:
     """Check the needed programs and libraries; `package_manager` selects the install command."""
     return [_check_program(need, family) for need in wanted]
 
 
-def _check_program(need: Need, family: str) -> Finding:
+def _check_program(need: HostDependency, family: str) -> Finding:
     there, observed = find_installed(need)
     command = needs.make_install_command([need], family)
     return Finding(
         name=need.name,
         status=FindingStatus.OK if there else rate_absence(required=need.required),
         found=observed,
-        why=need.why,
+        why=need.purpose,
         area=need.area,
         remedy="" if there else " ".join(command),
         need=None if there else need,
     )
 
 
-def find_installed(need: Need) -> tuple[bool, str]:
+def find_installed(need: HostDependency) -> tuple[bool, str]:
     """Return whether a usable version is installed, and a description of what was found."""
     if need is needs.CERTIFICATES:
         count = ssl.create_default_context().cert_store_stats()["x509_ca"]
@@ -84,7 +86,8 @@ def find_installed(need: Need) -> tuple[bool, str]:
     if need is needs.BUSYBOX and not is_static(Path(path)):
         return False, "not statically linked"
     program = path.rpartition("/")[2]
-    said = "" if need in needs.ROOTLESS_NEEDS else _read_version(path)  # few of these print one
+    # Few of these print one.
+    said = "" if need in needs.ROOTLESS_DEPENDENCIES else _read_version(path)
     if is_too_old(program, said):
         least = ".".join(map(str, OLDEST[program]))
         return False, f"{program} {said}, older than {least}"

@@ -23,7 +23,7 @@ from threading import Lock
 from typing import Any, cast
 
 from sampan.errors import Internal, NotFound
-from sampan.lib.sqlitespare import CHECKPOINT_PAGES, keep_spare_pages, reserve_log
+from sampan.lib.sqlitespare import CHECKPOINT_PAGES, ensure_spare_pages, reserve_wal
 from sampan.store import schema
 from sampan.store.trees.members import NoSpace
 
@@ -103,8 +103,8 @@ class Database:
             self._connection.execute("PRAGMA busy_timeout = 5000")
             self._connection.execute(f"PRAGMA wal_autocheckpoint = {CHECKPOINT_PAGES}")
             schema.migrate(self._connection)
-            keep_spare_pages(self._connection)
-            reserve_log(path)
+            ensure_spare_pages(self._connection)
+            reserve_wal(path)
             self._reader = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
             self._reader.execute("PRAGMA query_only = ON")
         except BaseException:
@@ -138,7 +138,7 @@ class Database:
             self._unchecked += 1
             if self._unchecked >= _CHECK_EVERY:
                 self._unchecked = 0
-                keep_spare_pages(self._connection)
+                ensure_spare_pages(self._connection)
 
     @contextmanager
     def _syncing(self, durable: bool) -> Iterator[None]:
@@ -189,11 +189,11 @@ class Database:
         with self._lock:
             with suppress(sqlite3.OperationalError):  # without disk space, rely on `secure_delete`
                 self._connection.execute("VACUUM")
-            keep_spare_pages(self._connection)
+            ensure_spare_pages(self._connection)
             is_busy = True
             with self._reading, suppress(sqlite3.OperationalError):
                 is_busy = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0]
-            reserve_log(self._path)
+            reserve_wal(self._path)
         return not is_busy
 
     def close(self) -> None:

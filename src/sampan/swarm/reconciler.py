@@ -24,8 +24,8 @@ from typing import Generic, TypeVar
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib import log
-from sampan.lib.concurrency.clock import LOOK_NS, Clock
-from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.clock import CLOCK_CHECK_NS, Clock
+from sampan.lib.concurrency.tasks import background_tasks
 from sampan.lib.units import NANOS
 from sampan.swarm.store.interface import (
     Change,
@@ -97,7 +97,7 @@ class Reconciler(ABC, Generic[Key]):
 
     def ask_at(self, key: Key, moment_ns: int) -> None:
         """Plan this key at a wall-clock time, but within a minute in case the clock changes."""
-        self.ask_in(key, min(moment_ns - self.clock.now_ns(), LOOK_NS))
+        self.ask_in(key, min(moment_ns - self.clock.now_ns(), CLOCK_CHECK_NS))
 
     def ask_in(self, key: Key, delay_ns: int) -> None:
         """Plan this key after the delay, unless it is due sooner; `plan` must then requeue it."""
@@ -116,7 +116,7 @@ class Reconciler(ABC, Generic[Key]):
             self._soonest_ns = {}
             for key in self.seed():
                 self.ask(key)
-            async with tasks_beside() as group:
+            async with background_tasks() as group:
                 group.create_task(self._work())
                 await self._listen(commits)
 
@@ -149,7 +149,7 @@ class Reconciler(ABC, Generic[Key]):
 
     async def _wait(self) -> None:
         """Wait until a key is queued or the next delayed one is due."""
-        async with tasks_beside() as group:
+        async with background_tasks() as group:
             if self._due:
                 group.create_task(self._wake_at(self._due[0][0]))
             await self._wake.wait()

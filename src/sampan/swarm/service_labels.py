@@ -16,7 +16,7 @@ from sampan.lib import labels as table
 from sampan.lib.cron import CronSchedule, parse_schedule
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.labels import read_labels
-from sampan.lib.text.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_lazily
 from sampan.lib.units import NANOS
 from sampan.swarm.orchestrator.policies import get_replicas, list_networks
 from sampan.swarm.orchestrator.scaling import Scaling
@@ -37,9 +37,11 @@ CALM_NS = 300 * NANOS
 SKIP = "skip"
 WAIT = "wait"
 REPLACE = "replace"
-KNOWN = frozenset(key for key, label in table.KNOWN.items() if label.places == (table.SERVICE,))
+KNOWN = frozenset(
+    key for key, label in table.KNOWN_LABELS.items() if label.places == (table.SERVICE,)
+)
 FAMILIES = ("org.sampan.scale", "org.sampan.proxy", KEEP_SOURCE, SCHEDULE, REBALANCE)
-_PROCESSES = compile_late(r"/+proc(/(\d+|self)(/task.*)?)?")
+_PROCESSES = compile_lazily(r"/+proc(/(\d+|self)(/task.*)?)?")
 
 
 def get_schedule_text(spec: ServiceSpec) -> tuple[str, str]:
@@ -224,14 +226,17 @@ def _list_socket_gaps(spec: ServiceSpec) -> list[str]:
     container = spec.TaskTemplate.ContainerSpec
     if container is None:
         return []
-    keys = [*table.list_near_guards(spec.Labels), *table.list_near_guards(container.Labels)]
+    keys = [
+        *table.list_misspelled_socket_keys(spec.Labels),
+        *table.list_misspelled_socket_keys(container.Labels),
+    ]
     gaps = [f'label "{key}" restricts nothing: write {table.SOCKET}=LEVEL' for key in keys]
     sources = [normpath(mount.Source) for mount in container.Mounts or ()]
     if table.SOCKET in read_labels(container.Labels) and any(map(_PROCESSES.fullmatch, sources)):
         gaps.append(f"label {table.SOCKET} can't restrict a container that mounts /proc")
     if table.SOCKET not in read_labels(container.Labels) and "sock" in " ".join(sources):
         labels = {**(spec.Labels or {}), **(container.Labels or {})}
-        if stray := table.find_stray_guard(table.SOCKET, labels, container.Env):
+        if stray := table.find_misplaced_access_label(table.SOCKET, labels, container.Env):
             gaps.append(f"label {table.SOCKET} restricts nothing inside {stray}")
     return gaps
 

@@ -24,7 +24,7 @@ from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.definitions.order import sort_for_create
 from sampan.errors import Conflict
 from sampan.lib.go.gotime import parse_ns
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.trees.tree_copy import Progress, TreeCopy, translate_owners
 from sampan.takeover import layers
@@ -234,7 +234,7 @@ class Maker:
         if (
             target
             and not self._ids
-            and f"{COMPOSE}service" in (container["Config"].get("Labels") or {})
+            and f"{COMPOSE_PREFIX}service" in (container["Config"].get("Labels") or {})
         ):
             self._inject_again(container, target, identifier)
         layers.copy_logs(container, self._homes / identifier)

@@ -23,7 +23,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from sampan.lib.go import gotime
-from sampan.lib.units import NANOS, human_size
+from sampan.lib.units import NANOS, format_human_size
 from sampan.linux.beneath import open_beneath
 from sampan.linux.sync import sync_folder
 from sampan.store.disk import walk_tree
@@ -90,7 +90,7 @@ class PlaceSnapshots:
                 if not is_cloned:
                     size_bytes += facts.st_blocks * 512
                 if is_limited and (size_bytes > COPIED_BYTES or count > COPIED_FILES):
-                    limits = f"{human_size(COPIED_BYTES)} or {COPIED_FILES:,} files"
+                    limits = f"{format_human_size(COPIED_BYTES)} or {COPIED_FILES:,} files"
                     return SnapshotObstacle(f"it has over {limits}")
         if shutil.disk_usage(volumes).free <= 2 * size_bytes:  # restoring needs space too
             return SnapshotObstacle(

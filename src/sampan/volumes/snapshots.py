@@ -22,10 +22,10 @@ from msgspec import Struct
 
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import fsync_dir
-from sampan.lib.concurrency.clock import is_ahead
+from sampan.lib.concurrency.clock import is_in_future
 from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.go import gotime
-from sampan.lib.ids import random_id, short
+from sampan.lib.ids import random_id, shorten_id
 from sampan.lib.tar.reader import TarReader
 from sampan.lib.units import NANOS
 from sampan.linux import libc
@@ -75,7 +75,7 @@ def format_time(moment_ns: int) -> str:
 
 def name_replaced() -> str:
     """Return a new snapshot name for content that is about to be replaced."""
-    return f"{REPLACED}{format_time(gotime.now_ns())}.{short(random_id())}"
+    return f"{REPLACED}{format_time(gotime.now_ns())}.{shorten_id(random_id())}"
 
 
 class VolumeSnapshots:
@@ -134,7 +134,7 @@ class VolumeSnapshots:
         for kind in (BEFORE_UPDATE, REPLACED, RESUMED):
             own = [snapshot for snapshot in self.list_all() if snapshot.kind == kind]
             # Snapshots dated in the future by a wrong clock count as the oldest.
-            own.sort(key=lambda snapshot: not is_ahead(snapshot.taken_ns, gotime.now_ns()))
+            own.sort(key=lambda snapshot: not is_in_future(snapshot.taken_ns, gotime.now_ns()))
             for rank, snapshot in enumerate(reversed(own)):
                 is_due = rank >= KEPT or snapshot.taken_ns + KEPT_NS < gotime.now_ns()
                 if is_due and snapshot.name not in spared:

@@ -100,7 +100,7 @@ class Shop:
 
     def stop_job_in_pause(self):
         """Start a backup, and stop its job while the project is paused; return client and job."""
-        with self.points.hold(StoppingPoint.HELD_STILL) as hold:
+        with self.points.hold(StoppingPoint.WRITERS_PAUSED) as hold:
             client = self.start("backup")
             wait_until(hold.is_reached, "nothing is paused", 200)
             os.kill(job := self.find_job(), signal.SIGSTOP)

@@ -206,7 +206,7 @@ def test_a_prune_spares_the_volumes_that_a_restore_has_brought_back(tmp_path):
             engine.docker("run", "--name", name, "-v", f"{name}:/d", BUSYBOX, "touch", "/d/row")
         engine.sampan("backup", "--schedule", "off", "--to", *repository)
         tidy(engine)
-        with points.hold(StoppingPoint.SETTING_BACK, visit=2) as hold, ThreadPoolExecutor() as pool:
+        with points.hold(StoppingPoint.REVERTING, visit=2) as hold, ThreadPoolExecutor() as pool:
             restore = pool.submit(engine.sampan, "restore", "--from", *repository)
             eventually(hold.is_reached)
             pruned = engine.docker("volume", "prune", "-af").stdout

@@ -312,7 +312,7 @@ def test_a_restore_resumes_after_a_kill(site, scenario, point, visit):
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("scenario", [kill_recovery, kill_replacement, kill_file_restore])
 def test_a_restore_resumes_after_a_kill_at_each_stopping_point(site, scenario):
-    others = (StoppingPoint.REQUEST, StoppingPoint.SETTING_BACK, StoppingPoint.STARTING)
+    others = (StoppingPoint.REQUEST, StoppingPoint.REVERTING, StoppingPoint.STARTING)
     for point in (COMMITTING, COMMITTED, *others):
         for visit in itertools.count(1):
             if not scenario(site, point, visit):

@@ -4,15 +4,15 @@ import pytest
 
 from faults.stalled_engine import stall_engine
 from faults.stalled_hub import stall_hub
-from sampan.lib.concurrency.workers import WORKERS
+from sampan.lib.concurrency.workers import MAX_WORKERS
 
 pytestmark = pytest.mark.timeout(300)
 
 
 def test_stalled_clients_and_servers_hold_up_nobody_else_at_an_engine():
     kinds = ("unread save", "unread cp", "logs -f", "half-sent", "half a blob", "git server")
-    assert stall_engine(WORKERS + 4, judges=False, kinds=kinds).faults == []
+    assert stall_engine(MAX_WORKERS + 4, judges=False, kinds=kinds).faults == []
 
 
 def test_stalled_clients_and_servers_hold_up_nobody_else_at_a_hub():
-    assert stall_hub(WORKERS + 4, judges=False).faults == []
+    assert stall_hub(MAX_WORKERS + 4, judges=False).faults == []

@@ -6,7 +6,7 @@ import pytest
 
 from integration.network.arena import DROPPED_S, UDP
 from sampan.errors import Denied
-from sampan.lib.labels import BACKUP_TRIAL
+from sampan.lib.labels import BACKUP_RESTORE_TEST
 from sampan.network.model import OPTION_GATEWAY_MODES
 
 pytestmark = pytest.mark.anyio
@@ -19,7 +19,7 @@ async def test_a_sealed_copy_shares_the_subnet_and_reaches_neither_host_nor_orig
     original = await arena.create("original", SUBNET)
     with pytest.raises(Denied):
         await arena.create("stranger", SUBNET, **SEALED)
-    copy = await arena.create("copy", SUBNET, labels={BACKUP_TRIAL: "1"}, **SEALED)
+    copy = await arena.create("copy", SUBNET, labels={BACKUP_RESTORE_TEST: "1"}, **SEALED)
     real = await arena.run(original)
     first = await arena.run(copy)
     second = await arena.run(copy)

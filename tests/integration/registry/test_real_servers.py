@@ -22,7 +22,7 @@ from sampan.hub.automation.addresses import AddressGuard
 from sampan.hub.automation.outgoing import WebhookSender
 from sampan.hub.company import oidc
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.lib.web.proxies import read_proxies
 from sampan.logs.destinations import HttpDestination
 from sampan.oci.reference import parse_reference
@@ -185,7 +185,7 @@ def test_imagetools_copies_to_another_registry(front, hub, tmp_path):
 @EVERYWHERE
 async def test_single_sign_on_reads_its_provider(front):
     response = await oidc._fetch_json(
-        client_context(), "POST", f"https://{front.host}/x", form={"a": "b"}
+        make_client_context(), "POST", f"https://{front.host}/x", form={"a": "b"}
     )
     assert response == json.loads(ANSWER)
 

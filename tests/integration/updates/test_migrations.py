@@ -147,7 +147,7 @@ def test_a_released_client_is_refused_while_a_change_runs(holding, site):
     engine, points = holding
     site.release("2")
     ids = [container["Id"] for container in engine.call("GET", "/containers/json")]
-    with points.hold(StoppingPoint.HELD_STILL) as hold, site.spawn("up", "-d") as client:
+    with points.hold(StoppingPoint.WRITERS_PAUSED) as hold, site.spawn("up", "-d") as client:
         eventually(hold.is_reached)
         body = {"Command": "up", "Containers": ids, "IsRolling": True}
         status, said = engine.request("POST", "/sampan/projects/site/history", body)
@@ -200,7 +200,7 @@ def test_the_next_daemon_finishes_a_rollback_of_data(holding, site):
     engine, points = holding
     site.release("2")
     site.compose("up", "-d")
-    with points.hold(StoppingPoint.SETTING_BACK) as hold, site.spawn("rollback", "--with-data"):
+    with points.hold(StoppingPoint.REVERTING) as hold, site.spawn("rollback", "--with-data"):
         eventually(hold.is_reached)
         assert "rollback of site" not in list_problems(engine)
         engine.stop(signal.SIGKILL)

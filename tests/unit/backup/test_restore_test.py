@@ -8,14 +8,18 @@ from sampan.backup.restore_test.start_groups import CopyFailure, find_inconclusi
 from sampan.backup.restore_test.starting import NoMemoryForCopies, check_memory
 from sampan.backup.server import list_swarm_omissions
 from sampan.engine.definitions.model import ContainerDefinition
-from sampan.lib.labels import BACKUP_DUMP, COMPOSE
+from sampan.lib.labels import BACKUP_DUMP, COMPOSE_PREFIX
 from sampan.wire.containers import CreateRequest, HealthConfig
 
 ENDED = CopyFailure("ended with status 1")
 
 
 def define(name, needs="", labels=(), **settings):
-    own = {f"{COMPOSE}project": "p", f"{COMPOSE}service": name, f"{COMPOSE}depends_on": needs}
+    own = {
+        f"{COMPOSE_PREFIX}project": "p",
+        f"{COMPOSE_PREFIX}service": name,
+        f"{COMPOSE_PREFIX}depends_on": needs,
+    }
     return ContainerDefinition(
         Name=name, Request=CreateRequest(Labels=own | dict(labels), **settings)
     )

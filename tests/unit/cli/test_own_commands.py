@@ -156,7 +156,7 @@ def test_a_refusal_names_the_mend_and_asks_no_engine(sampan, engine, line, mend)
 
 def test_a_jobs_timeout_takes_the_spans_of_labels(sampan):
     flags, _ = parse(jobs.CREATE.flags, ["--timeout", "2 hours"])
-    assert flags.number("timeout") == 7200 * 10**9
+    assert flags.get_int("timeout") == 7200 * 10**9
     assert "such as 30s" in sampan.refusal("job create --timeout 5 tidy busybox", status=125)
 
 

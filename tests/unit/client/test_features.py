@@ -24,4 +24,4 @@ def test_the_engine_lists_all_features():
 def test_an_engine_without_the_header_is_known_by_its_version(server, rolls, chooses):
     known = features.read_features({"server": server})
     assert (features.ROLLING_UPDATES in known) == rolls
-    assert (features.BACKUP_CHOICES in known) == chooses
+    assert (features.BACKUP_SELECTION in known) == chooses

@@ -63,7 +63,7 @@ async def test_a_member_takes_its_seat_at_the_start(seat, made, tmp_path):
 
 
 async def test_new_modules_aren_t_loaded_into_an_old_daemon(seat, made, monkeypatch):
-    monkeypatch.setattr(swarm_backend.provenance, "read_stamp", lambda: (1, 2))
+    monkeypatch.setattr(swarm_backend.provenance, "read_install_stamp", lambda: (1, 2))
     with pytest.raises(DaemonUpgraded, match="restart the daemon"):
         await seat.ensure_loaded()
     assert made == []

@@ -52,7 +52,7 @@ def test_no_step_leaves_a_time_out():
         schedule = parse_schedule(" ".join(map(str, fields)), "America/New_York")
         start = int(datetime(2026, 6, random.randrange(1, 28), tzinfo=UTC).timestamp()) // 60 * 60
         minutes = (start + 60 * number for number in range(1, 8 * 1440))
-        first = next(m for m in minutes if schedule._fits(schedule._local(m)))
+        first = next(m for m in minutes if schedule._matches(schedule._to_local(m)))
         assert schedule.find_next_after(start * NANOS) == first * NANOS
 
 

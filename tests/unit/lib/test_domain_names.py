@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.lib.domain_names import parse_domains, tidy_domains
+from sampan.lib.domain_names import normalize_domains, parse_domains
 from sampan.lib.labels import DOMAIN, SERVICE, TASK, check_labels, drop_inherited
 
 
@@ -17,7 +17,7 @@ from sampan.lib.labels import DOMAIN, SERVICE, TASK, check_labels, drop_inherite
     ],
 )
 def test_names_are_read_as_people_type_them(typed, tidy):
-    assert tidy_domains(typed) == tidy
+    assert normalize_domains(typed) == tidy
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,10 @@ from sampan.lib.labels import CONTAINER, KnownLabel, check_labels, drop_inherite
 )
 def test_usual_spellings_give_the_same_result(key, text, right):
     given = {f"org.sampan.{key}": text, "Other_Label": "Yes"}
-    assert read_labels(given) == {labels.fold(f"org.sampan.{key}"): right, "Other_Label": "Yes"}
+    assert read_labels(given) == {
+        labels.normalize_word(f"org.sampan.{key}"): right,
+        "Other_Label": "Yes",
+    }
     assert check_labels(given, CONTAINER) == []
 
 
@@ -73,7 +76,9 @@ def test_the_rightly_spelt_key_wins():
 
 def test_a_label_that_restricts_access_is_refused_when_misspelt(monkeypatch):
     key = "org.sampan.fence"
-    monkeypatch.setitem(labels.KNOWN, key, KnownLabel((CONTAINER,), ("low",), restricts=True))
+    monkeypatch.setitem(
+        labels.KNOWN_LABELS, key, KnownLabel((CONTAINER,), ("low",), restricts=True)
+    )
     assert check_labels({key: "LOW"}, CONTAINER) == []
     for given in ({key: "lo"}, {key: ""}, {"org.sampan.fense": "low"}, {"org.sampn.fence": "low"}):
         with pytest.raises(InvalidArgument, match=r"low|fence"):

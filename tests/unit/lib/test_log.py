@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from sampan.lib.log import OneLine, fields
+from sampan.lib.log import TextFormatter, fields
 
 FORGED = "net\n2026-12-22T10:00:00.000 INFO sampan.daemon forged"
 
@@ -32,7 +32,7 @@ def test_values_that_could_be_mistaken_are_quoted(value, written):
 
 
 def test_a_record_is_one_line_whoever_wrote_it():
-    line = OneLine().format(record("request failed what=%s", FORGED))
+    line = TextFormatter().format(record("request failed what=%s", FORGED))
     assert line.endswith(r"what=net\n2026-12-22T10:00:00.000 INFO sampan.daemon forged")
     assert "\n" not in line
 
@@ -41,7 +41,7 @@ def test_lines_of_a_traceback_dont_look_like_ours():
     try:
         raise ValueError(FORGED)
     except ValueError:
-        text = OneLine().format(record("request failed", exc_info=sys.exc_info()))
+        text = TextFormatter().format(record("request failed", exc_info=sys.exc_info()))
     first, *others = text.split("\n")
     assert first.endswith("request failed")
     assert others

@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from sampan.lib import needs
-from sampan.lib.needs import NEEDS, find_family, list_packages, make_install_command
+from sampan.lib.needs import DEPENDENCIES, find_package_manager, list_packages, make_install_command
 
 ROOT = Path(__file__).parents[3]
 
@@ -29,11 +29,11 @@ def release(folder, text):
     ],
 )
 def test_a_distribution_belongs_to_a_family(tmp_path, text, expected):
-    assert find_family(release(tmp_path, text)) == expected
+    assert find_package_manager(release(tmp_path, text)) == expected
 
 
 def test_without_os_release_nothing_is_guessed(tmp_path):
-    assert find_family(tmp_path / "none") == ""
+    assert find_package_manager(tmp_path / "none") == ""
     assert needs.GIT.hint(tmp_path / "none") == "install git"
 
 
@@ -51,19 +51,21 @@ def test_packages_are_named_once():
 
 
 def test_what_no_engine_runs_without_is_packaged_everywhere():
-    assert all(set(need.packages) == {"apt", "dnf", "apk"} for need in NEEDS if need.required)
+    assert all(
+        set(need.packages) == {"apt", "dnf", "apk"} for need in DEPENDENCIES if need.required
+    )
 
 
 def test_the_setup_script_installs_what_is_basic():
     script = (ROOT / "scripts/setup").read_text()
     listed = re.search(r"^packages=\(([^)]*)\)$", script, re.MULTILINE)[1].split()
-    assert set(listed) == set(list_packages([need for need in NEEDS if need.basic], "apt"))
+    assert set(listed) == set(list_packages([need for need in DEPENDENCIES if need.basic], "apt"))
 
 
 def test_documents_name_every_package():
     guide = (ROOT / "docs/install.md").read_text()
     for of_family in ("apt", "dnf", "apk"):
-        for name in list_packages(NEEDS, of_family):
+        for name in list_packages(DEPENDENCIES, of_family):
             assert re.search(rf"\b{re.escape(name)}\b", guide), f"{of_family}: {name}"
 
 

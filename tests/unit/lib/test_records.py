@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.lib.records import LightRecord, defaults, replace
+from sampan.lib.records import LightRecord, list_field_defaults, replace
 
 
 class Point(LightRecord, frozen=True):
@@ -21,7 +21,7 @@ class Counter(LightRecord):
 def test_fields_are_given_by_place_or_name_and_have_defaults():
     assert (Point(1).x, Point(1).y, Point(y=3, x=1).y) == (1, 2, 3)
     assert Named(x=1, name="a").name == "a"
-    assert defaults(Named) == [("x", None), ("y", 2), ("name", "")]
+    assert list_field_defaults(Named) == [("x", None), ("y", 2), ("name", "")]
 
 
 @pytest.mark.parametrize(

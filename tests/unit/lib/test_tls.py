@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 
 
 @pytest.fixture
@@ -49,6 +49,6 @@ def test_a_ca_without_key_usage_will_do_whatever_pythons_default_is(files, monke
     monkeypatch.setattr(ssl, "create_default_context", strict)
     with pytest.raises(ssl.SSLCertVerificationError, match="certificate verify failed"):
         shake_hands(strict(cafile=files / "ca.pem"), server)
-    shake_hands(client_context(files / "ca.pem"), server)
+    shake_hands(make_client_context(files / "ca.pem"), server)
     with pytest.raises(ssl.SSLCertVerificationError):  # certificates are still checked
-        shake_hands(client_context(), server)
+        shake_hands(make_client_context(), server)

@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.lib import needs
-from sampan.lib.needs import Need
+from sampan.lib.needs import HostDependency
 from sampan.setup import programs
 from sampan.setup.findings import FindingStatus
 from support.programs import write_script
@@ -55,6 +55,9 @@ def test_versions_are_numbers(program, said, expected):
 
 
 def test_a_library_is_looked_for_by_loading_it():
-    assert programs.find_installed(Need("c", "", library="libc.so.6")) == (True, "libc.so.6")
-    missing = Need("x", "", library="libnosuch.so.9")
+    assert programs.find_installed(HostDependency("c", "", library="libc.so.6")) == (
+        True,
+        "libc.so.6",
+    )
+    missing = HostDependency("x", "", library="libnosuch.so.9")
     assert programs.find_installed(missing) == (False, "not installed")

@@ -19,13 +19,13 @@ from sampan.client.api import Client, encode_filters
 from sampan.engine.backups.sources import PROJECT
 from sampan.engine.containers.kinds import RESTORE_TEST_PREFIX
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
-from sampan.lib.labels import BACKUP_TEST, BACKUP_TRIAL, COMPOSE, read_labels
+from sampan.lib.labels import BACKUP_RESTORE_TEST, BACKUP_TEST, COMPOSE_PREFIX, read_labels
 from sampan.linux.beneath import resolve_beneath
 from sampan.store.removal import remove_tree
 from sampan.wire import containers as wire
 from sampan.wire.networks import IPAMView, NetworkCreate
 
-TEST_LABELS = {BACKUP_TRIAL: "true"}
+TEST_LABELS = {BACKUP_RESTORE_TEST: "true"}
 _ALLOWED_HOST_SETTINGS = (
     *("Memory", "MemorySwap", "NanoCpus", "PidsLimit", "ShmSize", "Tmpfs", "Ulimits", "Init"),
     *("ReadonlyRootfs", "GroupAdd", "CapAdd", "CapDrop", "SecurityOpt", "UsernsMode"),
@@ -44,7 +44,9 @@ def clean_up_job(client: Client, work_dir: Path) -> None:
     if not work_dir.exists():
         return
     kill_dump(work_dir)
-    filters = encode_filters({"label": [BACKUP_TRIAL], "name": [f"^/?{RESTORE_TEST_PREFIX}"]})
+    filters = encode_filters(
+        {"label": [BACKUP_RESTORE_TEST], "name": [f"^/?{RESTORE_TEST_PREFIX}"]}
+    )
     for container in client.get("/containers/json", [("all", "1"), *filters]):
         client.delete(f"/containers/{container['Id']}", [("force", "1"), ("v", "1")])
     for network in client.get("/networks", filters):
@@ -121,7 +123,7 @@ def define_copy(
         request,
         Image=original.ImageId,
         # An image's labels are inherited: with Compose's, the copy would belong to the project.
-        Labels={PROJECT: "", f"{COMPOSE}service": "", **TEST_LABELS},
+        Labels={PROJECT: "", f"{COMPOSE_PREFIX}service": "", **TEST_LABELS},
         Healthcheck=replace(
             request.Healthcheck or wire.HealthConfig(), Interval=10**9, StartInterval=10**9
         ),

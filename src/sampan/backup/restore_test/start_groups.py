@@ -13,7 +13,7 @@ from msgspec import Struct
 from sampan.backup.model import BackupIndex, SavedGroup
 from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL, make_service_key
 from sampan.engine.definitions.model import ContainerDefinition
-from sampan.lib.labels import BACKUP_DUMP, COMPOSE, read_labels
+from sampan.lib.labels import BACKUP_DUMP, COMPOSE_PREFIX, read_labels
 
 _BUILTIN_NETWORKS = frozenset({"bridge", "default", "host", "none"})
 _WORD = re.compile(r"\w(?:[\w.-]*\w)?")
@@ -95,7 +95,8 @@ def declares_dependency(container: ContainerDefinition, other: ContainerDefiniti
     labels = container.Request.Labels or {}
     other_labels = other.Request.Labels or {}
     dependencies = [
-        entry.partition(":")[0] for entry in labels.get(f"{COMPOSE}depends_on", "").split(",")
+        entry.partition(":")[0]
+        for entry in labels.get(f"{COMPOSE_PREFIX}depends_on", "").split(",")
     ]
     return (
         labels.get(PROJECT_LABEL) == other_labels.get(PROJECT_LABEL)

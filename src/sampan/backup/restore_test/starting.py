@@ -29,7 +29,7 @@ from sampan.engine.readiness.check import ReadinessEvidence, ReadinessRequiremen
 from sampan.engine.updates.policy import read_policy
 from sampan.errors import Unavailable
 from sampan.lib.labels import BACKUP_DUMP, read_labels
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 from sampan.wire.container_views import StateView
 from sampan.wire.stdcopy import Demultiplexer
 
@@ -66,8 +66,8 @@ def check_memory(client: Client, containers: Sequence[ContainerDefinition]) -> N
     spare_bytes = max(_measure_spare_memory(), 0)
     if needed_bytes > spare_bytes:
         raise NoMemoryForCopies(
-            f"the copies need {human_size(needed_bytes)} of memory, and the machine can spare "
-            f"{human_size(spare_bytes)}"
+            f"the copies need {format_human_size(needed_bytes)} of memory, and the machine can spare "
+            f"{format_human_size(spare_bytes)}"
         )
 
 

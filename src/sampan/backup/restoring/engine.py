@@ -34,11 +34,11 @@ from sampan.engine.backups.sources import (
 from sampan.engine.definitions.model import ContainerDefinition, EngineDefinitions, ResolvedMount
 from sampan.engine.definitions.order import sort_for_create, sort_for_start
 from sampan.errors import Conflict, InvalidArgument, NotFound
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.rpc.jobs import JobChoice
 from sampan.wire.buildkit.common import Empty
 
-_PREVIOUS_IDS_LABEL = f"{COMPOSE}sampan_former_ids"
+_PREVIOUS_IDS_LABEL = f"{COMPOSE_PREFIX}sampan_former_ids"
 
 
 def select_project(index: BackupIndex, project: str) -> None:
@@ -299,7 +299,7 @@ class EngineRestorer:
         shared = {mode.partition(":")[2] for mode in modes if mode.startswith("container:")}
         shared |= {source.partition(":")[0] for source in host.VolumesFrom or ()}
         saved = {old.Name: old.Id for old in self._definitions.Containers if old.Name in shared}
-        if not saved or f"{COMPOSE}config-hash" not in labels:
+        if not saved or f"{COMPOSE_PREFIX}config-hash" not in labels:
             return container
         original_ids: dict[str, str] = {}
         with suppress(msgspec.DecodeError):
@@ -336,10 +336,10 @@ class EngineRestorer:
     def _await_health(self, container: ContainerDefinition) -> None:
         """Wait for the container's first health result, if another service depends on that."""
         labels = container.Request.Labels or {}
-        condition = f",{labels.get(f'{COMPOSE}service')}:service_healthy"
+        condition = f",{labels.get(f'{COMPOSE_PREFIX}service')}:service_healthy"
         others = [other.Request.Labels or {} for other in self._definitions.Containers]
         others = [other for other in others if other.get(PROJECT) == labels.get(PROJECT)]
-        while any(condition in f",{other.get(f'{COMPOSE}depends_on')}" for other in others):
+        while any(condition in f",{other.get(f'{COMPOSE_PREFIX}depends_on')}" for other in others):
             state = self._session.read_state(container.Name)
             if state.Status != "running" or not state.Health or state.Health.Status != "starting":
                 break

@@ -34,7 +34,7 @@ from sampan.engine.backups.sources import (
     list_sources,
 )
 from sampan.lib.labels import BACKUP, BACKUP_DUMP, read_labels
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 
 
 class BackupWriter:
@@ -193,7 +193,7 @@ class BackupWriter:
     def _save_files(self) -> None:
         """Save all trees, and record their snapshots, sizes and flaws."""
         index = self._index
-        size = human_size(sum(tree.size_bytes for tree in index.trees))
+        size = format_human_size(sum(tree.size_bytes for tree in index.trees))
         self._steps.begin(f"Saving {size} of files")
         parents = [
             part.id for part in self._committed_parts if part.tag_values["sampan"] == "files"
@@ -342,7 +342,7 @@ class BackupWriter:
         name = self._restic.save_stream(INDEX_FILE, [encode_index(index)], tags).snapshot
         title = f"Backup {name} (incomplete)" if problems else f"Backup {name}"
         counts = f"{_format_count(volumes, 'volume')}, {_format_count(len(self._containers), 'container')}"
-        send(text=f"{title}: {counts}, {human_size(size_bytes)} of files")
+        send(text=f"{title}: {counts}, {format_human_size(size_bytes)} of files")
         return ResticSnapshot(name, name, created, self._restic.host, tags)
 
     def _apply_retention(self, new_backup: ResticSnapshot) -> None:

@@ -13,7 +13,7 @@ from sampan.builder.dockerfile.parser import ParsedLine
 from sampan.builder.dockerfile.run_mounts import BadMount, MountFields, read_mount
 from sampan.builder.dockerfile.source import BadInstruction
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 
 _STAGE_NAME = re.compile(r"[a-z][a-z0-9-_.]*")
 _RUN_FLAGS = ("mount", "network", "security", "device")
@@ -200,7 +200,7 @@ def _decode_copy(node: ParsedLine) -> kinds.Instruction:
             f"ARG from global scope as a workaround: {source_name}",
         )
     return kinds.CopyInstruction(
-        text=hide_credentials(node.text),  # progress, cache and messages show it
+        text=redact_credentials(node.text),  # progress, cache and messages show it
         where=node.where,
         sources=node.words[:-1],
         destination=node.words[-1],

@@ -3,7 +3,7 @@
 import re
 from functools import lru_cache
 
-from sampan.lib.globbing import ANY, FOLDERS, STAR, Matcher, match_parts
+from sampan.lib.globbing import ANY, DIRECTORIES, STAR, Matcher, compile_glob
 
 
 @lru_cache(maxsize=1024)
@@ -12,7 +12,7 @@ def make_matcher(pattern: str, *, match_children: bool = False) -> Matcher:
 
     With `match_children`, paths under a match also pass. Raises re.error for an invalid pattern.
     """
-    return match_parts(_split_pattern(pattern), below=match_children)
+    return compile_glob(_split_pattern(pattern), match_descendants=match_children)
 
 
 def _split_pattern(pattern: str) -> list[str]:
@@ -29,7 +29,7 @@ def _split_pattern(pattern: str) -> list[str]:
             position += 1
             if pattern[position : position + 1] == "/":
                 position += 1
-                segments.append(FOLDERS)
+                segments.append(DIRECTORIES)
             else:
                 segments.append(ANY)
         elif char == "?":

@@ -17,14 +17,14 @@ from sampan.builder.git_url import GitUrl, parse_git_url
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.tar.reader import TarEntry
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 
 _HTTP_SCHEMES = ("http://", "https://")
 
 
 class DownloadMismatch(InvalidArgument):
     def __init__(self, url: str, *, expected: str, actual: str) -> None:
-        redacted_url = hide_credentials(url)
+        redacted_url = redact_credentials(url)
         super().__init__(f"digest mismatch for {redacted_url}: {actual}, expected: {expected}")
 
 

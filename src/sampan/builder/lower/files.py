@@ -7,7 +7,7 @@ from sampan.builder.graph import Vertex
 from sampan.builder.lower.stage import Lowering, resolve_path
 from sampan.builder.ops.config import ConfigOp
 from sampan.builder.ops.file import CopyOp, CopyPlan
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 
 
 def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: Vertex) -> None:
@@ -46,7 +46,7 @@ def lower_copy(lowering: Lowering, instruction: kinds.CopyInstruction, source: V
         excludes=tuple(lowering.expand(pattern) for pattern in instruction.excludes),
         linked=instruction.link,
         note=history_prefix,
-        written_sources=hide_credentials(" ".join([*origin, *instruction.sources])),
+        written_sources=redact_credentials(" ".join([*origin, *instruction.sources])),
     )
     op = CopyOp(plan, lowering.make_record(*lowering.shell), lowering.tools)
     lowering.add_step(op, source)

@@ -5,7 +5,7 @@ import re
 from sampan.builder.dockerfile import instructions as kinds
 from sampan.builder.lower.stage import Lowering, format_environment, parse_environment
 from sampan.errors import InvalidArgument
-from sampan.lib.portspec import PROTOCOLS, read_range
+from sampan.lib.portspec import PROTOCOLS, parse_port_range
 from sampan.runtime.signals import parse_signal
 
 _PORT = re.compile(r"(?:.*:)?(?P<range>[^:/]*)(?:/(?P<proto>.*))?")
@@ -74,7 +74,7 @@ def parse_ports(text: str) -> list[str]:
     if proto not in PROTOCOLS:
         raise InvalidProtocol(proto)
     try:
-        low, high = read_range(match["range"])
+        low, high = parse_port_range(match["range"])
     except ValueError as error:
         raise InvalidExposedPort(match["range"]) from error
     return [f"{number}/{proto}" for number in range(low, high + 1)]

@@ -19,10 +19,10 @@ _FALSE_VALUES = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 def list_attestations(flags: Flags) -> dict[str, str]:
     """Return the frontend's `attest:` attributes for the flags. Raises Exit."""
     attestations: dict[str, str] = {}
-    for text in flags.items("attest"):
+    for text in flags.get_list("attest"):
         wrap_flag_parser("attest", lambda text: _add_attestation(attestations, text))(text)
     for name in SHORTHANDS:
-        text = flags.text(name)
+        text = flags.get_text(name)
         if text in _TRUE_VALUES:
             text = f"type={name}"
         elif text in _FALSE_VALUES:

@@ -12,7 +12,7 @@ import sys
 
 from sampan.cli.building.fields import split_fields
 from sampan.cli.hints import Mapping
-from sampan.lib.text.flags import READERS, Flags
+from sampan.lib.text.flags import VALUE_PARSERS, Flags
 
 _REQUEST_IDS = {
     "check": "frontend.lint",
@@ -61,7 +61,7 @@ def parse_call(text: str) -> FrontendCall | None:
 
 def parse_check(text: str) -> FrontendCall | None:
     """Parse --check, a switch that stands for --call=check. Raises ValueError."""
-    return parse_call("check" if READERS["bool"](text) else "build")
+    return parse_call("check" if VALUE_PARSERS["bool"](text) else "build")
 
 
 def find_call(flags: Flags) -> FrontendCall | None:

@@ -29,7 +29,7 @@ def list_limits(flags: Flags) -> dict[str, str]:
     Raises Exit for an invalid --resource value.
     """
     args = []
-    for item in flags.items("resource"):
+    for item in flags.get_list("resource"):
         name, equals, value = item.partition("=")
         if not equals or name not in _FRONTEND_ATTRIBUTES:
             valid_names = ", ".join(_FRONTEND_ATTRIBUTES)
@@ -42,7 +42,8 @@ def list_limits(flags: Flags) -> dict[str, str]:
     except FlagError as error:
         raise Exit(1, f"ERROR: --resource: {error.message}") from error
     values = {
-        key: overrides.text(name) or flags.text(name) for name, key in _FRONTEND_ATTRIBUTES.items()
+        key: overrides.get_text(name) or flags.get_text(name)
+        for name, key in _FRONTEND_ATTRIBUTES.items()
     }
     return {
         key: value

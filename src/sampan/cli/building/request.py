@@ -29,14 +29,14 @@ _ARCHIVE_EXPORTERS = frozenset({"tar", "oci", "docker"})
 def list_outputs(flags: Flags) -> list[OutputFlag]:
     """Return the outputs of -o, --push and --load; without any, the engine's store. Raises Exit."""
     parse = fields.wrap_flag_parser("output", fields.parse_output)
-    outputs = [parse(text) for text in flags.items("output")]
-    if flags.on("push"):
+    outputs = [parse(text) for text in flags.get_list("output")]
+    if flags.get_bool("push"):
         images = [output for output in outputs if output.kind == "image"]
         for image in images:
             image.attributes["push"] = "true"
         if not images:
             outputs.append(fields.OutputFlag("image", {"push": "true"}))
-    if flags.on("load") and not any(output.kind == "moby" for output in outputs):
+    if flags.get_bool("load") and not any(output.kind == "moby" for output in outputs):
         outputs.append(fields.OutputFlag("moby", {}))
     if not outputs:
         outputs.append(fields.OutputFlag("moby", {}))
@@ -78,10 +78,10 @@ def make_request(
     """
     parse = fields.wrap_flag_parser("annotation", fields.parse_annotation)
     common_attributes = {
-        name: value for text in flags.items("annotation") for name, value in parse(text).items()
+        name: value for text in flags.get_list("annotation") for name, value in parse(text).items()
     }
-    if flags.items("tag"):
-        common_attributes["name"] = ",".join(flags.items("tag"))
+    if flags.get_list("tag"):
+        common_attributes["name"] = ",".join(flags.get_list("tag"))
     exporters = [
         Exporter(output.kind, {**output.attributes, **common_attributes})
         for output in outputs
@@ -95,44 +95,44 @@ def make_request(
             Exports=_list_caches(flags, "cache-to", sources),
             Imports=_list_caches(flags, "cache-from", sources),
         ),
-        Entitlements=flags.items("allow"),
+        Entitlements=flags.get_list("allow"),
         Internal=find_call(flags) is not None,  # keep --call requests out of the build history
     )
 
 
 def _list_attributes(context: Context, flags: Flags) -> dict[str, str]:
     """Convert the build flags to the attributes of BuildKit's Dockerfile frontend."""
-    platform = flags.text("platform") or context.environment.get("DOCKER_DEFAULT_PLATFORM", "")
-    network = flags.text("network")
+    platform = flags.get_text("platform") or context.environment.get("DOCKER_DEFAULT_PLATFORM", "")
+    network = flags.get_text("network")
     call = find_call(flags)
     attributes = {
-        "target": flags.text("target"),
+        "target": flags.get_text("target"),
         "platform": platform.lower(),
         "force-network-mode": "" if network == "default" else network,
-        "add-hosts": ",".join(_convert_host(entry) for entry in flags.items("add-host")),
-        "cgroup-parent": flags.text("cgroup-parent"),
-        "shm-size": str(flags.number("shm-size") or ""),
-        "ulimit": ",".join(map(_format_ulimit, flags.objects("ulimit"))),
-        "image-resolve-mode": "pull" if flags.on("pull") else "",
-        "squash": "true" if flags.on("squash") else "",
+        "add-hosts": ",".join(_convert_host(entry) for entry in flags.get_list("add-host")),
+        "cgroup-parent": flags.get_text("cgroup-parent"),
+        "shm-size": str(flags.get_int("shm-size") or ""),
+        "ulimit": ",".join(map(_format_ulimit, flags.get_objects("ulimit"))),
+        "image-resolve-mode": "pull" if flags.get_bool("pull") else "",
+        "squash": "true" if flags.get_bool("squash") else "",
         "requestid": call.request if call else "",
         **list_attestations(flags),
         **list_limits(flags),
-        **{f"label:{name}": value for name, value in flags.mapping("label").items()},
+        **{f"label:{name}": value for name, value in flags.get_map("label").items()},
         **{f"build-arg:{name}": value for name, value in _list_build_args(context, flags).items()},
     }
     non_empty = {name: value for name, value in attributes.items() if value or ":" in name}
-    if flags.on("no-cache"):
+    if flags.get_bool("no-cache"):
         non_empty["no-cache"] = ""
-    elif flags.items("no-cache-filter"):
-        non_empty["no-cache"] = ",".join(flags.items("no-cache-filter"))
+    elif flags.get_list("no-cache-filter"):
+        non_empty["no-cache"] = ",".join(flags.get_list("no-cache-filter"))
     return non_empty
 
 
 def _list_build_args(context: Context, flags: Flags) -> dict[str, str]:
     """Return the build arguments; a bare NAME takes its value from the environment, if set."""
     arguments: dict[str, str] = {}
-    for item in flags.items("build-arg"):
+    for item in flags.get_list("build-arg"):
         name, equals, value = item.partition("=")
         if equals or name in os.environ:
             arguments[name] = value if equals else os.environ[name]
@@ -140,7 +140,7 @@ def _list_build_args(context: Context, flags: Flags) -> dict[str, str]:
         arguments.setdefault(name, value)
     if epoch := context.environment.get(EPOCH_VARIABLE, ""):
         arguments.setdefault(EPOCH_VARIABLE, epoch)
-    if flags.on("explain"):
+    if flags.get_bool("explain"):
         arguments["SAMPAN_EXPLAIN"] = "1"
     return arguments
 
@@ -165,7 +165,7 @@ def _list_contexts(flags: Flags, sources: LocalSources) -> dict[str, str]:
     Raises Exit if a named context's directory does not exist.
     """
     contexts = dict(sources.attributes)
-    for name, value in flags.mapping("build-context").items():
+    for name, value in flags.get_map("build-context").items():
         if "://" in value or value.startswith("git@"):
             contexts[f"context:{name}"] = value
             continue
@@ -179,7 +179,7 @@ def _list_contexts(flags: Flags, sources: LocalSources) -> dict[str, str]:
 def _list_caches(flags: Flags, flag: str, sources: LocalSources) -> list[CacheEntry]:
     """Return the entries of --cache-to or --cache-from; add their directories to `sources`."""
     caches = []
-    for text in flags.items(flag):
+    for text in flags.get_list(flag):
         kind, attributes = fields.wrap_flag_parser(flag, fields.parse_cache_entry)(text)
         key = "dest" if flag == "cache-to" else "src"
         if kind == "local" and (path := attributes.get(key)):

@@ -66,9 +66,9 @@ class SilentDisplay:
 
 def choose_progress_mode(context: Context, flags: Flags) -> str:
     """Return the progress mode, from the flags, the environment and the terminal. Raises Exit."""
-    if flags.on("quiet"):
+    if flags.get_bool("quiet"):
         return "quiet"
-    mode = flags.text("progress")
+    mode = flags.get_text("progress")
     if mode in {"", "auto"}:
         mode = context.environment.get("BUILDKIT_PROGRESS", "") or "auto"
     if mode not in PROGRESS_MODES:
@@ -106,9 +106,9 @@ def run(context: Context, flags: Flags, source: str) -> int:
     trace = Trace()
     reference = make_build_ref()
     display = make_display(mode, trace, sys.stderr, context.environment)
-    _remove_if_present(flags.text("iidfile"))
+    _remove_if_present(flags.get_text("iidfile"))
     with ExitStack() as stack:
-        sources = prepare_sources(source, flags.text("file"), stack)
+        sources = prepare_sources(source, flags.get_text("file"), stack)
         outputs = list_outputs(flags)
         request = make_request(context, flags, sources, outputs)
         parse_agent = fields.wrap_flag_parser(
@@ -121,15 +121,15 @@ def run(context: Context, flags: Flags, source: str) -> int:
             directories=sources.directories,
             caches=sources.caches,
             outputs=list_export_targets(outputs),
-            secrets=dict(parse_secret(text) for text in flags.items("secret")),
+            secrets=dict(parse_secret(text) for text in flags.get_list("secret")),
             agents=stack.enter_context(
-                open_agents(dict(parse_agent(text) for text in flags.items("ssh")))
+                open_agents(dict(parse_agent(text) for text in flags.get_list("ssh")))
             ),
             credentials=lambda host: find_credentials(context, host),
             uploads=sources.uploads,
         )
         if not request.Internal:
-            save_local_paths(context, reference, source, flags.text("file"))
+            save_local_paths(context, reference, source, flags.get_text("file"))
         response = _solve_and_show(context, replace(request, Ref=reference), offer, trace, display)
     if call := find_call(flags):
         return print_call_result(call, response)
@@ -192,7 +192,7 @@ def _print_summary(flags: Flags, mode: str, trace: Trace) -> None:
     """Print the warnings, and with --explain the reasons for cache misses."""
     if mode in {"plain", "tty"}:
         sys.stderr.write(summary.render_warnings(trace.warnings))
-    if flags.on("explain") and mode != "rawjson":
+    if flags.get_bool("explain") and mode != "rawjson":
         sys.stderr.write(summary.render_explanations(trace))
 
 
@@ -202,17 +202,17 @@ def _write_results(context: Context, flags: Flags, mode: str, response: Mapping[
     Raises Exit if a file cannot be written, or if --iidfile is set and the result has no image.
     """
     image = response.get("containerimage.config.digest", "")
-    if flags.on("quiet") and image:
+    if flags.get_bool("quiet") and image:
         context.println(image)
-    if flags.text("iidfile"):
+    if flags.get_text("iidfile"):
         if not image:
             raise Exit(
-                1, f"ERROR: the result has no image ID: cannot write {flags.text('iidfile')}"
+                1, f"ERROR: the result has no image ID: cannot write {flags.get_text('iidfile')}"
             )
-        _write_file(flags.text("iidfile"), image)
-    if flags.text("metadata-file"):
+        _write_file(flags.get_text("iidfile"), image)
+    if flags.get_text("metadata-file"):
         metadata = {name: _decode_metadata_value(value) for name, value in sorted(response.items())}
-        _write_file(flags.text("metadata-file"), json.dumps(metadata, indent=2) + "\n")
+        _write_file(flags.get_text("metadata-file"), json.dumps(metadata, indent=2) + "\n")
 
 
 def _decode_metadata_value(value: str) -> object:

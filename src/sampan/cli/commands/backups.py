@@ -14,7 +14,7 @@ from sampan.cli.human import format_date, format_next_run, format_size, parse_se
 from sampan.cli.output import LIST_FORMAT, Columns, Listing, align_columns
 from sampan.client.errors import ConnectFailed
 from sampan.errors import SampanError
-from sampan.lib.features import BACKUP_CHOICES, BACKUP_FILES, BACKUPS, STORED_RESTORES
+from sampan.lib.features import BACKUP_FILES, BACKUP_SELECTION, BACKUPS, STORED_RESTORES
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text
@@ -25,7 +25,7 @@ _REMOTE_SCHEMES = ("sftp:", "s3:", "rest:", "b2:", "azure:", "gs:")
 _CREDENTIAL_ENV_PREFIXES = ("AWS_", "B2_", "AZURE_", "GOOGLE_", "RESTIC_REST_", "RESTIC_CACERT")
 _STORED_SETTINGS = ("schedule", "timezone", "keep", "max-pause", "max-dump", "webhook")
 _FEATURE_BY_FLAG = {
-    **dict.fromkeys(("include", "exclude", "max-dump", "dry-run", "project"), BACKUP_CHOICES),
+    **dict.fromkeys(("include", "exclude", "max-dump", "dry-run", "project"), BACKUP_SELECTION),
     **dict.fromkeys(("swarm", "unguarded"), BACKUP_FILES),
 }
 _RESTORE_OPTIONS = (
@@ -72,12 +72,14 @@ def _read_settings(context: Context, flags: Flags) -> dict[str, object]:
     an unknown repository scheme or an unreadable key.
     """
     settings: dict[str, object] = {
-        name.replace("-", "_"): flags.text(name) for name in _STORED_SETTINGS if flags.given(name)
+        name.replace("-", "_"): flags.get_text(name)
+        for name in _STORED_SETTINGS
+        if flags.is_set(name)
     }
     for name in ("include", "exclude"):
-        if flags.given(name):
-            settings[name] = [_normalize_target(text) for text in flags.items(name)]
-    if repository := flags.text("to") or flags.text("from"):
+        if flags.is_set(name):
+            settings[name] = [_normalize_target(text) for text in flags.get_list(name)]
+    if repository := flags.get_text("to") or flags.get_text("from"):
         settings["repository"] = (
             repository
             if repository.startswith(_REMOTE_SCHEMES)
@@ -92,7 +94,7 @@ def _read_settings(context: Context, flags: Flags) -> dict[str, object]:
             name: value for name, value in variables if name.startswith(_CREDENTIAL_ENV_PREFIXES)
         }:
             settings["environment"] = environment
-    if file := flags.text("key-file"):
+    if file := flags.get_text("key-file"):
         settings["key"] = _read_key(file)
     return settings
 
@@ -131,22 +133,22 @@ def _require_features(context: Context, flags: Flags, target: str) -> None:
     client = context.client
     client.require(BACKUPS, "backups")
     for name, feature in _FEATURE_BY_FLAG.items():
-        if flags.given(name):
+        if flags.is_set(name):
             client.require(feature, f"--{name}")
-    if target.startswith("/") or flags.text("as").startswith(("/", ".", "~")):
-        client.require(BACKUP_CHOICES, "restoring a path")
-    if "until_s" in _parse_backup_selector(flags.text("backup")):
+    if target.startswith("/") or flags.get_text("as").startswith(("/", ".", "~")):
+        client.require(BACKUP_SELECTION, "restoring a path")
+    if "until_s" in _parse_backup_selector(flags.get_text("backup")):
         client.require(BACKUP_FILES, "--backup with a date")
-    if flags.given("exclude") and any(map(_is_pattern, flags.items("exclude"))):
+    if flags.is_set("exclude") and any(map(_is_pattern, flags.get_list("exclude"))):
         client.require(BACKUP_FILES, "patterns in --exclude")
-    if flags.text("as").endswith("/"):
+    if flags.get_text("as").endswith("/"):
         client.require(BACKUP_FILES, "restoring into a directory")
 
 
 def _make_request(context: Context, flags: Flags, **request: object) -> dict[str, object]:
     """Build a job's request body, and check that the engine supports the requested options."""
     body = {"settings": _read_settings(context, flags), **request}
-    body |= _parse_backup_selector(flags.text("backup"))
+    body |= _parse_backup_selector(flags.get_text("backup"))
     _require_features(context, flags, str(request.get("target", "")))
     return body
 
@@ -198,9 +200,9 @@ def run_backup(context: Context, flags: Flags, _names: list[str]) -> None:
 
     A dry run raises Exit if the backup would be incomplete.
     """
-    if not flags.on("dry-run"):
+    if not flags.get_bool("dry-run"):
         _run_job(context, flags, "save")
-        if any(map(flags.given, ("to", "schedule", "timezone"))):
+        if any(map(flags.is_set, ("to", "schedule", "timezone"))):
             _print_next_backup(context)
         return
     rows = [["DATA", "SIZE", "SAVED", "USED BY"]]
@@ -233,8 +235,8 @@ def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
     """List the volumes and paths in a backup, or the files under the given target."""
     context.client.require(BACKUP_FILES, "backup files")
     target = _normalize_target("".join(names))
-    rows = _run_job(context, flags, "files", target=target, recursive=flags.on("recursive"))
-    if flags.on("json"):
+    rows = _run_job(context, flags, "files", target=target, recursive=flags.get_bool("recursive"))
+    if flags.get_bool("json"):
         context.println(encode(rows))
         return
     columns: dict[str, Any] = {
@@ -246,16 +248,16 @@ def run_backup_files(context: Context, flags: Flags, names: list[str]) -> None:
     else:
         columns["UsedBy"] = ("USED BY", lambda row: ", ".join(row["Users"]))
     listing = Listing("*formatter.savedFileContext", columns, tuple(columns))
-    context.out(listing.render(rows, flags.text("format")))
+    context.out(listing.render(rows, flags.get_text("format")))
 
 
 def run_backup_ls(context: Context, flags: Flags, _names: list[str]) -> None:
     """List the backups, and print the last failure and the next scheduled time to stderr."""
     report = _run_job(context, flags, "list")
-    if flags.on("json"):
+    if flags.get_bool("json"):
         context.println(encode(report))
         return
-    format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
+    format_text = "{{.ID}}" if flags.get_bool("quiet") else flags.get_text("format")
     listing = Listing("*formatter.backupContext", _BACKUP_COLUMNS, tuple(_BACKUP_COLUMNS))
     context.out(listing.render(report["Backups"], format_text))
     if report["Failure"]:
@@ -304,25 +306,25 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
 
     Raises Exit for conflicting options, and SampanError if the job fails.
     """
-    if flags.on("abort"):
-        if names or any(map(flags.given, _RESTORE_OPTIONS)):
+    if flags.get_bool("abort"):
+        if names or any(map(flags.is_set, _RESTORE_OPTIONS)):
             raise Exit(1, "--abort gives up all unfinished restores, and takes no other arguments")
         context.client.require(STORED_RESTORES, "--abort")
         _abort_restores(context)
         return
     target = _normalize_target("".join(names))
-    project = flags.text("project")
-    rename = flags.text("as")
-    replace = flags.on("replace")
-    if not target and (flags.given("as") or (replace and not project)):
+    project = flags.get_text("project")
+    rename = flags.get_text("as")
+    replace = flags.get_bool("replace")
+    if not target and (flags.is_set("as") or (replace and not project)):
         raise Exit(
             1, "--as requires a VOLUME or PATH; --replace requires a VOLUME, PATH or --project"
         )
-    if flags.given("project") and (target or not project or flags.given("dump")):
+    if flags.is_set("project") and (target or not project or flags.is_set("dump")):
         raise Exit(1, "--project needs a name, and takes no VOLUME, PATH or --dump")
-    if flags.on("swarm") and (target or project or flags.given("dump")):
+    if flags.get_bool("swarm") and (target or project or flags.is_set("dump")):
         raise Exit(1, "--swarm takes no VOLUME, PATH, --project or --dump")
-    if not flags.given("dump"):
+    if not flags.is_set("dump"):
         # a trailing slash means a directory, as in `cp`
         slash = "/" if rename.endswith("/") else ""
         rename = (
@@ -330,12 +332,12 @@ def run_restore(context: Context, flags: Flags, names: list[str]) -> None:
         )
         rename += slash
         options = {"target": target, "project": project, "rename": rename, "replace": replace}
-        options |= {"swarm": flags.on("swarm"), "unguarded": flags.on("unguarded")}
+        options |= {"swarm": flags.get_bool("swarm"), "unguarded": flags.get_bool("unguarded")}
         _follow_restore(context, _make_request(context, flags, **options))
     elif names or sys.stdout.isatty():
         raise Exit(1, "--dump takes no VOLUME, and its output must go to a file or a pipe")
     else:
-        _run_job(context, flags, "dump", target=flags.text("dump"))
+        _run_job(context, flags, "dump", target=flags.get_text("dump"))
 
 
 _KEY_FILE_FLAG = Flag(
@@ -356,15 +358,17 @@ BACKUP = Command(
     flags=(
         Flag("--to string", "Repository: a directory, sftp:USER@HOST:PATH or s3:HOST/BUCKET"),
         _KEY_FILE_FLAG,
-        Flag("--schedule string", "Cron schedule (five fields), or off", shown='"0 3 * * *"'),
-        Flag("--timezone string", "Time zone of the schedule", shown="UTC"),
+        Flag(
+            "--schedule string", "Cron schedule (five fields), or off", shown_default='"0 3 * * *"'
+        ),
+        Flag("--timezone string", "Time zone of the schedule", shown_default="UTC"),
         Flag(
             "--keep string",
             "Retention policy: backups to keep, or all",
-            shown="last=5,daily=7,weekly=4,monthly=6",
+            shown_default="last=5,daily=7,weekly=4,monthly=6",
         ),
-        Flag("--max-pause string", "Maximum time that a project is paused", shown="10m"),
-        Flag("--max-dump string", "Maximum duration of a database dump", shown="1h"),
+        Flag("--max-pause string", "Maximum time that a project is paused", shown_default="10m"),
+        Flag("--max-dump string", "Maximum duration of a database dump", shown_default="1h"),
         Flag("--include stringArray", "Back up this file or directory regardless of its size"),
         Flag("--exclude stringArray", "Exclude this file, directory, volume or pattern"),
         Flag("--dry-run", "List what would be backed up or skipped, and change nothing"),

@@ -40,9 +40,9 @@ def run_complete(context: Context, _flags: Flags, args: list[str]) -> None:
         completion_context = Connected(
             context.environment,
             host=read_host(global_flags) or context.host,
-            context_flag=global_flags.text("context"),
+            context_flag=global_flags.get_text("context"),
             tls=find_tls_files(global_flags, context.environment),
-            config_dir=global_flags.text("config"),
+            config_dir=global_flags.get_text("config"),
         )
         completion = complete(completion_context, GLOBAL_FLAGS, args)
     except SampanError:

@@ -47,30 +47,32 @@ def run_convert(context: Context, flags: Flags, names: list[str]) -> int:
 
     Returns 3 if --strict is set and a setting was dropped, otherwise 0.
     """
-    if not flags.text("to"):
+    if not flags.get_text("to"):
         raise Exit(1, f"--to is required: one of {', '.join(TARGETS)}")
     source = _load_source(context, flags, names)
-    if flags.text("to") == "ecs":
+    if flags.get_text("to") == "ecs":
         definition, report = convert_to_ecs(source)
         combined = format_task_definition(definition)
         files = {f"{definition['family']}-taskdefinition.json": combined}
     else:
-        service_type = flags.text("service-type")
-        at_root = flags.on("volumes-at-root")
+        service_type = flags.get_text("service-type")
+        at_root = flags.get_bool("volumes-at-root")
         manifests, report = convert_to_kubernetes(
             source, service_type=service_type, volumes_at_root=at_root
         )
         combined = format_documents(manifests, report)
         files = format_files(manifests)
-    if flags.text("output") == "-":
+    if flags.get_text("output") == "-":
         context.out(combined)
     else:
-        _write_files(context, flags.text("output"), files)
+        _write_files(context, flags.get_text("output"), files)
     lines = (
-        [to_json(report.to_dicts())] if flags.text("report") == "json" else report.format_lines()
+        [to_json(report.to_dicts())]
+        if flags.get_text("report") == "json"
+        else report.format_lines()
     )
     context.err("".join(f"{line}\n" for line in lines))
-    return DROPPED_STATUS if flags.on("strict") and report.is_lossy else 0
+    return DROPPED_STATUS if flags.get_bool("strict") and report.is_lossy else 0
 
 
 def _is_compose_file(arg: str) -> bool:
@@ -85,14 +87,14 @@ def _load_source(context: Context, flags: Flags, names: list[str]) -> Conversion
     Raises Exit if no service is selected.
     """
 
-    files = [*flags.items("file"), *filter(_is_compose_file, names)]
+    files = [*flags.get_list("file"), *filter(_is_compose_file, names)]
     source = load_source(
         LoadOptions(
             files=files,
-            project_directory=flags.text("project-directory"),
-            project_name=flags.text("project-name"),
-            env_files=flags.items("env-file"),
-            profiles=flags.items("profile"),
+            project_directory=flags.get_text("project-directory"),
+            project_name=flags.get_text("project-name"),
+            env_files=flags.get_list("env-file"),
+            profiles=flags.get_list("profile"),
             services=[name for name in names if not _is_compose_file(name)],
             environment=context.environment,
             stdin=sys.stdin.read() if "-" in files else None,

@@ -27,12 +27,13 @@ def _make_getter(context: Context, kind: str, flags: Flags) -> ObjectGetter:
         raise Exit(1, f'unknown type: "{kind}": {_format_kinds()}')
     client = context.client
     if kind == "container":
-        query = [("size", "1")] if flags.on("size") else []
+        query = [("size", "1")] if flags.get_bool("size") else []
         return lambda name: client.get(f"/containers/{quote(name.removeprefix('/'))}/json", query)
     if kind == "image":
-        query = make_platform_query(flags.text("platform"))
+        query = make_platform_query(flags.get_text("platform"))
         return lambda name: client.get(f"/images/{quote(name, '/:@')}/json", query)
-    query = [("verbose", "true")] if flags.on("verbose") else []  # only networks have --verbose
+    # Only networks have --verbose.
+    query = [("verbose", "true")] if flags.get_bool("verbose") else []
     return lambda name: client.get(f"/{kind}s/{quote(name)}", query)
 
 
@@ -121,26 +122,26 @@ def print_objects_or_pretty(
     describe: Callable[[Any], str],
 ) -> int:
     """Print the objects like `print_objects`, or with `--pretty` by using `describe`."""
-    if not flags.on("pretty"):
-        return print_objects(context, flags.text("format"), get, names)
-    if flags.text("format"):
+    if not flags.get_bool("pretty"):
+        return print_objects(context, flags.get_text("format"), get, names)
+    if flags.get_text("format"):
         raise Exit(1, "--format is incompatible with human friendly format")
     context.out("".join(describe(get(name)) for name in names))
     return 0
 
 
 def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
-    kind = flags.text("type")
-    if flags.given("type") and not kind:
+    kind = flags.get_text("type")
+    if flags.is_set("type") and not kind:
         raise Exit(1, f"type is empty: {_format_kinds()}")
     get = _make_getter(context, kind, flags) if kind else _make_any_kind_getter(context, flags)
-    return print_objects(context, flags.text("format"), get, names)
+    return print_objects(context, flags.get_text("format"), get, names)
 
 
 def _make_inspect_handler(kind: str) -> Callable[[Context, Flags, list[str]], int]:
     """Return the handler of the `inspect` command for one kind of object."""
     return lambda context, flags, names: print_objects(
-        context, flags.text("format"), _make_getter(context, kind, flags), names
+        context, flags.get_text("format"), _make_getter(context, kind, flags), names
     )
 
 

@@ -19,7 +19,7 @@ from sampan.client.exchange import quote
 from sampan.client.jobs import call_jobs
 from sampan.lib.go.goduration import parse_duration_ns
 from sampan.lib.jsontext import decode
-from sampan.lib.labels import tidy_span
+from sampan.lib.labels import normalize_duration
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import NANOS
 from sampan.rpc import jobs
@@ -35,7 +35,7 @@ _EXCLUDED_RUN_FLAGS = {"cidfile", "name", "platform", "rm", "use-api-socket"}
 
 def _parse_timeout_ns(text: str) -> int:
     try:
-        return parse_duration_ns(tidy_span(text))
+        return parse_duration_ns(normalize_duration(text))
     except ValueError:
         raise ValueError("expected a duration such as 30s, 10m or 2 hours") from None
 
@@ -43,17 +43,17 @@ def _parse_timeout_ns(text: str) -> int:
 def run_create(context: Context, flags: Flags, args: list[str]) -> None:
     """Create a job and print its name. The image is pulled according to `--pull`."""
     body: dict[str, Any] = make_create_body(context, flags, args[1:])
-    schedule = jobs.JobSchedule(flags.text("schedule"), *map(flags.text, _SCHEDULE_FLAGS))
+    schedule = jobs.JobSchedule(flags.get_text("schedule"), *map(flags.get_text, _SCHEDULE_FLAGS))
     if not schedule.cron and schedule != jobs.JobSchedule():
         raise Exit(1, "--timezone, --concurrency and --missed-fires need --schedule")
     spec = jobs.JobSpec(
         container_spec=encode_body(body),
-        trigger=jobs.JobTrigger(schedule=schedule) if flags.given("schedule") else None,
+        trigger=jobs.JobTrigger(schedule=schedule) if flags.is_set("schedule") else None,
         labels=body.get("Labels") or {},
-        timeout_seconds=-(-flags.number("timeout") // NANOS),
-        remove_on_success=flags.on("rm-on-success"),
-        remove_on_failure=flags.on("rm-on-failure"),
-        run_history_limit=flags.number("history"),
+        timeout_seconds=-(-flags.get_int("timeout") // NANOS),
+        remove_on_success=flags.get_bool("rm-on-success"),
+        remove_on_failure=flags.get_bool("rm-on-failure"),
+        run_history_limit=flags.get_int("history"),
     )
 
     context.warn_of_labels(spec.labels, "container")
@@ -97,11 +97,13 @@ def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
         "Exit": ("EXIT", lambda job: _format_exit(job.latest_run)),
         "NextFire": ("NEXT FIRE", _format_next_run),
     }
-    job_filter = jobs.JobFilter(labels=flags.items("label"))
+    job_filter = jobs.JobFilter(labels=flags.get_list("label"))
     job_infos = call_jobs(context.client, "List", job_filter, jobs.JobList).jobs
     listing = Listing("*formatter.jobContext", columns, tuple(columns))
     context.out(
-        listing.render(job_infos, "{{.Name}}" if flags.on("quiet") else flags.text("format"))
+        listing.render(
+            job_infos, "{{.Name}}" if flags.get_bool("quiet") else flags.get_text("format")
+        )
     )
 
 
@@ -120,10 +122,10 @@ def run_runs(context: Context, flags: Flags, names: list[str]) -> None:
         "Started": ("STARTED", lambda run: _format_age(run.started_at_nano)),
         "Finished": ("FINISHED", lambda run: _format_age(run.finished_at_nano)),
     }
-    query = jobs.RunQuery(names[0], flags.number("limit"), flags.text("before"))
+    query = jobs.RunQuery(names[0], flags.get_int("limit"), flags.get_text("before"))
     page = call_jobs(context.client, "ListRuns", query, jobs.RunPage)
     listing = Listing("*formatter.runContext", columns | ages, tuple(columns))
-    context.out(listing.render(page.runs, flags.text("format")))
+    context.out(listing.render(page.runs, flags.get_text("format")))
     if page.cursor_stale:
         context.err("That run is no longer retained; showing the newest runs.\n")
     if page.next_cursor:
@@ -146,24 +148,24 @@ def _get_run(context: Context, method: str, choice: RunChoice) -> JobRun:
 
 def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     def get(name: str) -> object:
-        if flags.given("run"):
-            return _get_run(context, "InspectRun", RunChoice(name, flags.text("run")))
+        if flags.is_set("run"):
+            return _get_run(context, "InspectRun", RunChoice(name, flags.get_text("run")))
         return call_jobs(context.client, "Inspect", JobChoice(name), jobs.JobCreated).job
 
     return print_objects(
-        context, flags.text("format"), lambda name: _make_document(get(name)), names
+        context, flags.get_text("format"), lambda name: _make_document(get(name)), names
     )
 
 
 def run_run(context: Context, flags: Flags, names: list[str]) -> None:
     """Start a run of the job and print the run's ID."""
-    start = jobs.JobStart(names[0], flags.on("reschedule"))
+    start = jobs.JobStart(names[0], flags.get_bool("reschedule"))
     context.println((call_jobs(context.client, "Run", start, RunReply).run or JobRun()).id)
 
 
 def run_wait(context: Context, flags: Flags, names: list[str]) -> int:
     """Wait for a run, print its error if it has one, and return its exit status."""
-    choice = RunChoice(names[0], flags.text("run") or "latest", flags.text("condition"))
+    choice = RunChoice(names[0], flags.get_text("run") or "latest", flags.get_text("condition"))
     run = _get_run(context, "Wait", choice)
     if run.error:
         context.err(run.error + "\n")
@@ -175,7 +177,7 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
 
     Waits for the run to start. Raises Exit if no container remains.
     """
-    requested_run = flags.text("run")
+    requested_run = flags.get_text("run")
     run = _get_run(context, "InspectRun", RunChoice(names[0], requested_run or "latest"))
     runs = [_get_run(context, "Wait", RunChoice(names[0], run.id, jobs.RUNNING))]
     if not requested_run:
@@ -188,8 +190,8 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
 
 def run_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     warning = "WARNING! This will remove all idle jobs that have no schedule."
-    if flags.on("force") or context.confirm(warning):
-        request = jobs.JobPrune(flags.items("label"))
+    if flags.get_bool("force") or context.confirm(warning):
+        request = jobs.JobPrune(flags.get_list("label"))
         for job in call_jobs(context.client, "Prune", request, jobs.JobsPruned).removed_job_ids:
             context.println(job)
 
@@ -200,7 +202,7 @@ def _make_batch_command(method: str, *flags: Flag) -> Command:
     def run(context: Context, parsed_flags: Flags, names: list[str]) -> int:
         def call(name: str) -> object:
             # Without `runs`, a JobChoice.
-            request = jobs.JobRemoval(name, parsed_flags.text("runs"))
+            request = jobs.JobRemoval(name, parsed_flags.get_text("runs"))
             return call_jobs(context.client, method, request, Empty)
 
         return for_each(context, names, call, parallel=True)

@@ -5,7 +5,7 @@ from sampan.cli.commands.buildx.common import COMMON_FLAGS, TIMEOUT_FLAG, check_
 from sampan.cli.context import Context
 from sampan.client.api import encode_filters
 from sampan.lib.text.flags import Flag, Flags, parse_filter
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 
 Filters = dict[str, list[str]]
 Query = list[tuple[str, str]]
@@ -36,8 +36,8 @@ ALL_CACHE_WARNING = "WARNING! This will remove all build cache."
 
 def _read_filters(context: Context, flags: Flags) -> Filters:
     """Return the command line's filters plus those of `pruneFilters` that they don't contradict."""
-    explicit = flags.filters()
-    filters = flags.filters()
+    explicit = flags.get_filters()
+    filters = flags.get_filters()
     context.config.check_readable("pruneFilters")
     for item in context.config.values.get("pruneFilters") or ():
         key, _, value = str(item).partition("=")
@@ -68,19 +68,21 @@ def _prune_kind(context: Context, kind: str, query: Query) -> tuple[int, str]:
 
 def _make_query(kind: str, flags: Flags, filters: Filters) -> Query:
     if kind == "images":
-        return encode_filters({**filters, "dangling": ["false" if flags.on("all") else "true"]})
+        return encode_filters(
+            {**filters, "dangling": ["false" if flags.get_bool("all") else "true"]}
+        )
     query = []
     if kind == "build":
-        query += [("all", "1")] if flags.on("all") else []
+        query += [("all", "1")] if flags.get_bool("all") else []
         query += [
-            (name, str(flags.number(name))) for name in CACHE_LIMIT_FLAGS if flags.number(name)
+            (name, str(flags.get_int(name))) for name in CACHE_LIMIT_FLAGS if flags.get_int(name)
         ]
     return query + encode_filters(filters)
 
 
 def _check_dangling_filter(flags: Flags, filters: Filters) -> None:
     """Raise Exit if a `dangling` filter contradicts the choice that `--all` makes."""
-    expected = {"false", "0"} if flags.on("all") else {"true", "1"}
+    expected = {"false", "0"} if flags.get_bool("all") else {"true", "1"}
     for value in filters.get("dangling", ()):
         if value not in expected:
             raise Exit(
@@ -96,19 +98,21 @@ def _run_prune(
     """Prune these object types, prompting unless --force is set. --dry-run only lists them."""
     if "images" in kinds:
         _check_dangling_filter(flags, filters)
-    if flags.on("dry-run"):
+    if flags.get_bool("dry-run"):
         _print_dry_run(context, flags, kinds, filters)
-    elif flags.on("force") or context.confirm(warning):
+    elif flags.get_bool("force") or context.confirm(warning):
         results = [_prune_kind(context, kind, _make_query(kind, flags, filters)) for kind in kinds]
         context.out("".join(text for _, text in results))
         if kinds != ["networks"]:
-            context.out(f"Total reclaimed space: {human_size(sum(size for size, _ in results))}\n")
+            context.out(
+                f"Total reclaimed space: {format_human_size(sum(size for size, _ in results))}\n"
+            )
 
 
 def _print_dry_run(context: Context, flags: Flags, kinds: list[str], filters: Filters) -> None:
     """Print what pruning would remove. Raises Exit if the engine does not support dry runs."""
     previewable = [kind for kind in kinds if kind != "build"]
-    all_images = "1" if flags.on("all") and "images" in kinds else "0"
+    all_images = "1" if flags.get_bool("all") and "images" in kinds else "0"
     query = [*(("type", kind) for kind in previewable), ("all-images", all_images)]
     prunable = context.client.find("/system/prunable", [*query, *encode_filters(filters)])
     if prunable is None:
@@ -116,7 +120,7 @@ def _print_dry_run(context: Context, flags: Flags, kinds: list[str], filters: Fi
     text = "".join(_format_section(f"Would remove {kind}", prunable[kind]) for kind in previewable)
     context.out(text or f"Would remove no {', no '.join(previewable)}\n")
     if "build" in kinds:
-        context.out(f"Would remove {'all' if flags.on('all') else 'unused'} build cache\n")
+        context.out(f"Would remove {'all' if flags.get_bool('all') else 'unused'} build cache\n")
 
 
 def run_container_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
@@ -124,7 +128,7 @@ def run_container_prune(context: Context, flags: Flags, _arguments: list[str]) -
 
 
 def run_image_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    warning = IMAGES_WARNING if flags.on("all") else DANGLING_WARNING
+    warning = IMAGES_WARNING if flags.get_bool("all") else DANGLING_WARNING
     _run_prune(context, flags, ["images"], _read_filters(context, flags), warning)
 
 
@@ -134,25 +138,25 @@ def run_network_prune(context: Context, flags: Flags, _arguments: list[str]) -> 
 
 def run_volume_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     filters = _read_filters(context, flags)
-    if flags.on("all"):
+    if flags.get_bool("all"):
         if "all" in filters:
             raise Exit(1, "conflicting options: cannot specify both --all and --filter all=1")
         filters["all"] = ["true"]
-    warning = VOLUMES_WARNING if flags.on("all") else ANONYMOUS_VOLUMES_WARNING
+    warning = VOLUMES_WARNING if flags.get_bool("all") else ANONYMOUS_VOLUMES_WARNING
     _run_prune(context, flags, ["volumes"], filters, warning)
 
 
 def run_builder_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     check_builder(context, flags)
-    warning = ALL_CACHE_WARNING if flags.on("all") else CACHE_WARNING
-    _run_prune(context, flags, ["build"], flags.filters(), warning)
+    warning = ALL_CACHE_WARNING if flags.get_bool("all") else CACHE_WARNING
+    _run_prune(context, flags, ["build"], flags.get_filters(), warning)
 
 
 def _format_system_warning(flags: Flags, filters: Filters) -> str:
     """Return the confirmation text that lists what `system prune` will remove."""
-    prune_all = flags.on("all")
+    prune_all = flags.get_bool("all")
     lines = ["all stopped containers", "all networks not used by at least one container"]
-    if flags.on("volumes"):
+    if flags.get_bool("volumes"):
         lines.append("all anonymous volumes not used by at least one container")
     lines.append(
         "all images without at least one container associated to them"
@@ -169,9 +173,9 @@ def _format_system_warning(flags: Flags, filters: Filters) -> str:
 
 def run_system_prune(context: Context, flags: Flags, _arguments: list[str]) -> None:
     filters = _read_filters(context, flags)
-    if flags.on("volumes") and "until" in filters:
+    if flags.get_bool("volumes") and "until" in filters:
         raise Exit(1, 'ERROR: The "until" filter is not supported with "--volumes"')
-    volumes = ["volumes"] if flags.on("volumes") else []
+    volumes = ["volumes"] if flags.get_bool("volumes") else []
     kinds = ["containers", "networks", *volumes, "images", "build"]
     _run_prune(context, flags, kinds, filters, _format_system_warning(flags, filters))
 

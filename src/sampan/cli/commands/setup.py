@@ -47,22 +47,22 @@ def run_setup(context: Context, flags: Flags, _arguments: list[str]) -> int:
 
     A check returns 0 if an engine can run on this host, otherwise 1.
     """
-    if flags.on("from-docker") or flags.on("back"):
+    if flags.get_bool("from-docker") or flags.get_bool("back"):
         return _run_migration(context, flags)
-    if flags.on("rootless"):
+    if flags.get_bool("rootless"):
         return _set_up_rootless(context, flags)
-    if flags.on("service"):
-        return _install_service(context, yes=flags.on("yes"))
-    findings = _inspect_host(flags.text("data-root"))
-    if flags.on("install") and _install_packages(context, flags, findings):
-        findings = _inspect_host(flags.text("data-root"))
+    if flags.get_bool("service"):
+        return _install_service(context, yes=flags.get_bool("yes"))
+    findings = _inspect_host(flags.get_text("data-root"))
+    if flags.get_bool("install") and _install_packages(context, flags, findings):
+        findings = _inspect_host(flags.get_text("data-root"))
     return 0 if _print_findings(context, flags, findings) else 1
 
 
 def _print_findings(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
     """Print the findings, and return whether an engine would run."""
 
-    format_text = flags.text("format")
+    format_text = flags.get_text("format")
     context.out(Listing("setup.finding", COLUMNS, DEFAULT_COLUMNS).render(findings, format_text))
     if format_text in {"", "table"}:
         context.out(_format_advice(findings))
@@ -79,9 +79,11 @@ def _set_up_rootless(context: Context, flags: Flags) -> int:
     if not os.geteuid():
         raise Exit(1, "setup --rootless must be run as the non-root user who will own the engine")
     environment = context.environment
-    default_root = f"{user_places.find_base_folder('DATA', environment)}/sampan"
-    data_root = flags.text("data-root") if flags.given("data-root") else default_root
-    if not _print_findings(context, flags, inspect_rootless(Path(data_root), needs.find_family())):
+    default_root = f"{user_places.find_base_directory('DATA', environment)}/sampan"
+    data_root = flags.get_text("data-root") if flags.is_set("data-root") else default_root
+    if not _print_findings(
+        context, flags, inspect_rootless(Path(data_root), needs.find_package_manager())
+    ):
         return 1
     docker_context = StoredContext(context.directory, ROOTLESS_CONTEXT)
     docker_context.values["Metadata"]["Description"] = "Rootless Sampan"
@@ -90,17 +92,17 @@ def _set_up_rootless(context: Context, flags: Flags) -> int:
     docker_context.write()
     context.println(f"\nfor the docker CLI: docker context use {ROOTLESS_CONTEXT}")
     context.println(f"for other clients:  export DOCKER_HOST={host}")
-    if not Path(user_places.find_runtime_folder(environment), "systemd").is_dir():
+    if not Path(user_places.find_runtime_directory(environment), "systemd").is_dir():
         context.println(
             "systemd is not running for this user; start the engine with: "
             "sampan daemon --rootless --detach"
         )
         return 0
     command = service.find_own_command(sys.argv[0], sys.executable)
-    directory = Path(user_places.find_base_folder("CONFIG", environment))
+    directory = Path(user_places.find_base_directory("CONFIG", environment))
     for path in service.write(service.USER_SYSTEMD, command, directory):
         context.println(f"wrote {path}")
-    if _enable_service(context, service.USER_SYSTEMD, yes=flags.on("yes")):
+    if _enable_service(context, service.USER_SYSTEMD, yes=flags.get_bool("yes")):
         context.println(
             "the engine runs while you are logged in; to start it at boot: loginctl enable-linger"
         )
@@ -111,8 +113,8 @@ def _run_migration(context: Context, flags: Flags) -> int:
     """Migrate from Docker to this engine, or back with `--back`; this needs root."""
     from sampan.cli.commands import setup_docker
 
-    _require_root("--back" if flags.on("back") else "--from-docker")
-    if flags.on("back"):
+    _require_root("--back" if flags.get_bool("back") else "--from-docker")
+    if flags.get_bool("back"):
         return setup_docker.migrate_back_to_docker(context, flags)
     return setup_docker.migrate_from_docker(context, flags)
 
@@ -120,7 +122,9 @@ def _run_migration(context: Context, flags: Flags) -> int:
 def _inspect_host(data_root: str) -> list[Finding]:
     """Inspect this machine for what an engine, a hub and a swarm need."""
 
-    return inspect(EnginePlaces(Path(data_root), DEFAULT_HOST, DEFAULT_BRIDGE), needs.find_family())
+    return inspect(
+        EnginePlaces(Path(data_root), DEFAULT_HOST, DEFAULT_BRIDGE), needs.find_package_manager()
+    )
 
 
 def _format_advice(findings: Sequence[Finding]) -> str:
@@ -155,7 +159,7 @@ def _format_verdict(findings: Sequence[Finding]) -> str:
 def _make_install_command(findings: Sequence[Finding], *statuses: FindingStatus) -> list[str]:
     """Return the command that installs packages for the findings with these statuses."""
 
-    return needs.make_install_command(list_needs(findings, *statuses), needs.find_family())
+    return needs.make_install_command(list_needs(findings, *statuses), needs.find_package_manager())
 
 
 def _install_packages(context: Context, flags: Flags, findings: Sequence[Finding]) -> bool:
@@ -164,19 +168,21 @@ def _install_packages(context: Context, flags: Flags, findings: Sequence[Finding
     Raises Exit unless run as root, or if the package manager fails.
     """
 
-    statuses = [FindingStatus.MISSING, *([FindingStatus.OPTIONAL] if flags.on("all") else [])]
+    statuses = [FindingStatus.MISSING, *([FindingStatus.OPTIONAL] if flags.get_bool("all") else [])]
     command = _make_install_command(findings, *statuses)
     if not command:
         _print_nothing_to_install(context, list_needs(findings, *statuses))
         return False
     _require_root("--install")
-    if not flags.on("yes") and not context.confirm(f"This will run: {' '.join(command)}"):
+    if not flags.get_bool("yes") and not context.confirm(f"This will run: {' '.join(command)}"):
         return False
     _run_package_manager(command)
     return True
 
 
-def _print_nothing_to_install(context: Context, requirements: Sequence[needs.Need]) -> None:
+def _print_nothing_to_install(
+    context: Context, requirements: Sequence[needs.HostDependency]
+) -> None:
     """Print why nothing is installed: no package is missing, or none is known."""
     names = ", ".join(need.name for need in requirements)
     context.err(

@@ -84,7 +84,7 @@ def _make_clients(context: Context, flags: Flags) -> tuple[Client, Client]:
 
     Raises Exit if either engine is remote, or if both addresses are the same socket.
     """
-    docker = Client(EngineAddress(flags.text("docker-host")))
+    docker = Client(EngineAddress(flags.get_text("docker-host")))
     sampan_client = context.client
     for client in (docker, sampan_client):
         if not client.endpoint.path:
@@ -125,7 +125,7 @@ def migrate_from_docker(context: Context, flags: Flags) -> int:
             1,
             f"{sampan_client.endpoint.address} is not a Sampan engine: specify Sampan's address with -H",
         )
-    journal = _open_journal(sampan_client, flags.text("data-root"))
+    journal = _open_journal(sampan_client, flags.get_text("data-root"))
     progress = CopyProgress(context)
     journal.lock()
     if journal.data.stage is TakeOverStage.RETURNING:
@@ -158,7 +158,7 @@ def migrate_from_docker(context: Context, flags: Flags) -> int:
 
 
 def _confirm(context: Context, flags: Flags, question: str) -> bool:
-    return flags.on("yes") or context.confirm(question)
+    return flags.get_bool("yes") or context.confirm(question)
 
 
 def _offer_revert(context: Context, flags: Flags, reversal: MovingBack) -> bool:
@@ -290,7 +290,7 @@ def migrate_back_to_docker(context: Context, flags: Flags) -> int:
     """
 
     docker, sampan_client = _make_clients(context, flags)
-    journal = _open_journal(sampan_client, flags.text("data-root"))
+    journal = _open_journal(sampan_client, flags.get_text("data-root"))
     progress = CopyProgress(context)
     if journal.folder.is_dir():  # otherwise write nothing: the data root may be another engine's
         journal.lock()

@@ -18,28 +18,28 @@ _COLUMNS: Columns = {
 def run_updates(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.client.require(AUTO_UPDATES, "updates")
     listing = Listing("*formatter.updateContext", _COLUMNS, tuple(_COLUMNS))
-    format_text = "{{.Name}}" if flags.on("quiet") else flags.text("format")
+    format_text = "{{.Name}}" if flags.get_bool("quiet") else flags.get_text("format")
     context.out(listing.render(context.client.get("/sampan/updates"), format_text))
 
 
 def run_hook(context: Context, flags: Flags, _arguments: list[str]) -> None:
     """Enable the update webhook and print its address and secret, or remove it with --remove."""
-    if flags.on("remove") and flags.given("listen"):
+    if flags.get_bool("remove") and flags.is_set("listen"):
         raise Exit(1, "conflicting options: --listen and --remove")
     context.client.require(AUTO_UPDATES, "updates hook")
-    if flags.on("remove"):
+    if flags.get_bool("remove"):
         context.client.delete("/sampan/updates/hook")
         return
-    hook = context.client.post("/sampan/updates/hook", [("listen", flags.text("listen"))])
-    text = flags.text("format") or "Address: {{.Address}}\nSecret:  {{.Secret}}"
+    hook = context.client.post("/sampan/updates/hook", [("listen", flags.get_text("listen"))])
+    text = flags.get_text("format") or "Address: {{.Address}}\nSecret:  {{.Secret}}"
     context.out(render_document(hook, "{{json .}}" if text == "json" else text) + "\n")
 
 
 def run_rollback(context: Context, flags: Flags, names: list[str]) -> None:
     context.client.require(DATA_ROLLBACK, "updates rollback")
-    query = [("container", names[0]), ("with-data", str(int(flags.on("with-data"))))]
+    query = [("container", names[0]), ("with-data", str(int(flags.get_bool("with-data"))))]
     image = context.client.post("/sampan/updates/rollback", query)["Image"]
-    data = "the data from before the update" if flags.on("with-data") else "the current data"
+    data = "the data from before the update" if flags.get_bool("with-data") else "the current data"
     context.println(f"{names[0]} runs the previous {image} again, with {data}")
 
 

@@ -22,7 +22,7 @@ MAX_SWAPPINESS = 100
 
 def _check_flags(flags: Flags) -> None:
     """Raise InvalidArgument for an invalid memory swappiness, namespace mode or MAC address."""
-    swappiness = flags.number("memory-swappiness")
+    swappiness = flags.get_int("memory-swappiness")
     if not -1 <= swappiness <= MAX_SWAPPINESS:
         raise InvalidArgument(
             f"invalid value: {swappiness}. Valid memory swappiness range is 0-100"
@@ -33,22 +33,22 @@ def _check_flags(flags: Flags) -> None:
         ("userns", "USER", ("", "host")),
         ("cgroupns", "CGROUP", ("", "host", "private")),
     ):
-        value = flags.text(name)
+        value = flags.get_text(name)
         is_container_mode = (
             name == "pid" and value.partition(":")[0] == "container" and ":" in value
         )
         if value not in allowed and not is_container_mode:
             raise InvalidArgument(f"--{name}: invalid {label} mode")
-    if flags.text("mac-address"):
+    if flags.get_text("mac-address"):
         try:
-            parse_mac_address(flags.text("mac-address").strip())
+            parse_mac_address(flags.get_text("mac-address").strip())
         except ValueError as error:
             raise InvalidArgument(str(error)) from error
 
 
 def _make_log_config(flags: Flags) -> Document:
-    driver = flags.text("log-driver")
-    options = flags.mapping("log-opt")
+    driver = flags.get_text("log-driver")
+    options = flags.get_map("log-opt")
     if driver == "none" and options:
         raise InvalidArgument(f"invalid logging opts for driver {driver}")
     return {"Type": driver, "Config": options}
@@ -60,19 +60,19 @@ def _drop_empty(**fields: object) -> Document:
 
 def _choose_streams(flags: Flags) -> tuple[bool, bool, bool]:
     """Return whether stdin, stdout and stderr are attached; -i adds stdin to the default."""
-    if flags.on("detach"):
+    if flags.get_bool("detach"):
         return False, False, False
-    streams = flags.items("attach")
+    streams = flags.get_list("attach")
     if not streams:
-        return flags.on("interactive"), True, True
-    stdin = "stdin" in streams or flags.on("interactive")
+        return flags.get_bool("interactive"), True, True
+    stdin = "stdin" in streams or flags.get_bool("interactive")
     return stdin, "stdout" in streams, "stderr" in streams
 
 
 def _list_labels(flags: Flags) -> list[str]:
     """Return the `--label` values, and the label that `--health-on-failure` sets."""
-    labels = flags.items("label")
-    if action := flags.text("health-on-failure"):
+    labels = flags.get_list("label")
+    if action := flags.get_text("health-on-failure"):
         from sampan.lib.labels import HEALTH_ON_FAILURE
 
         labels = [*labels, f"{HEALTH_ON_FAILURE}={action}"]
@@ -82,35 +82,35 @@ def _list_labels(flags: Flags) -> list[str]:
 def _make_config(flags: Flags, image: str, command: list[str], env: list[str]) -> Document:
     """Build the container's `Config` part of a create request from the flags."""
     stdin, stdout, stderr = _choose_streams(flags)
-    exposed, _ = read_ports(flags.items("publish"), flags.items("expose"))
-    _, anonymous = split_volumes(flags.items("volume"))
-    open_stdin = flags.on("interactive")
+    exposed, _ = read_ports(flags.get_list("publish"), flags.get_list("expose"))
+    _, anonymous = split_volumes(flags.get_list("volume"))
+    open_stdin = flags.get_bool("interactive")
     config: Document = {
-        "Hostname": flags.text("hostname"),
-        "Domainname": flags.text("domainname"),
-        "User": flags.text("user"),
+        "Hostname": flags.get_text("hostname"),
+        "Domainname": flags.get_text("domainname"),
+        "User": flags.get_text("user"),
         "AttachStdin": stdin,
         "AttachStdout": stdout,
         "AttachStderr": stderr,
-        "Tty": flags.on("tty"),
+        "Tty": flags.get_bool("tty"),
         "OpenStdin": open_stdin,
         "StdinOnce": open_stdin and stdin,
         "Env": env or None,
         "Cmd": command or None,
         "Image": image,
         "Volumes": anonymous,
-        "WorkingDir": flags.text("workdir"),
-        "Entrypoint": [flags.text("entrypoint")] if flags.given("entrypoint") else None,
+        "WorkingDir": flags.get_text("workdir"),
+        "Entrypoint": [flags.get_text("entrypoint")] if flags.is_set("entrypoint") else None,
         "OnBuild": None,
-        "Labels": read_labels(flags.items("label-file"), _list_labels(flags)),
+        "Labels": read_labels(flags.get_list("label-file"), _list_labels(flags)),
     }
     config |= _drop_empty(
         ExposedPorts=exposed,
         Healthcheck=read_healthcheck(flags),
-        StopSignal=flags.text("stop-signal"),
+        StopSignal=flags.get_text("stop-signal"),
     )
-    if flags.given("stop-timeout"):
-        config["StopTimeout"] = flags.number("stop-timeout")
+    if flags.is_set("stop-timeout"):
+        config["StopTimeout"] = flags.get_int("stop-timeout")
     return config
 
 
@@ -125,100 +125,100 @@ def _normalise_capabilities(names: list[str]) -> list[str] | None:
 
 
 def _make_host_config(flags: Flags, networks: list[RequestedNetwork]) -> Document:
-    _, bindings = read_ports(flags.items("publish"), flags.items("expose"))
-    binds, _ = split_volumes(flags.items("volume"))
-    security, unmasked = read_security_options(flags.items("security-opt"))
+    _, bindings = read_ports(flags.get_list("publish"), flags.get_list("expose"))
+    binds, _ = split_volumes(flags.get_list("volume"))
+    security, unmasked = read_security_options(flags.get_list("security-opt"))
     host_config: Document = {
         "Binds": binds or None,
-        "ContainerIDFile": flags.text("cidfile"),
+        "ContainerIDFile": flags.get_text("cidfile"),
         "LogConfig": _make_log_config(flags),
         "NetworkMode": networks[0].name,
         "PortBindings": bindings,
-        "RestartPolicy": parse_restart_policy(flags.text("restart")),
-        "AutoRemove": flags.on("rm"),
-        "VolumeDriver": flags.text("volume-driver"),
-        "VolumesFrom": flags.items("volumes-from") or None,
+        "RestartPolicy": parse_restart_policy(flags.get_text("restart")),
+        "AutoRemove": flags.get_bool("rm"),
+        "VolumeDriver": flags.get_text("volume-driver"),
+        "VolumesFrom": flags.get_list("volumes-from") or None,
         "ConsoleSize": [0, 0],
-        "CapAdd": _normalise_capabilities(flags.items("cap-add")),
-        "CapDrop": _normalise_capabilities(flags.items("cap-drop")),
-        "CgroupnsMode": flags.text("cgroupns"),
-        "Dns": flags.items("dns"),
-        "DnsOptions": flags.items("dns-option"),
-        "DnsSearch": flags.items("dns-search"),
-        "ExtraHosts": flags.items("add-host") or None,
-        "GroupAdd": flags.items("group-add") or None,
-        "IpcMode": flags.text("ipc"),
+        "CapAdd": _normalise_capabilities(flags.get_list("cap-add")),
+        "CapDrop": _normalise_capabilities(flags.get_list("cap-drop")),
+        "CgroupnsMode": flags.get_text("cgroupns"),
+        "Dns": flags.get_list("dns"),
+        "DnsOptions": flags.get_list("dns-option"),
+        "DnsSearch": flags.get_list("dns-search"),
+        "ExtraHosts": flags.get_list("add-host") or None,
+        "GroupAdd": flags.get_list("group-add") or None,
+        "IpcMode": flags.get_text("ipc"),
         "Cgroup": "",
-        "Links": flags.items("link") or None,
-        "OomScoreAdj": flags.number("oom-score-adj"),
-        "PidMode": flags.text("pid"),
-        "Privileged": flags.on("privileged"),
-        "PublishAllPorts": flags.on("publish-all"),
-        "ReadonlyRootfs": flags.on("read-only"),
+        "Links": flags.get_list("link") or None,
+        "OomScoreAdj": flags.get_int("oom-score-adj"),
+        "PidMode": flags.get_text("pid"),
+        "Privileged": flags.get_bool("privileged"),
+        "PublishAllPorts": flags.get_bool("publish-all"),
+        "ReadonlyRootfs": flags.get_bool("read-only"),
         "SecurityOpt": security or None,
-        "UTSMode": flags.text("uts"),
-        "UsernsMode": flags.text("userns"),
-        "ShmSize": flags.number("shm-size"),
-        "Isolation": flags.text("isolation"),
+        "UTSMode": flags.get_text("uts"),
+        "UsernsMode": flags.get_text("userns"),
+        "ShmSize": flags.get_int("shm-size"),
+        "Isolation": flags.get_text("isolation"),
         "MaskedPaths": [] if unmasked else None,
         "ReadonlyPaths": [] if unmasked else None,
     }
     host_config |= _drop_empty(
-        StorageOpt=parse_storage_options(flags.items("storage-opt")),
-        Tmpfs=parse_tmpfs(flags.items("tmpfs")),
-        Annotations=flags.mapping("annotation"),
-        Sysctls=flags.mapping("sysctl"),
-        Runtime=flags.text("runtime"),
-        Mounts=flags.objects("mount"),
+        StorageOpt=parse_storage_options(flags.get_list("storage-opt")),
+        Tmpfs=parse_tmpfs(flags.get_list("tmpfs")),
+        Annotations=flags.get_map("annotation"),
+        Sysctls=flags.get_map("sysctl"),
+        Runtime=flags.get_text("runtime"),
+        Mounts=flags.get_objects("mount"),
     )
     host_config |= _make_resources(flags)
-    if flags.given("umask"):
-        host_config["Umask"] = flags.number("umask")
-    if flags.given("init"):
-        host_config["Init"] = flags.on("init")
+    if flags.is_set("umask"):
+        host_config["Umask"] = flags.get_int("umask")
+    if flags.is_set("init"):
+        host_config["Init"] = flags.get_bool("init")
     return host_config
 
 
 def list_ulimits(flags: Flags) -> list[Document]:
     """Return the `--ulimit` values; for a repeated name, the last value is used."""
-    limits = [limit for limit in flags.objects("ulimit") if isinstance(limit, dict)]
+    limits = [limit for limit in flags.get_objects("ulimit") if isinstance(limit, dict)]
     return list({limit["Name"]: limit for limit in limits}.values())
 
 
 def _make_resources(flags: Flags) -> Document:
     """Build the host config's resource limits and devices from the flags."""
-    mappings, requests = split_devices(flags.items("device"))
-    device_requests = [*flags.objects("gpus"), *requests]
+    mappings, requests = split_devices(flags.get_list("device"))
+    device_requests = [*flags.get_objects("gpus"), *requests]
     return {
-        "CpuShares": flags.number("cpu-shares"),
-        "Memory": flags.number("memory"),
-        "NanoCpus": flags.number("cpus"),
-        "CgroupParent": flags.text("cgroup-parent"),
-        "BlkioWeight": flags.number("blkio-weight"),
-        "BlkioWeightDevice": flags.objects("blkio-weight-device"),
-        "BlkioDeviceReadBps": flags.objects("device-read-bps"),
-        "BlkioDeviceWriteBps": flags.objects("device-write-bps"),
-        "BlkioDeviceReadIOps": flags.objects("device-read-iops"),
-        "BlkioDeviceWriteIOps": flags.objects("device-write-iops"),
-        "CpuPeriod": flags.number("cpu-period"),
-        "CpuQuota": flags.number("cpu-quota"),
-        "CpuRealtimePeriod": flags.number("cpu-rt-period"),
-        "CpuRealtimeRuntime": flags.number("cpu-rt-runtime"),
-        "CpusetCpus": flags.text("cpuset-cpus"),
-        "CpusetMems": flags.text("cpuset-mems"),
+        "CpuShares": flags.get_int("cpu-shares"),
+        "Memory": flags.get_int("memory"),
+        "NanoCpus": flags.get_int("cpus"),
+        "CgroupParent": flags.get_text("cgroup-parent"),
+        "BlkioWeight": flags.get_int("blkio-weight"),
+        "BlkioWeightDevice": flags.get_objects("blkio-weight-device"),
+        "BlkioDeviceReadBps": flags.get_objects("device-read-bps"),
+        "BlkioDeviceWriteBps": flags.get_objects("device-write-bps"),
+        "BlkioDeviceReadIOps": flags.get_objects("device-read-iops"),
+        "BlkioDeviceWriteIOps": flags.get_objects("device-write-iops"),
+        "CpuPeriod": flags.get_int("cpu-period"),
+        "CpuQuota": flags.get_int("cpu-quota"),
+        "CpuRealtimePeriod": flags.get_int("cpu-rt-period"),
+        "CpuRealtimeRuntime": flags.get_int("cpu-rt-runtime"),
+        "CpusetCpus": flags.get_text("cpuset-cpus"),
+        "CpusetMems": flags.get_text("cpuset-mems"),
         "Devices": mappings,
-        "DeviceCgroupRules": flags.items("device-cgroup-rule") or None,
+        "DeviceCgroupRules": flags.get_list("device-cgroup-rule") or None,
         "DeviceRequests": device_requests or None,
-        "MemoryReservation": flags.number("memory-reservation"),
-        "MemorySwap": flags.number("memory-swap"),
-        "MemorySwappiness": flags.number("memory-swappiness"),
-        "OomKillDisable": flags.on("oom-kill-disable"),
-        "PidsLimit": flags.number("pids-limit"),
+        "MemoryReservation": flags.get_int("memory-reservation"),
+        "MemorySwap": flags.get_int("memory-swap"),
+        "MemorySwappiness": flags.get_int("memory-swappiness"),
+        "OomKillDisable": flags.get_bool("oom-kill-disable"),
+        "PidsLimit": flags.get_int("pids-limit"),
         "Ulimits": list_ulimits(flags),
-        "CpuCount": flags.number("cpu-count"),
-        "CpuPercent": flags.number("cpu-percent"),
-        "IOMaximumIOps": flags.number("io-maxiops"),
-        "IOMaximumBandwidth": flags.number("io-maxbandwidth"),
+        "CpuCount": flags.get_int("cpu-count"),
+        "CpuPercent": flags.get_int("cpu-percent"),
+        "IOMaximumIOps": flags.get_int("io-maxiops"),
+        "IOMaximumBandwidth": flags.get_int("io-maxbandwidth"),
     }
 
 
@@ -230,13 +230,13 @@ def make_body(flags: Flags, args: list[str], proxies: dict[str, str]) -> Documen
     """
     _check_flags(flags)
     image, *command = args
-    env = read_environment(flags.items("env-file"), flags.items("env"))
+    env = read_environment(flags.get_list("env-file"), flags.get_list("env"))
     env_names = {item.partition("=")[0] for item in env}
     env += [f"{name}={value}" for name, value in sorted(proxies.items()) if name not in env_names]
     networks = list_networks(flags)
     body = _make_config(flags, image, command, env)
     host_config = _make_host_config(flags, networks)
-    if flags.on("rm") and flags.text("restart").partition(":")[0] not in {"", "no"}:
+    if flags.get_bool("rm") and flags.get_text("restart").partition(":")[0] not in {"", "no"}:
         raise InvalidArgument("conflicting options: cannot specify both --restart and --rm")
     body["HostConfig"] = host_config
     body["NetworkingConfig"] = {

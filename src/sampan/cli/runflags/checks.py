@@ -173,10 +173,10 @@ def parse_device_rule(text: str) -> str:
 
 def parse_health_action(text: str) -> str:
     """Validate a `--health-on-failure` value, and return it."""
-    from sampan.lib.labels import HEALTH_REACTIONS
+    from sampan.lib.labels import HEALTH_ACTIONS
 
-    if text not in HEALTH_REACTIONS:
-        raise ValueError(f"must be one of {', '.join(HEALTH_REACTIONS)}")
+    if text not in HEALTH_ACTIONS:
+        raise ValueError(f"must be one of {', '.join(HEALTH_ACTIONS)}")
     return text
 
 

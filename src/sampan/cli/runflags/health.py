@@ -22,10 +22,10 @@ def read_healthcheck(flags: Flags) -> dict[str, object] | None:
 
     Raises InvalidArgument for a negative value or a conflict with --no-healthcheck.
     """
-    command = flags.text("health-cmd")
-    numbers = {name: flags.number(name) for name in NUMERIC_HEALTH_FIELDS}
+    command = flags.get_text("health-cmd")
+    numbers = {name: flags.get_int(name) for name in NUMERIC_HEALTH_FIELDS}
     has_health_flags = bool(command) or any(numbers.values())
-    if flags.on("no-healthcheck"):
+    if flags.get_bool("no-healthcheck"):
         if has_health_flags:
             raise InvalidArgument("--no-healthcheck conflicts with --health-* options")
         return {"Test": ["NONE"]}

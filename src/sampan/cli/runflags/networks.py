@@ -107,7 +107,7 @@ def list_networks(flags: Flags) -> list[RequestedNetwork]:
 
     Raises InvalidArgument for empty, duplicate or conflicting networks and options.
     """
-    networks = [item for item in flags.objects("network") if isinstance(item, RequestedNetwork)]
+    networks = [item for item in flags.get_objects("network") if isinstance(item, RequestedNetwork)]
     if not networks:
         networks = [RequestedNetwork("default")]
         networks[0].is_implicit = True
@@ -137,18 +137,18 @@ def _apply_to_first(first: RequestedNetwork, flags: Flags) -> None:
 
     Raises InvalidArgument if a flag conflicts with a per-network option.
     """
-    if first.aliases and flags.items("network-alias"):
+    if first.aliases and flags.get_list("network-alias"):
         raise InvalidArgument(
             "conflicting options: cannot specify both --network-alias and per-network alias"
         )
-    first.aliases += flags.items("network-alias")
+    first.aliases += flags.get_list("network-alias")
     if first.is_user_defined:
-        first.links += flags.items("link")
+        first.links += flags.get_list("link")
     for flag, name in (("ip", "ipv4"), ("ip6", "ipv6"), ("mac-address", "mac")):
-        if value := flags.text(flag):
+        if value := flags.get_text(flag):
             if getattr(first, name):
                 raise InvalidArgument(
                     f"conflicting options: cannot specify both --{flag} and per-network {flag}"
                 )
             setattr(first, name, parse_mac_address(value.strip()) if name == "mac" else value)
-    first.link_local += filter(None, flags.items("link-local-ip"))
+    first.link_local += filter(None, flags.get_list("link-local-ip"))

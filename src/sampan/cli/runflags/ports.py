@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from sampan.errors import InvalidArgument
+from sampan.lib.portspec import parse_port_range
 from sampan.lib.portspec import parse_published as parse
-from sampan.lib.portspec import read_range
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def parse_expose(spec: str) -> list[str]:
     number, _, protocol = spec.partition("/")
     protocol = protocol.lower() or "tcp"
     try:
-        first, last = read_range(number)
+        first, last = parse_port_range(number)
     except ValueError as error:
         raise InvalidArgument(
             f"invalid range format for --expose: {spec}, error: {error}"

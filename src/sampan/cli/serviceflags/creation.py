@@ -29,8 +29,8 @@ def make_service_spec(client: Client, flags: Flags, args: list[str]) -> Document
     Looks up secrets and configs on the engine. Raises Exit for invalid or conflicting flags.
     """
     spec: Document = {
-        "Name": flags.text("name"),
-        "Labels": flags.mapping("label"),
+        "Name": flags.get_text("name"),
+        "Labels": flags.get_map("label"),
         "TaskTemplate": {
             "ContainerSpec": _make_container_spec(flags, args),
             "Resources": {"Limits": {}, "Reservations": {}},
@@ -46,13 +46,13 @@ def make_service_spec(client: Client, flags: Flags, args: list[str]) -> Document
     for kind, key in (("secret", "Secrets"), ("config", "Configs")):
         if references := resolve_files(client, kind, _list_objects(flags, kind)):
             container[key] = references
-    if resources := flags.objects("generic-resource"):
+    if resources := flags.get_objects("generic-resource"):
         ensure_object(task, "Resources", "Reservations")["GenericResources"] = resources
-    if constraints := flags.items("constraint"):
+    if constraints := flags.get_list("constraint"):
         ensure_object(task, "Placement")["Constraints"] = constraints
-    if preferences := flags.objects("placement-pref"):
+    if preferences := flags.get_objects("placement-pref"):
         ensure_object(task, "Placement")["Preferences"] = preferences
-    if networks := flags.objects("network"):
+    if networks := flags.get_objects("network"):
         task["Networks"] = networks
     if ports := _list_ports(flags, "publish"):
         update_port_labels(spec, ports, [])
@@ -63,18 +63,18 @@ def make_service_spec(client: Client, flags: Flags, args: list[str]) -> Document
 
 def _list_objects(flags: Flags, name: str) -> list[Document]:
     """Return the values of the repeatable flag `name` that were parsed to dicts."""
-    return [value for value in flags.objects(name) if isinstance(value, dict)]
+    return [value for value in flags.get_objects(name) if isinstance(value, dict)]
 
 
 def _list_ports(flags: Flags, name: str) -> list[Document]:
     """Return the ports of all values of the flag `name`, as one flat list."""
-    return [port for ports in flags.objects(name) if isinstance(ports, list) for port in ports]
+    return [port for ports in flags.get_objects(name) if isinstance(ports, list) for port in ports]
 
 
 def _make_mode(flags: Flags) -> Document:
     """Build a new service's mode (replicated, global or a job) from the flags."""
-    default = "replicated-job" if flags.text("schedule") else "replicated"
-    mode_name = flags.text("mode") if flags.given("mode") else default
+    default = "replicated-job" if flags.get_text("schedule") else "replicated"
+    mode_name = flags.get_text("mode") if flags.is_set("mode") else default
     if mode_name not in _MODES:
         raise Exit(
             1,
@@ -84,7 +84,7 @@ def _make_mode(flags: Flags) -> Document:
     mode: Document = {_MODES[mode_name]: {}}
     if mode_name == "replicated":
         mode["Replicated"]["Replicas"] = 1
-    if flags.given("replicas-max-per-node") and mode_name in {"global", "global-job"}:
+    if flags.is_set("replicas-max-per-node") and mode_name in {"global", "global-job"}:
         raise Exit(1, "replicas-max-per-node can only be used with replicated mode")
     apply_replica_flags(mode, flags)
     if mode_name == "replicated-job":
@@ -112,25 +112,25 @@ def _apply_job_rules(spec: Document) -> None:
 
 def _make_container_spec(flags: Flags, args: list[str]) -> Document:
     """Build a service's ContainerSpec from the flags, the image and its arguments."""
-    added, dropped = merge_capabilities(flags.items("cap-add"), flags.items("cap-drop"), {})
-    environment = read_environment(flags.items("env-file"), flags.items("env"))
+    added, dropped = merge_capabilities(flags.get_list("cap-add"), flags.get_list("cap-drop"), {})
+    environment = read_environment(flags.get_list("env-file"), flags.get_list("env"))
     variables = {pair.partition("=")[0]: pair for pair in environment}
     dns = {
-        "Nameservers": flags.items("dns"),
-        "Search": flags.items("dns-search"),
-        "Options": flags.items("dns-option"),
+        "Nameservers": flags.get_list("dns"),
+        "Search": flags.get_list("dns-search"),
+        "Options": flags.get_list("dns-option"),
     }
     container: Document = {
         "Image": args[0],
         "Args": args[1:],
-        "Labels": flags.mapping("container-label"),
+        "Labels": flags.get_map("container-label"),
         "Env": list(variables.values()),
-        "Groups": flags.items("group"),
-        "Mounts": flags.objects("mount"),
-        "Hosts": flags.items("host"),
-        "Sysctls": flags.mapping("sysctl"),
+        "Groups": flags.get_list("group"),
+        "Mounts": flags.get_objects("mount"),
+        "Hosts": flags.get_list("host"),
+        "Sysctls": flags.get_map("sysctl"),
         "Ulimits": list_ulimits(flags),
-        "Devices": flags.items("device"),
+        "Devices": flags.get_list("device"),
         "CapabilityAdd": added,
         "CapabilityDrop": dropped,
     }

@@ -80,7 +80,7 @@ def ensure_object(document: Document, *names: str) -> Document:
 def _copy_given_flags(document: Document, flags: Flags, table: dict[str, str], *path: str) -> None:
     """Copy each given flag's value to the object at `path`, under the key that `table` names."""
     for name, key in table.items():
-        if flags.given(name):
+        if flags.is_set(name):
             ensure_object(document, *path)[key] = flags.value(name)
 
 
@@ -88,9 +88,9 @@ def apply_shared_flags(spec: Document, flags: Flags) -> None:
     """Write the shared flags into `spec`. Raises Exit for flags that contradict each other."""
     container = ensure_object(spec, "TaskTemplate", "ContainerSpec")
     _copy_given_flags(container, flags, _CONTAINER_FIELDS)
-    if flags.given("entrypoint"):
-        container["Command"] = flags.items("entrypoint") or None
-    if flags.given("credential-spec"):
+    if flags.is_set("entrypoint"):
+        container["Command"] = flags.get_list("entrypoint") or None
+    if flags.is_set("credential-spec"):
         ensure_object(container, "Privileges")["CredentialSpec"] = flags.value("credential-spec")
     _set_health(container, flags)
     task = spec["TaskTemplate"]
@@ -98,20 +98,20 @@ def apply_shared_flags(spec: Document, flags: Flags) -> None:
     _copy_given_flags(task, flags, _LIMIT_FIELDS, "Resources", "Limits")
     _copy_given_flags(task, flags, _RESERVATION_FIELDS, "Resources", "Reservations")
     _copy_given_flags(task, flags, _RESTART_FIELDS, "RestartPolicy")
-    if flags.given("replicas-max-per-node"):
-        ensure_object(task, "Placement")["MaxReplicas"] = flags.number("replicas-max-per-node")
-    if flags.text("log-driver"):
-        task["LogDriver"] = {"Name": flags.text("log-driver"), "Options": {}}
-    if flags.given("log-opt"):
-        ensure_object(task, "LogDriver", "Options").update(flags.mapping("log-opt"))
+    if flags.is_set("replicas-max-per-node"):
+        ensure_object(task, "Placement")["MaxReplicas"] = flags.get_int("replicas-max-per-node")
+    if flags.get_text("log-driver"):
+        task["LogDriver"] = {"Name": flags.get_text("log-driver"), "Options": {}}
+    if flags.is_set("log-opt"):
+        ensure_object(task, "LogDriver", "Options").update(flags.get_map("log-opt"))
     for prefix, key in (("update", "UpdateConfig"), ("rollback", "RollbackConfig")):
         table = {f"{prefix}-{name}": field for name, field in _POLICY_FIELDS.items()}
-        if any(map(flags.given, table)):
+        if any(map(flags.is_set, table)):
             spec[key] = {**DEFAULT_UPDATE_POLICY, **(spec.get(key) or {})}
             _copy_given_flags(spec[key], flags, table)
     _set_labels(spec, flags)
-    if flags.given("endpoint-mode"):
-        ensure_object(spec, "EndpointSpec")["Mode"] = flags.text("endpoint-mode").lower()
+    if flags.is_set("endpoint-mode"):
+        ensure_object(spec, "EndpointSpec")["Mode"] = flags.get_text("endpoint-mode").lower()
 
 
 def _set_labels(spec: Document, flags: Flags) -> None:
@@ -120,14 +120,14 @@ def _set_labels(spec: Document, flags: Flags) -> None:
     Removing the last label that enables scheduling or autoscaling also removes the related labels.
     """
     for name, label in LABEL_BY_FLAG.items():
-        if flags.given(name):
+        if flags.is_set(name):
             labels = ensure_object(spec, "Labels")
             labels.pop(label, None)
-            if text := flags.text(name):
+            if text := flags.get_text(name):
                 labels[label] = text
     for prefix, enabling_flags in _ENABLING_FLAGS.items():
         labels = spec.get("Labels") or {}
-        if any(map(flags.given, enabling_flags)) and not any(
+        if any(map(flags.is_set, enabling_flags)) and not any(
             LABEL_BY_FLAG[flag] in labels for flag in enabling_flags
         ):
             for stale in [key for key in labels if key.startswith(f"{prefix}.")]:
@@ -169,7 +169,7 @@ def _set_health(container: Document, flags: Flags) -> None:
     """Merge the health check flags into the current check. An empty or zero value unsets."""
     current = container.get("Healthcheck") or {}
     for name, key in {"health-cmd": "Test", **NUMERIC_HEALTH_FIELDS}.items():
-        if flags.given(name):
+        if flags.is_set(name):
             current.pop(key, None)
     check = read_healthcheck(flags)
     if check is None:
@@ -212,14 +212,14 @@ def _reduce_capabilities(names: list[str] | set[str] | None) -> set[str]:
 
 def apply_replica_flags(mode: Document, flags: Flags) -> None:
     """Write --replicas and --max-concurrent into `mode`. Raises Exit if the mode disallows them."""
-    if flags.given("replicas"):
+    if flags.is_set("replicas"):
         if mode.get("Replicated") is not None:
-            mode["Replicated"]["Replicas"] = flags.number("replicas")
+            mode["Replicated"]["Replicas"] = flags.get_int("replicas")
         elif mode.get("ReplicatedJob") is not None:
-            mode["ReplicatedJob"]["TotalCompletions"] = flags.number("replicas")
+            mode["ReplicatedJob"]["TotalCompletions"] = flags.get_int("replicas")
         else:
             raise Exit(1, "replicas can only be used with replicated or replicated-job mode")
-    if flags.given("max-concurrent"):
+    if flags.is_set("max-concurrent"):
         if mode.get("ReplicatedJob") is None:
             raise Exit(1, "max-concurrent can only be used with replicated-job mode")
-        mode["ReplicatedJob"]["MaxConcurrent"] = flags.number("max-concurrent")
+        mode["ReplicatedJob"]["MaxConcurrent"] = flags.get_int("max-concurrent")

@@ -32,11 +32,11 @@ def update_spec(client: Client, spec: Document, flags: Flags) -> None:
     task = spec["TaskTemplate"]
     container = task["ContainerSpec"]
     apply_replica_flags(spec["Mode"], flags)
-    if flags.given("image"):
-        container["Image"] = flags.text("image")
-    if flags.given("args"):
-        container["Args"] = flags.items("args")
-    if flags.on("force"):
+    if flags.is_set("image"):
+        container["Image"] = flags.get_text("image")
+    if flags.is_set("args"):
+        container["Args"] = flags.get_list("args")
+    if flags.get_bool("force"):
         task["ForceUpdate"] = task.get("ForceUpdate", 0) + 1
     _update_maps(spec, container, flags)
     _update_container(container, flags)
@@ -46,7 +46,7 @@ def update_spec(client: Client, spec: Document, flags: Flags) -> None:
 
 
 def _is_changed(flags: Flags, stem: str) -> bool:
-    return flags.given(f"{stem}-add") or flags.given(f"{stem}-rm")
+    return flags.is_set(f"{stem}-add") or flags.is_set(f"{stem}-rm")
 
 
 def _update_maps(spec: Document, container: Document, flags: Flags) -> None:
@@ -58,9 +58,9 @@ def _update_maps(spec: Document, container: Document, flags: Flags) -> None:
     ):
         if _is_changed(flags, stem):
             mapping = dict(owner.get(key) or {})
-            for name in flags.items(f"{stem}-rm"):
+            for name in flags.get_list(f"{stem}-rm"):
                 mapping.pop(name.partition("=")[0] if stem == "sysctl" else name, None)
-            owner[key] = mapping | flags.mapping(f"{stem}-add")
+            owner[key] = mapping | flags.get_map(f"{stem}-add")
 
 
 def _update_container(container: Document, flags: Flags) -> None:
@@ -76,9 +76,9 @@ def _update_container(container: Document, flags: Flags) -> None:
     _update_by_name(container, "Env", flags, "env", lambda pair: pair.partition("=")[0])
     _update_mounts(container, flags)
     _update_by_name(container, "Ulimits", flags, "ulimit", lambda limit: limit.get("Name"))
-    if flags.given("cap-add") or flags.given("cap-drop"):
+    if flags.is_set("cap-add") or flags.is_set("cap-drop"):
         added, dropped = merge_capabilities(
-            flags.items("cap-add"), flags.items("cap-drop"), container
+            flags.get_list("cap-add"), flags.get_list("cap-drop"), container
         )
         container["CapabilityAdd"] = added
         container["CapabilityDrop"] = dropped
@@ -87,7 +87,7 @@ def _update_container(container: Document, flags: Flags) -> None:
 def _update_mounts(container: Document, flags: Flags) -> None:
     """Apply `--mount-rm` and `--mount-add`. Raises Exit if added mounts differ for one target."""
     added: dict[object, Document] = {}
-    for mount in flags.objects("mount-add"):
+    for mount in flags.get_objects("mount-add"):
         assert isinstance(mount, dict)
         target = mount.get("Target")
         if added.setdefault(target, mount) != mount:
@@ -97,7 +97,7 @@ def _update_mounts(container: Document, flags: Flags) -> None:
 
 def _update_hosts(container: Document, flags: Flags) -> None:
     """Apply `--host-rm` and `--host-add`, preserving order because a name's first address wins."""
-    removed = set(flags.items("host-rm"))
+    removed = set(flags.get_list("host-rm"))
     lines = []
     for line in container.get("Hosts") or ():
         address, _, names = " ".join(line.split()).partition(" ")
@@ -106,15 +106,15 @@ def _update_hosts(container: Document, flags: Flags) -> None:
             lines.append(" ".join([address, *remaining]))
         elif not names:
             lines.append(line)
-    container["Hosts"] = list(dict.fromkeys(lines + flags.items("host-add")))
+    container["Hosts"] = list(dict.fromkeys(lines + flags.get_list("host-add")))
 
 
 def _update_list(owner: Document, key: str, flags: Flags, stem: str) -> None:
     """Apply `--STEM-add` and `--STEM-rm` to the list `owner[key]`, and sort it."""
     if _is_changed(flags, stem):
-        removed = flags.items(f"{stem}-rm")
+        removed = flags.get_list(f"{stem}-rm")
         entries = [entry for entry in owner.get(key) or () if entry not in removed]
-        entries += [entry for entry in flags.items(f"{stem}-add") if entry not in entries]
+        entries += [entry for entry in flags.get_list(f"{stem}-add") if entry not in entries]
         owner[key] = sorted(entries, key=_make_address_key if stem == "dns" else None)
 
 
@@ -131,17 +131,17 @@ def _update_by_name(
 ) -> None:
     """Apply `--STEM-add` and `--STEM-rm` to `owner[key]`, replacing items with the same name."""
     if _is_changed(flags, stem):
-        removed = flags.items(f"{stem}-rm")
+        removed = flags.get_list(f"{stem}-rm")
         remaining = [entry for entry in owner.get(key) or () if name_of(entry) not in removed]
-        items = {name_of(entry): entry for entry in (*remaining, *flags.objects(f"{stem}-add"))}
+        items = {name_of(entry): entry for entry in (*remaining, *flags.get_objects(f"{stem}-add"))}
         owner[key] = list(items.values())
 
 
 def _update_file_references(client: Client, container: Document, flags: Flags) -> None:
     """Apply the `-add` and `-rm` flags of secrets and configs, resolving added names to IDs."""
     for kind, key in (("secret", "Secrets"), ("config", "Configs")):
-        added = flags.objects(f"{kind}-add")
-        removed = flags.items(f"{kind}-rm")
+        added = flags.get_objects(f"{kind}-add")
+        removed = flags.get_list(f"{kind}-rm")
         if not added and not removed:
             continue
         name_field = f"{kind.capitalize()}Name"
@@ -173,19 +173,19 @@ def _update_task(client: Client, task: Document, flags: Flags) -> None:
         _update_list(ensure_object(task, "Placement"), "Constraints", flags, "constraint")
     if _is_changed(flags, "placement-pref"):
         placement = ensure_object(task, "Placement")
-        removed = flags.objects("placement-pref-rm")
+        removed = flags.get_objects("placement-pref-rm")
         remaining = [
             preference
             for preference in placement.get("Preferences") or ()
             if preference not in removed
         ]
-        placement["Preferences"] = remaining + flags.objects("placement-pref-add")
+        placement["Preferences"] = remaining + flags.get_objects("placement-pref-add")
     if _is_changed(flags, "generic-resource"):
         reserved = ensure_object(task, "Resources", "Reservations")
         kinds = {
             _get_resource_kind(resource) for resource in reserved.get("GenericResources") or ()
         }
-        for kind in flags.items("generic-resource-rm"):
+        for kind in flags.get_list("generic-resource-rm"):
             if kind not in kinds:
                 advice = ": specify the name without a value" if "=" in kind else ""
                 raise Exit(1, f"could not find generic-resource `{kind}` to remove it{advice}")
@@ -207,12 +207,12 @@ def _update_networks(client: Client, task: Document, flags: Flags) -> None:
     def resolve_id(name: str) -> str:
         return str(client.get(f"/networks/{quote(name)}")["Id"])
 
-    removed = [resolve_id(name) for name in flags.items("network-rm")]
+    removed = [resolve_id(name) for name in flags.get_list("network-rm")]
     networks = [
         network for network in task.get("Networks") or () if network.get("Target") not in removed
     ]
     attached_ids = {network.get("Target") for network in networks}
-    for network in flags.objects("network-add"):
+    for network in flags.get_objects("network-add"):
         assert isinstance(network, dict)
         target = resolve_id(network["Target"])
         if target in attached_ids:
@@ -225,14 +225,16 @@ def _update_networks(client: Client, task: Document, flags: Flags) -> None:
 def _update_ports(spec: Document, flags: Flags) -> None:
     """Apply `--publish-add` and `--publish-rm` to the service's ports and port labels."""
     added: list[Document] = []
-    for ports in flags.objects("publish-add"):
+    for ports in flags.get_objects("publish-add"):
         assert isinstance(ports, list)
         added += ports
     if not _is_changed(flags, "publish"):
         return
     endpoint = ensure_object(spec, "EndpointSpec")
     current = endpoint.get("Ports") or []
-    removed = [port for text in flags.items("publish-rm") for port in _select_ports(current, text)]
+    removed = [
+        port for text in flags.get_list("publish-rm") for port in _select_ports(current, text)
+    ]
     update_port_labels(spec, added, [port for port in removed if port.get("PublishMode") != "host"])
     remaining = [port for port in current if port not in removed]
     key_fields = ("Protocol", "PublishedPort", "PublishMode", "TargetPort")

@@ -13,7 +13,7 @@ from typing import Any
 
 from sampan.compose.model.encode import to_json, to_yaml
 from sampan.compose.model.model import ComposeService, Project
-from sampan.lib.records import LightRecord, defaults
+from sampan.lib.records import LightRecord, list_field_defaults
 
 DROPPED = "dropped"
 CHANGED = "changed"
@@ -89,7 +89,7 @@ class ConversionReport:
     ) -> None:
         """Report as dropped every key that the service sets and that isn't in `handled`."""
         ignored = NON_RUNTIME_KEYS | set(handled)
-        for key, default in defaults(ComposeService):
+        for key, default in list_field_defaults(ComposeService):
             if key not in ignored and getattr(service, key) != default:
                 self.add_dropped(service.name, key, reasons.get(key, default_reason))
 

@@ -20,18 +20,18 @@ from sampan.compose.load.template import (
     substitute,
 )
 from sampan.errors import InvalidArgument
-from sampan.lib.text.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_lazily
 
-_EXPORT = compile_late(r"export[ \t\v\f\r]+")
-_ESCAPE = compile_late(r'\\(?:[abcfnrtv$"\\]|0\d{0,3})')
+_EXPORT = compile_lazily(r"export[ \t\v\f\r]+")
+_ESCAPE = compile_lazily(r'\\(?:[abcfnrtv$"\\]|0\d{0,3})')
 _CONTROLS = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v"}
 _ESCAPE_VALUES = {**_CONTROLS, '"': '"', "\\": "\\", "$": "$$"}
-_BLANKS_AND_COMMENTS = compile_late(r"(?:\s+|#[^\n]*)*")
-_NAME = compile_late(r"[\w.\[\] \t\v\f\r\x85\xa0-]*")
-_SPACES = compile_late(r"[ \t\v\f\r\x85\xa0]*")
-_REST_OF_LINE = compile_late(r"[^\n]*")
-_ESCAPED_CHAR = compile_late(r"\\(.)", re.DOTALL)
-_QUOTED = {mark: compile_late(rf"{mark}(?:[^{mark}\\]|\\.)*{mark}", re.DOTALL) for mark in "'\""}
+_BLANKS_AND_COMMENTS = compile_lazily(r"(?:\s+|#[^\n]*)*")
+_NAME = compile_lazily(r"[\w.\[\] \t\v\f\r\x85\xa0-]*")
+_SPACES = compile_lazily(r"[ \t\v\f\r\x85\xa0]*")
+_REST_OF_LINE = compile_lazily(r"[^\n]*")
+_ESCAPED_CHAR = compile_lazily(r"\\(.)", re.DOTALL)
+_QUOTED = {mark: compile_lazily(rf"{mark}(?:[^{mark}\\]|\\.)*{mark}", re.DOTALL) for mark in "'\""}
 
 
 class BadLine(InvalidArgument):

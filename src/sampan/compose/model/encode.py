@@ -18,19 +18,19 @@ import yaml
 from sampan.compose.load.yamltree import parse_plain_scalar
 from sampan.lib.go.gofloat import format_float
 from sampan.lib.jsontext import encode
-from sampan.lib.text.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_lazily
 
 _ESCAPES = {sign: f"\\u{ord(sign):04x}" for sign in "<>&\u2028\u2029"}
-_ESCAPED = compile_late("[<>&\u2028\u2029\udc80-\udcff]")
-_SURROGATE_ESCAPE = compile_late("[\udc80-\udcff]")  # a surrogate escape of a non-UTF-8 byte
+_ESCAPED = compile_lazily("[<>&\u2028\u2029\udc80-\udcff]")
+_SURROGATE_ESCAPE = compile_lazily("[\udc80-\udcff]")  # a surrogate escape of a non-UTF-8 byte
 _REPLACEMENT_ESCAPE = "\\ufffd"
 _YAML_1_1_BOOLS = {
     spelling
     for word in ("y", "yes", "on", "n", "no", "off")
     for spelling in (word, word.title(), word.upper())
 }
-_BASE60 = compile_late(r"^[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?$")
-_DATE = compile_late(
+_BASE60 = compile_lazily(r"^[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?$")
+_DATE = compile_lazily(
     r"^\d{4}-\d{1,2}-\d{1,2}"
     r"(?:(?:[Tt]|[ ])\d{1,2}:\d{1,2}:\d{1,2}(?:\.\d+)?(?:Z|[-+]\d{2}:\d{2})?)?$"
 )
@@ -52,7 +52,7 @@ def _encode_json(value: Any, indent: str | None, indent_unit: str) -> str:
             return text
         return _ESCAPED.sub(lambda match: _ESCAPES.get(match[0], _REPLACEMENT_ESCAPE), text)
     if isinstance(value, float):
-        text = format_float(value, least=-6, most=21)
+        text = format_float(value, min_exponent=-6, max_exponent=21)
         return text.replace("e-0", "e-")
     if not isinstance(value, dict | list):
         return encode(value)

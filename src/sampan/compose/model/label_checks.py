@@ -18,10 +18,10 @@ from sampan.lib.labels import (
     SOCKET,
     VOLUME,
     check_labels,
-    find_guard,
-    find_nearest,
-    fold,
+    find_access_label,
+    find_closest_match,
     guess_key,
+    normalize_word,
 )
 
 EXTENSION = "x-sampan"
@@ -46,10 +46,12 @@ def list_label_warnings(project: Project) -> Iterator[str]:
 def list_deploy_warnings(project: Project) -> Iterator[str]:
     """Yield a warning for each Sampan label under `deploy.labels`, which only stacks apply."""
     for name, service in project.services.items():
-        service_keys = set(map(fold, service.labels))
+        service_keys = set(map(normalize_word, service.labels))
         for key in service.deploy.labels if service.deploy else ():
-            access_label = find_guard(key)
-            if (access_label or guess_key(key) is not None) and fold(key) not in service_keys:
+            access_label = find_access_label(key)
+            if (access_label or guess_key(key) is not None) and normalize_word(
+                key
+            ) not in service_keys:
                 yield (
                     f'service "{name}": label {access_label or key} has no effect under deploy.labels, '
                     "which are for stacks: move it to the service's own labels"
@@ -61,7 +63,7 @@ def make_misplaced_label(project: Project, service: ComposeService) -> dict[str,
 
     Raises InvalidArgument for a misplaced login label, which no older container relies on.
     """
-    service_keys = set(map(fold, service.labels))
+    service_keys = set(map(normalize_word, service.labels))
     deploy_keys = service.deploy.labels if service.deploy else {}
     location = find_misplacement(DOMAIN_LOGIN, deploy_keys, service.extensions)
     if not location and DOMAIN in service_keys:
@@ -83,9 +85,11 @@ def find_misplacement(
     access_label: str, deploy_keys: Iterable[str], extensions: Mapping[str, object]
 ) -> str:
     """Return where the access control label is misplaced: "deploy.labels", "x-sampan" or ""."""
-    if access_label in map(find_guard, deploy_keys):
+    if access_label in map(find_access_label, deploy_keys):
         return "deploy.labels"
-    if any(find_guard(PREFIX + key) == access_label for key in read_sampan_extension(extensions)):
+    if any(
+        find_access_label(PREFIX + key) == access_label for key in read_sampan_extension(extensions)
+    ):
         return EXTENSION
     return ""
 
@@ -94,24 +98,24 @@ def read_sampan_extension(extensions: Mapping[str, object]) -> dict[str, object]
     """Return the content of `x-sampan` by normalized key, including keys like `x-sampan.update`."""
     settings: dict[str, object] = {}
     for name, content in extensions.items():
-        head, _, key = fold(name).partition(".")
+        head, _, key = normalize_word(name).partition(".")
         if head == EXTENSION and key:
             settings[key] = content
         elif head == EXTENSION and isinstance(content, Mapping):
-            settings |= {fold(str(key)): value for key, value in content.items()}
+            settings |= {normalize_word(str(key)): value for key, value in content.items()}
     return settings
 
 
 def _check_extensions(extensions: Mapping[str, object]) -> Iterator[str]:
     for name, content in extensions.items():
-        head = fold(name).partition(".")[0]
-        if fold(name) == EXTENSION and not isinstance(content, Mapping):
+        head = normalize_word(name).partition(".")[0]
+        if normalize_word(name) == EXTENSION and not isinstance(content, Mapping):
             yield f"{name} has no effect: it must be a mapping such as {{update: rolling}}"
         elif head != EXTENSION and _resembles_extension(head):
             yield f"{name} has no effect: did you mean {EXTENSION}?"
     for key in read_sampan_extension(extensions):
         if key not in EXTENSION_KEYS and not key.startswith("update."):  # `updates.py` checks those
-            closest = find_nearest(key, EXTENSION_KEYS)
+            closest = find_closest_match(key, EXTENSION_KEYS)
             advice = f"did you mean {closest}?" if closest else f"use {' or '.join(EXTENSION_KEYS)}"
             yield f"{EXTENSION}.{key} is unknown and has no effect: {advice}"
 
@@ -119,4 +123,4 @@ def _check_extensions(extensions: Mapping[str, object]) -> Iterator[str]:
 def _resembles_extension(name: str) -> bool:
     if name.startswith(f"{EXTENSION}-"):
         return name.removeprefix(f"{EXTENSION}-") in EXTENSION_KEYS
-    return set(name) <= set("x-sampne") and bool(find_nearest(name, [EXTENSION], 0.85))
+    return set(name) <= set("x-sampne") and bool(find_closest_match(name, [EXTENSION], 0.85))

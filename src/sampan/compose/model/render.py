@@ -26,7 +26,7 @@ from sampan.compose.model.attributes import (
 from sampan.compose.model.encode import compare_keys
 from sampan.compose.model.model import ComposeService, FileObject, Project
 from sampan.compose.model.scalars import Bytes, Duration, FileMode, Float32
-from sampan.lib.records import defaults, replace
+from sampan.lib.records import list_field_defaults, replace
 
 _ALWAYS_RENDERED = {
     (WatchRule, "path"),
@@ -96,7 +96,9 @@ def _parse_number(text: str) -> int | float:
 @cache
 def _list_defaults(kind: type[ModelRecord]) -> tuple[tuple[str, Any], ...]:
     """Return the record's own fields with their default values."""
-    return tuple((name, default) for name, default in defaults(kind) if name != "extensions")
+    return tuple(
+        (name, default) for name, default in list_field_defaults(kind) if name != "extensions"
+    )
 
 
 def _render_fields(record: ModelRecord, json: bool) -> dict[str, Any]:

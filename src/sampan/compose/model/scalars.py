@@ -11,12 +11,12 @@ import struct
 
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import UNITS_NS, format_duration, parse_duration_ns
-from sampan.lib.text.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_lazily
 
-_SIZE = compile_late(r"^(\d+(?:\.\d+)?)\s*([bkmgtp]?)(?:i?b)?$", re.IGNORECASE)
+_SIZE = compile_lazily(r"^(\d+(?:\.\d+)?)\s*([bkmgtp]?)(?:i?b)?$", re.IGNORECASE)
 _UNITS = {"": 1, "b": 1, "k": 2**10, "m": 2**20, "g": 2**30, "t": 2**40, "p": 2**50}
 _DURATION_UNITS_NS = {**UNITS_NS, "d": 24 * UNITS_NS["h"], "w": 7 * 24 * UNITS_NS["h"]}
-_DURATION = compile_late(r"^[-+]?(?:\d+(?:\.\d*)?(?:ns|us|µs|μs|ms|s|m|h|d|w))+$")
+_DURATION = compile_lazily(r"^[-+]?(?:\d+(?:\.\d*)?(?:ns|us|µs|μs|ms|s|m|h|d|w))+$")
 
 
 class BadDuration(InvalidArgument):

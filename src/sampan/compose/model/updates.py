@@ -16,7 +16,7 @@ from sampan.compose.model.label_checks import read_sampan_extension
 from sampan.compose.model.model import ComposeService, Project
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import SWITCH, UPDATE_SETTING, read_labels
+from sampan.lib.labels import BOOLEAN_VALUES, UPDATE_SETTING, read_labels
 
 ORDER = "order"
 ROLLING = "rolling"
@@ -28,8 +28,8 @@ ON_FAILURE = "on-failure"
 _ALLOWED_VALUES = {
     ON_FAILURE: ("stop", "rollback"),
     ORDER: (ROLLING, "stop-first", RECREATE, ATOMIC),
-    SHARE_VOLUMES: SWITCH,
-    SNAPSHOT: ("auto", *SWITCH),
+    SHARE_VOLUMES: BOOLEAN_VALUES,
+    SNAPSHOT: ("auto", *BOOLEAN_VALUES),
 }
 _DURATION_KEYS = ("drain", "timeout", "monitor")
 

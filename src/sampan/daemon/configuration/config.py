@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from sampan.daemon.configuration.builder_config import BuilderConfig
 from sampan.daemon.configuration.settings import SettingKind, list_settings, setting
-from sampan.lib.structs import NoteCollector
+from sampan.lib.structs import FieldMetadataMeta
 
 if TYPE_CHECKING:
     from sampan.swarm.etcd.external import ExternalEtcd
@@ -33,7 +33,7 @@ class RuntimeChoice(Struct, frozen=True):
     arguments: tuple[str, ...] = ()
 
 
-class DaemonConfig(Struct, metaclass=NoteCollector, frozen=True):
+class DaemonConfig(Struct, metaclass=FieldMetadataMeta, frozen=True):
     # the process and its paths
     config_file: Path = setting(DEFAULT_CONFIG_FILE, "Daemon configuration file", key="")
     data_root: Path = setting(DEFAULT_DATA_ROOT, "Root of persistent state")

@@ -55,14 +55,14 @@ def parse_arguments(arguments: list[str]) -> dict[str, Any]:
         matches = difflib.get_close_matches(name, SETTINGS_BY_FLAG, 1) if is_unknown else []
         suggestion = f" (do you mean --{matches[0]}?)" if matches else ""
         raise BadDaemonUsage(f"{error.message}{suggestion}\n{USAGE_HINT}") from None
-    if flags.on("help"):
+    if flags.get_bool("help"):
         raise HelpRequested
     if operands:
         raise BadDaemonUsage(f'"sampan daemon" accepts no arguments.\n{USAGE_HINT}')
     values = {
-        setting: _parse_flag_values(setting, flags.items(name) or [flags.text(name)])
+        setting: _parse_flag_values(setting, flags.get_list(name) or [flags.get_text(name)])
         for name, setting in SETTINGS_BY_FLAG.items()
-        if flags.given(name)
+        if flags.is_set(name)
     }
     for setting, value in values.items():
         fixed = FIXED_BY_FLAG.get(setting.flag)
@@ -74,7 +74,7 @@ def parse_arguments(arguments: list[str]) -> dict[str, Any]:
 def _make_flag(name: str, short: str, setting: Setting) -> Flag:
     """Return a flag that keeps its values as text."""
     kind = "bool" if setting.kind is SettingKind.BOOLEAN else "list"
-    return Flag(f"{short and f'-{short}, '}--{name} {kind}", check=str, stands_for=setting.flag)
+    return Flag(f"{short and f'-{short}, '}--{name} {kind}", check=str, alias_of=setting.flag)
 
 
 def _parse_flag_values(setting: Setting, values: list[str]) -> Any:

@@ -81,8 +81,8 @@ def _merge_config(
 
 def _list_rootless_defaults() -> dict[str, Any]:
     """Return the user's default paths and socket, by DaemonConfig field."""
-    runtime_dir = user_places.find_runtime_folder(os.environ)
-    config_home = user_places.find_base_folder("CONFIG", os.environ)
+    runtime_dir = user_places.find_runtime_directory(os.environ)
+    config_home = user_places.find_base_directory("CONFIG", os.environ)
     return {
         "cdi_spec_dirs": (
             *DaemonConfig().cdi_spec_dirs,
@@ -90,7 +90,7 @@ def _list_rootless_defaults() -> dict[str, Any]:
             f"{runtime_dir}/cdi",
         ),
         "config_file": f"{config_home}/sampan/daemon.json",
-        "data_root": f"{user_places.find_base_folder('DATA', os.environ)}/sampan",
+        "data_root": f"{user_places.find_base_directory('DATA', os.environ)}/sampan",
         "exec_root": f"{runtime_dir}/sampan",
         "pidfile": f"{runtime_dir}/sampan.pid",
         "hosts": (f"unix://{user_places.find_user_socket(os.environ)}",),

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from sampan.lib.structs import NoteCollector, NotedDefault
+from sampan.lib.structs import AnnotatedDefault, FieldMetadataMeta
 
 
 class SettingKind(Enum):
@@ -61,7 +61,7 @@ def setting(
         return Setting(*names, kind or _infer_kind(default), name, help_text, short, live)
 
     is_factory = isinstance(default, type)
-    return NotedDefault(field(default_factory=default) if is_factory else default, describe)
+    return AnnotatedDefault(field(default_factory=default) if is_factory else default, describe)
 
 
 def _infer_kind(default: Any) -> SettingKind:
@@ -75,6 +75,6 @@ def _infer_kind(default: Any) -> SettingKind:
     return SettingKind.TEXT
 
 
-def list_settings(record: NoteCollector) -> tuple[Setting, ...]:
+def list_settings(record: FieldMetadataMeta) -> tuple[Setting, ...]:
     """Return the settings that a record declares, in the order of its fields."""
     return tuple(describe(name) for name, describe in record.field_notes.items())

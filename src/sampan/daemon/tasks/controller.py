@@ -30,7 +30,7 @@ from sampan.engine.definitions.containers import plan_from_definition
 from sampan.engine.definitions.model import ContainerDefinition
 from sampan.engine.events import EngineEvent, EventLog
 from sampan.errors import Internal, InvalidArgument, NotFound, NotModified, SampanError, Unavailable
-from sampan.lib.concurrency.workers import Workers, finish
+from sampan.lib.concurrency.workers import Workers, await_completion
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.linux.tcp_counters import count_accepted
@@ -267,7 +267,7 @@ class ContainerController(Collaborator):
         async with self._renew_lock:
             container = self._find_container()
             if container is not None and container.state.running:
-                await finish(asyncio.ensure_future(self._renew(container)))
+                await await_completion(asyncio.ensure_future(self._renew(container)))
 
     async def _renew(self, container: Container) -> None:
         """Replace a running container's stale secret and config files, and signal it.

@@ -27,7 +27,7 @@ from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.project import COMPLETED_CONDITION, ProjectReplicas, get_service
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, SampanError, Unavailable
-from sampan.lib.labels import COMPOSE, UPDATE_SETTING
+from sampan.lib.labels import COMPOSE_PREFIX, UPDATE_SETTING
 from sampan.oci.digest import Digest
 from sampan.oci.reference import parse_reference
 from sampan.wire.projects.deploys import (
@@ -227,8 +227,8 @@ class ReleaseInstaller(ContainerOperation, kw_only=True):
         if release.tag != reference.tag:
             request = replace(request, Image=reference.with_tag(release.tag).familiar)
         # Still the tag in Compose's file.
-        elif labels.get(f"{COMPOSE}image") == old_definition.ImageId:
-            request = replace(request, Labels=labels | {f"{COMPOSE}image": release.image_id})
+        elif labels.get(f"{COMPOSE_PREFIX}image") == old_definition.ImageId:
+            request = replace(request, Labels=labels | {f"{COMPOSE_PREFIX}image": release.image_id})
         return ContainerTemplate(
             Config=request, ImageId=release.image_id, Files=old_definition.Files
         )

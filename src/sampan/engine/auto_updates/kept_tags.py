@@ -15,7 +15,7 @@ from sampan.engine.containers.features import ContainerFeature
 from sampan.engine.containers.kinds import PROJECT_LABEL, SERVICE_LABEL, make_compose_service_key
 from sampan.engine.containers.record import Container
 from sampan.errors import Conflict, InvalidArgument, SampanError
-from sampan.lib.labels import COMPOSE, UPDATE, read_labels
+from sampan.lib.labels import COMPOSE_PREFIX, UPDATE, read_labels
 from sampan.oci.reference import Reference, parse_reference
 from sampan.oci.tags import compare_images
 from sampan.store.images import ImageStore
@@ -46,7 +46,7 @@ class RetainedTags(ContainerFeature, kw_only=True):
             return
         key = container.service
         previous = self._retained.pop(key, None)
-        is_updated = labels.get(f"{COMPOSE}image") not in {None, container.image_id}
+        is_updated = labels.get(f"{COMPOSE_PREFIX}image") not in {None, container.image_id}
         if is_updated:
             self._retained[key] = _RetainedTag(
                 container.image_name, container.control_labels.get(UPDATE, "")
@@ -88,7 +88,7 @@ class RetainedTags(ContainerFeature, kw_only=True):
     def _list_rules(self, labels: Mapping[str, str], retained: _RetainedTag) -> list[str]:
         """Return a service's rule; a migration or hook also follows the services with its image."""
         rules = [read_labels(labels).get(UPDATE, "")]
-        if retained.rule and f"{COMPOSE}hook" not in labels:
+        if retained.rule and f"{COMPOSE_PREFIX}hook" not in labels:
             return rules
         project = labels[PROJECT_LABEL]
         for key, other in self._retained.items():

@@ -12,9 +12,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.lib.concurrency.clock import is_ahead
+from sampan.lib.concurrency.clock import is_in_future
 from sampan.lib.go.goduration import UNITS_NS, parse_duration_ns
-from sampan.lib.labels import COOLDOWN, UPDATE, UPDATE_WINDOW, WINDOW, tidy_span
+from sampan.lib.labels import COOLDOWN, UPDATE, UPDATE_WINDOW, WINDOW, normalize_duration
 from sampan.oci.digest import Digest
 from sampan.oci.tags import compile_rule
 
@@ -48,7 +48,7 @@ def parse_rule(labels: Mapping[str, str], tag: str, default_window: str) -> Upda
 def parse_long_duration_ns(name: str, text: str) -> int:
     """Parse a duration that may have days and weeks. Raises InvalidArgument, naming `name`."""
     try:
-        return parse_duration_ns(tidy_span(text))
+        return parse_duration_ns(normalize_duration(text))
     except ValueError:
         raise InvalidArgument(
             f"invalid {name} {text!r}: use a duration such as 12h or 3d"
@@ -95,7 +95,7 @@ def add_newest(
     for sighting in sightings:
         if sighting.tag not in tags:
             continue
-        first_ns = now_ns if is_ahead(sighting.first_ns, now_ns) else sighting.first_ns
+        first_ns = now_ns if is_in_future(sighting.first_ns, now_ns) else sighting.first_ns
         if sighting.tag == newest.tag and sighting.digest == newest.digest:
             return [*retained, replace(newest, first_ns=first_ns)]
         last_ns = sighting.last_ns if first_ns == sighting.first_ns else now_ns

@@ -39,7 +39,7 @@ from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import InvalidArgument, SampanError, Unsupported
 from sampan.lib.go import gotime
-from sampan.lib.ids import ContainerId, short
+from sampan.lib.ids import ContainerId, shorten_id
 from sampan.lib.labels import UPDATE
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
@@ -180,7 +180,7 @@ class ImageUpdater(ContainerOperation, kw_only=True):
                 release, status = await self._check(watched, cache)
         except SampanError as error:
             return make_row("", f"error: {error.message}")
-        label = f"{release.tag}@{short(release.digest.partition(':')[2])}" if release else ""
+        label = f"{release.tag}@{shorten_id(release.digest.partition(':')[2])}" if release else ""
         return make_row(label, status or self._explain_wait(watched) or self._explain_due(watched))
 
     async def _get_cached_status(self, watched: WatchedContainer) -> tuple[Sighting | None, str]:

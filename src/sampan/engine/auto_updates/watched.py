@@ -10,7 +10,7 @@ from msgspec import Struct
 from sampan.engine.auto_updates.rules import UpdateRule, parse_rule
 from sampan.engine.containers.record import Container
 from sampan.errors import Unsupported
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.oci.reference import Reference, parse_reference
 
 
@@ -46,7 +46,7 @@ def read_watched(container: Container, default_window: str) -> WatchedContainer:
     if not container.kind.is_updated:
         raise Unsupported("swarm tasks and one-off containers aren't updated")
     is_id = container.image_name.removeprefix("sha256:") in container.image_id
-    if is_id and len(container.image_name) >= len(short(container.id)):
+    if is_id and len(container.image_name) >= len(shorten_id(container.id)):
         raise Unsupported("it was created from an image id, not from a tag")
     reference = parse_reference(container.image_name).with_default_tag()
     if reference.tag is None or reference.digest is not None:

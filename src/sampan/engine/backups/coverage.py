@@ -29,9 +29,9 @@ from sampan.engine.jobs.store import JobStore
 from sampan.engine.volumes import Volumes, make_volume_view
 from sampan.errors import Unavailable
 from sampan.lib.go.gotime import now_ns
-from sampan.lib.labels import BACKUP_DUMP, BACKUP_TRIAL, read_labels
+from sampan.lib.labels import BACKUP_DUMP, BACKUP_RESTORE_TEST, read_labels
 from sampan.lib.structs import Collaborator
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 from sampan.wire.recorder.records import Advice
 
 _SCAN_TIMEOUT_S = 10
@@ -87,7 +87,11 @@ class BackupCoverage(Collaborator, kw_only=True):
         ]
         return EngineData(
             str(self.results.directory.parent),
-            [make_volume_view(volume) for volume in volumes if BACKUP_TRIAL not in volume.labels],
+            [
+                make_volume_view(volume)
+                for volume in volumes
+                if BACKUP_RESTORE_TEST not in volume.labels
+            ],
             users + [await self._describe_job(job) for job in jobs],
             str(self.results.paths.exec_root),
             self.describe_server(),
@@ -138,7 +142,7 @@ class BackupCoverage(Collaborator, kw_only=True):
         state = self.results.state
         engine = await self.describe_data()
         try:
-            sources = await self.results.workers.run_within(
+            sources = await self.results.workers.run_with_timeout(
                 _SCAN_TIMEOUT_S, list_sources, engine, settings, key="the backups' sources"
             )
         except TimeoutError:
@@ -166,7 +170,7 @@ class BackupCoverage(Collaborator, kw_only=True):
             state.runs,
             unsaved,
             is_known,
-            hide_credentials(settings.repository),
+            redact_credentials(settings.repository),
         )
 
 

@@ -49,7 +49,7 @@ class BackupPauses(Pauser, kw_only=True):
         locations = await self._locate(paths)
         async with self.claims.claim_exclusive(locations, "restored", timeout_s=LOCK_TIMEOUT_S):
             await self.claims.check_no_host_writers(locations)
-            await pass_point(StoppingPoint.SETTING_BACK)
+            await pass_point(StoppingPoint.REVERTING)
             yield b"{}\n"
             await asyncio.Event().wait()
 

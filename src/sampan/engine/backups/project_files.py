@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 
 from sampan.engine.containers.kinds import PROJECT_LABEL
-from sampan.lib.domain_names import parse_domains, tidy_name, tidy_names
+from sampan.lib.domain_names import normalize_hostname, normalize_hostnames, parse_domains
 from sampan.lib.labels import DOMAIN, DOMAIN_REDIRECT
 from sampan.lib.text.textfile import NotText, decode_text
 from sampan.linux.beneath import follow_links
@@ -134,7 +134,7 @@ def is_site_file(name: str, labels: Mapping[str, str]) -> bool:
     """Return whether a file is named after one of a container's domains."""
     try:
         served = [host for host, _ in parse_domains(labels.get(DOMAIN, ""))]
-        redirected = tidy_names(labels.get(DOMAIN_REDIRECT, "")).split(",")
-        return tidy_name(name.rpartition(".")[0]) in served + redirected
+        redirected = normalize_hostnames(labels.get(DOMAIN_REDIRECT, "")).split(",")
+        return normalize_hostname(name.rpartition(".")[0]) in served + redirected
     except ValueError:
         return False

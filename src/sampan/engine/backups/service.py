@@ -21,7 +21,7 @@ from sampan.engine.backups.restore_store import RestoreStore
 from sampan.engine.backups.results import BackupResults
 from sampan.engine.causes import BACKUP, caused_by
 from sampan.errors import Conflict
-from sampan.lib.concurrency.clock import LOOK_NS, correct_due, is_ahead
+from sampan.lib.concurrency.clock import CLOCK_CHECK_NS, correct_due_time, is_in_future
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.units import NANOS
 
@@ -178,7 +178,7 @@ class BackupService:
             remaining_ns = self._results.state.due_ns - now_ns()
             with suppress(TimeoutError):  # the clock may be set, and the machine may sleep
                 async with asyncio.timeout(
-                    (remaining_ns if 0 < remaining_ns < LOOK_NS else LOOK_NS) / NANOS
+                    (remaining_ns if 0 < remaining_ns < CLOCK_CHECK_NS else CLOCK_CHECK_NS) / NANOS
                 ):
                     await self._wake.wait()
 
@@ -196,7 +196,7 @@ class BackupService:
             if force or schedule != state.schedule:
                 due_ns = find_next(now_ns()) or 0
             else:
-                due_ns = correct_due(state.due_ns, now_ns(), find_next)
+                due_ns = correct_due_time(state.due_ns, now_ns(), find_next)
         if (schedule, due_ns) != (state.schedule, state.due_ns):
             if not schedule:
                 self._results.events.close_problem("the backup", "was switched off")
@@ -226,6 +226,6 @@ class BackupService:
             await self._results.record_run("save", "missed", reason=reason)
         if not self._is_busy():
             is_old = now_ns() - state.tested_ns > _TEST_INTERVAL_NS
-            is_test_due = is_old or is_ahead(state.tested_ns, now_ns())
+            is_test_due = is_old or is_in_future(state.tested_ns, now_ns())
             kinds: list[JobKind] = ["save", "test"] if is_test_due else ["save"]
             self._results.background.spawn(self._run_unattended(*kinds), what="scheduled backup")

@@ -55,7 +55,7 @@ from sampan.engine.images.tag import Tagger
 from sampan.errors import InvalidArgument
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
-from sampan.lib.ids import random_id, short
+from sampan.lib.ids import random_id, shorten_id
 from sampan.lib.tar.reader import CorruptTar
 from sampan.linux import mounts
 from sampan.oci.digest import Digest
@@ -192,7 +192,7 @@ class Builds(StoreUser, kw_only=True):
                         f"[Warning] One or more build-args [{names}] were not consumed\n"
                     )
                 )
-            messages.put(make_stream_message(f"Successfully built {short(identifier)}\n"))
+            messages.put(make_stream_message(f"Successfully built {shorten_id(identifier)}\n"))
         if not request.tags:
             await self.keep_result(identifier)
         self.publish_created(image)

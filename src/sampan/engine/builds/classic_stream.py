@@ -15,7 +15,7 @@ from typing import Any
 from sampan.builder import progress
 from sampan.builder.ops.exec import RunFailed
 from sampan.errors import SampanError
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 
 Message = dict[str, Any]
 
@@ -56,11 +56,11 @@ def _render_text(event: progress.Event) -> str:
         case progress.CacheUsed():
             return " ---> Using cache\n"
         case progress.Running():
-            return f" ---> Running in {short(event.id)}\n"
+            return f" ---> Running in {shorten_id(event.id)}\n"
         case progress.RunEnded():
-            return f" ---> Removed intermediate container {short(event.id)}\n"
+            return f" ---> Removed intermediate container {shorten_id(event.id)}\n"
         case progress.StepResult():
-            return f" ---> {short(event.image_id)}\n"
+            return f" ---> {shorten_id(event.image_id)}\n"
         case progress.Triggers():
             return f"# Executing {event.count} build trigger{'s' if event.count > 1 else ''}\n"
         case progress.LintFound():

@@ -42,7 +42,7 @@ from sampan.engine.containers.spec.mounts import add_locked_options
 from sampan.engine.containers.spec.seccomp_choice import SeccompResolver
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.linux.cgroup_mounts import HierarchyMounts
 from sampan.linux.cgroups import CgroupLayout
 from sampan.linux.nulldevice import open_null
@@ -362,7 +362,7 @@ def _merge_step_settings(host: HostSettings, overrides: StepOverrides | None) ->
 
 
 def _choose_hostname(step: ExecStep) -> str:
-    return step.hostname or short(step.id)
+    return step.hostname or shorten_id(step.id)
 
 
 def _convert_mount(mount: StepMount) -> SpecMount:

@@ -24,7 +24,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.git import Git, GitFailed
 from sampan.lib.git import GitNotInstalled as ProgramMissing
 from sampan.lib.ids import random_id
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 from sampan.linux.beneath import resolve_beneath
 
 _SHALLOW_ARGS = ("--depth", "1")
@@ -48,7 +48,7 @@ class BuildNeedsGit(Unsupported):
 
 class CloneFailed(Unavailable):
     def __init__(self, remote: str, output: str) -> None:
-        super().__init__(hide_credentials(f"failed to fetch remote {remote}: {output}"))
+        super().__init__(redact_credentials(f"failed to fetch remote {remote}: {output}"))
 
 
 class SshAgentMissing(NotFound):

@@ -19,7 +19,7 @@ from sampan.engine.builds.backpressure import ReaderPace
 from sampan.engine.builds.classic_stream import EventRenderer, Message, make_error_message
 from sampan.engine.images.progress import StorageFailed
 from sampan.errors import Internal, SampanError
-from sampan.lib.concurrency.tasks import read_while
+from sampan.lib.concurrency.tasks import read_while_running
 
 log = logging.getLogger(__name__)
 
@@ -202,7 +202,7 @@ def stream_build(
                 raise
             messages.fail(error)
 
-    return read_while(run, messages.read_messages(), messages.close)
+    return read_while_running(run, messages.read_messages(), messages.close)
 
 
 async def _convert_failures(work: Awaitable[None]) -> None:

@@ -17,7 +17,7 @@ from sampan.engine.containers.create.validate import resolve_extra_hosts
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.engine.containers.run.networking import get_running_target
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.ids import random_id, short
+from sampan.lib.ids import random_id, shorten_id
 from sampan.linux.beneath import open_beneath
 from sampan.linux.namespaces import MakeNetns
 from sampan.network.dns import files
@@ -143,7 +143,7 @@ class BuildNetwork:
         path = await self._networks.create_sandbox(self._sandbox_id, make=self._make_netns)
         if network is None:
             return StepNetwork(str(path))
-        name = f"build-{short(self._sandbox_id)}"
+        name = f"build-{shorten_id(self._sandbox_id)}"
         request = EndpointRequest(network.id)
         endpoint = await self._networks.join(self._sandbox_id, name, request)
         addresses = tuple(text for text in (endpoint.ipv4, endpoint.ipv6) if text)

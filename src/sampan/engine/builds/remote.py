@@ -24,7 +24,7 @@ from sampan.lib.ids import random_id
 from sampan.lib.web.bodies import read_chunks
 from sampan.lib.web.download import open_url
 from sampan.lib.web.failures import describe_failure
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 
 CONNECT_TIMEOUT_S = 30.0
 READ_TIMEOUT_S = 300.0
@@ -32,12 +32,12 @@ READ_TIMEOUT_S = 300.0
 
 class RemoteFailed(Unavailable):
     def __init__(self, url: str, reason: str) -> None:
-        super().__init__(hide_credentials(f'Get "{url}": {reason}'))
+        super().__init__(redact_credentials(f'Get "{url}": {reason}'))
 
 
 class BadRemoteContext(InvalidArgument):
     def __init__(self, url: str) -> None:
-        redacted = hide_credentials(url)
+        redacted = redact_credentials(url)
         super().__init__(f"unable to prepare context: {redacted} is neither a URL nor a repository")
 
 
@@ -64,7 +64,7 @@ class UrlDownloader:
         """
         name = unquote(posixpath.basename(urlsplit(url).path))
         if name in {"", ".", ".."} or "/" in name or "\0" in name:
-            raise InvalidArgument(f"cannot determine filename from url: {hide_credentials(url)}")
+            raise InvalidArgument(f"cannot determine filename from url: {redact_credentials(url)}")
         path = self._scratch / f"download-{random_id()[:12]}"
         modified = await self._fetch_if_allowed(url, path)
         return Downloaded(path, name, path.stat().st_size, _parse_time_ns(modified))

@@ -11,14 +11,14 @@ from msgspec import Struct
 
 from sampan.builder.git_url import GitUrl
 from sampan.errors import Denied
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 from sampan.oci.platform import Platform
 from sampan.oci.reference import Reference
 
 
 class SourceDenied(Denied):
     def __init__(self, source: str, reasons: list[str]) -> None:
-        text = f'source "{hide_credentials(source)}" not allowed by policy: action DENY'
+        text = f'source "{redact_credentials(source)}" not allowed by policy: action DENY'
         super().__init__(": ".join([text, *reasons]))
 
 

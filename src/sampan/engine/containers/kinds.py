@@ -8,16 +8,16 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from sampan.lib.labels import BACKUP_TRIAL, COMPOSE, TASK_LABEL
-from sampan.lib.text.latepattern import compile_late
+from sampan.lib.labels import BACKUP_RESTORE_TEST, COMPOSE_PREFIX, TASK_LABEL
+from sampan.lib.text.latepattern import compile_lazily
 
 JOB_LABEL = "com.docker.job.id"
-PROJECT_LABEL = f"{COMPOSE}project"
-SERVICE_LABEL = f"{COMPOSE}service"
+PROJECT_LABEL = f"{COMPOSE_PREFIX}project"
+SERVICE_LABEL = f"{COMPOSE_PREFIX}service"
 RESTORE_TEST_PREFIX = "sampan-restore-test"  # name prefix of everything that a restore test creates
-COMPOSE_TEMP_NAME = compile_late(r"^[0-9a-f]{12}_")  # Compose's temporary name for a replacement
+COMPOSE_TEMP_NAME = compile_lazily(r"^[0-9a-f]{12}_")  # Compose's temporary name for a replacement
 
-_ONE_OFF_LABEL = f"{COMPOSE}oneoff"
+_ONE_OFF_LABEL = f"{COMPOSE_PREFIX}oneoff"
 _SWARM_SERVICE_LABEL = "com.docker.swarm.service.name"
 
 
@@ -52,7 +52,7 @@ def choose_kind(
     """Return the kind of a container, given the labels that its creator set."""
     if is_hidden:
         return HIDDEN_BY_UPDATE
-    if BACKUP_TRIAL in labels:
+    if BACKUP_RESTORE_TEST in labels:
         return RESTORE_TEST
     if TASK_LABEL in labels:
         return TASK

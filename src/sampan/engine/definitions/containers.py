@@ -21,8 +21,8 @@ from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.definitions.inspected import map_container_references, split_hostname
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.errors import NotFound
-from sampan.lib.ids import short
-from sampan.lib.labels import COMPOSE, UPDATE, read_labels
+from sampan.lib.ids import shorten_id
+from sampan.lib.labels import COMPOSE_PREFIX, UPDATE, read_labels
 from sampan.oci.image_config import ImageRunConfig
 from sampan.store.trees.apply import plain_extract
 from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings, NetworkingRequest
@@ -115,7 +115,7 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         """
         files = injected.read_files(self.paths.home(container.id))
         user_config = container.own_config or self._recover_settings(container)
-        if not container.own_config and f"{COMPOSE}service" in container.explicit_labels:
+        if not container.own_config and f"{COMPOSE_PREFIX}service" in container.explicit_labels:
             with suppress(NotFound, FileNotFoundError):  # the container is being removed
                 upper = self.creator.rootfs.snapshots.upper(container.id)
                 detected = injected.detect_files(
@@ -135,7 +135,9 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         if container.request:
             return extract_explicit_settings(container.request, image)
         user_config = subtract_image(replace(config, Labels=dict(container.explicit_labels)), image)
-        is_copy = SHORT_ID.fullmatch(config.Hostname) and config.Hostname != short(container.id)
+        is_copy = SHORT_ID.fullmatch(config.Hostname) and config.Hostname != shorten_id(
+            container.id
+        )
         if container.asked_labels is not None and not is_copy:
             user_config = replace(user_config, Labels=dict(container.explicit_labels))
         return split_hostname(user_config, container.id, container.host)[0]
@@ -213,7 +215,7 @@ async def plan_from_definition(
         mounts.append(MountPlan(replace(point, subpath=mount.Subpath)))
     new = planned.container
     hostname = new.config.Hostname
-    if hostname == short(new.id):
+    if hostname == shorten_id(new.id):
         hostname = definition.Hostname or hostname
     new = replace(
         new,

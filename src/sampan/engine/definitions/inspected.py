@@ -10,7 +10,7 @@ from msgspec.structs import asdict, replace
 from sampan.engine.containers.create.own_settings import subtract_image
 from sampan.engine.definitions.model import ContainerDefinition, ResolvedMount
 from sampan.lib.go import gotime
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.oci.image_config import ImageRunConfig
 from sampan.wire.codec import Wire
 from sampan.wire.containers import (
@@ -75,7 +75,7 @@ def define_container(
         names.get(network, network): EndpointSettings(
             IPAMConfig=endpoint.IPAMConfig,
             Links=endpoint.Links,
-            Aliases=[alias for alias in endpoint.Aliases or () if alias != short(container.Id)]
+            Aliases=[alias for alias in endpoint.Aliases or () if alias != shorten_id(container.Id)]
             or None,
             DriverOpts=endpoint.DriverOpts,
             GwPriority=endpoint.GwPriority,
@@ -102,7 +102,7 @@ def split_hostname(
     """Return the config without a generated hostname, and that hostname if it must be kept."""
     if host.NetworkMode.startswith("container:") or host.UTSMode == "host":
         return replace(config, Hostname=""), ""
-    if config.Hostname == short(identifier):
+    if config.Hostname == shorten_id(identifier):
         return replace(config, Hostname=""), config.Hostname
     return config, ""
 

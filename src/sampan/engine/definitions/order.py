@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from sampan.engine.containers.kinds import PROJECT_LABEL, make_compose_service_key, make_service_key
 from sampan.engine.definitions.model import ContainerDefinition
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 
 Definitions = Sequence[ContainerDefinition]
 
@@ -30,7 +30,7 @@ def sort_for_start(containers: Definitions) -> list[ContainerDefinition]:
     def list_dependencies(definition: ContainerDefinition) -> list[str]:
         labels = definition.Request.Labels or {}
         project = labels.get(PROJECT_LABEL, "")
-        entries = labels.get(f"{COMPOSE}depends_on", "").split(",")
+        entries = labels.get(f"{COMPOSE_PREFIX}depends_on", "").split(",")
         needed = [
             make_compose_service_key(project, entry.partition(":")[0]) for entry in entries if entry
         ]

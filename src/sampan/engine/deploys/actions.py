@@ -29,7 +29,7 @@ from sampan.engine.updates.data_rollback import DataRollback
 from sampan.engine.updates.project import COMPLETED_CONDITION, get_service
 from sampan.engine.updates.undo import format_log_lines
 from sampan.errors import Conflict, SampanError
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.wire.projects.deploys import TargetAction, TargetContainer, TargetService
 from sampan.wire.projects.replacement import DataRollbackRequest
 
@@ -298,7 +298,7 @@ class StepActions(ContainerOperation, kw_only=True):
         if (
             leftover
             and leftover.project == run.intent.key
-            and f"{COMPOSE}hook" in leftover.explicit_labels
+            and f"{COMPOSE_PREFIX}hook" in leftover.explicit_labels
         ):
             await self.containers.remove(leftover)
         template = get_template(hook)

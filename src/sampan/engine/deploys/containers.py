@@ -18,14 +18,14 @@ from sampan.engine.deploys.references import list_shared, rewrite_shared
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, NotFound, NotModified
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.wire.containers import CreateRequest
 from sampan.wire.execs import ExecCreate, ExecStart
 from sampan.wire.projects.deploys import ContainerTemplate, TargetContainer, TargetService
 from sampan.wire.stdcopy import Demultiplexer
 
 POLL_INTERVAL_S = 0.05
-CONFIG_HASH_LABEL = f"{COMPOSE}config-hash"
+CONFIG_HASH_LABEL = f"{COMPOSE_PREFIX}config-hash"
 _MAX_HOOK_OUTPUT_BYTES = 16 << 10
 
 

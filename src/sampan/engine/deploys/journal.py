@@ -26,7 +26,7 @@ from sampan.engine.updates.project import get_service
 from sampan.errors import Conflict, Unsupported
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
 from sampan.wire.projects.replacement import ChangeState, ProjectChange
@@ -48,7 +48,7 @@ class ChangeJournal(ContainerOperation, kw_only=True):
             for container in self.registry.list()
             if container.history_key == key
             and container.kind.is_updated
-            and f"{COMPOSE}hook" not in container.explicit_labels
+            and f"{COMPOSE_PREFIX}hook" not in container.explicit_labels
             and (get_service(container) or not container.project)
         ]
 

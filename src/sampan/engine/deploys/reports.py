@@ -25,7 +25,7 @@ from sampan.engine.updates.changes import (
 from sampan.engine.updates.outcomes import get_history_name
 from sampan.engine.updates.project import list_awaited
 from sampan.lib.go import gotime
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.lib.labels import UPDATE_SETTING
 from sampan.lib.units import NANOS
 from sampan.wire.projects.deploys import ReleaseView
@@ -70,7 +70,7 @@ class ReleaseReports(ContainerOperation, kw_only=True):
                 IsActive=is_release(entry) and entry is effective[-1],
                 Changed=changed,
                 PreviousImages={
-                    service: f"{old.Config.Image} ({short(old.Images[0].partition(':')[2])})"
+                    service: f"{old.Config.Image} ({shorten_id(old.Images[0].partition(':')[2])})"
                     for service, old in previous.items()
                 },
                 Failures={

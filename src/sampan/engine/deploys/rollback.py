@@ -29,7 +29,7 @@ from sampan.engine.updates.differences import UNCHANGED, describe_differences
 from sampan.engine.updates.policy import read_policy
 from sampan.engine.updates.project import get_service, list_awaited, parse_dependencies
 from sampan.errors import Conflict, NotFound
-from sampan.lib.labels import COMPOSE, read_labels
+from sampan.lib.labels import COMPOSE_PREFIX, read_labels
 from sampan.oci.digest import Digest
 from sampan.wire.containers import NetworkingRequest
 from sampan.wire.projects.deploys import (
@@ -52,7 +52,7 @@ from sampan.wire.projects.replacement import (
     RollbackRecord,
 )
 
-_CONTAINER_NUMBER_LABEL = f"{COMPOSE}container-number"
+_CONTAINER_NUMBER_LABEL = f"{COMPOSE_PREFIX}container-number"
 _ANONYMOUS_VOLUME = re.compile("[0-9a-f]{64}")
 
 
@@ -117,7 +117,7 @@ class RollbackPlanner(ContainerOperation, kw_only=True):
         for container in containers:
             is_awaited = get_service(container) in awaited and container.kind.is_updated
             if container.state.pid and (
-                is_awaited or f"{COMPOSE}hook" in container.explicit_labels
+                is_awaited or f"{COMPOSE_PREFIX}hook" in container.explicit_labels
             ):
                 raise Conflict(
                     f"{container.name} is still running, and a service is waiting for it to "

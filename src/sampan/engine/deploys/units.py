@@ -22,7 +22,7 @@ from sampan.engine.deploys.references import map_units
 from sampan.engine.deploys.runner import ChangeRun
 from sampan.engine.updates.undo import format_log_lines
 from sampan.errors import Conflict, SampanError
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.wire.projects.deploys import TargetAction, TargetContainer, TargetService
 
 MAX_RESTARTS = 2  # a sharer may have exited only because its owner was not ready yet
@@ -47,7 +47,7 @@ class SharingUnit(Struct, frozen=True):
         ]
 
     def _make_interim_name(self, member: TargetContainer) -> str:
-        return f"{short(member.Id or self.owner.Containers[0].Id)}_{member.Name}"
+        return f"{shorten_id(member.Id or self.owner.Containers[0].Id)}_{member.Name}"
 
     def _find_new(self, member: TargetContainer) -> Container | None:
         return self.containers.registry.find(self._make_interim_name(member))

@@ -113,7 +113,7 @@ class Diagnoser(ContainerOperation, kw_only=True):
 
     async def _inspect_files(self, container: Container, argv: Sequence[str]) -> FileEvidence:
         async with self.rootfs.open_view(container.id, lambda root: root, writing=False) as root:
-            return await self.workers.run_within(
+            return await self.workers.run_with_timeout(
                 _DISK_TIMEOUT_S,
                 lambda: self._read_files(root, container, argv),
                 key=f"the files of {container.service}",

@@ -8,7 +8,7 @@ from sampan.engine.containers.kinds import ORDINARY, SERVICE_LABEL, TASK
 from sampan.engine.containers.record import Container
 from sampan.engine.diagnosis.environment import LOOPBACK_HOSTS, HostReference
 from sampan.engine.diagnosis.evidence import PeerEvidence
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 
 DEFAULT_BRIDGE = "bridge"
 _COMPLETED = "service_completed_successfully"
@@ -65,7 +65,7 @@ def list_peers(
 def _read_conditions(container: Container) -> dict[str, str]:
     """Return the conditions of Compose's `depends_on`, by service."""
     conditions = {}
-    for entry in container.explicit_labels.get(f"{COMPOSE}depends_on", "").split(","):
+    for entry in container.explicit_labels.get(f"{COMPOSE_PREFIX}depends_on", "").split(","):
         service, _, options = entry.partition(":")
         conditions[service] = options.partition(":")[0] or "service_started"
     return conditions

@@ -188,7 +188,7 @@ def _find_reason(output: str) -> str:
     return next(plain, output.strip().rpartition("\n")[2]).removeprefix("Error: ")
 
 
-def _get_program(dependency: needs.Need) -> str:
+def _get_program(dependency: needs.HostDependency) -> str:
     """Return the path of a required program. Raises Unavailable if it is missing."""
     if not (program := dependency.find()):
         raise Unavailable(f"{dependency.name} is missing", hint=dependency.hint())

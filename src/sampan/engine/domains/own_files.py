@@ -23,7 +23,7 @@ from cryptography import x509
 from sampan.engine.domains.sites import SiteFiles
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.domain_names import tidy_name
+from sampan.lib.domain_names import normalize_hostname
 from sampan.lib.text.textfile import NotText, decode_text
 
 _SNIPPET_SUFFIX = ".caddy"
@@ -233,7 +233,7 @@ def _is_in_use(path: Path) -> bool:
 def _normalize_stem(stem: str) -> str:
     """Normalize a file stem as a domain; only lowercase it if it isn't a valid domain."""
     try:
-        return tidy_name(stem)
+        return normalize_hostname(stem)
     except ValueError:
         return stem.lower()
 

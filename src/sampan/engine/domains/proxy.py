@@ -41,7 +41,7 @@ from sampan.engine.domains.snippet_checks import explain_bypassed_restriction
 from sampan.engine.domains.tracking import ConntrackTimeoutRule
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.atomicfile import write_atomic
-from sampan.lib.domain_names import is_decodable
+from sampan.lib.domain_names import is_valid_punycode
 
 _ERROR_LOCATION = re.compile(
     rf"(?:,? at )?{HOME}/{CANDIDATE_FILE}:(\d+)(?: - Error during parsing)?(?::? )?"
@@ -246,7 +246,8 @@ class DomainProxy:
 
         Records a fallback or a bypassed access control in `problems`.
         """
-        if not is_decodable(name):  # Caddy 2.6 would notice that only in the middle of a reload
+        # Caddy 2.6 would notice that only in the middle of a reload.
+        if not is_valid_punycode(name):
             self.problems[name] = DomainSiteProblem(
                 "its xn-- part is truncated or mistyped", _UNSERVED_SUMMARY
             )

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from sampan.engine.containers.create.ports import list_exposed
 from sampan.engine.containers.record import Container
-from sampan.lib.domain_names import PROTOCOLS, parse_domains, tidy_login, tidy_names
+from sampan.lib.domain_names import PROTOCOLS, normalize_hostnames, normalize_login, parse_domains
 from sampan.lib.labels import (
     DOMAIN,
     DOMAIN_KEEPALIVE,
@@ -73,7 +73,7 @@ def read_routes(labels: Mapping[str, str], tcp_ports: Sequence[int]) -> list[Dom
 def _read_login(text: str) -> str:
     """Return the normalized accounts, or "" for an invalid label, which denies everyone."""
     with suppress(ValueError):  # older versions accepted any text
-        return tidy_login(text)
+        return normalize_login(text)
     return ""
 
 
@@ -82,7 +82,7 @@ def list_redirects(container: Container) -> dict[str, str]:
     text = container.control_labels.get(DOMAIN_REDIRECT)
     if text and (routes := list_routes(container)):
         with suppress(ValueError):  # older versions accepted any text
-            return dict.fromkeys(filter(None, tidy_names(text).split(",")), routes[0].name)
+            return dict.fromkeys(filter(None, normalize_hostnames(text).split(",")), routes[0].name)
     return {}
 
 

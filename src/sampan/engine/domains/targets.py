@@ -32,12 +32,12 @@ from sampan.engine.domains.routes import (
 from sampan.errors import Conflict, InvalidArgument, Unavailable
 from sampan.lib.domain_names import parse_domains
 from sampan.lib.labels import (
-    COMPOSE,
+    COMPOSE_PREFIX,
     DOMAIN,
     DOMAIN_KEEPALIVE,
     DOMAIN_LOGIN,
     DOMAIN_REDIRECT,
-    find_stray_guard,
+    find_misplaced_access_label,
     read_labels,
 )
 from sampan.lib.needs import CADDY
@@ -47,7 +47,7 @@ from sampan.network.model import HOST, OVERLAY, PortRequest, PublishedPort
 
 WEB_PORTS = (80, 443)
 SLOTS = range(920, 984)  # unassigned, except for a few on 127.0.0.1
-_CONFIG_FILES_LABEL = f"{COMPOSE}project.config_files"
+_CONFIG_FILES_LABEL = f"{COMPOSE_PREFIX}project.config_files"
 _COMPOSE_READ_TIMEOUT_S = 5.0
 _MAX_LISTED_PORTS = 10
 _UNPRIVILEGED_PORT_SYSCTL = "net/ipv4/ip_unprivileged_port_start"
@@ -198,13 +198,13 @@ class DomainTargets(ContainerFeature, kw_only=True):
             return
         source = "the image" if DOMAIN_LOGIN in read_labels(container.labels) else ""
         environment = (container.own_config or container.config).Env
-        source = source or find_stray_guard(
+        source = source or find_misplaced_access_label(
             DOMAIN_LOGIN, container.explicit_labels, environment, container.host.Annotations
         )
         if not source and self.read_misplaced and (files := labels.get(_CONFIG_FILES_LABEL)):
             arguments = (files.split(","), labels.get(SERVICE_LABEL, ""))
             with suppress(TimeoutError):  # Docker Compose has just read these files
-                source = await self.workers.run_within(
+                source = await self.workers.run_with_timeout(
                     _COMPOSE_READ_TIMEOUT_S, self.read_misplaced, *arguments, key=files
                 )
         if source:

@@ -17,7 +17,7 @@ from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.platforms import PlatformViews
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import InvalidArgument
-from sampan.lib.globbing import STAR, Matcher, match_parts
+from sampan.lib.globbing import STAR, Matcher, compile_glob
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
@@ -193,7 +193,7 @@ def summarize(item: ListedImage) -> ImageSummary:
 def parse_until(text: str) -> int:
     """Parse an `until` filter's time or duration to Unix nanoseconds. Raises InvalidArgument."""
     try:
-        return gotime.parse_moment_ns(text)
+        return gotime.parse_since_until_ns(text)
     except ValueError as error:
         raise InvalidArgument(f'failed to parse value as time or duration: "{text}"') from error
 
@@ -248,7 +248,7 @@ def _compile_glob(pattern: str) -> Matcher:
             position += 1
         else:
             parts.append(re.escape(character))
-    return match_parts(parts)
+    return compile_glob(parts)
 
 
 def _parse_class(pattern: str, position: int) -> tuple[str, int]:

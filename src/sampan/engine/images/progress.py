@@ -16,8 +16,8 @@ from functools import partial
 from typing import Any
 
 from sampan.errors import Internal
-from sampan.lib.concurrency.tasks import read_while
-from sampan.lib.units import human_size
+from sampan.lib.concurrency.tasks import read_while_running
+from sampan.lib.units import format_human_size
 from sampan.store.trees.members import MAKE_ROOM
 from sampan.wire.progress import Progress
 
@@ -63,11 +63,11 @@ def make_aux(value: Any) -> Progress:
 def render_bar(current: int, total: int) -> str:
     """Draw a bar such as `[=====>     ]  36.35kB/1.982MB`."""
     if total <= 0:
-        return f"{human_size(current):>8}"
+        return f"{format_human_size(current):>8}"
     filled = min(current * 100 // total // 2, _BAR_WIDTH)
     box = f"[{'=' * filled}>{' ' * (_BAR_WIDTH - filled)}]"
-    numbers = f"{human_size(current):>8}"
-    return f"{box} {numbers}" if current > total else f"{box} {numbers}/{human_size(total)}"
+    numbers = f"{format_human_size(current):>8}"
+    return f"{box} {numbers}" if current > total else f"{box} {numbers}/{format_human_size(total)}"
 
 
 class StorageFailed(Internal):
@@ -143,4 +143,4 @@ def read_progress(
     Closing the generator cancels the work and waits for it to finish.
     """
     queue = ProgressQueue()
-    return read_while(partial(work, queue.put), queue.items(), queue.close)
+    return read_while_running(partial(work, queue.put), queue.items(), queue.close)

@@ -12,7 +12,7 @@ from sampan.engine.images.prune_exclusions import PruneExclusions
 from sampan.engine.images.remove import ImageRemover, RemovalReport
 from sampan.engine.images.users import ImageUsers
 from sampan.errors import Conflict, NotFound
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.store.images import Image
 from sampan.store.storage import StoreUser
 from sampan.wire.filters import Filters
@@ -84,7 +84,7 @@ class ImagePruner(StoreUser, kw_only=True):
         children = {key: {child.id for child in self.images.children(key)} for key in prunable}
         while parents := {key for key in prunable if not children[key] <= prunable}:
             prunable -= parents
-        return sorted(names) + sorted(short(key) for key in prunable if not tags[key])
+        return sorted(names) + sorted(shorten_id(key) for key in prunable if not tags[key])
 
     async def _remove_batch(
         self, images: Sequence[Image], total: RemovalReport, *, dangling: bool

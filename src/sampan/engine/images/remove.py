@@ -20,7 +20,7 @@ from sampan.engine.images.events import ImageEvents
 from sampan.engine.images.layers import list_chain_ids, measure_layer
 from sampan.engine.images.users import ImageUser, ImageUsers
 from sampan.errors import Conflict, InvalidArgument
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import ChainId, Digest
 from sampan.oci.reference import (
@@ -52,7 +52,7 @@ class ReferenceInUse(Conflict):
     def __init__(self, *, name: str, container_id: str, image: Digest) -> None:
         super().__init__(
             f'conflict: unable to remove repository reference "{name}" (must force) - container '
-            f"{short(container_id)} is using its referenced image {short(image)}"
+            f"{shorten_id(container_id)} is using its referenced image {shorten_id(image)}"
         )
 
 
@@ -61,7 +61,9 @@ class ImageInUse(Conflict):
 
     def __init__(self, *, image: Digest, hard: bool, reason: str) -> None:
         forcibility = "cannot be forced" if hard else "must be forced"
-        super().__init__(f"conflict: unable to delete {short(image)} ({forcibility}) - {reason}")
+        super().__init__(
+            f"conflict: unable to delete {shorten_id(image)} ({forcibility}) - {reason}"
+        )
 
 
 class RemovalReport(Struct):
@@ -333,5 +335,5 @@ def _find_user(users: Sequence[ImageUser], *, running: bool) -> ImageUser | None
 
 def _make_conflict(image: Digest, user: ImageUser, *, hard: bool) -> ImageInUse:
     state = "running" if hard else "stopped"
-    reason = f"image is being used by {state} container {short(user.container_id)}"
+    reason = f"image is being used by {state} container {shorten_id(user.container_id)}"
     return ImageInUse(image=image, hard=hard, reason=reason)

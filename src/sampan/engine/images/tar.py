@@ -24,10 +24,10 @@ from sampan.engine.images.remote.url_archive import (
 )
 from sampan.engine.images.tag import Tagger, parse_new_name
 from sampan.errors import InvalidArgument, SampanError
-from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
+from sampan.lib.concurrency.thread_streams import DirectSink, stream_from_thread, stream_to_thread
 from sampan.lib.go import gotime
-from sampan.lib.ids import short
-from sampan.lib.web.url_secrets import hide_in_address
+from sampan.lib.ids import shorten_id
+from sampan.lib.web.url_secrets import redact_address
 from sampan.oci.descriptor import Platform
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec
@@ -89,7 +89,7 @@ class Importer(StoreUser, kw_only=True):
 
         async def work(report: ProgressReporter) -> None:
             async with self.archives.open(url) as archive:
-                report(make_status(f"Downloading from {hide_in_address(url)}"))
+                report(make_status(f"Downloading from {redact_address(url)}"))
                 image = await self._store(_count_progress(archive, report), plan)
             report(make_status(image.id))
 
@@ -154,7 +154,7 @@ class Saver(StoreUser, kw_only=True):
         self,
         names: Sequence[str],
         platforms: Sequence[Platform] = (),
-        outlet: ThreadOutlet | None = None,
+        outlet: DirectSink | None = None,
     ) -> AsyncGenerator[bytes, None]:
         """Yield one archive of the named images, or only of their `platforms`.
 
@@ -243,7 +243,7 @@ def make_layer_progress_callback(report: ProgressReporter) -> Callable[[str, int
 
     def show(name: str, done_bytes: int, total: int) -> None:
         parts = name.split("/")
-        row = short(parts[-2] if parts[-1] == "layer.tar" and len(parts) > 1 else parts[-1])
+        row = shorten_id(parts[-2] if parts[-1] == "layer.tar" and len(parts) > 1 else parts[-1])
         bars.show("Loading layer", row, done_bytes, total)
 
     return show
@@ -274,7 +274,7 @@ def _plan_import(
     if target.os != "linux":
         raise InvalidArgument("operating system is not supported")
     created = gotime.format_ns(gotime.now_ns())
-    comment = message or f"Imported from {hide_in_address(source)}"
+    comment = message or f"Imported from {redact_address(source)}"
     spec = ImageSpec(
         architecture=target.architecture,
         os=target.os,

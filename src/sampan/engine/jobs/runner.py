@@ -26,8 +26,8 @@ from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.jobs.spec import DEFAULT_RUN_HISTORY_LIMIT, JOB_LABEL_PREFIX
 from sampan.engine.jobs.store import JobRecord, JobStore
 from sampan.errors import Conflict, NotFound, NotModified, SampanError
-from sampan.lib.concurrency.clock import LOOK_NS, Clock, correct_due
-from sampan.lib.ids import ContainerId, random_id, short
+from sampan.lib.concurrency.clock import CLOCK_CHECK_NS, Clock, correct_due_time
+from sampan.lib.ids import ContainerId, random_id, shorten_id
 from sampan.lib.labels import ALERTS, read_labels
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
@@ -219,7 +219,7 @@ class JobRunner:
                     RunCause(jobs.SCHEDULE, due_ns, now_ns), self.find_due(now_ns)
                 )
                 return
-        await self._sleep(due_ns - now_ns if due_ns > now_ns else LOOK_NS)
+        await self._sleep(due_ns - now_ns if due_ns > now_ns else CLOCK_CHECK_NS)
 
     def _correct_due(self, now_ns: int) -> int:
         """Return the next due time, corrected if it was planned while the clock was ahead."""
@@ -228,14 +228,14 @@ class JobRunner:
         is_manual = cause and not cause.scheduled_at_nano and cause.fired_at_nano <= now_ns
         if cause and is_manual and due_ns == self.find_due(self.find_due(cause.fired_at_nano)):
             return due_ns  # that manual run replaced the next scheduled run
-        return correct_due(due_ns, now_ns, self.find_due)
+        return correct_due_time(due_ns, now_ns, self.find_due)
 
     async def _sleep(self, duration_ns: int, *others: asyncio.Future[Any]) -> None:
         """Sleep until the record changes or one of `others` is done; then cancel `others`.
 
         Sleeps no longer than `duration_ns` or the poll interval.
         """
-        sleep = self._deps.clock.sleep(min(duration_ns, LOOK_NS))
+        sleep = self._deps.clock.sleep(min(duration_ns, CLOCK_CHECK_NS))
         waits = [*others, asyncio.ensure_future(sleep), asyncio.ensure_future(self._changed.wait())]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
@@ -258,7 +258,7 @@ class JobRunner:
         """
         deps = self._deps
         run = self.run
-        name = f"job-{self.job.name}-{run.iteration}-{short(run.id)}"
+        name = f"job-{self.job.name}-{run.iteration}-{shorten_id(run.id)}"
         error = (
             "the engine stopped or failed while starting the run"
             if self._was_launch_attempted
@@ -297,7 +297,9 @@ class JobRunner:
             self._started_monotonic_ns = now_ns - max(
                 0, deps.clock.now_ns() - self.run.started_at_nano
             )
-        remaining_ns = self._started_monotonic_ns + timeout_ns - now_ns if timeout_ns else LOOK_NS
+        remaining_ns = (
+            self._started_monotonic_ns + timeout_ns - now_ns if timeout_ns else CLOCK_CHECK_NS
+        )
         if container is None:
             await self._commit_outcome(jobs.FAILED, error="the run's container was removed")
         elif not (state := container.state).running:

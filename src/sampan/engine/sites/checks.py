@@ -156,7 +156,7 @@ async def probe_address(
     """Send a GET with the proxy's headers to a route's port; without a path, only connect."""
     try:
         if address.netns:  # from inside, since the host can't reach every kind of network
-            connection = await workers.run_within(None, _open_socket_in, Path(address.netns))
+            connection = await workers.run_with_timeout(None, _open_socket_in, Path(address.netns))
         else:
             connection = socket.socket()
     except OSError:

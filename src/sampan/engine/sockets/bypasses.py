@@ -14,7 +14,7 @@ from sampan.engine.containers.create.mounts import MountPlan
 from sampan.engine.containers.record import Container
 from sampan.engine.sockets.reach import find_exposing_mount, select_sockets
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import MISPLACED, SOCKET, list_near_guards, read_labels
+from sampan.lib.labels import MISPLACED, SOCKET, list_misspelled_socket_keys, read_labels
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import list_mounts_below
 from sampan.wire.containers import HostSettings
@@ -76,7 +76,7 @@ def list_bypasses(
     """Return a container's bypasses; `sockets` are the unrestricted sockets. Blocks."""
     bypasses = [
         SocketBypass(KIND_SPELLING, f'label "{key}" restricts nothing', f"write {SOCKET}=LEVEL")
-        for key in list_near_guards(inputs.labels)
+        for key in list_misspelled_socket_keys(inputs.labels)
     ]
     labels = read_labels(inputs.labels)
     if SOCKET in labels:

@@ -28,19 +28,19 @@ from sampan.engine.findings import ProblemFinding
 from sampan.engine.sockets import bypasses
 from sampan.engine.sockets.bypasses import BypassCheckInput, SocketBypass, SocketBypassRejected
 from sampan.engine.sockets.reach import select_sockets
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.lib.labels import (
-    COMPOSE,
+    COMPOSE_PREFIX,
     MISPLACED,
     SOCKET,
-    find_stray_guard,
-    list_near_guards,
+    find_misplaced_access_label,
+    list_misspelled_socket_keys,
     read_labels,
 )
 from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings
 from sampan.wire.recorder.commands import join_command
 
-_CONFIG_FILES_LABEL = f"{COMPOSE}project.config_files"
+_CONFIG_FILES_LABEL = f"{COMPOSE_PREFIX}project.config_files"
 _COMPOSE_READ_TIMEOUT_S = 3.0  # the files may be on an unresponsive disk
 
 # Given Compose files and a service, returns the key under which the label is misplaced, or "".
@@ -100,14 +100,16 @@ class SocketExemptions(ContainerOperation, kw_only=True):
             raise SocketBypassRejected(bypass)
         await self.scan_unchecked()
         others = [
-            old for old in self._bypasses.get(short(container.id), []) if old.kind != bypass.kind
+            old
+            for old in self._bypasses.get(shorten_id(container.id), [])
+            if old.kind != bypass.kind
         ]
         self._record_bypasses(container, [*others, bypass])
 
     async def scan_unchecked(self) -> None:
         """Record the bypasses of each unchecked container. Call at startup, before files change."""
         for container in self.registry.list():
-            if not container.is_socket_checked and short(container.id) not in self._bypasses:
+            if not container.is_socket_checked and shorten_id(container.id) not in self._bypasses:
                 plans = list(map(MountPlan, container.mounts))
                 with suppress(TimeoutError):  # the next scan tries again
                     bypasses = await self._find_container_bypasses(container, plans)
@@ -125,7 +127,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         for container in sorted(self.registry.list(), key=lambda candidate: candidate.created_ns):
             if container.kind in {TASK, JOB_RUN}:
                 by_service.pop(container.service, None)
-            bypasses = self._bypasses.get(short(container.id))
+            bypasses = self._bypasses.get(shorten_id(container.id))
             if bypasses and container.kind is not RESTORE_TEST:
                 by_service[container.service] = ProblemFinding(
                     f"socket of {container.service}",
@@ -136,7 +138,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         return list(by_service.values())
 
     def _record_bypasses(self, container: Container, bypasses: list[SocketBypass]) -> None:
-        self._bypasses[short(container.id)] = bypasses
+        self._bypasses[shorten_id(container.id)] = bypasses
         if bypasses and SHORT_ID.fullmatch(container.config.Hostname):
             self._hostnames[container.config.Hostname] = bypasses
 
@@ -149,7 +151,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         for other in self.registry.list() if new.project else ():
             is_sibling = other.labels.get(SERVICE_LABEL) == new.labels.get(SERVICE_LABEL)
             if other.project == new.project and is_sibling:
-                identifiers.append(short(other.id))
+                identifiers.append(shorten_id(other.id))
         inherited = list(self._hostnames.get(new.config.Hostname, ()))
         for identifier in identifiers:
             inherited += self._bypasses.get(identifier, ())
@@ -171,7 +173,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
             return []
         files = labels[_CONFIG_FILES_LABEL]
         arguments = (binds, files.split(","), labels.get(SERVICE_LABEL, ""))
-        location = await self.workers.run_within(
+        location = await self.workers.run_with_timeout(
             _COMPOSE_READ_TIMEOUT_S, self._find_misplaced_label, *arguments, key=files
         )
         return [bypasses.make_misplaced_bypass(location)] if location else []
@@ -195,8 +197,11 @@ class SocketExemptions(ContainerOperation, kw_only=True):
             # Compose names the source by its id, which an update of the source has changed.
             volumes_from = [other for other in self.registry.list() if other.project == project]
         pid_owner = self.registry.find(parse_container_mode(host.PidMode) or "")
-        has_label = list_near_guards(labels) or read_labels(labels).keys() & {SOCKET, MISPLACED}
-        stray = find_stray_guard(SOCKET, labels, env, host.Annotations)
+        has_label = list_misspelled_socket_keys(labels) or read_labels(labels).keys() & {
+            SOCKET,
+            MISPLACED,
+        }
+        stray = find_misplaced_access_label(SOCKET, labels, env, host.Annotations)
         if not (has_label or stray or volumes_from or pid_owner):
             return []
         own_plans = plan_mounts(ContainerConfig(), replace(host, VolumesFrom=None), lambda _: ())
@@ -211,7 +216,7 @@ class SocketExemptions(ContainerOperation, kw_only=True):
         )
         find = partial(bypasses.list_bypasses, inputs, self._sockets, self.paths.exec_root)
         sources = " ".join(plan.point.source for plan in plans)
-        return await self.workers.run_within(None, find, key=f"a mount of {sources}")
+        return await self.workers.run_with_timeout(None, find, key=f"a mount of {sources}")
 
     def _list_mounts(self, name: str) -> Sequence[MountPoint]:
         other = self.registry.find(name)

@@ -21,7 +21,7 @@ from sampan.engine.sockets.listening import SocketAccess, SocketListeners
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound, SampanError, SystemFailed
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.workers import Workers
-from sampan.lib.labels import SOCKET_LEVELS, fold
+from sampan.lib.labels import SOCKET_LEVELS, normalize_word
 from sampan.lib.log import fields
 
 log = logging.getLogger(__name__)
@@ -73,7 +73,7 @@ class HostSockets:
 
     async def create(self, request: HostSocket) -> HostSocket:
         """Open and store a restricted socket. Raises InvalidArgument and AlreadyExists."""
-        spec = HostSocket(request.Name, fold(request.Level), request.Group)
+        spec = HostSocket(request.Name, normalize_word(request.Level), request.Group)
         async with self._lock:
             if spec.Name in self._sockets:
                 raise AlreadyExists(f"socket {spec.Name} already exists")

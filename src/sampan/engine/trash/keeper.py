@@ -10,7 +10,7 @@ from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.trash.rules import CONTAINER, find_client, removing_for
 from sampan.engine.trash.store import Trash, plan_entry
 from sampan.engine.volumes import VolumeInUse, Volumes
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 
 
 class TrashKeeper(ContainerOperation, kw_only=True):
@@ -54,6 +54,6 @@ class TrashKeeper(ContainerOperation, kw_only=True):
 
 def _is_abandoned(container: Container) -> bool:
     """Return whether Compose created the container as a replacement, and never used it."""
-    is_replacement = f"{COMPOSE}replace" in container.control_labels
+    is_replacement = f"{COMPOSE_PREFIX}replace" in container.control_labels
     has_interim_name = bool(COMPOSE_TEMP_NAME.match(container.name))
     return is_replacement and has_interim_name and not container.state.started_ns

@@ -27,7 +27,7 @@ from sampan.engine.trash.rules import (
 from sampan.engine.trash.store import Trash
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, NotModified, SampanError
-from sampan.lib.ids import ContainerId, short
+from sampan.lib.ids import ContainerId, shorten_id
 
 
 class NameConflictResolver(ContainerOperation, kw_only=True):
@@ -71,7 +71,7 @@ class NameConflictResolver(ContainerOperation, kw_only=True):
                 with removing_for(REPLACED_CLIENT):
                     await self.remover.remove(container.id)
                 if self.trash.find(container.id):
-                    destination = f"in the trash: {short(container.id)}"
+                    destination = f"in the trash: {shorten_id(container.id)}"
                     warnings.append(f"the newer container {container.name} is {destination}")
             for name in volumes:
                 new_name = await self._rename(name)

@@ -10,7 +10,7 @@ import msgspec
 from sampan.engine.containers.kinds import choose_kind
 from sampan.errors import InvalidArgument
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import TRASH, read_labels, tidy_span
+from sampan.lib.labels import TRASH, normalize_duration, read_labels
 from sampan.lib.units import NANOS, parse_size_bytes
 
 CONTAINER = "container"
@@ -57,7 +57,7 @@ def parse_limits(setting: Mapping[str, str]) -> TrashLimits:
     keep = setting.get("keep", "72h")
     maximum = setting.get("max", "10%")
     try:
-        keep_ns = parse_duration_ns(tidy_span(keep))
+        keep_ns = parse_duration_ns(normalize_duration(keep))
         if maximum.endswith("%"):
             limits = TrashLimits(keep_ns, max_share=float(maximum[:-1]) / 100)
         else:

@@ -31,12 +31,12 @@ from msgspec.structs import replace
 from sampan.engine.trash import rules
 from sampan.engine.trash.rules import CONTAINER, VOLUME, TrashEntry, TrashLimits
 from sampan.errors import SampanError
-from sampan.lib.concurrency.cleanup import attempt
+from sampan.lib.concurrency.cleanup import call_logging_errors
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
-from sampan.lib.units import NANOS, human_size
+from sampan.lib.units import NANOS, format_human_size
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.snapshots import Snapshotter
@@ -105,7 +105,7 @@ class Trash(Collaborator, kw_only=True):
         )
         for directory in list(self.directory.iterdir()) if self.directory.exists() else ():
             if directory.name not in self._entries:
-                attempt(remove_folder, directory, what="delete a volume of the trash")
+                call_logging_errors(remove_folder, directory, what="delete a volume of the trash")
         self.adjust_for_clock_step()
 
     def adjust_for_clock_step(self) -> None:
@@ -191,7 +191,9 @@ class Trash(Collaborator, kw_only=True):
                 self._incoming.pop(entry.id, None)
         self.grown.set()
         if unused := [entry for entry in entries if entry.id not in retained]:
-            await self.workers.run(attempt, self._withdraw, unused, what="withdraw entries")
+            await self.workers.run(
+                call_logging_errors, self._withdraw, unused, what="withdraw entries"
+            )
 
     def _put(self, records: Mapping[TrashEntry, bytes]) -> bool:
         """Write entries; return False if the disk has no space for a trash."""
@@ -252,7 +254,9 @@ class Trash(Collaborator, kw_only=True):
             with self.reserving(entries[start : start + _DELETE_BATCH_SIZE]) as reserved:
                 self.drop_entries(reserved)
             for entry in reserved:
-                attempt(self._delete_files, entry, what=f"delete {entry.name} from the trash")
+                call_logging_errors(
+                    self._delete_files, entry, what=f"delete {entry.name} from the trash"
+                )
                 log.info(fields("trash.deleted", kind=entry.kind, name=entry.name, why=reason))
 
     def _delete_files(self, entry: TrashEntry) -> None:
@@ -313,9 +317,9 @@ class Trash(Collaborator, kw_only=True):
         """Describe the trash in one line, from the sizes measured so far, for `info`."""
         sizes = self.list_measured()
         count = len(self._entries)
-        used = human_size(sum(sizes.values()) + self.count_image_bytes())
+        used = format_human_size(sum(sizes.values()) + self.count_image_bytes())
         used = f"{'at least ' * (len(sizes) < count)}{used}"
-        limit = human_size(self.measure_max_bytes())
+        limit = format_human_size(self.measure_max_bytes())
         return f"{used} (entries: {count}, max: {limit})" if self.limits.keep_ns else "off"
 
     def measure_max_bytes(self) -> int:

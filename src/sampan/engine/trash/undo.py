@@ -29,8 +29,8 @@ from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.go import gotime
-from sampan.lib.ids import short
-from sampan.lib.labels import COMPOSE
+from sampan.lib.ids import shorten_id
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.network.model import LocalNetwork
 from sampan.volumes.model import LocalVolume
 from sampan.wire.filters import Filters
@@ -38,7 +38,7 @@ from sampan.wire.networks import NetworkView
 from sampan.wire.trash import TrashItem, TrashReport
 
 _RESTORE_ORDER = (NETWORK, VOLUME, CONTAINER)
-_PROJECT_LABEL = f"{COMPOSE}project"
+_PROJECT_LABEL = f"{COMPOSE_PREFIX}project"
 
 
 class NameTakenAgain(Conflict):
@@ -46,7 +46,7 @@ class NameTakenAgain(Conflict):
         other = "" if entry.kind == NETWORK else ", or --replace to move that one aside"
         super().__init__(
             f"nothing was restored: there is another {entry.kind} named {name}",
-            hint=f"use `sampan trash restore {short(entry.id)}` with --as NAME{other}",
+            hint=f"use `sampan trash restore {shorten_id(entry.id)}` with --as NAME{other}",
         )
 
 
@@ -172,7 +172,7 @@ class TrashService(ContainerOperation, kw_only=True):
         if not matches:
             raise NotFound(f"{reference} is not in the trash")
         if len(matches) > 1:
-            choices = ", ".join(f"{entry.kind} {short(entry.id)}" for entry in matches[:5])
+            choices = ", ".join(f"{entry.kind} {shorten_id(entry.id)}" for entry in matches[:5])
             raise InvalidArgument(f"{reference} is ambiguous", hint=f"use an id: {choices}")
         return matches[0]
 

@@ -42,8 +42,8 @@ from sampan.engine.updates.policy import ReplacePolicy, read_policy
 from sampan.engine.updates.readiness import UpdateCancelled, check_not_cancelled
 from sampan.engine.updates.replacer import ReplaceOptions, Replacer
 from sampan.errors import Conflict, NotModified, SampanError
-from sampan.lib.ids import ContainerId, short
-from sampan.lib.labels import COMPOSE, UPDATE_SETTING, read_labels
+from sampan.lib.ids import ContainerId, shorten_id
+from sampan.lib.labels import COMPOSE_PREFIX, UPDATE_SETTING, read_labels
 from sampan.wire.containers import CreateRequest, HostSettings
 from sampan.wire.projects.replacement import AUTO_UPDATE
 
@@ -51,7 +51,7 @@ IDLE_TIMEOUT_S = 30.0  # without a Compose call about the project
 MAX_WAIT_S = 1800.0  # limited, because backups wait for an update
 HISTORY_COMMAND = "docker compose up"  # the command that the history shows
 _POLL_INTERVAL_S = 0.2
-_REPLICA_LABELS = tuple(COMPOSE + key for key in ("project", "service", "container-number"))
+_REPLICA_LABELS = tuple(COMPOSE_PREFIX + key for key in ("project", "service", "container-number"))
 
 
 class ComposeStep(IntEnum):
@@ -107,10 +107,10 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
     def find_replaced(self, name: str, request: CreateRequest) -> Container | None:
         """Return the container that this Compose create call replaces, if it can be updated."""
         labels = read_labels(request.Labels)
-        if f"{COMPOSE}replace" not in labels or not is_rolling_requested(labels):
+        if f"{COMPOSE_PREFIX}replace" not in labels or not is_rolling_requested(labels):
             return None
         old = self.registry.find(name.partition("_")[2])
-        if old is None or name != f"{short(old.id)}_{old.name}" or old.succession:
+        if old is None or name != f"{shorten_id(old.id)}_{old.name}" or old.succession:
             return None
         if old.state.status != "running" or not old.kind.is_updated:
             return None
@@ -289,7 +289,7 @@ class ComposeUpdates(ContainerOperation, kw_only=True):
         self, old: Container, hidden: Container, request: CreateRequest, platform: str | None
     ) -> None:
         """Replace a container by an unstarted one, as Docker would have done."""
-        interim = f"{short(hidden.id)}_{old.name}"
+        interim = f"{shorten_id(hidden.id)}_{old.name}"
         created = await self.replacer.creator.create(request, name=interim, platform=platform)
         with suppress(NotModified):
             await self.replacer.stopper.stop(old.id)

@@ -17,7 +17,7 @@ from sampan.engine.containers.verb import ContainerOperation
 from sampan.engine.updates.policy import read_policy
 from sampan.errors import Conflict, NotFound, SystemFailed
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.store.trees.tree_copy import Progress
@@ -61,7 +61,7 @@ class UpdateData(ContainerOperation, kw_only=True):
         """Return whether a file has changed since `since_ns`; None on a timeout or an error."""
         check = self.get_snapshots(source).is_written_since
         try:
-            return await self.workers.run_within(
+            return await self.workers.run_with_timeout(
                 timeout_s, check, since_ns, key=f"age {source.name}"
             )
         except OSError:  # TimeoutError too
@@ -98,7 +98,7 @@ class UpdateData(ContainerOperation, kw_only=True):
         self, source: DataPlace, container: Container, *, is_limited: bool
     ) -> SnapshotObstacle | None:
         """Return why the data can't be snapshotted safely, or None if it can."""
-        if directory := container.control_labels.get(f"{COMPOSE}project.working_dir"):
+        if directory := container.control_labels.get(f"{COMPOSE_PREFIX}project.working_dir"):
             project = await self.claims.users.resolve_source(path=directory)
             if project and source.holds(project.path):
                 return SnapshotObstacle("it holds the project's files")

@@ -328,7 +328,7 @@ class DataRollback(ContainerOperation, kw_only=True):
                         await self.replacer.stopper.stop(user.id)
                         restarts.push_async_callback(self._start, user)
                 await self.claims.check_no_host_writers(snapshots_by_location)
-                await pass_point(StoppingPoint.SETTING_BACK)
+                await pass_point(StoppingPoint.REVERTING)
                 await self._restore_snapshots(snapshots_by_location)
             # The data is restored: cancel the restarts that were registered for a failure.
             restarts.pop_all()

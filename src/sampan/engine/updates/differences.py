@@ -4,8 +4,8 @@ import re
 
 from msgspec.structs import asdict, replace
 
-from sampan.lib.ids import short
-from sampan.lib.labels import COMPOSE
+from sampan.lib.ids import shorten_id
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.wire.containers import CreateRequest
 from sampan.wire.projects.replacement import ReplacedContainer
 
@@ -51,7 +51,7 @@ def _compare_images(before: ReplacedContainer, after: ReplacedContainer) -> list
     if before.Config.Image != after.Config.Image:
         return [f"image {before.Config.Image} -> {after.Config.Image}"]
     if before.Images[0] != after.Images[0]:
-        return [f"image {short(before.Images[0][7:])} -> {short(after.Images[0][7:])}"]
+        return [f"image {shorten_id(before.Images[0][7:])} -> {shorten_id(after.Images[0][7:])}"]
     return []
 
 
@@ -66,7 +66,7 @@ def _read_settings(request: CreateRequest) -> dict[str, object]:
         if mount.Type == "image" or not _ANONYMOUS_VOLUME_NAME.fullmatch(mount.Source)
     }
     labels = request.Labels or {}
-    settings["Labels"] = {key: labels[key] for key in labels if not key.startswith(COMPOSE)}
+    settings["Labels"] = {key: labels[key] for key in labels if not key.startswith(COMPOSE_PREFIX)}
     return {key: value for key, value in settings.items() if value and key not in _EXCLUDED_KEYS}
 
 

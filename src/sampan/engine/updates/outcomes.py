@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.kinds import SERVICE_LABEL
 from sampan.engine.containers.record import Container
 from sampan.lib.ids import describe_volume
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.wire.projects.replacement import DataOutcome, DataResult, FailedUpdate
 from sampan.wire.recorder.commands import join_command
 
@@ -98,7 +98,9 @@ def get_history_name(container: Container) -> str:
 
 def make_version_key(container: Container) -> str:
     """Return a version key that is unchanged when Compose recreates the same container."""
-    return f"{container.image_id} {container.explicit_labels.get(f'{COMPOSE}config-hash', '')}"
+    return (
+        f"{container.image_id} {container.explicit_labels.get(f'{COMPOSE_PREFIX}config-hash', '')}"
+    )
 
 
 def is_failure_of(failure: FailedUpdate, container: Container) -> bool:

@@ -61,7 +61,7 @@ from sampan.errors import (
 )
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime
-from sampan.lib.ids import ContainerId, short
+from sampan.lib.ids import ContainerId, shorten_id
 from sampan.lib.labels import read_labels
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
@@ -222,7 +222,7 @@ class Replacer(ContainerOperation, kw_only=True):
         """Plan a successor; also return why it can't start beside the old container, or ""."""
         policy = read_policy(read_labels(request.Labels))
         definition = ContainerDefinition(
-            Name=f"{short(old.id)}_{old.name}",
+            Name=f"{shorten_id(old.id)}_{old.name}",
             ImageId=options.image_id,
             Request=request,
             Mounts=[] if options.renew_volumes else list(map(describe_mount, old.mounts)),
@@ -250,7 +250,7 @@ class Replacer(ContainerOperation, kw_only=True):
             stop_first_role if reason else record.ROLE_START_FIRST,
             old.id,
             old.name,
-            snapshot=f"{self.histories.make_snapshot_prefix(old)}-{short(new.id)}",
+            snapshot=f"{self.histories.make_snapshot_prefix(old)}-{shorten_id(new.id)}",
             other_writers={},
             is_prepared=options.is_prepared,
         )
@@ -306,7 +306,7 @@ class Replacer(ContainerOperation, kw_only=True):
             _mark_started, listened=listening_ports, shared=shared_ports, answered=healthy_sites
         )
         await self.registry.update(new.id, mark)
-        await pass_point(StoppingPoint.ON_TRIAL)
+        await pass_point(StoppingPoint.NEW_STARTED)
 
     async def _list_pid_sharer_ports(
         self, old: Container, listened: frozenset[int]

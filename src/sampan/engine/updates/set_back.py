@@ -154,7 +154,7 @@ class DataReverter(ContainerOperation, kw_only=True):
             ):
                 reason = await self._find_unsafe_reason(new, location)
                 if not reason:
-                    await pass_point(StoppingPoint.SETTING_BACK)
+                    await pass_point(StoppingPoint.REVERTING)
                     undo_snapshot = await self.workers.run(snapshots.set_back, snapshot, undo_name)
                     return _make_reverted_outcome(location, undo_snapshot)
         except DataInUse as error:

@@ -160,7 +160,7 @@ class UpdateUndo(ContainerOperation, kw_only=True):
         down_reason = ""
         if old := self.registry.find(new.replacement_state.other):
             data = await self._revert_data(old, new, is_interrupted=reason is None)
-            await pass_point(StoppingPoint.SET_BACK)
+            await pass_point(StoppingPoint.REVERTED)
             if new.replacement_state.role in {ROLE_STOP_FIRST, ROLE_REVERTED}:
                 down_reason = await self._restart_old(self.registry.find(new.id) or new)
             # It may have migrated a shared database.

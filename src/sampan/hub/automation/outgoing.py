@@ -20,7 +20,7 @@ from yarl import URL
 
 from sampan.errors import InvalidArgument, SampanError
 from sampan.hub.automation.addresses import AddressGuard
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import open_session, read_up_to
 
 TIMEOUT_S = 15.0
@@ -126,7 +126,7 @@ class WebhookSender:
         address = await self._guard.resolve_permitted(host, port)
         secure = parts.scheme == "https"
         if secure and self._tls_context is None:  # loading the CAs earlier would slow startup
-            self._tls_context = await asyncio.to_thread(client_context)
+            self._tls_context = await asyncio.to_thread(make_client_context)
         connector = aiohttp.TCPConnector(force_close=True, limit=1)
         async with (
             open_session(connector, aiohttp.ClientTimeout(total=self._timeout_s)) as session,

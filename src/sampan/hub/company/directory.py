@@ -23,7 +23,7 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
 from sampan.hub.company.people import MAX_SUBJECT_LENGTH, Person
 from sampan.hub.company.settings import LdapSettings, split_server_url
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 
 with warnings.catch_warnings():  # ldap3 uses older names of pyasn1's
     warnings.simplefilter("ignore", DeprecationWarning)
@@ -103,7 +103,7 @@ class LdapDirectory:
         self._backoff_until_s = 0.0
         self._is_slow = False  # if set, do not wait for a slot: logins share a thread pool
         try:
-            context = client_context(settings.ca)
+            context = make_client_context(settings.ca)
         except OSError as error:
             raise InvalidArgument(f"[ldap] ca: {error}") from error
         self._scheme, host, port = split_server_url(settings.server)

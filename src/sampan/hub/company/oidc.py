@@ -26,7 +26,7 @@ import msgspec
 from sampan.errors import InvalidArgument, Unauthenticated, Unavailable
 from sampan.hub.company.people import MAX_SUBJECT_LENGTH, Person
 from sampan.hub.company.settings import OidcSettings
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 
@@ -157,7 +157,7 @@ class OidcProvider:
         self.settings = settings
         self._cache = _ProviderCache()
         try:
-            self._tls: ssl.SSLContext = client_context(settings.ca)
+            self._tls: ssl.SSLContext = make_client_context(settings.ca)
         except OSError as error:
             raise InvalidArgument(f"[oidc] ca: {error}") from error
 

@@ -24,7 +24,7 @@ from sampan.hub.db.engine import HubDatabase
 from sampan.hub.db.schema import manifests
 from sampan.hub.storage.driver import StorageDriver
 from sampan.lib.concurrency.reader_process import run_reader
-from sampan.lib.concurrency.tasks import repeat
+from sampan.lib.concurrency.tasks import run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
@@ -202,18 +202,18 @@ class ScanService:
 
     async def run_scanner(self) -> None:
         """Scan new images for packages at intervals, until cancelled."""
-        await repeat(
+        await run_periodically(
             self._scanner.scan_new,
-            every_s=SCAN_INTERVAL_S,
-            first_after_s=SCAN_INTERVAL_S / 10,
-            complaint="images not looked into",
+            interval_s=SCAN_INTERVAL_S,
+            initial_delay_s=SCAN_INTERVAL_S / 10,
+            error_message="images not looked into",
         )
 
     async def run_report_refresh(self) -> None:
         """Refresh the index of vulnerability reports, if any, at intervals until cancelled."""
         if self._refresh is not None:
-            await repeat(
+            await run_periodically(
                 partial(self._workers.run, self._refresh),
-                every_s=REPORT_REFRESH_INTERVAL_S,
-                complaint="vulnerability reports not read",
+                interval_s=REPORT_REFRESH_INTERVAL_S,
+                error_message="vulnerability reports not read",
             )

@@ -27,9 +27,9 @@ from sqlalchemy import Connection, Engine, event
 from sqlalchemy.exc import DataError, DBAPIError, InterfaceError, OperationalError
 
 from sampan.errors import InvalidArgument, Unavailable, Unsupported
-from sampan.lib.concurrency.workers import WORKERS, Workers
+from sampan.lib.concurrency.workers import MAX_WORKERS, Workers
 from sampan.lib.log import fields
-from sampan.lib.sqlitespare import CHECKPOINT_PAGES, keep_spare_pages, reserve_log
+from sampan.lib.sqlitespare import CHECKPOINT_PAGES, ensure_spare_pages, reserve_wal
 
 log = logging.getLogger(__name__)
 
@@ -127,7 +127,7 @@ class HubDatabase:
             self._reserve_pages()
         path = self._engine.url.database
         if self.is_sqlite and path and Path(f"{path}-wal").exists():
-            reserve_log(Path(path))
+            reserve_wal(Path(path))
 
     def _reserve_pages(self) -> None:
         """Keep free pages in an SQLite file, so that removals work on a full disk."""
@@ -137,7 +137,7 @@ class HubDatabase:
         try:
             driver_connection = connection.driver_connection
             assert isinstance(driver_connection, sqlite3.Connection)
-            keep_spare_pages(driver_connection)
+            ensure_spare_pages(driver_connection)
         finally:
             connection.close()
 
@@ -215,8 +215,8 @@ def _open_postgresql(url: sqlalchemy.URL) -> Engine:
     try:
         return sqlalchemy.create_engine(
             url,
-            pool_size=WORKERS,
-            max_overflow=WORKERS,
+            pool_size=MAX_WORKERS,
+            max_overflow=MAX_WORKERS,
             pool_pre_ping=True,
             hide_parameters=True,  # hashes and sealed secrets don't belong in a log's tracebacks
         )
@@ -233,8 +233,8 @@ def _open_sqlite(url: sqlalchemy.URL) -> Engine:
     engine = sqlalchemy.create_engine(
         url,
         poolclass=sqlalchemy.pool.QueuePool,
-        pool_size=WORKERS,
-        max_overflow=WORKERS,
+        pool_size=MAX_WORKERS,
+        max_overflow=MAX_WORKERS,
         hide_parameters=True,
         connect_args={"check_same_thread": False, "timeout": BUSY_TIMEOUT_S},
     )

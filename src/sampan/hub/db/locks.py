@@ -15,7 +15,7 @@ from sqlalchemy import Connection
 from sqlalchemy.exc import DBAPIError
 
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.concurrency.tasks import TaskGroup, tasks_beside
+from sampan.lib.concurrency.tasks import TaskGroup, background_tasks
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 
@@ -84,7 +84,7 @@ async def run_while_leader(
         while True:
             if await workers.run(lock.try_acquire):
                 log.info("this hub does the jobs")
-                async with tasks_beside() as tasks:
+                async with background_tasks() as tasks:
                     start(tasks)
                     while await workers.run(lock.is_held):  # noqa: ASYNC110 - nobody tells
                         await asyncio.sleep(POLL_INTERVAL_S)

@@ -21,7 +21,7 @@ from sampan.hub.mail.messages import Email
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 
 log = logging.getLogger(__name__)
 
@@ -79,7 +79,7 @@ class Outbox:
 
 def _make_tls_context(settings: MailSettings) -> ssl.SSLContext:
     try:
-        return client_context(settings.ca)
+        return make_client_context(settings.ca)
     except OSError as error:
         raise InvalidArgument(f"[mail] ca: {error}") from error
 

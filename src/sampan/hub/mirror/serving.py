@@ -59,7 +59,7 @@ from sampan.hub.v2.serving import (
     make_not_modified_response,
     send_chunks,
 )
-from sampan.lib.concurrency.tasks import TaskGroup, repeat, tasks_beside
+from sampan.lib.concurrency.tasks import TaskGroup, background_tasks, run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.lib.web.proxies import read_proxies
@@ -110,15 +110,15 @@ class Mirror:
 
     async def __aenter__(self) -> Self:
         self._exit_stack.push_async_callback(self._client.close)
-        self._tasks = await self._exit_stack.enter_async_context(tasks_beside())
+        self._tasks = await self._exit_stack.enter_async_context(background_tasks())
         evict = partial(self._workers.run, self._cache.evict_if_needed)
         error_message = "mirrored images not tidied"
         self._tasks.create_task(
-            repeat(
+            run_periodically(
                 evict,
-                every_s=EVICTION_INTERVAL_S,
-                first_after_s=EVICTION_INTERVAL_S,
-                complaint=error_message,
+                interval_s=EVICTION_INTERVAL_S,
+                initial_delay_s=EVICTION_INTERVAL_S,
+                error_message=error_message,
             )
         )
         return self

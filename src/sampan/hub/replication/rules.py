@@ -24,7 +24,7 @@ from sampan.hub.db.schema import namespaces
 from sampan.hub.replication.names import ReplicationSide, check_pair, parse_side
 from sampan.hub.replication.schema import copies
 from sampan.hub.retention.retention import check_patterns
-from sampan.lib.concurrency.clock import LOOK_NS
+from sampan.lib.concurrency.clock import CLOCK_CHECK_NS
 
 CLAIM_TTL_NS = 300 * 10**9  # a hub that does not renew its claim for this long is presumed dead
 MAX_LOG_LENGTH = 64 << 10  # characters
@@ -151,7 +151,7 @@ def _match_claimable(now: int) -> ColumnElement[bool]:
     is_unclaimed = or_(
         claimed_ns.is_(None), ~claimed_ns.between(now - CLAIM_TTL_NS, now + CLAIM_TTL_NS)
     )
-    is_skewed = (due_ns - now - LOOK_NS) // 10**9 > copies.c.every_s
+    is_skewed = (due_ns - now - CLOCK_CHECK_NS) // 10**9 > copies.c.every_s
     return copies.c.is_active & ((due_ns <= now) | is_skewed) & is_unclaimed
 
 

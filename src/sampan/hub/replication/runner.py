@@ -31,7 +31,7 @@ from sampan.hub.replication.names import ReplicationSide, is_tag_selected
 from sampan.hub.replication.rules import ReplicationRule
 from sampan.hub.retention.retention import find_subject_digest
 from sampan.hub.v2.repositories import find_id
-from sampan.lib.concurrency.tasks import TaskGroup, repeat
+from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
@@ -71,7 +71,9 @@ class ReplicationRunner(Collaborator):
         """Start each rule in its own task when it becomes due, until cancelled."""
         async with TaskGroup() as tasks:
             start = partial(self.start_due, tasks)
-            await repeat(start, every_s=POLL_INTERVAL_S, complaint="copies not made")
+            await run_periodically(
+                start, interval_s=POLL_INTERVAL_S, error_message="copies not made"
+            )
 
     async def start_due(self, tasks: TaskGroup) -> None:
         """Start a task for each copy rule that is due by its schedule or after a push."""

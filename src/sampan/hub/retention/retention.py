@@ -11,7 +11,7 @@ import msgspec
 
 from sampan.errors import InvalidArgument
 from sampan.hub.retention.patterns import check_pattern, matches_any
-from sampan.lib.concurrency.clock import is_ahead
+from sampan.lib.concurrency.clock import is_in_future
 
 DAY_NS = 24 * 3600 * 10**9
 MAX_RULE_VALUE = 100_000
@@ -98,7 +98,7 @@ def decide(
     in_scope = [tag for tag in images if not rule.only or matches_any(tag.name, rule.only)]
     in_scope_names = {tag.name for tag in in_scope}
     # Tags dated in the future by a wrong clock are kept without displacing other tags.
-    future_count = sum(is_ahead(tag.pushed_ns, now_ns) for tag in in_scope)
+    future_count = sum(is_in_future(tag.pushed_ns, now_ns) for tag in in_scope)
     newest = {tag.name for tag in in_scope[: rule.newest + future_count if rule.newest else 0]}
     reasons = {
         tag.name: _find_keep_reason(tag, rule, now_ns, newest, immutable)

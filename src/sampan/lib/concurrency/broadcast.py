@@ -16,7 +16,7 @@ class Subscription(Generic[Item]):
     """
 
     def __init__(self, limit: int) -> None:
-        self.waiting: deque[Item] = deque(maxlen=limit)
+        self.queue: deque[Item] = deque(maxlen=limit)
         self.changed = asyncio.Event()
         self.is_closed = False
 
@@ -24,16 +24,16 @@ class Subscription(Generic[Item]):
         return self
 
     async def __anext__(self) -> Item:
-        while not self.waiting:
+        while not self.queue:
             if self.is_closed:
                 raise StopAsyncIteration
             self.changed.clear()
             await self.changed.wait()
-        return self.waiting.popleft()
+        return self.queue.popleft()
 
-    def take(self, most: int) -> list[Item]:
+    def pop_queued(self, max_items: int) -> list[Item]:
         """Remove and return up to `max_items` queued items, without waiting."""
-        return [self.waiting.popleft() for _ in range(min(most, len(self.waiting)))]
+        return [self.queue.popleft() for _ in range(min(max_items, len(self.queue)))]
 
 
 class Broadcaster(Generic[Item]):
@@ -49,7 +49,7 @@ class Broadcaster(Generic[Item]):
 
     def publish(self, item: Item) -> None:
         for subscription in self._subscriptions:
-            subscription.waiting.append(item)
+            subscription.queue.append(item)
             subscription.changed.set()
 
     def close(self) -> None:

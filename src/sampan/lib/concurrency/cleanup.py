@@ -4,9 +4,9 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 
-from sampan.lib.concurrency.workers import finish
+from sampan.lib.concurrency.workers import await_completion
 
-LIMIT_S = 10.0
+CLEANUP_TIMEOUT_S = 10.0
 
 log = logging.getLogger(__name__)
 
@@ -17,14 +17,14 @@ async def run_shielded(action: Callable[[], Awaitable[object]], *, what: str) ->
     On timeout, the action is cancelled and not awaited. Work that hangs in a thread, such as an
     unmount, is left running.
     """
-    work = asyncio.ensure_future(_act(action, what))
-    await finish(asyncio.ensure_future(asyncio.wait([work], timeout=LIMIT_S)))
+    work = asyncio.ensure_future(_await_logging_errors(action, what))
+    await await_completion(asyncio.ensure_future(asyncio.wait([work], timeout=CLEANUP_TIMEOUT_S)))
     if not work.done():
-        log.error("cleanup timed out what=%s limit_s=%s", what, LIMIT_S)
+        log.error("cleanup timed out what=%s limit_s=%s", what, CLEANUP_TIMEOUT_S)
         work.cancel()
 
 
-async def _act(action: Callable[[], Awaitable[object]], what: str) -> None:
+async def _await_logging_errors(action: Callable[[], Awaitable[object]], what: str) -> None:
     """Await the cleanup action, and log its failure under `what` instead of raising it."""
     try:
         await action()
@@ -32,7 +32,7 @@ async def _act(action: Callable[[], Awaitable[object]], what: str) -> None:
         log.exception("cleanup failed what=%s", what)
 
 
-def attempt(action: Callable[..., object], *args: object, what: str) -> None:
+def call_logging_errors(action: Callable[..., object], *args: object, what: str) -> None:
     """Call `action`, and log its failure instead of raising it."""
     try:
         action(*args)

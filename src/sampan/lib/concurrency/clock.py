@@ -16,8 +16,8 @@ from typing import Protocol
 
 from sampan.lib.units import NANOS
 
-LOOK_NS = 60 * NANOS  # how often a wall-clock wait checks for a clock change
-REPEAT_NS = 3 * 3600 * NANOS  # as in cron(8), a smaller clock jump does not repeat a run
+CLOCK_CHECK_NS = 60 * NANOS  # how often a wall-clock wait checks for a clock change
+MAX_CLOCK_JUMP_NS = 3 * 3600 * NANOS  # as in cron(8), a smaller clock jump does not repeat a run
 
 
 class Clock(Protocol):
@@ -41,29 +41,29 @@ class SystemClock:
         await asyncio.sleep(max(0, duration_ns) / NANOS)
 
 
-def is_ahead(stored_ns: int, now_ns: int) -> bool:
+def is_in_future(stored_ns: int, now_ns: int) -> bool:
     """Return whether a timestamp of a past event is more than a minute in the future.
 
     Such a timestamp came from an incorrect clock. The caller should restart a grace period by
     storing `now_ns` instead, and treat periodic work that last ran at that time as due.
     """
-    return stored_ns > now_ns + LOOK_NS
+    return stored_ns > now_ns + CLOCK_CHECK_NS
 
 
-def is_recent(stored_ns: int, span_ns: int, now_ns: int) -> bool:
+def is_recent(stored_ns: int, window_ns: int, now_ns: int) -> bool:
     """Return whether a timestamp is less than `window_ns` old, and not from a wrong clock."""
-    return now_ns < stored_ns + span_ns and not is_ahead(stored_ns, now_ns)
+    return now_ns < stored_ns + window_ns and not is_in_future(stored_ns, now_ns)
 
 
-def correct_due(due_ns: int, now_ns: int, find_next: Callable[[int], int | None]) -> int:
+def correct_due_time(due_ns: int, now_ns: int, find_next: Callable[[int], int | None]) -> int:
     """Return a schedule's next run: `due_ns`, unless it was computed while the clock was ahead.
 
     `find_next` returns the first scheduled time after a timestamp. One run within the next three
     hours may be skipped, because it has just been executed. The result may be up to a minute in the
     past, so that a caller that polls once a minute misses no run.
     """
-    first_ns = find_next(now_ns - LOOK_NS)
+    first_ns = find_next(now_ns - CLOCK_CHECK_NS)
     if not first_ns or due_ns <= max(first_ns, now_ns):
         return due_ns
-    is_done = first_ns < now_ns + REPEAT_NS and find_next(first_ns) == due_ns
+    is_done = first_ns < now_ns + MAX_CLOCK_JUMP_NS and find_next(first_ns) == due_ns
     return due_ns if is_done else first_ns

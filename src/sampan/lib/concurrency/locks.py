@@ -12,15 +12,15 @@ class KeyedLocks:
         self._locks: dict[str, tuple[asyncio.Lock, int]] = {}
 
     @asynccontextmanager
-    async def hold(self, key: str, limit_s: float | None = None) -> AsyncIterator[None]:
+    async def hold(self, key: str, timeout_s: float | None = None) -> AsyncIterator[None]:
         """Hold the lock of `key`. Raises TimeoutError if it isn't free within `timeout_s`."""
         lock, users = self._locks.get(key, (asyncio.Lock(), 0))
         self._locks[key] = (lock, users + 1)
         try:
-            if limit_s is None:
+            if timeout_s is None:
                 await lock.acquire()
             else:
-                async with asyncio.timeout(limit_s):
+                async with asyncio.timeout(timeout_s):
                     await lock.acquire()
             try:
                 yield

@@ -23,14 +23,14 @@ import msgspec
 from sampan.errors import DataLoss, SampanError
 from sampan.lib.concurrency.workers import Workers
 
-TIME_S = 300  # CPU time
-MEMORY_BYTES = 1 << 30
-ANSWER_BYTES = 64 << 20
-_REASON = 300  # characters
+MAX_CPU_TIME_S = 300  # CPU time
+MAX_MEMORY_BYTES = 1 << 30
+MAX_RESULT_BYTES = 64 << 20
+_MAX_REASON_LENGTH = 300  # characters
 _PDEATHSIG = 1
 
 
-class NotRead(DataLoss):
+class ReaderFailed(DataLoss):
     """The reader's process has failed, or has exceeded a limit."""
 
 
@@ -42,32 +42,33 @@ async def run_reader(
 ) -> bytes:
     """Run `module`, whose main calls `serve_reader`, and return its JSON output.
 
-    `feed` writes the process's standard input, in a thread. Raises NotRead, and what `feed` raises.
+    `feed` writes the process's standard input, in a thread. Raises ReaderFailed, and what `feed`
+    raises.
     """
     command = [sys.executable, "-P", "-m", module, *arguments]
-    source, sink = os.pipe()
-    with os.fdopen(sink, "wb") as file:
+    read_fd, write_fd = os.pipe()
+    with os.fdopen(write_fd, "wb") as file:
         try:
             process = await asyncio.create_subprocess_exec(
-                *command, stdin=source, stdout=PIPE, stderr=PIPE
+                *command, stdin=read_fd, stdout=PIPE, stderr=PIPE
             )
         finally:
-            os.close(source)
+            os.close(read_fd)
         try:
-            feeding = asyncio.ensure_future(workers.run(_feed, file, feed))
-            answer, said = await process.communicate()
+            feed_task = asyncio.ensure_future(workers.run(_feed, file, feed))
+            stdout, stderr = await process.communicate()
         finally:
             with suppress(ProcessLookupError):
                 process.kill()
             await process.wait()
-            await asyncio.wait([feeding])
-    feeding.result()
+            await asyncio.wait([feed_task])
+    feed_task.result()
     if process.returncode == 0:
-        return answer
-    reason = said.decode("utf-8", "replace").strip().rpartition("\n")[2]
+        return stdout
+    reason = stderr.decode("utf-8", "replace").strip().rpartition("\n")[2]
     if process.returncode == -signal.SIGXCPU:
-        reason = f"reading it takes more than {TIME_S} seconds"
-    raise NotRead(reason or f"the reader process exited with status {process.returncode}")
+        reason = f"reading it takes more than {MAX_CPU_TIME_S} seconds"
+    raise ReaderFailed(reason or f"the reader process exited with status {process.returncode}")
 
 
 def _feed(file: BinaryIO, feed: Callable[[BinaryIO], None] | None) -> None:
@@ -84,22 +85,22 @@ def serve_reader(work: Callable[[], object]) -> None:
         Path("/proc/self/oom_score_adj").write_text("1000")
     os.nice(10)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    resource.setrlimit(resource.RLIMIT_CPU, (TIME_S, TIME_S + 1))
-    resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
+    resource.setrlimit(resource.RLIMIT_CPU, (MAX_CPU_TIME_S, MAX_CPU_TIME_S + 1))
+    resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
     try:
-        answer = _encode(work())
+        output = _encode(work())
     except MemoryError:
-        sys.exit(f"reading it takes more than {MEMORY_BYTES >> 20} MB of memory")
+        sys.exit(f"reading it takes more than {MAX_MEMORY_BYTES >> 20} MB of memory")
     except SampanError as error:
-        sys.exit(error.message[:_REASON])
+        sys.exit(error.message[:_MAX_REASON_LENGTH])
     except Exception as error:  # noqa: BLE001 - process boundary: blame the input
-        sys.exit(f"{type(error).__name__}: {error}"[:_REASON])
-    sys.stdout.buffer.write(answer)
+        sys.exit(f"{type(error).__name__}: {error}"[:_MAX_REASON_LENGTH])
+    sys.stdout.buffer.write(output)
 
 
-def _encode(answer: object) -> bytes:
+def _encode(result: object) -> bytes:
     """Encode the result as JSON; raise MemoryError if it is too large."""
-    data = msgspec.json.encode(answer)
-    if len(data) > ANSWER_BYTES:
+    data = msgspec.json.encode(result)
+    if len(data) > MAX_RESULT_BYTES:
         raise MemoryError
     return data

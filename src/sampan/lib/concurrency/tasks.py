@@ -14,22 +14,22 @@ log = logging.getLogger(__name__)
 Item = TypeVar("Item")
 
 
-async def repeat(
+async def run_periodically(
     work: Callable[[], Awaitable[object]],
     *,
-    every_s: float,
-    first_after_s: float = 0.0,
-    complaint: str,
+    interval_s: float,
+    initial_delay_s: float = 0.0,
+    error_message: str,
 ) -> None:
     """Call `work` at intervals until cancelled. A failure is logged with `error_message`."""
-    pause_s = first_after_s
+    delay_s = initial_delay_s
     while True:
-        await asyncio.sleep(pause_s)
-        pause_s = every_s
+        await asyncio.sleep(delay_s)
+        delay_s = interval_s
         try:
             await work()
         except Exception:  # task boundary: the next run may succeed
-            log.exception(complaint)
+            log.exception(error_message)
 
 
 def handle_signal(number: signal.Signals, callback: Callable[[], object]) -> None:
@@ -40,8 +40,8 @@ def handle_signal(number: signal.Signals, callback: Callable[[], object]) -> Non
     """
     loop = asyncio.get_running_loop()
     loop.add_signal_handler(number, lambda: None)
-    wakeup = signal.set_wakeup_fd(-1)
-    signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
+    wakeup_fd = signal.set_wakeup_fd(-1)
+    signal.set_wakeup_fd(wakeup_fd, warn_on_full_buffer=False)
     signal.signal(number, lambda *_: loop.call_soon_threadsafe(callback))
     signal.siginterrupt(number, False)
 
@@ -103,8 +103,8 @@ if sys.version_info < (3, 11, 3):
             trace: TracebackType | None,
         ) -> None:
             await super().__aexit__(kind, error, trace)
-            is_only_late = self.expired() and _count_cancellations() <= self._cancelled_before
-            if is_only_late and kind is asyncio.CancelledError:
+            is_timeout_only = self.expired() and _count_cancellations() <= self._cancelled_before
+            if is_timeout_only and kind is asyncio.CancelledError:
                 raise TimeoutError from error
 
     asyncio.timeouts.Timeout = _Timeout  # type: ignore[misc]  # used by `asyncio.timeout`
@@ -115,12 +115,12 @@ def _count_cancellations() -> int:
     return task.cancelling() if task else 0
 
 
-class _Over(Exception):
+class _BodyFinished(Exception):
     """Raised when the body of `background_tasks` exits normally."""
 
 
 @asynccontextmanager
-async def tasks_beside() -> AsyncIterator[TaskGroup]:
+async def background_tasks() -> AsyncIterator[TaskGroup]:
     """Yield a task group whose tasks are cancelled when the body exits.
 
     A failing task cancels the body. Errors of the tasks and the body are raised as an
@@ -129,13 +129,13 @@ async def tasks_beside() -> AsyncIterator[TaskGroup]:
     try:
         async with TaskGroup() as group:
             yield group
-            raise _Over  # noqa: TRY301 - an exception makes the group cancel its tasks
-    except* _Over:
+            raise _BodyFinished  # noqa: TRY301 - an exception makes the group cancel its tasks
+    except* _BodyFinished:
         pass
 
 
-async def read_while(
-    work: Callable[[], Awaitable[None]], items: AsyncIterator[Item], end: Callable[[], None]
+async def read_while_running(
+    work: Callable[[], Awaitable[None]], items: AsyncIterator[Item], close_items: Callable[[], None]
 ) -> AsyncGenerator[Item, None]:
     """Run `work` as a task and yield the `items` that it produces; then raise its failure, if any.
 
@@ -143,7 +143,7 @@ async def read_while(
     reader stops early, the work is cancelled and awaited.
     """
     task = asyncio.ensure_future(work())  # awaited below, whatever happens
-    task.add_done_callback(lambda _: end())
+    task.add_done_callback(lambda _: close_items())
     try:
         async for item in items:
             yield item

@@ -19,8 +19,8 @@ from sampan.lib.concurrency.workers import run_in_own_thread, shield
 Result = TypeVar("Result")
 
 CHUNK_BYTES = 256 * 1024
-OWN_PIECE_BYTES = 32 * 1024  # smaller writes are buffered
-CHUNKS = 2  # from a thread to the event loop
+MIN_ZERO_COPY_BYTES = 32 * 1024  # smaller writes are buffered
+MAX_QUEUED_CHUNKS = 2  # from a thread to the event loop
 BATCH_BYTES = 2 << 20  # at most two batches are queued for a thread
 
 
@@ -32,13 +32,13 @@ class BlockingSource(Protocol):
     def read(self, size: int, /) -> bytes: ...
 
 
-class ThreadOutlet(Protocol):
+class DirectSink(Protocol):
     """A destination that a thread can write to without the event loop."""
 
     async def open(self) -> bool:
         """Prepare for `write`; return False if the bytes must go through the loop after all."""
 
-    def write(self, pieces: list[bytes | memoryview]) -> None:
+    def write(self, chunks: list[bytes | memoryview]) -> None:
         """Send the chunks, blocking the calling thread. Raises ConnectionError."""
 
     def interrupt(self) -> None:
@@ -48,7 +48,7 @@ class ThreadOutlet(Protocol):
         """Release the open sink after the last `write`."""
 
 
-class ThreadInlet(AsyncIterator[bytes], BlockingSource):
+class DirectSource(AsyncIterator[bytes], BlockingSource):
     """A source that a thread may be able to read without the event loop."""
 
     @abstractmethod
@@ -64,27 +64,27 @@ class ThreadInlet(AsyncIterator[bytes], BlockingSource):
         """Release the open source after the last `read`."""
 
 
-class _Outgoing:
+class _ThreadWriter:
     """The writer side of `stream_from_thread`: buffers small writes and applies back-pressure."""
 
-    def __init__(self, *, has_outlet: bool) -> None:
+    def __init__(self, *, has_direct_sink: bool) -> None:
         self._loop = asyncio.get_running_loop()
-        self._asks_for_outlet = has_outlet
+        self._may_request_sink = has_direct_sink
         self._buffer = bytearray()
         self.chunks: asyncio.Queue[bytes | None] = asyncio.Queue()  # b"" requests the sink
-        self.room = threading.Semaphore(CHUNKS)
-        self.answered = threading.Event()  # the direct sink is open, or unavailable
-        self.outlet: ThreadOutlet | None = None
+        self.free_slots = threading.Semaphore(MAX_QUEUED_CHUNKS)
+        self.sink_decided = threading.Event()  # the direct sink is open, or unavailable
+        self.direct_sink: DirectSink | None = None
         self.is_abandoned = False
 
     def write(self, data: bytes | memoryview, /) -> int:
-        if self._asks_for_outlet and len(self._buffer) + len(data) >= CHUNK_BYTES:
-            self._asks_for_outlet = False
-            self._hand_over(b"")
-            self.answered.wait()
-        if self.outlet is not None and len(data) >= OWN_PIECE_BYTES:
+        if self._may_request_sink and len(self._buffer) + len(data) >= CHUNK_BYTES:
+            self._may_request_sink = False
+            self._enqueue(b"")
+            self.sink_decided.wait()
+        if self.direct_sink is not None and len(data) >= MIN_ZERO_COPY_BYTES:
             buffer, self._buffer = self._buffer, bytearray()
-            self.outlet.write([memoryview(buffer), data])
+            self.direct_sink.write([memoryview(buffer), data])
         else:
             self._buffer += data
             if len(self._buffer) >= CHUNK_BYTES:
@@ -93,55 +93,55 @@ class _Outgoing:
 
     def flush(self) -> None:
         buffer, self._buffer = self._buffer, bytearray()
-        if buffer and self.outlet is not None:
-            self.outlet.write([memoryview(buffer)])
+        if buffer and self.direct_sink is not None:
+            self.direct_sink.write([memoryview(buffer)])
         elif buffer:
-            self._hand_over(bytes(buffer))
+            self._enqueue(bytes(buffer))
 
-    def _hand_over(self, chunk: bytes) -> None:
+    def _enqueue(self, chunk: bytes) -> None:
         """Block until the chunk can be queued. Raises BrokenPipeError if the reader is gone."""
         if self.is_abandoned:
             raise BrokenPipeError("the reader has gone")
-        self.room.acquire()
+        self.free_slots.acquire()
         self._loop.call_soon_threadsafe(self.chunks.put_nowait, chunk)
 
     def abandon(self) -> None:
         """Wake the writer wherever it waits, and make its next write fail."""
         self.is_abandoned = True
-        self.room.release()
-        self.answered.set()
-        if self.outlet is not None:
-            self.outlet.interrupt()
+        self.free_slots.release()
+        self.sink_decided.set()
+        if self.direct_sink is not None:
+            self.direct_sink.interrupt()
 
 
 async def stream_from_thread(
-    write: Callable[[BlockingSink], object], outlet: ThreadOutlet | None = None
+    write: Callable[[BlockingSink], object], direct_sink: DirectSink | None = None
 ) -> AsyncGenerator[bytes, None]:
     """Run `write(out)` in a thread and yield what it writes; its failure is raised at the end.
 
     Output longer than a chunk goes to `direct_sink` instead, if that can be opened.
     """
-    out = _Outgoing(has_outlet=outlet is not None)
+    out = _ThreadWriter(has_direct_sink=direct_sink is not None)
 
     def work() -> None:
         write(out)
         out.flush()
 
-    def finish(_: object) -> None:  # not in the `finally`, which a second cancellation cuts short
+    def on_done(_: object) -> None:  # not in the `finally`, which a second cancellation cuts short
         out.chunks.put_nowait(None)
-        if out.outlet is not None:
-            out.outlet.close()
+        if out.direct_sink is not None:
+            out.direct_sink.close()
 
     thread = asyncio.ensure_future(run_in_own_thread(work))
-    thread.add_done_callback(finish)
+    thread.add_done_callback(on_done)
     try:
         while (chunk := await out.chunks.get()) is not None:
-            out.room.release()
+            out.free_slots.release()
             if chunk:
                 yield chunk
-            elif outlet is not None:
-                out.outlet = outlet if await outlet.open() else None
-                out.answered.set()
+            elif direct_sink is not None:
+                out.direct_sink = direct_sink if await direct_sink.open() else None
+                out.sink_decided.set()
         await thread
     finally:
         if not thread.done():
@@ -149,14 +149,14 @@ async def stream_from_thread(
         await asyncio.gather(thread, return_exceptions=True)
 
 
-class _Incoming:
+class _ThreadReader:
     """A file for a thread to read, which a task fills from `source`."""
 
     def __init__(self, source: AsyncIterator[bytes]) -> None:
         self._loop = asyncio.get_running_loop()
         self._chunks: SimpleQueue[bytes | None] = SimpleQueue()  # None: end of batch; b"": EOF
-        self._rest = b""
-        self._room = asyncio.Semaphore(1)
+        self._remainder = b""
+        self._free_batches = asyncio.Semaphore(1)
         self.failure: Exception | None = None
         self.task = asyncio.create_task(self._fill(source))
 
@@ -170,7 +170,7 @@ class _Incoming:
                 if batch_bytes >= BATCH_BYTES:
                     batch_bytes = 0
                     self._chunks.put(None)
-                    await self._room.acquire()
+                    await self._free_batches.acquire()
         except Exception as error:  # noqa: BLE001 - raised again, for the reader and its caller
             self.failure = error
         finally:
@@ -186,13 +186,13 @@ class _Incoming:
 
     def read(self, size: int, /) -> bytes:
         """Return up to `size` bytes, waiting for at least one; b"" at the end of the stream."""
-        while (chunk := self._rest or self._chunks.get()) is None:
-            self._loop.call_soon_threadsafe(self._room.release)
+        while (chunk := self._remainder or self._chunks.get()) is None:
+            self._loop.call_soon_threadsafe(self._free_batches.release)
         if not chunk:
             self._chunks.put(chunk)  # for the next call
         if self.failure is not None:
             raise self.failure
-        self._rest = chunk[size:]
+        self._remainder = chunk[size:]
         return chunk[:size]
 
 
@@ -205,17 +205,18 @@ async def stream_to_thread(
     `read` and takes precedence over its error, since a broken stream looks like a corrupt archive.
     On cancellation, `read` gets Cancelled and the thread is awaited.
     """
-    file = source if isinstance(source, ThreadInlet) and source.open() else _Incoming(source)
+    file = source if isinstance(source, DirectSource) and source.open() else _ThreadReader(source)
     thread = asyncio.ensure_future(run_in_own_thread(read, file))
-    if isinstance(file, ThreadInlet):  # not in the `finally`: a second cancellation cuts that short
+    # Not in the `finally`: a second cancellation cuts that short.
+    if isinstance(file, DirectSource):
         thread.add_done_callback(lambda _: file.close())
     try:
         return await shield(thread)
     except Exception:
-        if isinstance(file, _Incoming) and file.failure is not None:
+        if isinstance(file, _ThreadReader) and file.failure is not None:
             raise file.failure from None
         raise
     finally:
         file.interrupt()
-        tasks = [file.task] if isinstance(file, _Incoming) else []
+        tasks = [file.task] if isinstance(file, _ThreadReader) else []
         await asyncio.gather(thread, *tasks, return_exceptions=True)

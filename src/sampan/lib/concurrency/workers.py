@@ -1,7 +1,7 @@
 """Blocking work goes through a bounded set of threads, so that the event loop never waits.
 
 A call that hangs (a dead file server, a paused process) occupies its thread. While calls are
-queued, the pool may therefore grow by two threads for each call that exceeds `STUCK_S`.
+queued, the pool may therefore grow by two threads for each call that exceeds `STUCK_THRESHOLD_S`.
 """
 
 import asyncio
@@ -20,8 +20,9 @@ from typing import Any, NamedTuple, TypeVar, cast
 
 Result = TypeVar("Result")
 
-WORKERS = 16  # blocking calls at once; tar and hashing release the GIL, SQLite has its own thread
-STUCK_S = 1.0  # a call that takes longer does not count toward the limit
+# Blocking calls at once; tar and hashing release the GIL, SQLite has its own thread.
+MAX_WORKERS = 16
+STUCK_THRESHOLD_S = 1.0  # a call that takes longer does not count toward the limit
 
 
 async def shield(work: "asyncio.Future[Result]") -> Result:
@@ -34,7 +35,7 @@ async def shield(work: "asyncio.Future[Result]") -> Result:
     return work.result()
 
 
-async def finish(work: "asyncio.Future[Result]") -> Result:
+async def await_completion(work: "asyncio.Future[Result]") -> Result:
     """Return the result of `work`; if cancelled, wait for `work` to finish, then re-raise."""
     try:
         return await shield(work)
@@ -47,7 +48,7 @@ async def finish(work: "asyncio.Future[Result]") -> Result:
         raise
 
 
-class _Promise(asyncio.Future[Any]):
+class _CallFuture(asyncio.Future[Any]):
     """The future of a call in a thread. It can't be cancelled: a cancelled task that awaits it
     notices its cancellation only when the call is done.
     """
@@ -57,7 +58,7 @@ class _Promise(asyncio.Future[Any]):
         return False
 
 
-class _Inbox:
+class _ResultQueue:
     """A queue that delivers completed calls to one event loop.
 
     Waking the loop often costs more than the call, so one wakeup delivers all pending results.
@@ -65,40 +66,40 @@ class _Inbox:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
-        self.underway = 0
-        self.relief: asyncio.TimerHandle | None = None  # set while calls are queued
-        self.ended: deque[tuple[_Promise, object, BaseException | None]] = deque()
-        self._is_woken = False
+        self.in_flight = 0
+        self.growth_timer: asyncio.TimerHandle | None = None  # set while calls are queued
+        self.completed: deque[tuple[_CallFuture, object, BaseException | None]] = deque()
+        self._is_wakeup_pending = False
 
-    def put(self, promise: _Promise, result: object, error: BaseException | None) -> None:
+    def put(self, future: _CallFuture, result: object, error: BaseException | None) -> None:
         """Hand a call's result or error to the event loop. Any thread may call this."""
-        self.ended.append((promise, result, error))
-        if not self._is_woken:
-            self._is_woken = True
+        self.completed.append((future, result, error))
+        if not self._is_wakeup_pending:
+            self._is_wakeup_pending = True
             with suppress(RuntimeError):  # the loop is closed: nobody waits any more
-                self.loop.call_soon_threadsafe(self._settle)
+                self.loop.call_soon_threadsafe(self._deliver_results)
 
-    def _settle(self) -> None:
+    def _deliver_results(self) -> None:
         """Set the results or errors of all finished calls on their futures."""
-        self._is_woken = False  # reset first, so that later results wake the loop
+        self._is_wakeup_pending = False  # reset first, so that later results wake the loop
         try:
-            while self.ended:
-                promise, result, error = self.ended.popleft()
-                self.underway -= 1
+            while self.completed:
+                future, result, error = self.completed.popleft()
+                self.in_flight -= 1
                 if error is None:
-                    promise.set_result(result)
+                    future.set_result(result)
                 else:
-                    promise.set_exception(error)
+                    future.set_exception(error)
         finally:
-            if self.ended:  # a future rejected its exception (StopIteration); deliver the rest
-                self.loop.call_soon(self._settle)
+            if self.completed:  # a future rejected its exception (StopIteration); deliver the rest
+                self.loop.call_soon(self._deliver_results)
 
 
 class _Call(NamedTuple):
     function: Callable[[], object]
     context: Context
-    promise: _Promise
-    inbox: _Inbox
+    promise: _CallFuture
+    inbox: _ResultQueue
 
 
 class Workers:
@@ -112,33 +113,39 @@ class Workers:
     With a `limit` of one the calls never overlap, however long they take.
     """
 
-    def __init__(self, limit: int = WORKERS, name: str = "worker") -> None:
+    def __init__(self, limit: int = MAX_WORKERS, name: str = "worker") -> None:
         self._limit = limit
         self._name = name
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         self._threads: dict[Thread, float] = {}  # start time of each thread's call; `inf` if idle
-        self._inbox: _Inbox | None = None
+        self._result_queue: _ResultQueue | None = None
         self._abandoned: dict[str, Thread] = {}  # timed-out calls, by key
-        self.end = weakref.finalize(self, self._calls.put, None)
+        self.signal_stop = weakref.finalize(self, self._calls.put, None)
 
     async def run(self, function: Callable[..., Result], *args: object, **kwargs: object) -> Result:
         """Call `function` in a thread and return its result; cancellation waits for the call."""
         loop = asyncio.get_running_loop()
-        inbox = self._inbox
-        if inbox is None or inbox.loop is not loop:
-            inbox = self._inbox = _Inbox(loop)
-        promise = _Promise(loop=loop)
+        result_queue = self._result_queue
+        if result_queue is None or result_queue.loop is not loop:
+            result_queue = self._result_queue = _ResultQueue(loop)
+        future = _CallFuture(loop=loop)
         call = partial(function, *args, **kwargs) if args or kwargs else function
-        inbox.underway += 1
-        if inbox.underway > len(self._threads) < self._limit:
+        result_queue.in_flight += 1
+        if result_queue.in_flight > len(self._threads) < self._limit:
             self._add_thread()
-        self._calls.put(_Call(call, copy_context(), promise, inbox))
-        if inbox.underway > len(self._threads) and inbox.relief is None and self._limit > 1:
-            inbox.relief = loop.call_later(STUCK_S, self._relieve, inbox)
-        return cast("Result", await promise)
+        self._calls.put(_Call(call, copy_context(), future, result_queue))
+        if (
+            result_queue.in_flight > len(self._threads)
+            and result_queue.growth_timer is None
+            and self._limit > 1
+        ):
+            result_queue.growth_timer = loop.call_later(
+                STUCK_THRESHOLD_S, self._grow_if_stuck, result_queue
+            )
+        return cast("Result", await future)
 
-    async def run_within(
-        self, limit_s: float | None, function: Callable[..., Result], *args: object, key: str = ""
+    async def run_with_timeout(
+        self, timeout_s: float | None, function: Callable[..., Result], *args: object, key: str = ""
     ) -> Result:
         """Call `function`, which only reads, and give up after `timeout_s` or when cancelled.
 
@@ -153,20 +160,20 @@ class Workers:
             raise TimeoutError(f"{key} still doesn't answer")
         outcome = Future[Result]()
         call = partial(copy_context().run, function, *args)
-        thread = Thread(target=_fulfil, args=(outcome, call), name="limited", daemon=True)
+        thread = Thread(target=_run_into_future, args=(outcome, call), name="limited", daemon=True)
         outcome.set_running_or_notify_cancel()
         thread.start()
-        limit = asyncio.timeout(limit_s)
+        timeout = asyncio.timeout(timeout_s)
         try:
-            async with limit:
+            async with timeout:
                 return await asyncio.wrap_future(outcome)
         except TimeoutError:
             if key and not outcome.done():
                 self._abandon(key, thread)
             raise
         except asyncio.CancelledError:  # a caller with a shorter timeout may also retry
-            if key and (end_s := limit.when()) is not None:
-                asyncio.get_running_loop().call_at(end_s, self._abandon, key, thread)
+            if key and (deadline_s := timeout.when()) is not None:
+                asyncio.get_running_loop().call_at(deadline_s, self._abandon, key, thread)
             raise
 
     def _abandon(self, key: str, thread: Thread) -> None:
@@ -176,22 +183,24 @@ class Workers:
     def _add_thread(self) -> None:
         name = f"{self._name}_{len(self._threads)}"
         arguments = (self._calls, self._threads, self._limit)
-        thread = Thread(target=_work, args=arguments, name=name, daemon=True)
+        thread = Thread(target=_run_worker, args=arguments, name=name, daemon=True)
         self._threads[thread] = inf
         thread.start()
 
-    def _relieve(self, inbox: _Inbox) -> None:
+    def _grow_if_stuck(self, result_queue: _ResultQueue) -> None:
         """Add threads for queued calls if other calls are stuck; check again while calls queue."""
-        inbox.relief = None
-        waiting = inbox.underway - len(self._threads)
-        for _ in range(min(waiting, _count_allowed(self._threads, self._limit))):
+        result_queue.growth_timer = None
+        waiting = result_queue.in_flight - len(self._threads)
+        for _ in range(min(waiting, _count_allowed_threads(self._threads, self._limit))):
             self._add_thread()
         if waiting > 0:
-            inbox.relief = inbox.loop.call_later(STUCK_S, self._relieve, inbox)
+            result_queue.growth_timer = result_queue.loop.call_later(
+                STUCK_THRESHOLD_S, self._grow_if_stuck, result_queue
+            )
 
     def close(self) -> None:
         """Stop the threads, and block until they have finished all queued calls."""
-        self.end()
+        self.signal_stop()
         for thread in list(self._threads):
             thread.join()
 
@@ -202,36 +211,38 @@ async def run_in_own_thread(function: Callable[..., Result], *args: object) -> R
     try:
         return await workers.run(function, *args)
     finally:
-        workers.end()
+        workers.signal_stop()
 
 
-def _fulfil(outcome: Future[Result], call: Callable[[], Result]) -> None:
+def _run_into_future(outcome: Future[Result], call: Callable[[], Result]) -> None:
     try:
         outcome.set_result(call())
     except BaseException as failure:  # noqa: BLE001 - the caller's, whatever it is
         outcome.set_exception(failure)
 
 
-def _count_allowed(threads: Mapping[Thread, float], limit: int) -> int:
+def _count_allowed_threads(threads: Mapping[Thread, float], limit: int) -> int:
     """Return how many more threads are allowed; a negative number means too many."""
-    latest = monotonic() - STUCK_S
-    return limit + 2 * sum(begun < latest for begun in list(threads.values())) - len(threads)
+    cutoff = monotonic() - STUCK_THRESHOLD_S
+    return limit + 2 * sum(started < cutoff for started in list(threads.values())) - len(threads)
 
 
-def _work(calls: "SimpleQueue[_Call | None]", threads: dict[Thread, float], limit: int) -> None:
+def _run_worker(
+    calls: "SimpleQueue[_Call | None]", threads: dict[Thread, float], limit: int
+) -> None:
     """Run calls from the queue until it is closed or this thread is surplus."""
-    own = current_thread()
+    thread = current_thread()
     while (call := calls.get()) is not None:
-        threads[own] = monotonic()
+        threads[thread] = monotonic()
         result = None
         error = None
         try:
             result = call.context.run(call.function)
         except BaseException as failure:  # noqa: BLE001 - the caller's, whatever it is
             error = failure
-        threads[own] = inf
-        if is_surplus := len(threads) > limit and _count_allowed(threads, limit) < 0:
-            del threads[own]
+        threads[thread] = inf
+        if is_surplus := len(threads) > limit and _count_allowed_threads(threads, limit) < 0:
+            del threads[thread]
         call.inbox.put(call.promise, result, error)
         del call, result, error
         if is_surplus:

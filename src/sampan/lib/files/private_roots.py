@@ -17,9 +17,9 @@ from msgspec import Struct
 
 from sampan.errors import Denied
 
-_OF_OTHERS = stat.S_IRWXG | stat.S_IRWXO
-_PASSAGE = stat.S_IXGRP | stat.S_IXOTH
-_OF_A_NEW_DISK = "lost+found"
+_GROUP_OTHER_BITS = stat.S_IRWXG | stat.S_IRWXO
+_TRAVERSE_BITS = stat.S_IXGRP | stat.S_IXOTH
+_LOST_AND_FOUND = "lost+found"
 
 
 class RootLayout(Struct, frozen=True, kw_only=True):
@@ -35,7 +35,7 @@ class RootLayout(Struct, frozen=True, kw_only=True):
     public: tuple[str, ...] = ()  # the program's entries whose modes are not changed
 
 
-class StaysOpen(Denied):
+class PathNotPrivate(Denied):
     def __init__(self, path: Path) -> None:
         super().__init__(
             f"other accounts can use {path}, and its mode or owner can't be changed",
@@ -43,31 +43,35 @@ class StaysOpen(Denied):
         )
 
 
-def close_root(root: Path, layout: RootLayout, *, owner: int = -1) -> None:
+def make_root_private(root: Path, layout: RootLayout, *, owner: int = -1) -> None:
     """Create the root if needed, and make the program's entries private. Blocks.
 
-    Raises StaysOpen if an entry remains accessible to other users, and OSError.
+    Raises PathNotPrivate if an entry remains accessible to other users, and OSError.
 
     The program's entries, and a root that contains nothing else, are chowned to the uid `owner`.
     """
     root.mkdir(parents=True, exist_ok=True, mode=layout.mode)
-    entries = [path for path in root.iterdir() if path.name not in {_OF_A_NEW_DISK, *layout.public}]
-    own = [path for path in entries if _is_own(path, layout)]
-    is_shared = any(path not in own and not _is_unused(path, layout) for path in entries)
+    entries = [
+        path for path in root.iterdir() if path.name not in {_LOST_AND_FOUND, *layout.public}
+    ]
+    program_entries = [path for path in entries if _is_program_entry(path, layout)]
+    is_shared = any(
+        path not in program_entries and not _is_unused(path, layout) for path in entries
+    )
     if not is_shared:
         with suppress(OSError):  # a network file system may refuse; the entries' modes then apply
             os.chown(root, owner, -1)
         with suppress(OSError):
             root.chmod(root.stat().st_mode & stat.S_ISGID | layout.mode)
     root_mode = root.stat().st_mode
-    for path in own:
-        if not _close(path, owner) and root_mode & stat.S_IXOTH:
-            raise StaysOpen(path)
-    if root_mode & _PASSAGE:
-        _create_closed(root, layout)
+    for path in program_entries:
+        if not _make_private(path, owner) and root_mode & stat.S_IXOTH:
+            raise PathNotPrivate(path)
+    if root_mode & _TRAVERSE_BITS:
+        _create_private_entries(root, layout)
 
 
-def _is_own(path: Path, layout: RootLayout) -> bool:
+def _is_program_entry(path: Path, layout: RootLayout) -> bool:
     if path.name in layout.marked:
         return any(any(path.glob(name)) for name in layout.marked[path.name])
     names = (*layout.folders, *layout.files, *layout.patterns)
@@ -80,7 +84,7 @@ def _is_unused(path: Path, layout: RootLayout) -> bool:
     return is_named and path.stat().st_uid == os.geteuid() and not any(path.glob("*"))
 
 
-def _close(path: Path, owner: int) -> bool:
+def _make_private(path: Path, owner: int) -> bool:
     """Set `owner` and clear group and other permissions on a path.
 
     Returns False if the path remains world-accessible or has the wrong owner.
@@ -95,16 +99,16 @@ def _close(path: Path, owner: int) -> bool:
             with suppress(OSError):
                 os.chown(path, owner, -1)
         mode = stat.S_IMODE(path.stat().st_mode)
-        if mode & _OF_OTHERS:
+        if mode & _GROUP_OTHER_BITS:
             with suppress(OSError):  # the result is checked: some file systems ignore modes
-                path.chmod(mode & ~_OF_OTHERS)
-        facts = path.stat()
-        return owner in {-1, facts.st_uid} and not facts.st_mode & stat.S_IRWXO
+                path.chmod(mode & ~_GROUP_OTHER_BITS)
+        info = path.stat()
+        return owner in {-1, info.st_uid} and not info.st_mode & stat.S_IRWXO
     except FileNotFoundError:  # a temporary file that was removed in the meantime
         return True
 
 
-def _create_closed(root: Path, layout: RootLayout) -> None:
+def _create_private_entries(root: Path, layout: RootLayout) -> None:
     for name in layout.folders:
         with suppress(FileExistsError):
             (root / name).mkdir(mode=0o700)

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from sampan.lib.text.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_lazily
 from sampan.lib.units import NANOS
 
 UNITS_NS = {
@@ -15,7 +15,7 @@ UNITS_NS = {
     "m": 60 * NANOS,
     "h": 3600 * NANOS,
 }
-_PART = compile_late(r"(\d*)(?:\.(\d*))?([a-zµμ]+)")
+_PART = compile_lazily(r"(\d*)(?:\.(\d*))?([a-zµμ]+)")
 
 
 def parse_duration_ns(text: str, units_ns: Mapping[str, int] = UNITS_NS) -> int:
@@ -26,12 +26,12 @@ def parse_duration_ns(text: str, units_ns: Mapping[str, int] = UNITS_NS) -> int:
     total = 0
     position = 0
     while match := _PART.match(rest, position):
-        whole = match[1]
+        integer_part = match[1]
         fraction = match[2] or ""
         unit = units_ns.get(match[3])
-        if unit is None or not whole + fraction:
+        if unit is None or not integer_part + fraction:
             break
-        total += int(whole or 0) * unit + int(fraction or 0) * unit // 10 ** len(fraction)
+        total += int(integer_part or 0) * unit + int(fraction or 0) * unit // 10 ** len(fraction)
         position = match.end()
     if not rest or position != len(rest) or total >= 1 << 63:
         raise ValueError(f"time: invalid duration {text!r}")
@@ -56,8 +56,8 @@ def format_duration(duration_ns: int) -> str:
 
 def _format_decimal(value: int, unit: int) -> str:
     """Format `value / unit` as a decimal number without trailing zeros."""
-    whole, fraction = divmod(value, unit)
+    integer_part, fraction = divmod(value, unit)
     if not fraction:
-        return str(whole)
+        return str(integer_part)
     digits = f"{fraction:0{len(str(unit)) - 1}d}".rstrip("0")
-    return f"{whole}.{digits}"
+    return f"{integer_part}.{digits}"

@@ -8,12 +8,12 @@ import time
 from datetime import UTC, datetime, timedelta
 
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.text.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_lazily
 from sampan.lib.units import NANOS
 
-ZERO = "0001-01-01T00:00:00Z"
+ZERO_TIME = "0001-01-01T00:00:00Z"
 
-_RFC3339 = compile_late(
+_RFC3339 = compile_lazily(
     r"(\d{4})-(\d\d)-(\d\d)(?:[Tt ](\d\d)(?::(\d\d)(?::(\d\d)(?:\.(\d{1,9})\d*)?)?)?)?"
     r"(Z|z|[+-]\d\d:\d\d)?"
 )
@@ -23,11 +23,11 @@ def now_ns() -> int:
     return time.time_ns()
 
 
-def format_ns(moment_ns: int, *, fixed: bool = False) -> str:
+def format_ns(time_ns: int, *, fixed: bool = False) -> str:
     """Format a timestamp as RFC 3339 in UTC; with `fixed` the fraction keeps all nine digits."""
-    if moment_ns == 0:
-        return ZERO
-    seconds, fraction = divmod(moment_ns, NANOS)
+    if time_ns == 0:
+        return ZERO_TIME
+    seconds, fraction = divmod(time_ns, NANOS)
     base = (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)).strftime(
         "%Y-%m-%dT%H:%M:%S"
     )
@@ -42,13 +42,13 @@ def parse_ns(text: str, *, local: bool = False) -> int:
 
     A time without a zone is in UTC, or with `local` in this process's time zone.
     """
-    if text in {"", ZERO}:
+    if text in {"", ZERO_TIME}:
         return 0
     match = _RFC3339.fullmatch(text)
     if match is None:
         raise ValueError(f"not an RFC 3339 time: {text!r}")
     year, month, day, hour, minute, second, fraction, zone = match.groups()
-    moment = datetime(
+    parsed = datetime(
         int(year),
         int(month),
         int(day),
@@ -57,17 +57,17 @@ def parse_ns(text: str, *, local: bool = False) -> int:
         int(second or 0),
         tzinfo=UTC,
     )
-    whole = moment - datetime(1970, 1, 1, tzinfo=UTC)
+    since_epoch = parsed - datetime(1970, 1, 1, tzinfo=UTC)
     if local and not zone:
-        whole = timedelta(seconds=moment.replace(tzinfo=None).timestamp())
+        since_epoch = timedelta(seconds=parsed.replace(tzinfo=None).timestamp())
     elif zone and zone not in "Zz":
         sign = 1 if zone[0] == "+" else -1
-        whole -= sign * timedelta(hours=int(zone[1:3]), minutes=int(zone[4:6]))
+        since_epoch -= sign * timedelta(hours=int(zone[1:3]), minutes=int(zone[4:6]))
     nanos = int((fraction or "").ljust(9, "0"))
-    return (whole.days * 86400 + whole.seconds) * NANOS + nanos
+    return (since_epoch.days * 86400 + since_epoch.seconds) * NANOS + nanos
 
 
-def parse_moment_ns(text: str, *, now: int | None = None) -> int:
+def parse_since_until_ns(text: str, *, now: int | None = None) -> int:
     """Parse a `since` or `until`: Unix seconds[.nanos], RFC 3339, or a duration before now.
 
     Raises ValueError.

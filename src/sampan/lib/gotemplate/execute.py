@@ -28,9 +28,9 @@ from sampan.lib.gotemplate.values import (
     GoStruct,
     NoValue,
     TemplateRow,
+    format_go_value,
+    get_go_type_name,
     is_true,
-    name_type,
-    show,
 )
 
 TYPE_CHECKING = False
@@ -76,15 +76,17 @@ class Execution:
     def output(self) -> str:
         return "".join(self._out)
 
-    def fail(self, node: TemplateNode, reason: str) -> TemplateError:
+    def make_error(self, node: TemplateNode, reason: str) -> TemplateError:
         """Build, without raising it, an error that includes the node's line and column."""
         before = self._text[: node.position]
         line = before.count("\n") + 1
         column = node.position - (before.rfind("\n") + 1)
         if line == 1:
             column += self._offset
-        where = f"{self._name}:{line}:{column}"
-        return TemplateError(f'template: {where}: executing "{self._name}" at <{node}>: {reason}')
+        location = f"{self._name}:{line}:{column}"
+        return TemplateError(
+            f'template: {location}: executing "{self._name}" at <{node}>: {reason}'
+        )
 
     def run(self, nodes: Iterable[TemplateNode], dot: object) -> None:
         """Execute the template nodes with `dot` as the value of `.`, adding to the output."""
@@ -94,14 +96,14 @@ class Execution:
             elif isinstance(node, ActionNode):
                 value = self._evaluate_pipeline(node.pipeline, dot)
                 if not node.pipeline.names:
-                    self._out.append(show(value))
+                    self._out.append(format_go_value(value))
             elif isinstance(node, BlockNode):
                 self._run_block(node, dot)
             elif isinstance(node, Jump):
                 raise _Break if node.source == "break" else _Continue
 
     def _run_block(self, node: BlockNode, dot: object) -> None:
-        mark = len(self._variables)
+        scope_start = len(self._variables)
         if node.source == "range":
             self._run_range(node, dot)
         else:
@@ -111,13 +113,13 @@ class Execution:
                 self.run(node.body, inner)
             else:
                 self.run(node.otherwise, dot)
-        del self._variables[mark:]
+        del self._variables[scope_start:]
 
     def _run_range(self, node: BlockNode, dot: object) -> None:
         names = node.pipeline.names
         value = self._evaluate_pipeline(node.pipeline, dot, declare=False)
         items = self._list_items(node, value)
-        mark = len(self._variables)
+        scope_start = len(self._variables)
         for key, item in items:
             if len(names) > 1:
                 self._variables.append((names[0], key))
@@ -130,7 +132,7 @@ class Execution:
             except _Break:
                 break
             finally:
-                del self._variables[mark:]
+                del self._variables[scope_start:]
         if not items:
             self.run(node.otherwise, dot)
 
@@ -144,7 +146,7 @@ class Execution:
             return list(enumerate(value))
         if isinstance(value, int) and not isinstance(value, bool):
             return [(number, number) for number in range(value)]
-        raise self.fail(node.pipeline, f"range can't iterate over {show(value)}")
+        raise self.make_error(node.pipeline, f"range can't iterate over {format_go_value(value)}")
 
     def _evaluate_pipeline(
         self, node: PipelineNode, dot: object, *, declare: bool = True
@@ -165,58 +167,58 @@ class Execution:
             if self._variables[index][0] == node.names[0]:
                 self._variables[index] = (node.names[0], value)
                 return
-        raise self.fail(node, f"undefined variable: {node.names[0]}")
+        raise self.make_error(node, f"undefined variable: {node.names[0]}")
 
-    def _evaluate_command(self, node: CommandNode, dot: object, final: object) -> object:
+    def _evaluate_command(self, node: CommandNode, dot: object, piped: object) -> object:
         """Evaluate one command of a pipeline; `piped` is the previous command's result."""
-        first, *rest = node.arguments
+        first, *operands = node.arguments
         if isinstance(first, Function):
-            return self._call(node, first, rest, dot, final)
+            return self._call(node, first, operands, dot, piped)
         if isinstance(first, Field):
-            arguments = [self._evaluate(argument, dot) for argument in rest]
-            if final is not _ABSENT:
-                arguments.append(final)
+            arguments = [self._evaluate(argument, dot) for argument in operands]
+            if piped is not _ABSENT:
+                arguments.append(piped)
             return self._read_field(first, dot, arguments)
-        if rest or final is not _ABSENT:
-            raise self.fail(first, f"can't give argument to non-function {first}")
+        if operands or piped is not _ABSENT:
+            raise self.make_error(first, f"can't give argument to non-function {first}")
         return self._evaluate(first, dot)
 
     def _call(
         self,
         node: CommandNode,
         function: Function,
-        rest: Sequence[TemplateNode],
+        operands: Sequence[TemplateNode],
         dot: object,
-        final: object,
+        piped: object,
     ) -> object:
         """Call a template function with `operands`, followed by the `piped` value if any."""
         if function.name in {"and", "or"}:
-            return self._short_circuit(function.name, rest, dot, final)
-        arguments = [self._evaluate(argument, dot) for argument in rest]
-        if final is not _ABSENT:
-            arguments.append(final)
-        least, most, run = self._functions[function.name]
-        if len(arguments) < least or (most is not None and len(arguments) > most):
-            wanted = f"at least {least}" if most is None else str(least)
-            raise self.fail(
+            return self._short_circuit(function.name, operands, dot, piped)
+        arguments = [self._evaluate(argument, dot) for argument in operands]
+        if piped is not _ABSENT:
+            arguments.append(piped)
+        min_args, max_args, implementation = self._functions[function.name]
+        if len(arguments) < min_args or (max_args is not None and len(arguments) > max_args):
+            expected = f"at least {min_args}" if max_args is None else str(min_args)
+            raise self.make_error(
                 function,
-                f"wrong number of args for {function.name}: want {wanted} got {len(arguments)}",
+                f"wrong number of args for {function.name}: want {expected} got {len(arguments)}",
             )
         try:
-            return run(*arguments)
+            return implementation(*arguments)
         except FunctionError as error:
-            raise self.fail(node, f"error calling {function.name}: {error}") from error
+            raise self.make_error(node, f"error calling {function.name}: {error}") from error
 
     def _short_circuit(
-        self, name: str, rest: Sequence[TemplateNode], dot: object, final: object
+        self, name: str, operands: Sequence[TemplateNode], dot: object, piped: object
     ) -> object:
         """Evaluate `and` or `or` lazily, and return the argument that decides it."""
         value: object = NO_VALUE
-        for argument in rest:
+        for argument in operands:
             value = self._evaluate(argument, dot)
             if is_true(value) == (name == "or"):
                 return value
-        return value if final is _ABSENT else final
+        return value if piped is _ABSENT else piped
 
     def _evaluate(self, node: TemplateNode, dot: object) -> object:
         if isinstance(node, Constant):
@@ -231,13 +233,13 @@ class Execution:
             return self._evaluate_pipeline(node.pipeline, dot)
         if isinstance(node, Function):
             return self._call(CommandNode([node]), node, (), dot, _ABSENT)
-        raise self.fail(node, "not an operand")
+        raise self.make_error(node, "not an operand")
 
     def _read_variable(self, node: Variable) -> object:
         for name, value in reversed(self._variables):
             if name == node.name:
                 return value
-        raise self.fail(node, f"undefined variable: {node.name}")
+        raise self.make_error(node, f"undefined variable: {node.name}")
 
     def _read_field(self, node: Field, dot: object, arguments: list[object]) -> object:
         """Evaluate a field chain, calling callable members; the last one gets `arguments`."""
@@ -246,10 +248,10 @@ class Execution:
             value = self._read_member(node, value, name)
             if callable(value):
                 last = index == len(node.names) - 1
-                value = value(*map(show, arguments)) if last else value()
+                value = value(*map(format_go_value, arguments)) if last else value()
                 arguments = [] if last else arguments
         if arguments:
-            raise self.fail(
+            raise self.make_error(
                 node, f"{node.names[-1]} has arguments but cannot be invoked as function"
             )
         return value
@@ -263,9 +265,11 @@ class Execution:
                     reason = f'map has no entry for key "{name}"'
                 else:
                     reason = f"can't evaluate field {name} in type {value.type_name}"
-                raise self.fail(node, reason) from error
+                raise self.make_error(node, reason) from error
         if isinstance(value, dict):
             return value.get(name, NO_VALUE)
         if value is None or isinstance(value, NoValue):
-            raise self.fail(node, f"nil pointer evaluating interface {{}}.{name}")
-        raise self.fail(node, f"can't evaluate field {name} in type {name_type(value)}")
+            raise self.make_error(node, f"nil pointer evaluating interface {{}}.{name}")
+        raise self.make_error(
+            node, f"can't evaluate field {name} in type {get_go_type_name(value)}"
+        )

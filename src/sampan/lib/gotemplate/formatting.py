@@ -1,7 +1,7 @@
 """Go's printf verbs for the values of templates."""
 
 from sampan.lib.go.gofloat import format_float
-from sampan.lib.gotemplate.values import name_type, show
+from sampan.lib.gotemplate.values import format_go_value, get_go_type_name
 from sampan.lib.jsontext import encode
 
 _FLAGS = "+-# 0"
@@ -9,7 +9,7 @@ _FLAGS = "+-# 0"
 
 def sprintf(template: object, *values: object) -> str:
     """Format values as Go's fmt.Sprintf does; mismatches produce `%!` markers, not errors."""
-    text = show(template)
+    text = format_go_value(template)
     parts: list[str] = []
     remaining = list(values)
     position = 0
@@ -35,7 +35,9 @@ def sprintf(template: object, *values: object) -> str:
             parts.append(_format_value(options, verb, remaining.pop(0)))
     parts.append(text[position:])
     if remaining:
-        extra = ", ".join(f"{name_type(value)}={show(value)}" for value in remaining)
+        extra = ", ".join(
+            f"{get_go_type_name(value)}={format_go_value(value)}" for value in remaining
+        )
         parts.append(f"%!(EXTRA {extra})")
     return "".join(parts)
 
@@ -46,34 +48,34 @@ def _format_value(options: str, verb: str, value: object) -> str:
     width, _, precision = options[len(flags) :].partition(".")
     body = _format_unpadded(flags, verb, value, precision if "." in options else None)
     if body is None:
-        return f"%!{verb}({name_type(value)}={show(value)})"
-    room = int(width or 0)
+        return f"%!{verb}({get_go_type_name(value)}={format_go_value(value)})"
+    min_width = int(width or 0)
     if "-" in flags:
-        return body.ljust(room)
+        return body.ljust(min_width)
     if "0" in flags and isinstance(value, int | float):
-        return body.zfill(room)
-    return body.rjust(room)
+        return body.zfill(min_width)
+    return body.rjust(min_width)
 
 
 def _format_unpadded(flags: str, verb: str, value: object, precision: str | None) -> str | None:
     """Format a value without padding; return None if the verb doesn't fit its type."""
     if verb == "T":
-        return name_type(value)
+        return get_go_type_name(value)
     if isinstance(value, str):
-        return _format_text(verb, value if precision is None else value[: int(precision or 0)])
+        return _format_string(verb, value if precision is None else value[: int(precision or 0)])
     if verb == "v":
-        return show(value)
+        return format_go_value(value)
     if isinstance(value, bool):
-        return show(value) if verb == "t" else None
+        return format_go_value(value) if verb == "t" else None
     if isinstance(value, int):
         sign = "+" if "+" in flags and verb == "d" else ""
         return format(value, sign + verb) if verb in "dxXobc" else None
     if isinstance(value, float):
-        return _format_number(verb, value, precision)
-    return show(value) if verb in "sq" else None
+        return _format_float_verb(verb, value, precision)
+    return format_go_value(value) if verb in "sq" else None
 
 
-def _format_text(verb: str, value: str) -> str | None:
+def _format_string(verb: str, value: str) -> str | None:
     """Format a string for a printf verb; return None if the verb doesn't take strings."""
     if verb in "vs":
         return value
@@ -83,7 +85,7 @@ def _format_text(verb: str, value: str) -> str | None:
     return encode(value) if verb == "q" else None
 
 
-def _format_number(verb: str, value: float, precision: str | None) -> str | None:
+def _format_float_verb(verb: str, value: float, precision: str | None) -> str | None:
     """Format a float for a printf verb; return None if the verb doesn't take floats."""
     if verb in "gG" and precision is None:
         text = format_float(value)

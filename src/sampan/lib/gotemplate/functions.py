@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 from sampan.lib.gotemplate.formatting import sprintf
-from sampan.lib.gotemplate.values import GoStruct, NoValue, is_true, name_type, show, to_json
+from sampan.lib.gotemplate.values import (
+    GoStruct,
+    NoValue,
+    format_go_value,
+    get_go_type_name,
+    is_true,
+    to_json,
+)
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -17,8 +24,8 @@ class FunctionError(ValueError):
     """A template function rejected its arguments."""
 
 
-_HTML = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&#34;", "'": "&#39;", "\0": "\ufffd"}
-_JS = {"\\": "\\\\", "'": "\\'", '"': '\\"', "<": "\\u003C", ">": "\\u003E", "&": "\\u0026"}
+_HTML_ESCAPES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&#34;", "'": "&#39;", "\0": "\ufffd"}
+_JS_ESCAPES = {"\\": "\\\\", "'": "\\'", '"': '\\"', "<": "\\u003C", ">": "\\u003E", "&": "\\u0026"}
 
 
 def _print(*values: object) -> str:
@@ -27,15 +34,15 @@ def _print(*values: object) -> str:
     for index, value in enumerate(values):
         if index and not isinstance(value, str) and not isinstance(values[index - 1], str):
             parts.append(" ")
-        parts.append(show(value))
+        parts.append(format_go_value(value))
     return "".join(parts)
 
 
 def _println(*values: object) -> str:
-    return " ".join(map(show, values)) + "\n"
+    return " ".join(map(format_go_value, values)) + "\n"
 
 
-def _measure(value: object) -> int:
+def _len(value: object) -> int:
     """Return the value's length as Go's `len` does: a string's in bytes."""
     if isinstance(value, str):
         return len(value.encode())
@@ -43,32 +50,32 @@ def _measure(value: object) -> int:
         return len(value)
     if value is None or isinstance(value, NoValue):
         raise FunctionError("len of nil pointer")
-    raise FunctionError(f"len of type {name_type(value)}")
+    raise FunctionError(f"len of type {get_go_type_name(value)}")
 
 
 def _index(value: object, *keys: object) -> object:
     """Look up the keys one after another in nested maps and lists, as Go's `index` does."""
     for key in keys:
         if isinstance(value, dict):
-            value = value.get(show(key), "")
+            value = value.get(format_go_value(key), "")
         elif isinstance(value, list | tuple | str):
             value = value.encode() if isinstance(value, str) else value
             if not isinstance(key, int) or isinstance(key, bool):
-                raise FunctionError(f"cannot index slice/array with type {name_type(key)}")
+                raise FunctionError(f"cannot index slice/array with type {get_go_type_name(key)}")
             if not 0 <= key < len(value):
                 raise FunctionError(f"index out of range: {key}")
             value = value[key]
         elif value is None or isinstance(value, NoValue):
             raise FunctionError("index of untyped nil")
         else:
-            raise FunctionError(f"can't index item of type {name_type(value)}")
+            raise FunctionError(f"can't index item of type {get_go_type_name(value)}")
     return value
 
 
 def _slice(value: object, *bounds: object) -> object:
     """Slice a list, or a string by its bytes, as Go's `slice` does."""
     if not isinstance(value, str | list):
-        raise FunctionError(f"can't slice item of type {name_type(value)}")
+        raise FunctionError(f"can't slice item of type {get_go_type_name(value)}")
     items = value.encode() if isinstance(value, str) else value
     numbers = [bound for bound in bounds if isinstance(bound, int)]
     for bound in numbers:
@@ -116,32 +123,32 @@ def _is_less(first: object, second: object) -> bool:
 
 def _join(values: object, separator: object) -> str:
     items = values if isinstance(values, list | tuple) else []
-    return show(separator).join(map(show, items))
+    return format_go_value(separator).join(map(format_go_value, items))
 
 
 def _pad(value: object, before: object, after: object) -> str:
     """Put `before` and `after` spaces around the value's text, unless it is empty."""
-    text = show(value)
+    text = format_go_value(value)
     if not text or not isinstance(before, int) or not isinstance(after, int):
         return text
     return " " * before + text + " " * after
 
 
 def _truncate(value: object, length: object) -> str:
-    text = show(value)
+    text = format_go_value(value)
     return text[:length] if isinstance(length, int) and length < len(text) else text
 
 
 def _capitalize(value: object) -> str:
     """Capitalize each word; words are separated by spaces and ASCII punctuation."""
-    text = show(value)
+    text = format_go_value(value)
     return "".join(
-        character.upper() if index == 0 or _ends_word(text[index - 1]) else character
+        character.upper() if index == 0 or _is_word_separator(text[index - 1]) else character
         for index, character in enumerate(text)
     )
 
 
-def _ends_word(character: str) -> bool:
+def _is_word_separator(character: str) -> bool:
     """Return whether the character separates words, as in Go's `strings.Title`."""
     if character.isascii():
         return not (character.isalnum() or character == "_")
@@ -181,29 +188,29 @@ def _is_at_least(first: object, second: object) -> bool:
 
 
 def _split(value: object, separator: object) -> list[str]:
-    return show(value).split(show(separator))
+    return format_go_value(value).split(format_go_value(separator))
 
 
 def _lower(value: object) -> str:
-    return show(value).lower()
+    return format_go_value(value).lower()
 
 
 def _upper(value: object) -> str:
-    return show(value).upper()
+    return format_go_value(value).upper()
 
 
 FUNCTIONS: Functions = {
     "and": (1, None, lambda *values: values[-1]),
     "or": (1, None, lambda *values: values[-1]),
     "not": (1, 1, _negate),
-    "len": (1, 1, _measure),
+    "len": (1, 1, _len),
     "index": (1, None, _index),
     "slice": (1, 4, _slice),
     "print": (0, None, _print),
     "printf": (1, None, sprintf),
     "println": (0, None, _println),
-    "html": (1, None, lambda *values: _translate(_HTML, *values)),
-    "js": (1, None, lambda *values: _translate(_JS, *values)),
+    "html": (1, None, lambda *values: _translate(_HTML_ESCAPES, *values)),
+    "js": (1, None, lambda *values: _translate(_JS_ESCAPES, *values)),
     "urlquery": (1, None, _escape_query),
     "eq": (1, None, _is_equal),
     "ne": (2, 2, _is_different),

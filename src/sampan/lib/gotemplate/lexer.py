@@ -15,12 +15,12 @@ if TYPE_CHECKING:
 
     Token = tuple[str, int, str]
 
-_BLANK = " \t\r\n"
+_WHITESPACE = " \t\r\n"
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\", '"': '"', "'": "'", "a": "\a", "0": "\0"}
 _HEX_LENGTHS = {"x": 2, "u": 4, "U": 8}
 
 
-def fail(text: str, offset: int, reason: str) -> TemplateError:
+def make_parse_error(text: str, offset: int, reason: str) -> TemplateError:
     """Return a parse error that names the line of `offset`."""
     line = text.count("\n", 0, offset) + 1
     return TemplateError(f"template: :{line}: {reason}")
@@ -34,42 +34,45 @@ def scan_tokens(text: str) -> Iterator[Token]:
         start = text.find("{{", position)
         literal = text[position:] if start < 0 else text[position:start]
         if trim:
-            literal = literal.lstrip(_BLANK)
+            literal = literal.lstrip(_WHITESPACE)
         if start < 0:
             if literal:
                 yield "text", position, literal
             return
-        inner = start + 2
-        if text.startswith("-", inner) and text[inner + 1 : inner + 2] in _BLANK:
-            literal = literal.rstrip(_BLANK)
-            inner += 1
+        action_start = start + 2
+        if (
+            text.startswith("-", action_start)
+            and text[action_start + 1 : action_start + 2] in _WHITESPACE
+        ):
+            literal = literal.rstrip(_WHITESPACE)
+            action_start += 1
         if literal:
             yield "text", position, literal
-        after = _find_comment_end(text, inner)
-        if after:
-            position, trim = after
+        comment_end = _find_comment_end(text, action_start)
+        if comment_end:
+            position, trim = comment_end
             continue
         yield "open", start, "{{"
-        position, trim = yield from _scan_action(text, inner)
+        position, trim = yield from _scan_action(text, action_start)
 
 
-def _find_comment_end(text: str, inner: int) -> tuple[int, bool] | None:
+def _find_comment_end(text: str, action_start: int) -> tuple[int, bool] | None:
     """Return the end of a comment that starts here, and whether it trims; None if there is none."""
-    begin = inner
-    while begin < len(text) and text[begin] in _BLANK:
+    begin = action_start
+    while begin < len(text) and text[begin] in _WHITESPACE:
         begin += 1
     if not text.startswith("/*", begin):
         return None
     end = text.find("*/", begin)
     if end < 0:
-        raise fail(text, begin, "unclosed comment")
+        raise make_parse_error(text, begin, "unclosed comment")
     end += 2
     if text.startswith("}}", end):
         return end + 2, False
-    rest = text[end:].lstrip(_BLANK)
+    rest = text[end:].lstrip(_WHITESPACE)
     if rest.startswith("-}}"):
         return len(text) - len(rest) + 3, True
-    raise fail(text, begin, "comment ends before closing delimiter")
+    raise make_parse_error(text, begin, "comment ends before closing delimiter")
 
 
 def _scan_action(text: str, position: int) -> Generator[Token, None, tuple[int, bool]]:
@@ -79,9 +82,9 @@ def _scan_action(text: str, position: int) -> Generator[Token, None, tuple[int, 
         if text.startswith("}}", position):
             yield "close", position, "}}"
             return position + 2, False
-        if character in _BLANK:
+        if character in _WHITESPACE:
             end = position
-            while end < len(text) and text[end] in _BLANK:
+            while end < len(text) and text[end] in _WHITESPACE:
                 end += 1
             if text.startswith("-}}", end):
                 yield "close", end, "-}}"
@@ -92,7 +95,7 @@ def _scan_action(text: str, position: int) -> Generator[Token, None, tuple[int, 
         token = _scan_token(text, position)
         yield token
         position += len(token[2])
-    raise fail(text, position, "unclosed action")
+    raise make_parse_error(text, position, "unclosed action")
 
 
 _QUOTES = {'"': "string", "`": "raw", "'": "char"}
@@ -124,7 +127,7 @@ def _scan_word(text: str, position: int) -> Token:
         return "variable", position, word
     if character.isalpha() or character == "_":
         return "word", position, word
-    raise fail(text, position, f'unexpected "{character}" in command')
+    raise make_parse_error(text, position, f'unexpected "{character}" in command')
 
 
 def _scan_number(text: str, position: int) -> Token:
@@ -140,7 +143,7 @@ def _find_closing_quote(text: str, position: int) -> int:
     if quote == "`":
         if end := text.find("`", position + 1) + 1:
             return end
-        raise fail(text, position, "unterminated raw quoted string")
+        raise make_parse_error(text, position, "unterminated raw quoted string")
     end = position + 1
     while end < len(text) and text[end] != "\n":
         if text[end] == "\\":
@@ -150,7 +153,7 @@ def _find_closing_quote(text: str, position: int) -> int:
             return end + 1
         end += 1
     kind = "character constant" if quote == "'" else "quoted string"
-    raise fail(text, position, f"unterminated {kind}")
+    raise make_parse_error(text, position, f"unterminated {kind}")
 
 
 def unquote(quoted: str) -> str:

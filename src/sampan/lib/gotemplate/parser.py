@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sampan.lib.gotemplate.lexer import fail, scan_tokens, unquote
+from sampan.lib.gotemplate.lexer import make_parse_error, scan_tokens, unquote
 from sampan.lib.gotemplate.nodes import (
     ActionNode,
     BlockNode,
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 _KEYWORDS = frozenset(
     {"if", "else", "end", "range", "with", "break", "continue", "define", "template", "block"}
 )
-_WORDS: dict[str, object] = {"true": True, "false": False, "nil": None}
+_LITERALS: dict[str, object] = {"true": True, "false": False, "nil": None}
 
 
 def parse(text: str, functions: Container[str]) -> list[TemplateNode]:
@@ -37,7 +37,7 @@ def parse(text: str, functions: Container[str]) -> list[TemplateNode]:
     parser = _Parser(text, functions)
     nodes, stop = parser.parse_nodes()
     if stop:
-        raise parser.fail(f"unexpected {{{{{stop}}}}}")
+        raise parser.make_error(f"unexpected {{{{{stop}}}}}")
     return nodes
 
 
@@ -46,58 +46,58 @@ class _Parser:
         self.text = text
         self.functions = functions
         self._tokens = list(scan_tokens(text))
-        self._next = 0
-        self._ranges = 0  # current `range` nesting depth
+        self._index = 0
+        self._range_depth = 0  # current `range` nesting depth
 
-    def fail(self, reason: str) -> TemplateError:
+    def make_error(self, reason: str) -> TemplateError:
         """Build, without raising it, a syntax error at the current token."""
-        offset = self._tokens[min(self._next, len(self._tokens) - 1)][1] if self._tokens else 0
-        return fail(self.text, offset, reason)
+        offset = self._tokens[min(self._index, len(self._tokens) - 1)][1] if self._tokens else 0
+        return make_parse_error(self.text, offset, reason)
 
     def peek(self) -> Token:
-        if self._next < len(self._tokens):
-            return self._tokens[self._next]
+        if self._index < len(self._tokens):
+            return self._tokens[self._index]
         return "end of text", len(self.text), ""
 
-    def take(self) -> Token:
+    def consume(self) -> Token:
         token = self.peek()
-        self._next += 1
+        self._index += 1
         return token
 
     def skip_space(self) -> None:
         while self.peek()[0] == "space":
-            self._next += 1
+            self._index += 1
 
     def parse_nodes(self, *, inside: str = "") -> tuple[list[TemplateNode], str]:
         """Parse nodes up to `end` or `else`; return them with that keyword, or "" at EOF."""
         nodes: list[TemplateNode] = []
-        while self._next < len(self._tokens):
-            kind, offset, value = self.take()
+        while self._index < len(self._tokens):
+            kind, offset, value = self.consume()
             if kind == "text":
                 nodes.append(Text(offset, value))
                 continue
             self.skip_space()
             kind, offset, value = self.peek()
             if kind == "word" and value in _KEYWORDS:
-                self.take()
+                self.consume()
                 if value in {"end", "else"}:
                     if value == "end":
-                        self._close(value)
+                        self._expect_close(value)
                     return nodes, value
                 nodes.append(self._parse_keyword(offset, value))
                 continue
             nodes.append(ActionNode(self._parse_pipeline("command")))
-            self._close("command")
+            self._expect_close("command")
         if inside:
-            raise fail(self.text, len(self.text), "unexpected EOF")
+            raise make_parse_error(self.text, len(self.text), "unexpected EOF")
         return nodes, ""
 
-    def _close(self, where: str) -> None:
+    def _expect_close(self, context: str) -> None:
         """Consume the action's closing braces, or raise an error that names `context`."""
         self.skip_space()
-        kind, _, value = self.take()
+        kind, _, value = self.consume()
         if kind != "close":
-            raise self.fail(f'unexpected "{value}" in {where}')
+            raise self.make_error(f'unexpected "{value}" in {context}')
 
     def _parse_keyword(self, offset: int, keyword: str) -> TemplateNode:
         """Parse a control block, `break` or `continue`.
@@ -105,71 +105,71 @@ class _Parser:
         Raises TemplateError for `define`, `template` and `block`, and for a jump outside `range`.
         """
         if keyword in {"break", "continue"}:
-            self._close(keyword)
-            if not self._ranges:
-                raise self.fail(f"{{{{{keyword}}}}} outside {{{{range}}}}")
+            self._expect_close(keyword)
+            if not self._range_depth:
+                raise self.make_error(f"{{{{{keyword}}}}} outside {{{{range}}}}")
             return Jump(offset, keyword)
         if keyword in {"define", "template", "block"}:
-            raise self.fail(f"{{{{{keyword}}}}} is not available in a format")
+            raise self.make_error(f"{{{{{keyword}}}}} is not available in a format")
         return self._parse_control(offset, keyword)
 
     def _parse_control(self, offset: int, keyword: str) -> BlockNode:
         """Parse an `if`, `with` or `range` block, with its `else` branch, up to its end."""
         pipeline = self._parse_pipeline(keyword)
-        self._close(keyword)
-        self._ranges += keyword == "range"
+        self._expect_close(keyword)
+        self._range_depth += keyword == "range"
         body, stop = self.parse_nodes(inside=keyword)
-        self._ranges -= keyword == "range"
+        self._range_depth -= keyword == "range"
         otherwise: list[TemplateNode] = []
         if stop == "else":
             self.skip_space()
             kind, position, value = self.peek()
             if kind == "word" and value in {"if", "with"}:
-                self.take()
+                self.consume()
                 otherwise = [self._parse_control(position, value)]
             else:
-                self._close("else")
+                self._expect_close("else")
                 otherwise, stop = self.parse_nodes(inside=keyword)
                 if stop == "else":
-                    raise self.fail("expected end; found {{else}}")
+                    raise self.make_error("expected end; found {{else}}")
         return BlockNode(offset, keyword, pipeline, body, otherwise)
 
-    def _take_declared(self) -> tuple[list[str], bool]:
+    def _parse_declaration(self) -> tuple[list[str], bool]:
         """Consume any variables before `:=` or `=`; return them and whether it was `:=`."""
-        start = self._next
+        start = self._index
         names: list[str] = []
         while True:
             self.skip_space()
-            kind, _, value = self.take()
+            kind, _, value = self.consume()
             if kind != "variable":
                 break
             names.append(value)
             self.skip_space()
-            kind, _, value = self.take()
+            kind, _, value = self.consume()
             if kind in {":=", "="}:
                 return names, kind == ":="
             if kind != ",":
                 break
-        self._next = start
+        self._index = start
         return [], False
 
-    def _parse_pipeline(self, where: str) -> PipelineNode:
+    def _parse_pipeline(self, context: str) -> PipelineNode:
         self.skip_space()
         offset = self.peek()[1]
-        names, declares = self._take_declared()
+        names, declares = self._parse_declaration()
         commands: list[CommandNode] = []
         while True:
             arguments = self._parse_operands()
             if arguments:
                 commands.append(CommandNode(arguments))
             elif self.peek()[0] == "|" or commands:
-                raise self.fail(f"missing value for {where}")
+                raise self.make_error(f"missing value for {context}")
             self.skip_space()
             if self.peek()[0] != "|":
                 break
-            self.take()
+            self.consume()
         if not commands:
-            raise self.fail(f"missing value for {where}")
+            raise self.make_error(f"missing value for {context}")
         return PipelineNode(offset, commands, names, declares=declares)
 
     def _parse_operands(self) -> list[TemplateNode]:
@@ -181,7 +181,9 @@ class _Parser:
                 return arguments
             operand = self._parse_operand()
             if operand is None:
-                raise self.fail(f'unexpected "{value}" in operand' if value else "unexpected EOF")
+                raise self.make_error(
+                    f'unexpected "{value}" in operand' if value else "unexpected EOF"
+                )
             arguments.append(operand)
 
     def _parse_operand(self) -> TemplateNode | None:
@@ -192,7 +194,7 @@ class _Parser:
         names: list[str] = []
         source = str(operand)
         while self.peek()[0] == "field":
-            value = self.take()[2]
+            value = self.consume()[2]
             names.append(value[1:])
             source += value
         if isinstance(operand, Field) and operand.operand is None:
@@ -200,7 +202,7 @@ class _Parser:
         return Field(position, source, names, operand)
 
     def _parse_term(self) -> TemplateNode | None:
-        kind, offset, value = self.take()
+        kind, offset, value = self.consume()
         if kind == "field":
             return Field(offset, value, [value[1:]])
         if kind == "dot":
@@ -218,17 +220,17 @@ class _Parser:
         if kind == "(":
             pipeline = self._parse_pipeline("parenthesized pipeline")
             self.skip_space()
-            if self.take()[0] != ")":
-                raise self.fail("unclosed left paren")
+            if self.consume()[0] != ")":
+                raise self.make_error("unclosed left paren")
             return Group(offset, pipeline)
         return None
 
     def _parse_word(self, offset: int, value: str) -> TemplateNode:
         """Return the node for a bare word: a constant like `true`, or a known function."""
-        if value in _WORDS:
-            return Constant(offset, value, _WORDS[value])
+        if value in _LITERALS:
+            return Constant(offset, value, _LITERALS[value])
         if value not in self.functions:
-            raise self.fail(f'function "{value}" not defined')
+            raise self.make_error(f'function "{value}" not defined')
         return Function(offset, value)
 
     def _parse_number(self, value: str) -> object:
@@ -239,4 +241,4 @@ class _Parser:
         try:
             return float(value)
         except ValueError as error:
-            raise self.fail(f"bad number syntax: {value!r}".replace("'", '"')) from error
+            raise self.make_error(f"bad number syntax: {value!r}".replace("'", '"')) from error

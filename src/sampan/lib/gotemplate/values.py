@@ -85,7 +85,7 @@ def is_true(value: object) -> bool:
     return bool(value)
 
 
-def show(value: object) -> str:
+def format_go_value(value: object) -> str:
     """Format a value as Go's fmt.Print does."""
     if isinstance(value, str):
         return value
@@ -96,19 +96,21 @@ def show(value: object) -> str:
     if isinstance(value, float):
         return format_float(value)
     if isinstance(value, dict | list | tuple):
-        return _show_many(value)
+        return _format_collection(value)
     if isinstance(value, NoValue):
         return "<no value>"
     return value.to_json() if isinstance(value, TemplateRow) else str(value)
 
 
-def _show_many(value: dict[str, object] | list[object] | tuple[object, ...]) -> str:
+def _format_collection(value: dict[str, object] | list[object] | tuple[object, ...]) -> str:
     """Format a struct, map or list as Go prints it: `{a b}`, `map[k:v]` or `[a b]`."""
     if isinstance(value, GoStruct):
-        return "{" + " ".join(map(show, value.values())) + "}"
+        return "{" + " ".join(map(format_go_value, value.values())) + "}"
     if isinstance(value, dict):
-        return "map[" + " ".join(f"{key}:{show(value[key])}" for key in sorted(value)) + "]"
-    return "[" + " ".join(map(show, value)) + "]"
+        return (
+            "map[" + " ".join(f"{key}:{format_go_value(value[key])}" for key in sorted(value)) + "]"
+        )
+    return "[" + " ".join(map(format_go_value, value)) + "]"
 
 
 def to_json(value: object) -> str:
@@ -130,7 +132,7 @@ def _make_plain(value: object) -> object:
     return value
 
 
-def name_type(value: object) -> str:
+def get_go_type_name(value: object) -> str:
     """Return Go's name for the value's type, for messages."""
     if isinstance(value, TemplateRow):
         return value.type_name

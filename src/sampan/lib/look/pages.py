@@ -12,8 +12,8 @@ from importlib.resources.abc import Traversable
 from aiohttp import web
 from jinja2 import ChoiceLoader, Environment, PackageLoader, StrictUndefined
 
-_SHARED = "sampan.lib.look"
-_KEEP_S = 7 * 24 * 3600
+_SHARED_PACKAGE = "sampan.lib.look"
+_CACHE_MAX_AGE_S = 7 * 24 * 3600
 
 # These forbid framing, inline scripts and cross-origin content.
 SECURITY_HEADERS = {
@@ -31,7 +31,7 @@ SECURITY_HEADERS = {
 def make_environment(package: str) -> Environment:
     """Return the package's Jinja environment. Its `style_version` is a cache-busting hash."""
     environment = Environment(
-        loader=ChoiceLoader([PackageLoader(package), PackageLoader(_SHARED)]),
+        loader=ChoiceLoader([PackageLoader(package), PackageLoader(_SHARED_PACKAGE)]),
         autoescape=True,
         undefined=StrictUndefined,
         trim_blocks=True,
@@ -46,13 +46,13 @@ async def send_static(package: str, request: web.Request) -> web.Response:
     """Serve `/static/{name}` from the package's or the shared files. Raises HTTPNotFound."""
     for file in _list_static(package):
         if file.name == request.match_info["name"]:
-            headers = {"Cache-Control": f"public, max-age={_KEEP_S}"}
+            headers = {"Cache-Control": f"public, max-age={_CACHE_MAX_AGE_S}"}
             headers["X-Content-Type-Options"] = "nosniff"
-            kind = mimetypes.guess_type(file.name)[0]
-            return web.Response(body=file.read_bytes(), content_type=kind, headers=headers)
+            content_type = mimetypes.guess_type(file.name)[0]
+            return web.Response(body=file.read_bytes(), content_type=content_type, headers=headers)
     raise web.HTTPNotFound
 
 
 def _list_static(package: str) -> list[Traversable]:
-    folders = (resources.files(name) / "static" for name in (package, _SHARED))
-    return sorted((file for folder in folders for file in folder.iterdir()), key=str)
+    directories = (resources.files(name) / "static" for name in (package, _SHARED_PACKAGE))
+    return sorted((file for directory in directories for file in directory.iterdir()), key=str)

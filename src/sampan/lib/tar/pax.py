@@ -12,7 +12,7 @@ class CorruptTar(InvalidArgument):
     """The data is not a tar archive, or is truncated."""
 
 
-def refuse_header() -> NoReturn:
+def raise_invalid_header() -> NoReturn:
     """Raise CorruptTar for an invalid header."""
     raise CorruptTar("archive/tar: invalid tar header")
 
@@ -37,7 +37,7 @@ def parse_number(field: bytes) -> int:
         return value
     text = field.strip(b" \0").partition(b"\0")[0].rstrip(b" ")
     if text.translate(None, b"01234567"):  # int() would also take signs, blanks and underscores
-        refuse_header()
+        raise_invalid_header()
     return int(text or b"0", 8)
 
 
@@ -45,33 +45,33 @@ def parse_pax_records(data: bytes) -> dict[str, bytes]:
     r"""Parse records `length key=value\n`; sparse offsets of PAX 0.0 are joined into a map."""
     records: dict[str, bytes] = {}
     runs: list[bytes] = []
-    at = 0
-    while at < len(data):
-        end, key, value = _parse_record(data, at)
+    offset = 0
+    while offset < len(data):
+        end, key, value = _parse_record(data, offset)
         if key in {b"GNU.sparse.offset", b"GNU.sparse.numbytes"}:
             runs.append(value)
         else:
             if key in {b"path", b"linkpath"} and b"\0" in value:
-                refuse_header()
+                raise_invalid_header()
             records[os.fsdecode(key)] = value
-        at = end
+        offset = end
     if runs:
         records["GNU.sparse.map"] = b",".join(runs)
     return {key: value for key, value in records.items() if value}
 
 
-def _parse_record(data: bytes, at: int) -> tuple[int, bytes, bytes]:
+def _parse_record(data: bytes, offset: int) -> tuple[int, bytes, bytes]:
     """Parse the record at `offset`; return its end, key and value."""
-    space = data.find(b" ", at, at + 20)
-    digits = data[at:space] if space > 0 else b""
+    space = data.find(b" ", offset, offset + 20)
+    digits = data[offset:space] if space > 0 else b""
     if not digits.isdigit():
-        refuse_header()
-    end = at + int(digits)
+        raise_invalid_header()
+    end = offset + int(digits)
     if end > len(data) or end <= space + 1 or data[end - 1] != 0x0A:
-        refuse_header()
+        raise_invalid_header()
     key, equals, value = data[space + 1 : end - 1].partition(b"=")
     if not equals or not key:
-        refuse_header()
+        raise_invalid_header()
     return end, key, value
 
 
@@ -81,15 +81,15 @@ def parse_pax_number(records: dict[str, bytes], key: str, default: int) -> int:
         return default
     text = records[key]
     if not text.isdigit() or len(text) > 20:
-        refuse_header()
+        raise_invalid_header()
     return int(text)
 
 
 def parse_pax_time_ns(text: bytes) -> int:
     """Parse a PAX time, seconds with a fraction, into nanoseconds. Raises CorruptTar."""
-    whole, _, fraction = text.partition(b".")
-    digits = whole.removeprefix(b"-")
+    seconds, _, fraction = text.partition(b".")
+    digits = seconds.removeprefix(b"-")
     if not digits.isdigit() or len(digits) > 20 or (fraction and not fraction.isdigit()):
-        refuse_header()
+        raise_invalid_header()
     nanos = int(digits) * 1_000_000_000 + int((fraction or b"0")[:9].ljust(9, b"0"))
-    return -nanos if whole.startswith(b"-") else nanos
+    return -nanos if seconds.startswith(b"-") else nanos

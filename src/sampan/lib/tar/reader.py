@@ -29,7 +29,7 @@ from sampan.lib.tar.pax import (
     parse_pax_number,
     parse_pax_records,
     parse_pax_time_ns,
-    refuse_header,
+    raise_invalid_header,
     sum_bytes,
 )
 
@@ -48,12 +48,12 @@ __all__ = [
 
 BLOCK = 512
 CHUNK = 256 << 10
-MAX_SPECIAL = 1 << 20  # one long name or one set of PAX records, as in Go
-MAX_SIZE = 1 << 62
+MAX_EXTENDED_HEADER_BYTES = 1 << 20  # one long name or one set of PAX records, as in Go
+MAX_ENTRY_BYTES = 1 << 62
 
 XATTR_PREFIX = "SCHILY.xattr."
 _HEADER = struct.Struct("100s8s8s8s12s12s8s1s100s8s32s32s8s8s155s12s")
-_ZERO = bytes(BLOCK)
+_ZERO_BLOCK = bytes(BLOCK)
 
 
 class TarKind(Enum):
@@ -76,7 +76,7 @@ _KINDS = {kind.value: kind for kind in TarKind} | {
     b"7": TarKind.REGULAR,
     b"S": TarKind.REGULAR,
 }
-_WITHOUT_DATA = frozenset(
+_HEADER_ONLY_KINDS = frozenset(
     {
         TarKind.HARD_LINK,
         TarKind.SYMLINK,
@@ -127,8 +127,8 @@ class TarReader:
     def __init__(self, source: Readable) -> None:
         self._source = source
         self._buffer = memoryview(b"")
-        self._at = 0
-        self._left = 0  # data bytes of this entry not yet returned
+        self._offset = 0
+        self._remaining = 0  # data bytes of this entry not yet returned
         self._padding = 0
         self._entry: TarEntry | None = None
 
@@ -138,21 +138,21 @@ class TarReader:
 
     def read(self, size: int = CHUNK) -> memoryview:
         """Return up to `size` bytes of the entry's stored data; empty at its end."""
-        size = min(size, self._left)
+        size = min(size, self._remaining)
         if size == 0:
             return memoryview(b"")
-        if self._at == len(self._buffer):
+        if self._offset == len(self._buffer):
             self._refill()
-        piece = self._buffer[self._at : self._at + size]
-        self._at += len(piece)
-        self._left -= len(piece)
-        return piece
+        chunk = self._buffer[self._offset : self._offset + size]
+        self._offset += len(chunk)
+        self._remaining -= len(chunk)
+        return chunk
 
     def read_all(self, limit: int) -> bytes:
         """Return all data of a small entry. Raises CorruptTar if it is longer than `limit`."""
-        if self._left > limit:
-            raise CorruptTar(f"archive member of {self._left} bytes is too long")
-        return b"".join(self._read_pieces())
+        if self._remaining > limit:
+            raise CorruptTar(f"archive member of {self._remaining} bytes is too long")
+        return b"".join(self._read_chunks())
 
     def copy_to(self, descriptor: int) -> None:
         """Write the data to an open, empty file; holes of sparse files are preserved."""
@@ -160,7 +160,7 @@ class TarReader:
         if entry is not None and entry.sparse is not None:
             self._copy_sparse(descriptor, entry)
             return
-        while self._left:
+        while self._remaining:
             write_all(descriptor, self.read())
 
     def drain(self) -> None:
@@ -174,14 +174,14 @@ class TarReader:
         for offset, length in entry.sparse:
             end = offset + length
             while offset < end:
-                piece = self.read(end - offset)
-                if not piece:
+                chunk = self.read(end - offset)
+                if not chunk:
                     raise UnexpectedEof
-                write_all(descriptor, piece, offset)
-                offset += len(piece)
+                write_all(descriptor, chunk, offset)
+                offset += len(chunk)
 
-    def _read_pieces(self) -> Iterator[bytes]:
-        while self._left:
+    def _read_chunks(self) -> Iterator[bytes]:
+        while self._remaining:
             yield bytes(self.read())
 
     def _refill(self) -> None:
@@ -189,51 +189,51 @@ class TarReader:
         if not data:
             raise UnexpectedEof
         self._buffer = memoryview(data)
-        self._at = 0
+        self._offset = 0
 
     def _skip(self, size: int) -> None:
         while size:
-            if self._at == len(self._buffer):
+            if self._offset == len(self._buffer):
                 self._refill()
-            step = min(size, len(self._buffer) - self._at)
-            self._at += step
+            step = min(size, len(self._buffer) - self._offset)
+            self._offset += step
             size -= step
 
     def _read_block(self) -> bytes | None:
         """Return the next 512 bytes, or None at a clean end of the source."""
-        start = self._at
+        start = self._offset
         if len(self._buffer) - start >= BLOCK:
-            self._at = start + BLOCK
-            return bytes(self._buffer[start : self._at])
-        got = bytes(self._buffer[start:])
-        self._at = len(self._buffer)
-        while len(got) < BLOCK:
+            self._offset = start + BLOCK
+            return bytes(self._buffer[start : self._offset])
+        block = bytes(self._buffer[start:])
+        self._offset = len(self._buffer)
+        while len(block) < BLOCK:
             data = self._source.read(CHUNK)
             if not data:
-                if got:
+                if block:
                     raise UnexpectedEof
                 return None
-            missing = BLOCK - len(got)
-            got += data[:missing]
+            missing = BLOCK - len(block)
+            block += data[:missing]
             self._buffer = memoryview(data)
-            self._at = min(missing, len(data))
-        return got
+            self._offset = min(missing, len(data))
+        return block
 
-    def _read_special(self, size: int) -> bytes:
+    def _read_extended_header(self, size: int) -> bytes:
         """Read the data of a long name or of PAX records."""
-        if size > MAX_SPECIAL:
-            refuse_header()
-        self._left = size
-        data = b"".join(self._read_pieces())
+        if size > MAX_EXTENDED_HEADER_BYTES:
+            raise_invalid_header()
+        self._remaining = size
+        data = b"".join(self._read_chunks())
         self._skip(-size % BLOCK)
         return data
 
     def _read_entry(self) -> TarEntry | None:
         """Skip the current entry's remaining data; return the next entry, or None at the end."""
-        left = self._left
+        remaining = self._remaining
         padding = self._padding
-        self._left = self._padding = 0
-        self._skip(left)
+        self._remaining = self._padding = 0
+        self._skip(remaining)
         try:
             self._skip(padding)
         except UnexpectedEof:  # the docker CLI's build contexts may end right after the last data
@@ -242,23 +242,23 @@ class TarReader:
         long_names: dict[str, bytes] = {}  # GNU's
         while True:
             header = self._read_block()
-            if header is None or header == _ZERO:
+            if header is None or header == _ZERO_BLOCK:
                 return None
             fields = _unpack_header(header)
             flag = fields[7]
             size = parse_number(fields[4])
-            if not 0 <= size < MAX_SIZE:
-                refuse_header()
+            if not 0 <= size < MAX_ENTRY_BYTES:
+                raise_invalid_header()
             if flag == b"x":
                 records = parse_pax_records(
-                    self._read_special(size)
+                    self._read_extended_header(size)
                 )  # a second one replaces the first
             elif flag == b"g":
-                self._read_special(size)
+                self._read_extended_header(size)
             elif flag == b"L":
-                long_names["path"] = self._read_special(size).partition(b"\0")[0]
+                long_names["path"] = self._read_extended_header(size).partition(b"\0")[0]
             elif flag == b"K":
-                long_names["linkpath"] = self._read_special(size).partition(b"\0")[0]
+                long_names["linkpath"] = self._read_extended_header(size).partition(b"\0")[0]
             else:
                 return self._begin_entry(header, fields, size, records | long_names)
 
@@ -268,16 +268,16 @@ class TarReader:
         """Build the entry from its header and PAX `records`, and prepare to read its data."""
         if records:
             size = parse_pax_number(records, "size", size)
-        entry = _entry(fields, size, records)
+        entry = _make_entry(fields, size, records)
         sparse = self._read_sparse_map(header, records)
-        stored = 0 if entry.kind in _WITHOUT_DATA else size
+        stored = 0 if entry.kind in _HEADER_ONLY_KINDS else size
         if sparse is not None:
             consumed, real_size, runs = sparse
             stored -= consumed
-            sparse_maps.check(runs, real_size, stored, refuse_header)
+            sparse_maps.check_runs(runs, real_size, stored, raise_invalid_header)
             entry = msgspec.structs.replace(entry, size_bytes=real_size, sparse=runs)
-        self._left = stored
-        self._padding = 0 if entry.kind in _WITHOUT_DATA else -size % BLOCK
+        self._remaining = stored
+        self._padding = 0 if entry.kind in _HEADER_ONLY_KINDS else -size % BLOCK
         self._entry = entry
         return entry
 
@@ -292,7 +292,7 @@ class TarReader:
         try:
             return sparse_maps.read_pax(records, self._require_block)
         except (ValueError, KeyError):
-            refuse_header()
+            raise_invalid_header()
 
     def _require_block(self) -> bytes:
         block = self._read_block()
@@ -307,13 +307,13 @@ def _unpack_header(header: bytes) -> tuple[bytes, ...]:
     stored = parse_number(fields[6])
     if sum_bytes(header) - sum(header[148:156]) + 256 != stored:
         signed = sum(byte - 256 if byte > 127 else byte for byte in header)
-        own = sum(byte - 256 if byte > 127 else byte for byte in header[148:156])
-        if signed - own + 256 != stored:
-            refuse_header()
+        checksum_field_sum = sum(byte - 256 if byte > 127 else byte for byte in header[148:156])
+        if signed - checksum_field_sum + 256 != stored:
+            raise_invalid_header()
     return fields
 
 
-def _entry(fields: tuple[bytes, ...], size: int, records: dict[str, bytes]) -> TarEntry:
+def _make_entry(fields: tuple[bytes, ...], size: int, records: dict[str, bytes]) -> TarEntry:
     """Build a tar entry from a header's fields, overridden by the PAX `records`."""
     name = fields[0].partition(b"\0")[0]
     if fields[14][0] and fields[9].startswith(b"ustar\0"):  # the prefix is POSIX only
@@ -343,7 +343,7 @@ def _entry(fields: tuple[bytes, ...], size: int, records: dict[str, bytes]) -> T
         mode=parse_number(fields[1]) & 0o7777,
         uid=uid,
         gid=gid,
-        size_bytes=0 if kind in _WITHOUT_DATA else size,
+        size_bytes=0 if kind in _HEADER_ONLY_KINDS else size,
         mtime_ns=mtime_ns,
         link=os.fsdecode(link),
         device=(parse_number(fields[12]), parse_number(fields[13])),

@@ -8,42 +8,47 @@ record with numbers) and PAX 1.0 (decimal lines at the beginning of the data). A
 from collections.abc import Callable
 from typing import NoReturn
 
-Runs = tuple[tuple[int, int], ...]
-Map = tuple[int, int, Runs]  # the map's size within the data, the file's size, its runs
+SparseRuns = tuple[tuple[int, int], ...]
+SparseMap = tuple[int, int, SparseRuns]  # the map's size within the data, the file's size, its runs
 
 _BLOCK = 512
-_PAIR = 24
+_PAIR_BYTES = 24
 MAX_RUNS = 1 << 16
 _MAX_DIGITS = 20
 
 
 def read_old_gnu(
-    header: bytes, next_block: Callable[[], bytes], number: Callable[[bytes], int]
-) -> Map:
+    header: bytes, read_block: Callable[[], bytes], parse_number: Callable[[bytes], int]
+) -> SparseMap:
     """Read an old GNU sparse map: four pairs in the header, 21 in each extension block."""
-    runs = _parse_pairs(header[386:482], number)
-    more = header[482]
-    while more and len(runs) < MAX_RUNS:
-        block = next_block()
-        runs += _parse_pairs(block[:504], number)
-        more = block[504]
-    return 0, number(header[483:495]), tuple(runs)
+    runs = _parse_pairs(header[386:482], parse_number)
+    is_extended = header[482]
+    while is_extended and len(runs) < MAX_RUNS:
+        block = read_block()
+        runs += _parse_pairs(block[:504], parse_number)
+        is_extended = block[504]
+    return 0, parse_number(header[483:495]), tuple(runs)
 
 
-def _parse_pairs(data: bytes, number: Callable[[bytes], int]) -> list[tuple[int, int]]:
+def _parse_pairs(data: bytes, parse_number: Callable[[bytes], int]) -> list[tuple[int, int]]:
     """Parse the (offset, length) pairs of an old GNU sparse header."""
     pairs = []
-    for at in range(0, len(data), _PAIR):
-        if data[at] == 0:
+    for offset in range(0, len(data), _PAIR_BYTES):
+        if data[offset] == 0:
             break
-        pairs.append((number(data[at : at + 12]), number(data[at + 12 : at + _PAIR])))
+        pairs.append(
+            (
+                parse_number(data[offset : offset + 12]),
+                parse_number(data[offset + 12 : offset + _PAIR_BYTES]),
+            )
+        )
     return pairs
 
 
-def read_pax(records: dict[str, bytes], next_block: Callable[[], bytes]) -> Map | None:
+def read_pax(records: dict[str, bytes], read_block: Callable[[], bytes]) -> SparseMap | None:
     """Read a PAX sparse map, or return None without one. Raises ValueError or KeyError."""
     if records.get("GNU.sparse.major") == b"1":
-        consumed, runs = _read_map_in_data(next_block)
+        consumed, runs = _read_map_in_data(read_block)
         return consumed, int(records["GNU.sparse.realsize"]), runs
     if "GNU.sparse.map" not in records:
         return None
@@ -52,20 +57,20 @@ def read_pax(records: dict[str, bytes], next_block: Callable[[], bytes]) -> Map 
     return 0, int(size), _make_pairs(numbers)
 
 
-def _make_pairs(numbers: list[int]) -> Runs:
+def _make_pairs(numbers: list[int]) -> SparseRuns:
     """Group a flat list of numbers into a sparse file's (offset, length) runs."""
     if len(numbers) % 2:
         raise ValueError("odd number of offsets and lengths")
     return tuple(zip(numbers[::2], numbers[1::2], strict=True))
 
 
-def _read_map_in_data(next_block: Callable[[], bytes]) -> tuple[int, Runs]:
+def _read_map_in_data(read_block: Callable[[], bytes]) -> tuple[int, SparseRuns]:
     """Read the sparse map that precedes a file's data; return the bytes used and the runs."""
     consumed = 0
     rest = b""
     numbers: list[int] = []  # how many pairs there are, then the pairs
     while not numbers or len(numbers) <= 2 * numbers[0]:
-        block = next_block()
+        block = read_block()
         consumed += len(block)
         *lines, rest = (rest + block).split(b"\n")
         for line in lines:
@@ -81,12 +86,14 @@ def _read_map_in_data(next_block: Callable[[], bytes]) -> tuple[int, Runs]:
     return consumed, _make_pairs(numbers[1 : 2 * numbers[0] + 1])
 
 
-def check(runs: Runs, size: int, stored: int, invalid: Callable[[], NoReturn]) -> None:
+def check_runs(
+    runs: SparseRuns, size: int, stored: int, raise_invalid: Callable[[], NoReturn]
+) -> None:
     """Call `raise_invalid` unless the runs ascend, fit in the file and total `stored` bytes."""
     end = 0
     for offset, length in runs:
         if length < 0 or offset < end:
-            invalid()
+            raise_invalid()
         end = offset + length
     if end > size or size < 0 or sum(length for _, length in runs) != stored:
-        invalid()
+        raise_invalid()

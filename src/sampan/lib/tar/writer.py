@@ -15,8 +15,8 @@ from sampan.lib.tar.pax import sum_bytes
 from sampan.lib.tar.reader import BLOCK, CHUNK, XATTR_PREFIX, Bytes, Readable, TarEntry, TarKind
 from sampan.lib.units import NANOS
 
-_OCTAL_7 = 0o7777777
-_OCTAL_11 = 0o77777777777
+_MAX_OCTAL_7 = 0o7777777
+_MAX_OCTAL_11 = 0o77777777777
 
 
 class Writable(Protocol):
@@ -65,11 +65,11 @@ class TarWriter:
 
     def _copy(self, data: Readable, size: int) -> None:
         """Write exactly `size` bytes of `data`, zero-filled if it is short, and the padding."""
-        left = size
-        while left:
-            piece = data.read(min(left, CHUNK)) or bytes(min(left, CHUNK))
-            self._out.write(piece)
-            left -= len(piece)
+        remaining = size
+        while remaining:
+            chunk = data.read(min(remaining, CHUNK)) or bytes(min(remaining, CHUNK))
+            self._out.write(chunk)
+            remaining -= len(chunk)
         if size % BLOCK:
             self._out.write(bytes(-size % BLOCK))
 
@@ -89,17 +89,17 @@ def encode_header(entry: TarEntry, *, stored: int | None = None) -> bytes:
         records["linkpath"] = link
         link = link[:100]
     seconds, nanos = divmod(entry.mtime_ns, NANOS)
-    if nanos or not 0 <= seconds <= _OCTAL_11:
+    if nanos or not 0 <= seconds <= _MAX_OCTAL_11:
         records["mtime"] = _format_seconds(entry.mtime_ns)
-        seconds = min(max(seconds, 0), _OCTAL_11)
+        seconds = min(max(seconds, 0), _MAX_OCTAL_11)
     size = entry.size_bytes if stored is None else stored
     uid = entry.uid
     gid = entry.gid
     size = size if entry.kind is TarKind.REGULAR else 0
-    if uid | gid | size > _OCTAL_7:
-        uid = _fit_number(records, "uid", uid, _OCTAL_7)
-        gid = _fit_number(records, "gid", gid, _OCTAL_7)
-        size = _fit_number(records, "size", size, _OCTAL_11)
+    if uid | gid | size > _MAX_OCTAL_7:
+        uid = _fit_number(records, "uid", uid, _MAX_OCTAL_7)
+        gid = _fit_number(records, "gid", gid, _MAX_OCTAL_7)
+        size = _fit_number(records, "size", size, _MAX_OCTAL_11)
     for key in entry.xattrs:
         records[XATTR_PREFIX + key] = entry.xattrs[key]
     block = _encode_block(
@@ -144,8 +144,8 @@ def _split_name(entry: TarEntry, records: dict[str, bytes]) -> tuple[bytes, byte
 
 def _format_seconds(mtime_ns: int) -> bytes:
     """Format the time as decimal seconds for a PAX record."""
-    whole, nanos = divmod(abs(mtime_ns), NANOS)
-    text = f"{whole}.{nanos:09d}".rstrip("0").rstrip(".")
+    seconds, nanos = divmod(abs(mtime_ns), NANOS)
+    text = f"{seconds}.{nanos:09d}".rstrip("0").rstrip(".")
     return (f"-{text}" if mtime_ns < 0 else text).encode()
 
 
@@ -159,8 +159,8 @@ def _fit_number(records: dict[str, bytes], key: str, value: int, limit: int) -> 
 
 def _encode_pax(name: bytes, records: dict[str, bytes]) -> bytes:
     body = b"".join(_encode_record(key, records[key]) for key in sorted(records))
-    short = b"PaxHeaders.0/" + name.rstrip(b"/").rpartition(b"/")[2]
-    block = _encode_block(short[:100], b"x", size=len(body))
+    header_name = b"PaxHeaders.0/" + name.rstrip(b"/").rpartition(b"/")[2]
+    block = _encode_block(header_name[:100], b"x", size=len(body))
     return block + body + bytes(-len(body) % BLOCK)
 
 

@@ -20,11 +20,11 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-REPEATABLE = frozenset(
+REPEATABLE_KINDS = frozenset(
     {"list", "strings", "map", "filter", "network", "mount", "ulimit", "stringArray"}
     | {"config", "secret", "port", "pref", "gpu-request", "external-ca", "ipNetSlice"}
 )
-_SPLIT = frozenset({"strings", "ipNetSlice"})
+_COMMA_SEPARATED_KINDS = frozenset({"strings", "ipNetSlice"})
 _TRUE = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 _FALSE = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 
@@ -42,28 +42,28 @@ class Flag:
 
     def __init__(
         self,
-        head: str,
+        syntax: str,
         text: str = "",
         *,
         default: object = None,
-        shown: str = "",
+        shown_default: str = "",
         hidden: bool = False,
         check: Callable[[str], object] | None = None,
-        stands_for: str = "",
+        alias_of: str = "",
     ) -> None:
-        short, _, long = head.partition("--")
+        short, _, long = syntax.partition("--")
         self.name, _, kind = long.partition(" ")
         self.short = short[1:2]
         self.kind = kind or "bool"
         self.text = text
         self.default = default
-        self.shown = shown
+        self.shown_default = shown_default
         self.hidden = hidden
         self.check = check
-        self.stands_for = stands_for
+        self.alias_of = alias_of
 
     @property
-    def spelling(self) -> str:
+    def display_name(self) -> str:
         """Return the flag as "-s, --name", or "--name" if it has no short form."""
         return f"-{self.short}, --{self.name}" if self.short else f"--{self.name}"
 
@@ -78,7 +78,7 @@ class Flags:
         self._values: dict[str, object] = {}
         self._defaults = {flag.name: flag.default for flag in declared if flag.default is not None}
 
-    def given(self, name: str) -> bool:
+    def is_set(self, name: str) -> bool:
         """Return whether the flag was on the command line."""
         return name in self._values
 
@@ -87,62 +87,62 @@ class Flags:
         values = self._values.get(name)
         return self._defaults.get(name) if values is None else values
 
-    def on(self, name: str) -> bool:
+    def get_bool(self, name: str) -> bool:
         """Return whether the flag's value or default is true."""
         return bool(self.value(name))
 
-    def text(self, name: str) -> str:
+    def get_text(self, name: str) -> str:
         value = self.value(name)
         return "" if value is None else str(value)
 
-    def number(self, name: str) -> int:
+    def get_int(self, name: str) -> int:
         value = self.value(name)
         return value if isinstance(value, int) else 0
 
-    def items(self, name: str) -> list[str]:
+    def get_list(self, name: str) -> list[str]:
         """Return the values of a repeatable flag as strings."""
         value = self.value(name)
         return [str(item) for item in value] if isinstance(value, list) else []
 
-    def objects(self, name: str) -> list[object]:
+    def get_objects(self, name: str) -> list[object]:
         """Return the values that a repeatable flag's `check` returned."""
         value = self.value(name)
         return list(value) if isinstance(value, list) else []
 
-    def mapping(self, name: str) -> dict[str, str]:
+    def get_map(self, name: str) -> dict[str, str]:
         """Return a flag's key=value items as a dict; the last duplicate key wins."""
-        pairs = (item.partition("=") for item in self.items(name))
+        pairs = (item.partition("=") for item in self.get_list(name))
         return {key: value for key, _, value in pairs}
 
-    def filters(self) -> dict[str, list[str]]:
+    def get_filters(self) -> dict[str, list[str]]:
         """Return the key=value items of `--filter` as lists of values by lower-case key."""
         result: dict[str, list[str]] = {}
-        for item in self.items("filter"):
+        for item in self.get_list("filter"):
             key, _, value = item.partition("=")
             result.setdefault(key.strip().lower(), []).append(value.strip())
         return result
 
     def store(self, flag: Flag, raw: str) -> None:
         """Parse `raw` by the flag's kind, and store or append the value. Raises FlagError."""
-        read = flag.check or READERS.get(flag.kind, str)
+        parse_value = flag.check or VALUE_PARSERS.get(flag.kind, str)
         try:
-            values = [read(part) for part in _split_value(flag, raw)]
+            values = [parse_value(part) for part in _split_value(flag, raw)]
         except ValueError as error:
             raise FlagError(
-                f'invalid argument "{raw}" for "{flag.spelling}" flag: {error}'
+                f'invalid argument "{raw}" for "{flag.display_name}" flag: {error}'
             ) from error
-        name = flag.stands_for or flag.name
-        if flag.kind in REPEATABLE:
-            held = self._values.setdefault(name, [])
-            assert isinstance(held, list)
-            held.extend(values)
+        name = flag.alias_of or flag.name
+        if flag.kind in REPEATABLE_KINDS:
+            stored = self._values.setdefault(name, [])
+            assert isinstance(stored, list)
+            stored.extend(values)
         else:
             self._values[name] = values[0]
 
 
 def _split_value(flag: Flag, raw: str) -> list[str]:
     """Split a flag's value into items. An empty filter has no items, unless it has a check."""
-    if flag.kind in _SPLIT:
+    if flag.kind in _COMMA_SEPARATED_KINDS:
         from sampan.lib.text.csvfields import split_fields
 
         return split_fields(raw) if raw else []
@@ -151,7 +151,7 @@ def _split_value(flag: Flag, raw: str) -> list[str]:
     return [raw]
 
 
-def _read_bool(raw: str) -> bool:
+def _parse_bool(raw: str) -> bool:
     if raw in _TRUE:
         return True
     if raw in _FALSE:
@@ -161,21 +161,21 @@ def _read_bool(raw: str) -> bool:
 
 def parse_int(raw: str, *, bits: int = 64, signed: bool = True) -> int:
     """Parse an integer as Go's flags do, except that a leading 0 does not mean octal."""
-    failure = f'strconv.{"ParseInt" if signed else "ParseUint"}: parsing "{raw}"'
+    prefix = f'strconv.{"ParseInt" if signed else "ParseUint"}: parsing "{raw}"'
     digits = raw[1:] if signed and raw.startswith(("+", "-")) else raw
     try:
         value = int(raw, 10 if digits.isdecimal() else 0)
     except ValueError:
         value = None
     if value is None or not (digits.isascii() and digits.replace("_", "").isalnum()):
-        raise ValueError(f"{failure}: invalid syntax")
+        raise ValueError(f"{prefix}: invalid syntax")
     limit = 1 << (bits - 1 if signed else bits)
     if not -limit <= value < limit:
-        raise ValueError(f"{failure}: value out of range")
+        raise ValueError(f"{prefix}: value out of range")
     return value
 
 
-def _read_float(raw: str) -> float:
+def _parse_float(raw: str) -> float:
     """Parse a finite number."""
     if raw.isascii() and raw.strip("0123456789.eE+-") == "":
         try:
@@ -186,7 +186,7 @@ def _read_float(raw: str) -> float:
     raise ValueError(f'strconv.ParseFloat: parsing "{raw}": invalid syntax')
 
 
-def _read_bytes(raw: str) -> int:
+def _parse_bytes(raw: str) -> int:
     """Parse a size such as "512m" to a number of bytes."""
     from sampan.lib.units import parse_size_bytes
 
@@ -195,27 +195,27 @@ def _read_bytes(raw: str) -> int:
     return parse_size_bytes(raw)
 
 
-def _read_swap(raw: str) -> int:
+def _parse_swap(raw: str) -> int:
     """Parse a swap limit to bytes; "-1" (unlimited) gives -1."""
-    return -1 if raw == "-1" else _read_bytes(raw)
+    return -1 if raw == "-1" else _parse_bytes(raw)
 
 
-def _read_duration(raw: str) -> int:
+def _parse_duration(raw: str) -> int:
     """Parse a Go duration such as "1m30s" to nanoseconds."""
     from sampan.lib.go.goduration import parse_duration_ns
 
     return parse_duration_ns(raw)
 
 
-def _read_decimal(raw: str) -> int:
+def _parse_decimal(raw: str) -> int:
     """Parse a number of CPUs ("1.5", "1/2") into billionths."""
-    whole, _, fraction = raw.partition(".")
+    integer_part, _, fraction = raw.partition(".")
     denominator: int
-    if raw.isascii() and (whole + fraction).isdecimal():
-        numerator = int(whole + fraction)
+    if raw.isascii() and (integer_part + fraction).isdecimal():
+        numerator = int(integer_part + fraction)
         denominator = 10 ** len(fraction)
     else:
-        numerator, denominator = _read_ratio(raw)
+        numerator, denominator = _parse_ratio(raw)
     nanos, remainder = divmod(numerator * 10**9, denominator)
     if remainder:
         raise ValueError("value is too precise")
@@ -224,7 +224,7 @@ def _read_decimal(raw: str) -> int:
     return nanos
 
 
-def _read_ratio(raw: str) -> tuple[int, int]:
+def _parse_ratio(raw: str) -> tuple[int, int]:
     """Parse the rarer forms of a rational number: "1/2", "+1.5" or "5e-1"."""
     from fractions import Fraction
 
@@ -233,7 +233,7 @@ def _read_ratio(raw: str) -> tuple[int, int]:
         if slash:
             ratio = Fraction(parse_int(numerator), parse_int(denominator, signed=False))
         else:
-            ratio = Fraction(str(_read_float(raw)))
+            ratio = Fraction(str(_parse_float(raw)))
     except (ValueError, ZeroDivisionError) as error:
         raise ValueError(f"failed to parse {raw} as a rational number") from error
     return ratio.as_integer_ratio()
@@ -246,68 +246,72 @@ def parse_filter(raw: str) -> str:
     return raw
 
 
-READERS: dict[str, Callable[[str], object]] = {
-    "bool": _read_bool,
+VALUE_PARSERS: dict[str, Callable[[str], object]] = {
+    "bool": _parse_bool,
     "int": parse_int,
     "uint": lambda raw: parse_int(raw, signed=False),
     "uint16": lambda raw: parse_int(raw, bits=16, signed=False),
     "uint32": lambda raw: parse_int(raw, bits=32, signed=False),
-    "float": _read_float,
-    "bytes": _read_bytes,
-    "swap": _read_swap,
-    "duration": _read_duration,
-    "decimal": _read_decimal,
+    "float": _parse_float,
+    "bytes": _parse_bytes,
+    "swap": _parse_swap,
+    "duration": _parse_duration,
+    "decimal": _parse_decimal,
     "filter": parse_filter,
 }
 
 
-def _store_long(flags: Flags, known: dict[str, Flag], word: str, rest: Iterator[str]) -> None:
+def _store_long(
+    flags: Flags, flags_by_name: dict[str, Flag], arg: str, remaining: Iterator[str]
+) -> None:
     """Store a `--name[=value]` flag, consuming the next argument if it needs a value."""
-    name, equals, glued = word[2:].partition("=")
+    name, equals, attached = arg[2:].partition("=")
     if not name or name.startswith("-"):
-        raise FlagError(f"bad flag syntax: {word}")
-    if (flag := known.get(name)) is None:
+        raise FlagError(f"bad flag syntax: {arg}")
+    if (flag := flags_by_name.get(name)) is None:
         raise FlagError(f"unknown flag: --{name}")
-    value = glued if equals else "true" if flag.kind == "bool" else next(rest, None)
+    value = attached if equals else "true" if flag.kind == "bool" else next(remaining, None)
     if value is None:
         raise FlagError(f"flag needs an argument: --{name}")
     flags.store(flag, value)
 
 
-def _store_short(flags: Flags, known: dict[str, Flag], word: str, rest: Iterator[str]) -> None:
+def _store_short(
+    flags: Flags, flags_by_name: dict[str, Flag], arg: str, remaining: Iterator[str]
+) -> None:
     """Store a cluster of short flags such as `-it`; the last may consume the next argument."""
-    for end, letter in enumerate(word[1:], 2):
-        if (flag := known.get(letter)) is None:
-            raise FlagError(f"unknown shorthand flag: '{letter}' in {word}")
-        glued = word[end:]
-        if flag.kind == "bool" and not glued.startswith("="):
+    for end, letter in enumerate(arg[1:], 2):
+        if (flag := flags_by_name.get(letter)) is None:
+            raise FlagError(f"unknown shorthand flag: '{letter}' in {arg}")
+        attached = arg[end:]
+        if flag.kind == "bool" and not attached.startswith("="):
             flags.store(flag, "true")
             continue
-        value = glued.removeprefix("=") if glued else next(rest, None)
+        value = attached.removeprefix("=") if attached else next(remaining, None)
         if value is None:
-            raise FlagError(f"flag needs an argument: '{letter}' in {word}")
+            raise FlagError(f"flag needs an argument: '{letter}' in {arg}")
         flags.store(flag, value)
         return
 
 
 def parse(
-    declared: Sequence[Flag], words: Sequence[str], *, interspersed: bool = True
+    declared: Sequence[Flag], args: Sequence[str], *, interspersed: bool = True
 ) -> tuple[Flags, list[str]]:
     """Parse a command's arguments into flags and positional arguments. Raises FlagError."""
     long = {"help": HELP} | {flag.name: flag for flag in declared}
     short = {"h": HELP} | {flag.short: flag for flag in declared if flag.short}
     flags = Flags(declared)
-    arguments = []
-    rest = iter(words)
-    for word in rest:
-        if word == "--":
+    positional = []
+    remaining = iter(args)
+    for arg in remaining:
+        if arg == "--":
             break
-        if word.startswith("--"):
-            _store_long(flags, long, word, rest)
-        elif word.startswith("-") and len(word) > 1:
-            _store_short(flags, short, word, rest)
+        if arg.startswith("--"):
+            _store_long(flags, long, arg, remaining)
+        elif arg.startswith("-") and len(arg) > 1:
+            _store_short(flags, short, arg, remaining)
         else:
-            arguments.append(word)
+            positional.append(arg)
             if not interspersed:
                 break
-    return flags, [*arguments, *rest]
+    return flags, [*positional, *remaining]

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 WIDTH = 80
-LEAST_TEXT = 24
+MIN_DESCRIPTION_WIDTH = 24
 
 
 def format_option(name: str, short: str, kind: str) -> str:
@@ -21,12 +21,12 @@ def format_option(name: str, short: str, kind: str) -> str:
 
 def lay_out_options(entries: Sequence[tuple[str, str]]) -> list[str]:
     """Lay out pairs of option and explanation in two columns."""
-    column = max((len(head) for head, _ in entries), default=0) + 3
+    column = max((len(option) for option, _ in entries), default=0) + 3
     lines = []
-    for head, text in entries:
-        first, *more = wrap(text, max(LEAST_TEXT, WIDTH - column))
-        lines.append(head.ljust(column) + first)
-        lines += [" " * column + line for line in more]
+    for option, text in entries:
+        first, *continuation = wrap(text, max(MIN_DESCRIPTION_WIDTH, WIDTH - column))
+        lines.append(option.ljust(column) + first)
+        lines += [" " * column + line for line in continuation]
     return lines
 
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from json import JSONDecodeError
     from typing import Any
 
-_MARKS = (
+_BYTE_ORDER_MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
@@ -26,10 +26,12 @@ class NotText(ValueError):
 
 def decode_text(content: bytes) -> str:
     """Decode UTF-8 or UTF-16, dropping a byte order mark. Raises NotText."""
-    mark, encoding = next((mark for mark in _MARKS if content.startswith(mark[0])), (b"", "utf-8"))
-    if not mark and b"\0" in content[:2]:  # a NUL byte indicates an ASCII character in UTF-16
+    bom, encoding = next(
+        (bom for bom in _BYTE_ORDER_MARKS if content.startswith(bom[0])), (b"", "utf-8")
+    )
+    if not bom and b"\0" in content[:2]:  # a NUL byte indicates an ASCII character in UTF-16
         encoding = "utf-16-be" if content[:1] == b"\0" else "utf-16-le"
-    body = content[len(mark) :]
+    body = content[len(bom) :]
     try:
         return body.decode(encoding)
     except UnicodeDecodeError as error:
@@ -50,7 +52,7 @@ def decode_object(content: bytes) -> dict[str, Any]:
     try:
         data = json.loads(text) if text.strip() else {}
     except json.JSONDecodeError as error:
-        reason = _find_habit(error)
+        reason = _explain_common_mistake(error)
         raise ValueError(
             f"{reason}: line {error.lineno} column {error.colno}" if reason else str(error)
         ) from error
@@ -61,7 +63,7 @@ def decode_object(content: bytes) -> dict[str, Any]:
     return data
 
 
-def _find_habit(error: JSONDecodeError) -> str:
+def _explain_common_mistake(error: JSONDecodeError) -> str:
     """Return an explanation if the error is a comment or a trailing comma, else ""."""
     before = error.doc[: error.pos].rstrip()
     rest = error.doc[error.pos :].lstrip()

@@ -17,9 +17,9 @@ import aiohttp
 AS_STORED = {"Accept-Encoding": "identity"}  # for lengths and ranges, which count stored bytes
 PIECE_BYTES = 256 << 10
 
-_PACKED_BYTES = 32 << 10
-_HEADER_BYTES = 64 << 10  # per header; signed URLs and cookies exceed aiohttp's 8 KB
-_GZIP = zlib.MAX_WBITS | 16
+_COMPRESSED_CHUNK_BYTES = 32 << 10
+_MAX_HEADER_BYTES = 64 << 10  # per header; signed URLs and cookies exceed aiohttp's 8 KB
+_GZIP_WBITS = zlib.MAX_WBITS | 16
 
 
 class BadGzip(aiohttp.ClientError):
@@ -42,8 +42,8 @@ def open_session(
         auto_decompress=False,
         cookie_jar=aiohttp.DummyCookieJar(),
         read_bufsize=buffer_bytes,
-        max_line_size=_HEADER_BYTES,
-        max_field_size=_HEADER_BYTES,
+        max_line_size=_MAX_HEADER_BYTES,
+        max_field_size=_MAX_HEADER_BYTES,
         trust_env=trust_env,
     )
 
@@ -59,18 +59,18 @@ async def read_chunks(response: aiohttp.ClientResponse) -> AsyncGenerator[bytes,
             yield chunk
         return
     member = None  # a gzip stream may have several members
-    async for chunk in response.content.iter_chunked(_PACKED_BYTES):
-        packed = chunk
-        while packed:
+    async for chunk in response.content.iter_chunked(_COMPRESSED_CHUNK_BYTES):
+        compressed = chunk
+        while compressed:
             if member is None or member.eof:
-                member = zlib.decompressobj(_GZIP)
+                member = zlib.decompressobj(_GZIP_WBITS)
             try:
-                piece = member.decompress(packed, PIECE_BYTES)
+                decompressed = member.decompress(compressed, PIECE_BYTES)
             except zlib.error as error:
                 raise BadGzip(f"gzip: {str(error).rpartition(': ')[2]}") from error
-            packed = member.unused_data if member.eof else member.unconsumed_tail
-            if piece:
-                yield piece
+            compressed = member.unused_data if member.eof else member.unconsumed_tail
+            if decompressed:
+                yield decompressed
             await asyncio.sleep(0)  # yield to the loop: a small input can expand enormously
     if member is not None and not member.eof:
         raise BadGzip("unexpected EOF")

@@ -13,42 +13,42 @@ from contextlib import asynccontextmanager
 import aiohttp
 from yarl import URL
 
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import open_session
 from sampan.lib.web.proxies import read_proxies
 
-REDIRECTS = 10  # as Go's client
+MAX_REDIRECTS = 10  # as Go's client
 REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
 
 
 class TooManyRedirects(aiohttp.ClientError):
     def __init__(self) -> None:
-        super().__init__(f"stopped after {REDIRECTS} redirects")
+        super().__init__(f"stopped after {MAX_REDIRECTS} redirects")
 
 
 @asynccontextmanager
 async def open_url(
-    url: str, limits: aiohttp.ClientTimeout, *, authorization: str = ""
+    url: str, timeouts: aiohttp.ClientTimeout, *, authorization: str = ""
 ) -> AsyncIterator[aiohttp.ClientResponse]:
     """GET a URL, follow redirects, and yield the response, whatever its status, for bodies.py.
 
     Raises aiohttp.ClientError, TimeoutError, OSError and ValueError.
     """
     proxies = read_proxies(os.environ)
-    target = first = parse_url(url)
+    target = original = parse_url(url)
     if authorization:
-        target = first = first.with_user(None)  # aiohttp rejects both together
-    async with open_session(timeout=limits) as session:
-        for _ in range(REDIRECTS + 1):
-            own = authorization and is_same_origin(target, first)
-            headers = {"Authorization": authorization} if own else None
+        target = original = original.with_user(None)  # aiohttp rejects both together
+    async with open_session(timeout=timeouts) as session:
+        for _ in range(MAX_REDIRECTS + 1):
+            sends_authorization = authorization and is_same_origin(target, original)
+            headers = {"Authorization": authorization} if sends_authorization else None
             proxy = proxies.find(str(target))
-            encrypts = target.scheme == "https" or (proxy or "").startswith("https:")
+            uses_tls = target.scheme == "https" or (proxy or "").startswith("https:")
             async with session.get(
                 target,
                 headers=headers,
                 proxy=proxy,
-                ssl=client_context() if encrypts else True,
+                ssl=make_client_context() if uses_tls else True,
                 allow_redirects=False,
             ) as response:
                 location = response.headers.get("Location")

@@ -10,8 +10,8 @@ from typing import Any
 
 import aiohttp
 
-_UNKNOWN_AUTHORITY = frozenset({2, 18, 19, 20, 21})  # X509_V_ERR_* of OpenSSL
-_EXPIRED = frozenset({9, 10})
+_UNKNOWN_AUTHORITY_CODES = frozenset({2, 18, 19, 20, 21})  # X509_V_ERR_* of OpenSSL
+_EXPIRED_CODES = frozenset({9, 10})
 
 
 def describe_failure(error: Any) -> str:
@@ -56,8 +56,8 @@ def _describe_os_error(error: OSError) -> str:
 def _describe_x509(error: Exception) -> str:
     """Describe a certificate error as Go's crypto/x509 does."""
     code = getattr(error, "verify_code", 0)
-    if code in _UNKNOWN_AUTHORITY:
+    if code in _UNKNOWN_AUTHORITY_CODES:
         return "certificate signed by unknown authority"
-    if code in _EXPIRED:
+    if code in _EXPIRED_CODES:
         return "certificate has expired or is not yet valid"
     return str(getattr(error, "verify_message", "") or error)

@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-_PORTS = {"http": "80", "https": "443"}
+_DEFAULT_PORTS = {"http": "80", "https": "443"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,9 @@ class Proxies:
         parts = urlsplit(url)
         proxy = self.https if parts.scheme == "https" else self.http
         host, port = split_port(parts.netloc.rpartition("@")[2])
-        if not proxy or _is_exempt(self.no_proxy, host.lower(), port or _PORTS[parts.scheme]):
+        if not proxy or _is_exempt(
+            self.no_proxy, host.lower(), port or _DEFAULT_PORTS[parts.scheme]
+        ):
             return None
         return proxy if "://" in proxy else f"http://{proxy}"
 
@@ -66,10 +68,10 @@ def _is_exempt(no_proxy: str, host: str, port: str) -> bool:
     if host == "localhost" or (address is not None and address.is_loopback):
         return True
     entries = (entry.strip().lower() for entry in no_proxy.split(","))
-    return any(_covers(entry, host, port, address) for entry in entries if entry)
+    return any(_matches_entry(entry, host, port, address) for entry in entries if entry)
 
 
-def _covers(
+def _matches_entry(
     entry: str, host: str, port: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address | None
 ) -> bool:
     """Return whether one entry of NO_PROXY applies to the host and port."""

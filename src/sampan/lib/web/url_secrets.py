@@ -9,22 +9,22 @@ import re
 
 _MASK = "xxxxx"
 # Matches up to the last @ of the authority, which ends at the first slash, ? or #.
-_WITH_USER = re.compile(r"(?i)\b([a-z][a-z0-9+.-]{0,31}://)([^\s/?#\"'<>]*)@")
+_URL_USERINFO = re.compile(r"(?i)\b([a-z][a-z0-9+.-]{0,31}://)([^\s/?#\"'<>]*)@")
 
 
-def hide_credentials(text: str) -> str:
+def redact_credentials(text: str) -> str:
     """Mask the user name and password of every URL in `text`."""
-    return _WITH_USER.sub(_hide, text)
+    return _URL_USERINFO.sub(_mask_userinfo, text)
 
 
-def hide_in_address(address: str) -> str:
+def redact_address(address: str) -> str:
     """Mask the user name and password of one address, with or without a scheme."""
     if "://" in address:
-        return hide_credentials(address)
-    return hide_credentials(f"http://{address}").removeprefix("http://")
+        return redact_credentials(address)
+    return redact_credentials(f"http://{address}").removeprefix("http://")
 
 
-def _hide(match: re.Match[str]) -> str:
+def _mask_userinfo(match: re.Match[str]) -> str:
     """Return the matched start of a URL with its user name and password masked."""
     name, colon, _ = match[2].partition(":")
     return f"{match[1]}{_MASK if name else ''}{colon}{_MASK if colon else ''}@"

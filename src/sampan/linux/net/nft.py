@@ -28,7 +28,7 @@ def _load() -> ctypes.CDLL:
         library = ctypes.CDLL(NFTABLES.library)
     except OSError as error:
         raise Unsupported(
-            f"{NFTABLES.library} is missing: {NFTABLES.why} need it", hint=NFTABLES.hint()
+            f"{NFTABLES.library} is missing: {NFTABLES.purpose} need it", hint=NFTABLES.hint()
         ) from error
     library.nft_ctx_new.restype = ctypes.c_void_p
     library.nft_ctx_new.argtypes = [ctypes.c_uint32]

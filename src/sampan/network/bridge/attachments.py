@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from sampan.errors import Conflict
-from sampan.lib.concurrency.cleanup import attempt
+from sampan.lib.concurrency.cleanup import call_logging_errors
 from sampan.lib.log import fields
 from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink
@@ -95,7 +95,11 @@ class EndpointDevices:
             own = {version: way for version, way in after.items() if way != before.get(version)}
             replaced = [before[version] for version in own if version in before]
             undo.callback(
-                attempt, sandbox.set_default_routes, path, replaced, what="remove an egress route"
+                call_logging_errors,
+                sandbox.set_default_routes,
+                path,
+                replaced,
+                what="remove an egress route",
             )
             gateways = [gateway for _, gateway in own.values()]
             attachment = self._plan_attachment(network, endpoint, request, gateways)
@@ -116,7 +120,7 @@ class EndpointDevices:
         self, path: Path, present: Sequence[SandboxEndpoint], endpoint: SandboxEndpoint
     ) -> None:
         """Remove an endpoint's interface and repair the routes, but keep its addresses."""
-        attempt(self._take_out, path, endpoint, what="undo an interface")
+        call_logging_errors(self._take_out, path, endpoint, what="undo an interface")
         self.repair_routes(path, endpoints.list_default_routes([*present, endpoint]), present)
 
     def repair_routes(
@@ -126,7 +130,9 @@ class EndpointDevices:
         after = endpoints.list_default_routes(present)
         routes = [way for version, way in after.items() if way != before.get(version)]
         if routes:
-            attempt(sandbox.set_default_routes, path, routes, what="switch the egress route")
+            call_logging_errors(
+                sandbox.set_default_routes, path, routes, what="switch the egress route"
+            )
 
     def _plan_attachment(
         self,

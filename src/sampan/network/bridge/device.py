@@ -11,7 +11,7 @@ from contextlib import ExitStack, suppress
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface, ip_network
 
 from sampan.errors import Denied
-from sampan.lib.concurrency.cleanup import attempt
+from sampan.lib.concurrency.cleanup import call_logging_errors
 from sampan.lib.log import fields
 from sampan.linux.net import rtmessages as rt
 from sampan.linux.net import rtroutes
@@ -80,7 +80,7 @@ def ensure_bridge(
         made = rt.create_bridge(
             network.bridge_name, mac=mac, mtu=get_mtu(network), snooping=not network.enable_ipv6
         )
-        undo.callback(attempt, remove_bridge, netlink, network, what="undo a bridge")
+        undo.callback(call_logging_errors, remove_bridge, netlink, network, what="undo a bridge")
         netlink.execute(made)
         if network.enable_ipv6:
             _disable_dad(network.bridge_name)

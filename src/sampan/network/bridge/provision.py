@@ -13,7 +13,7 @@ from ipaddress import ip_interface, ip_network
 from msgspec.structs import replace
 
 from sampan.errors import AlreadyExists, Denied, Internal, SampanError, Unavailable
-from sampan.lib.concurrency.cleanup import attempt
+from sampan.lib.concurrency.cleanup import call_logging_errors
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
@@ -133,7 +133,7 @@ class Provisioner:
         if network.on_parent:
             if self._netlink.find_link(network.bridge_name) is None:
                 parent = (bridge.remove_bridge, self._netlink, network)
-                undo.callback(attempt, *parent, what="undo a parent")
+                undo.callback(call_logging_errors, *parent, what="undo a parent")
             return parents.ensure_parent(self._netlink, network)
         if network.driver == OVERLAY:
             return overlay_device.ensure_overlay(self._netlink, network, self.underlay, undo)
@@ -147,7 +147,9 @@ class Provisioner:
         return index
 
     def _remove_rules(self, network: LocalNetwork) -> None:
-        attempt(self._firewall.remove_bridges, [network.bridge_name], what="undo a bridge's rules")
+        call_logging_errors(
+            self._firewall.remove_bridges, [network.bridge_name], what="undo a bridge's rules"
+        )
 
     def adopt(self, network: LocalNetwork) -> None:
         """Store a network of the swarm, and create or update its devices."""
@@ -164,7 +166,7 @@ class Provisioner:
             self._set_up(network)
         except BaseException:
             if known is None:
-                attempt(self._table.remove, network, what="undo a network")
+                call_logging_errors(self._table.remove, network, what="undo a network")
             raise
 
     def _list_uplinks(self) -> list[str]:
@@ -204,7 +206,7 @@ class Provisioner:
         try:
             self._set_up(network)
         except BaseException:
-            attempt(self._table.remove, network, what="undo a network")
+            call_logging_errors(self._table.remove, network, what="undo a network")
             raise
         log.info(fields("network.created", network=network.name, id=network.id))
         return network
@@ -283,7 +285,7 @@ class Provisioner:
             self._table.remove_many(networks)
         except BaseException:
             for network in networks:
-                attempt(self._set_up, network, what="undo the removal of a network")
+                call_logging_errors(self._set_up, network, what="undo the removal of a network")
             raise
         for network in networks:
             self._addresses.close(network.id)
@@ -295,7 +297,7 @@ class Provisioner:
             self.take_down(network)
         except (OSError, SampanError) as failure:
             log.warning(fields("network.not_removed", network=network.name, reason=failure))
-            attempt(self._set_up, network, what="undo the removal of a network")
+            call_logging_errors(self._set_up, network, what="undo the removal of a network")
             return False
         return True
 

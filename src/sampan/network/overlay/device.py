@@ -20,7 +20,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from sampan.errors import Unavailable
-from sampan.lib.concurrency.cleanup import attempt
+from sampan.lib.concurrency.cleanup import call_logging_errors
 from sampan.lib.log import fields
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages as rt
@@ -83,7 +83,7 @@ def ensure_overlay(
     if not underlay.vtep and (link is None or vxlan is None):
         raise Unavailable(f"network {network.name} is waiting for its swarm")
     if link is None:
-        undo.callback(attempt, remove_bridge, netlink, network, what="undo a bridge")
+        undo.callback(call_logging_errors, remove_bridge, netlink, network, what="undo a bridge")
         mac = derive_mac("")
         made = rt.create_bridge(network.bridge_name, mac=mac, mtu=get_mtu(network), snooping=False)
         netlink.execute(made)
@@ -109,7 +109,7 @@ def _ensure_vxlan(
             _enable_ipv6(name)
         return
     netlink.delete_link(name)
-    undo.callback(attempt, netlink.delete_link, name, what="undo a tunnel")
+    undo.callback(call_logging_errors, netlink.delete_link, name, what="undo a tunnel")
     try:
         if OPTION_ENCRYPTED in network.options:
             _create_encrypted(wanted, underlay.encrypted)

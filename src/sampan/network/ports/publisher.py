@@ -26,7 +26,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.errors import Unsupported
-from sampan.lib.concurrency.cleanup import attempt
+from sampan.lib.concurrency.cleanup import call_logging_errors
 from sampan.lib.log import fields
 from sampan.linux.net.conntrack import forget_udp_ports
 from sampan.network.model import PortRequest, PublishedPort
@@ -142,7 +142,9 @@ class PortPublisher:
             fresh = Publication(held, target)
             if held:
                 rules = fresh.rules()
-                undo.callback(attempt, self._firewall.remove_ports, rules, what="undo ports")
+                undo.callback(
+                    call_logging_errors, self._firewall.remove_ports, rules, what="undo ports"
+                )
                 self._firewall.add_ports(rules)
                 self._turn_flows(fresh)
                 self._publications.setdefault(container_id, Publication([], target)).ports += held
@@ -228,7 +230,9 @@ class PortPublisher:
             return
         former = publication.target
         with ExitStack() as undo:
-            undo.callback(attempt, self._lead, publication, former, what="undo a redirection")
+            undo.callback(
+                call_logging_errors, self._lead, publication, former, what="undo a redirection"
+            )
             self._lead(publication, target)
             undo.pop_all()
 

@@ -104,6 +104,6 @@ def read_moment_ns(call: EngineCall, name: str) -> int:
     if not text or text == "0":
         return 0
     try:
-        return gotime.parse_moment_ns(text)
+        return gotime.parse_since_until_ns(text)
     except ValueError:
         raise InvalidArgument(f'invalid value for "{name}": {text}') from None

@@ -105,7 +105,7 @@ class EventsRouter:
                 left_s = None if until_ns is None else (until_ns - gotime.now_ns()) / NANOS
                 try:
                     async with asyncio.timeout(left_s):
-                        batch = [await anext(live), *live.take(_AT_ONCE)]
+                        batch = [await anext(live), *live.pop_queued(_AT_ONCE)]
                 except (TimeoutError, StopAsyncIteration):
                     return
                 yield [event for event in batch if until_ns is None or event.time_ns <= until_ns]
@@ -118,7 +118,7 @@ def parse_moment_ns(text: str) -> int | None:
     if not text:
         return None
     try:
-        return gotime.parse_moment_ns(text)
+        return gotime.parse_since_until_ns(text)
     except ValueError:
         raise InvalidArgument(f'strconv.ParseInt: parsing "{text}": invalid syntax') from None
 

@@ -17,7 +17,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.gotemplate.functions import FUNCTIONS, FunctionError
 from sampan.lib.gotemplate.nodes import TemplateError
 from sampan.lib.gotemplate.template import Template
-from sampan.lib.gotemplate.values import GoStruct, show
+from sampan.lib.gotemplate.values import GoStruct, format_go_value
 from sampan.swarm.model import Node, Task
 
 if TYPE_CHECKING:  # a name that the module has for type checkers only
@@ -75,9 +75,9 @@ class Expander:
         """
         functions: Functions = {
             **FUNCTIONS,
-            "env": (1, 1, lambda name: env.get(show(name), "")),
-            "secret": (1, 1, lambda name: _require(secret(show(name)), "secret", name)),
-            "config": (1, 1, lambda name: _require(config(show(name)), "config", name)),
+            "env": (1, 1, lambda name: env.get(format_go_value(name), "")),
+            "secret": (1, 1, lambda name: _require(secret(format_go_value(name)), "secret", name)),
+            "config": (1, 1, lambda name: _require(config(format_go_value(name)), "config", name)),
         }
         return self.expand(text, where, functions)
 
@@ -85,5 +85,5 @@ class Expander:
 def _require(text: str | None, kind: str, name: object) -> str:
     """Return the text, or raise a template error that the `kind` target `name` is missing."""
     if text is None:
-        raise FunctionError(f"{kind} target {show(name)} not found")
+        raise FunctionError(f"{kind} target {format_go_value(name)} not found")
     return text

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from sampan.errors import SampanError, Unavailable
 from sampan.lib.concurrency.clock import Clock
-from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.tasks import background_tasks
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.assignments import Assignments
@@ -80,7 +80,7 @@ class NodeDispatcher:
 
     async def run(self) -> None:
         """Follow commits, write reports and expire sessions until cancelled or the store closes."""
-        async with tasks_beside() as group:
+        async with background_tasks() as group:
             group.create_task(self._reports.run())
             group.create_task(self._expire())
             group.create_task(self._watch_store())

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from sampan.errors import Conflict, InvalidArgument, Unavailable
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.swarm.etcd.client import (
     EtcdClient,
     EtcdSilent,
@@ -142,7 +142,7 @@ class _Tls:
             files = [name for name in (etcd.ca, etcd.certificate, etcd.key) if name]
             seen = [Path(name).stat().st_mtime_ns for name in files]
             if self._context is None or seen != self._of:
-                context = client_context(etcd.ca)
+                context = make_client_context(etcd.ca)
                 if etcd.certificate:
                     context.load_cert_chain(etcd.certificate, etcd.key or None)
                 self._context = context

@@ -28,7 +28,7 @@ from msgspec.structs import replace
 
 from sampan.errors import Unsupported
 from sampan.lib.log import fields
-from sampan.lib.needs import ETCD, SETPRIV, Need
+from sampan.lib.needs import ETCD, SETPRIV, HostDependency
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ _HARMLESS = re.compile(r'\{"level":"(info|warn)"')
 
 
 class EtcdMissing(Unsupported):
-    def __init__(self, need: Need = ETCD) -> None:
+    def __init__(self, need: HostDependency = ETCD) -> None:
         super().__init__(
             f"swarm managers need the program {need.name}, which isn't installed",
             hint=need.hint(),

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from sampan.errors import SampanError
 from sampan.lib.log import fields
-from sampan.lib.units import binary_size
+from sampan.lib.units import format_binary_size
 from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, encode_base64, select_prefix
 
 log = logging.getLogger(__name__)
@@ -216,7 +216,7 @@ async def _measure_space(client: EtcdClient) -> EtcdSpace | None:
 
 def _format_share(room: EtcdSpace) -> str:
     """Format the used space and the quota, like "1GiB of 2GiB"."""
-    return f"{binary_size(room.used_bytes)} of {binary_size(room.quota_bytes)}"
+    return f"{format_binary_size(room.used_bytes)} of {format_binary_size(room.quota_bytes)}"
 
 
 def _format_full_warning(room: EtcdSpace) -> str:
@@ -229,7 +229,7 @@ def _format_full_warning(room: EtcdSpace) -> str:
 def _format_not_allowed_warning(room: EtcdSpace, error: SampanError) -> str:
     """Return the warning for a full etcd that only its administrator may defragment."""
     return (
-        f"The swarm's etcd is full ({binary_size(room.size_bytes)}) and accepts only removals. It "
+        f"The swarm's etcd is full ({format_binary_size(room.size_bytes)}) and accepts only removals. It "
         "has been compacted; its administrator must run `etcdctl defrag` and `etcdctl alarm "
         f"disarm` ({error.message})"
     )

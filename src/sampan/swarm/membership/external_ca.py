@@ -17,7 +17,7 @@ import msgspec
 
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.log import fields
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm import ca
@@ -190,7 +190,7 @@ class ExternalSigner(msgspec.Struct, frozen=True):
 
     def _make_context(self, root: str) -> ssl.SSLContext:
         """Build a TLS context that also trusts `root` and offers this manager's certificate."""
-        context = client_context()
+        context = make_client_context()
         if root:
             context.load_verify_locations(cadata=root)
         files = self.tls()

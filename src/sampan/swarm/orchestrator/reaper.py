@@ -11,7 +11,7 @@ A service's history is at least one longer than its restart attempts: they are c
 
 from collections.abc import Iterable, Iterator
 
-from sampan.lib.concurrency.clock import is_ahead
+from sampan.lib.concurrency.clock import is_in_future
 from sampan.lib.units import NANOS
 from sampan.swarm.model import Cluster, Node, Service, Task
 from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
@@ -164,7 +164,7 @@ class OrphanReaper(Reconciler[str]):
             if node.status.state != NodeState.DOWN:
                 return
             down_ns = min(node.status.since_ns, node.updated_ns)
-            if is_ahead(down_ns, self.clock.now_ns()):
+            if is_in_future(down_ns, self.clock.now_ns()):
                 yield [Update(node)]  # restart the wait with a fresh `updated_ns`
             lost_at_ns = down_ns + ORPHANED_AFTER_NS
             if self.clock.now_ns() < lost_at_ns:

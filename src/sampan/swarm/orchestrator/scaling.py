@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from sampan.lib.concurrency.clock import is_ahead, is_recent
+from sampan.lib.concurrency.clock import is_in_future, is_recent
 from sampan.lib.units import NANOS
 from sampan.swarm.model import ScalingStatus
 
@@ -82,7 +82,9 @@ def decide_replicas(
     if wanted == count:
         return count, replace(status, low_since_ns=0, peak=0)
     peak = max(wanted, status.peak)
-    since_ns = now_ns if is_ahead(status.low_since_ns, now_ns) else status.low_since_ns or now_ns
+    since_ns = (
+        now_ns if is_in_future(status.low_since_ns, now_ns) else status.low_since_ns or now_ns
+    )
     if now_ns >= since_ns + scaling.calm_ns:
         reason = f"fewer replicas would have been enough for {scaling.calm_ns // NANOS} s; {reason}"
         return peak, _record_change(count, peak, reason, now_ns)

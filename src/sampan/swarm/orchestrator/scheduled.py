@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from sampan.lib.concurrency.clock import LOOK_NS, correct_due, is_ahead
+from sampan.lib.concurrency.clock import CLOCK_CHECK_NS, correct_due_time, is_in_future
 from sampan.lib.cron import CronSchedule
 from sampan.swarm.model import JobStatus, Node, Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_job_counts, get_mode
@@ -44,12 +44,12 @@ class ScheduledJobs(Reconciler[str]):
         now_ns = self.clock.now_ns()
         due_ns = find_next_due(schedule, job, now_ns)
         if due_ns is None or now_ns < due_ns:
-            self.ask_at(key, due_ns or now_ns + LOOK_NS)
+            self.ask_at(key, due_ns or now_ns + CLOCK_CHECK_NS)
             return []
         overlap = get_overlap(service.spec)
         if overlap != REPLACE and self._is_running(service, job):
             if overlap == WAIT:
-                self.ask_in(key, LOOK_NS)  # a task may also be lost with its node
+                self.ask_in(key, CLOCK_CHECK_NS)  # a task may also be lost with its node
                 return []
             skipped = replace(job, considered_ns=now_ns, skipped_ns=due_ns)
             return [[Update(replace(service, job=skipped))]]
@@ -77,10 +77,10 @@ def find_next_due(schedule: CronSchedule, job: JobStatus, now_ns: int) -> int | 
 
     Older managers record only `last_execution_ns`.
     """
-    is_doubted = job.considered_ns and is_ahead(job.last_execution_ns, now_ns)
+    is_doubted = job.considered_ns and is_in_future(job.last_execution_ns, now_ns)
     since_ns = job.considered_ns if is_doubted else max(job.considered_ns, job.last_execution_ns)
     due_ns = schedule.find_next_after(since_ns)
-    return due_ns and correct_due(due_ns, now_ns, schedule.find_next_after)
+    return due_ns and correct_due_time(due_ns, now_ns, schedule.find_next_after)
 
 
 def begin_run(job: JobStatus, now_ns: int) -> JobStatus:

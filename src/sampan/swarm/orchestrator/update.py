@@ -23,7 +23,7 @@ from collections.abc import Iterable, Sequence
 from sampan.errors import SampanError
 from sampan.lib import log
 from sampan.lib.concurrency.clock import Clock
-from sampan.lib.concurrency.tasks import TaskGroup, tasks_beside
+from sampan.lib.concurrency.tasks import TaskGroup, background_tasks
 from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.rollout import GOING_ON, RollingUpdate, mark_begun, mark_finished
 from sampan.swarm.orchestrator.starter import TaskStarter
@@ -73,7 +73,7 @@ class Updates:
         """Run requested updates and feed them events, until cancelled or the store closes."""
         self._running.clear()
         with self._store.watch() as commits:
-            async with tasks_beside() as group:
+            async with background_tasks() as group:
                 group.create_task(self._serve(group))
                 async for commit in commits:
                     for event in commit.events:

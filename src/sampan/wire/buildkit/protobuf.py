@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 from msgspec import Struct, field
 
 from sampan.errors import InvalidArgument
-from sampan.lib.structs import NoteCollector, NotedDefault
+from sampan.lib.structs import AnnotatedDefault, FieldMetadataMeta
 
 _VARINT = 0
 _FIXED64 = 1
@@ -32,7 +32,7 @@ class BadMessage(InvalidArgument):
         super().__init__(f"invalid protobuf message: {reason}")
 
 
-class Message(Struct, metaclass=NoteCollector):
+class Message(Struct, metaclass=FieldMetadataMeta):
     """The base class of messages. Declare fields with `text`, `integer` and the like."""
 
 
@@ -62,11 +62,11 @@ class _Shape(Struct, frozen=True):
 
 # These return Any because the result is assigned as the default of a field of another type.
 def _declare_scalar(shape: _Shape, default: Any) -> Any:
-    return NotedDefault(default, shape)
+    return AnnotatedDefault(default, shape)
 
 
 def _declare_collection(shape: _Shape, make: Callable[[], Any]) -> Any:
-    return NotedDefault(field(default_factory=make), shape)
+    return AnnotatedDefault(field(default_factory=make), shape)
 
 
 def text(number: int) -> Any:

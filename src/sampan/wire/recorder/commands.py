@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 
-from sampan.lib.text.latepattern import compile_late
+from sampan.lib.text.latepattern import compile_lazily
 
-_PLAIN = compile_late(r"[A-Za-z0-9_@+:,./-][A-Za-z0-9_@+:,./=-]*")
-_ESCAPED = compile_late(r"([\\'])")  # fish reads these two inside single quotes too
+_PLAIN = compile_lazily(r"[A-Za-z0-9_@+:,./-][A-Za-z0-9_@+:,./=-]*")
+_ESCAPED = compile_lazily(r"([\\'])")  # fish reads these two inside single quotes too
 
 
 def join_command(words: Iterable[str]) -> str:

@@ -5,7 +5,7 @@ import time
 from contextlib import suppress
 
 from sampan.lib.go.goduration import parse_duration_ns
-from sampan.lib.labels import tidy_span
+from sampan.lib.labels import normalize_duration
 
 MOMENT_FORMS = "write 12h, 7 days, 03:00, yesterday, 26 Dec 20:12 or 2026-12-26T20:12"
 _MONTHS = "january february march april may june july august september october november december"
@@ -23,7 +23,7 @@ def parse_past_moment_s(text: str, now_s: float) -> float:
     """
     text = " ".join(text.split())
     with suppress(ValueError):
-        return now_s - parse_duration_ns(tidy_span(text.removesuffix(" ago"))) / 1e9
+        return now_s - parse_duration_ns(normalize_duration(text.removesuffix(" ago"))) / 1e9
     parts = _MOMENT.fullmatch(text.lower())
     if not parts or not any(parts.groups()):
         raise ValueError(text)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from sampan.builder.dockerfile import glob
 from sampan.builder.dockerfile.glob import make_matcher
-from sampan.lib.globbing import Positions
+from sampan.lib.globbing import GlobAutomaton
 
 PIECES = st.sampled_from(["a", "b", "/", "*", "**", "**/", "?", "[ab]", "[^a]", "\\*"])
 
@@ -25,8 +25,8 @@ def test_many_stars_end(pattern, name):
 @given(st.lists(PIECES, max_size=8).map("".join), st.text("ab/c*", max_size=9), st.booleans())
 def test_both_ways_of_matching_agree(pattern, name, below):
     parts = glob._split_pattern(pattern)
-    positions = Positions()
+    positions = GlobAutomaton()
     for part in parts:
         positions.add(part)
     wanted = re.compile("".join(parts) + (r"(?:/.*)?" if below else ""), re.DOTALL)
-    assert positions.match(name, below=below) == (wanted.fullmatch(name) is not None)
+    assert positions.match(name, match_descendants=below) == (wanted.fullmatch(name) is not None)

@@ -22,7 +22,7 @@ def machine(monkeypatch):
     """What is found there, one look after the other."""
     looks = []
     monkeypatch.setattr(command, "_inspect_host", lambda data_root: looks.pop(0))
-    monkeypatch.setattr(needs, "find_family", lambda *_: "apt")
+    monkeypatch.setattr(needs, "find_package_manager", lambda *_: "apt")
     return looks
 
 

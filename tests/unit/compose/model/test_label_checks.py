@@ -9,7 +9,13 @@ from sampan.compose.model.label_checks import list_deploy_warnings, make_misplac
 from sampan.compose.model.updates import read_update_settings
 from sampan.daemon.internet.misplaced import read_misplaced_label
 from sampan.errors import InvalidArgument
-from sampan.lib.labels import CONTAINER, MISPLACED, SOCKET, check_labels, list_near_guards
+from sampan.lib.labels import (
+    CONTAINER,
+    MISPLACED,
+    SOCKET,
+    check_labels,
+    list_misspelled_socket_keys,
+)
 
 
 @pytest.fixture
@@ -86,7 +92,7 @@ def test_a_guard_is_known_in_any_spelling_and_other_labels_are_left_alone():
         *("org.sampan.socket", "ORG.SAMPAN.SOCKET", "org.sampan.domain", "com.company.socket"),
         *("traefik.http.routers.sampan-socket.rule", "com.sample.socket", "org.sampan.backup"),
     ]
-    assert list_near_guards(dict.fromkeys([*near, *others], "")) == near
+    assert list_misspelled_socket_keys(dict.fromkeys([*near, *others], "")) == near
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from sampan.engine.containers.record import MountPoint, RunState
 from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.errors import Conflict
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.volumes.mount_sources import find_place
 from sampan.wire.projects.replacement import DataRollbackRequest, ProjectChange
 from unit.engine.containers.samples import container
@@ -101,7 +101,7 @@ async def test_one_service_that_stays_unready_keeps_no_other_stopped(rollback, r
 async def test_a_stopped_migration_does_not_run_on_the_restored_data(rollback, registry):
     def make_stopped(service, needs=""):
         labels = {"project": "site", "service": service, "depends_on": needs}
-        labels = {COMPOSE + key: value for key, value in labels.items()}
+        labels = {COMPOSE_PREFIX + key: value for key, value in labels.items()}
         state = RunState(manually_stopped=True)
         return container(service, state=state, mounts=MOUNTS, Labels=labels)
 

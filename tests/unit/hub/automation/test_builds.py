@@ -17,7 +17,7 @@ from sampan.hub.automation.builds.remotes import GitRemote
 from sampan.hub.automation.builds.rules import BuildRule, SourceRef
 from sampan.hub.automation.builds.runner import BuildRunner, _clear_scratch
 from sampan.hub.automation.builds.work import AutomatedBuildOutcome
-from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.tasks import background_tasks
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.automation.local_git import add_commit, checkout, git, scratch
 from unit.hub.automation.world import SEALER
@@ -115,7 +115,7 @@ async def test_the_runner_is_bounded_cancels_and_outlives_what_breaks(world, tmp
     ids = [enqueue(world, tag) for tag in ("a", "bad", "c", "d")]
     work = Slow()
     build_runner = runner(world, tmp_path, work)
-    async with tasks_beside() as tasks:
+    async with background_tasks() as tasks:
         tasks.create_task(build_runner.run())
         await until(lambda: work.running == set(ids[:2]))
         world.write(queue.request_cancel, world.read(queue.get, ids[0]))
@@ -135,7 +135,7 @@ async def test_the_runner_is_bounded_cancels_and_outlives_what_breaks(world, tmp
 async def test_what_runs_when_the_hub_stops_stays_in_progress(world, tmp_path):
     build = enqueue(world)
     work = Slow()
-    async with tasks_beside() as tasks:
+    async with background_tasks() as tasks:
         tasks.create_task(runner(world, tmp_path, work).run())
         await until(lambda: work.running)
     assert states(world)[build] == "in progress"
@@ -270,7 +270,7 @@ def test_a_git_server_that_hangs_or_breaks_keeps_no_other_waiting(world, poll):
         return await asyncio.Future() if looked[-1] == "hangs" else {}
 
     async def run():
-        async with tasks_beside() as tasks:
+        async with background_tasks() as tasks:
             await poll.poller.start_due(tasks)
             await until(lambda: len(poll.poller._in_progress) == MAX_PER_HOST + 2)
             link("later")

@@ -7,7 +7,7 @@ from sqlalchemy import update
 
 from sampan.hub.accounts.login_tables import outside_logins
 from sampan.hub.login_setup import LoginProviders
-from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.tasks import background_tasks
 from sampan.lib.concurrency.workers import Workers
 from unit.hub.company.provider import BACK, Company
 from unit.hub.mail.receiver import Receiver
@@ -81,7 +81,7 @@ def test_a_token_rests_with_a_word_before_and_a_reason(desk):
     desk.pass_days(2)
 
     async def run_jobs() -> str:
-        async with tasks_beside() as tasks:
+        async with background_tasks() as tasks:
             desk.log_ins.start(tasks)
             desk.log_ins.start_jobs(tasks)
             return (await asyncio.to_thread(desk.receiver.next)).get_content()

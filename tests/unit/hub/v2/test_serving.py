@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from sampan.lib.concurrency.workers import WORKERS
+from sampan.lib.concurrency.workers import MAX_WORKERS
 from unit.hub.running import RunningRegistry
 from unit.hub.servers import wait_until
 
@@ -47,7 +47,7 @@ def _descriptors(kind):
 def test_clients_that_read_nothing_keep_nobody_waiting(hub):
     """More of them than there are threads to send with."""
     with ExitStack() as stack:
-        slow = [stack.enter_context(_ask(hub)) for _ in range(WORKERS + 4)]
+        slow = [stack.enter_context(_ask(hub)) for _ in range(MAX_WORKERS + 4)]
         assert {connection.recv(12) for connection in slow} == {b"HTTP/1.1 200"}
         assert hub.has_blob(CONTENT)
 

@@ -19,7 +19,7 @@ async def test_a_slow_reader_loses_the_oldest():
     with hub.subscribe() as reader:
         for number in range(4):
             hub.publish(number)
-        assert (await anext(reader), reader.take(5)) == (2, [3])
+        assert (await anext(reader), reader.pop_queued(5)) == (2, [3])
 
 
 async def test_keyed_locks_exclude_per_key_and_forget():

@@ -6,7 +6,7 @@ from sampan.lib.concurrency.workers import Workers
 
 
 async def test_the_limit_holds_for_work_that_hangs_in_a_thread(monkeypatch, caplog):
-    monkeypatch.setattr(cleanup, "LIMIT_S", 0.05)
+    monkeypatch.setattr(cleanup, "CLEANUP_TIMEOUT_S", 0.05)
     release = threading.Event()
 
     workers = Workers()

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.lib.concurrency.clock import correct_due, is_ahead
+from sampan.lib.concurrency.clock import correct_due_time, is_in_future
 from sampan.lib.cron import parse_schedule
 from sampan.lib.units import NANOS
 
@@ -15,8 +15,8 @@ ALWAYS = "* * * * *"
 
 
 def test_only_a_time_well_in_the_future_is_doubted():
-    assert [is_ahead(NIGHT + by, NIGHT) for by in (-DAY, 0, MINUTE)] == [False] * 3
-    assert is_ahead(NIGHT + 2 * MINUTE, NIGHT)
+    assert [is_in_future(NIGHT + by, NIGHT) for by in (-DAY, 0, MINUTE)] == [False] * 3
+    assert is_in_future(NIGHT + 2 * MINUTE, NIGHT)
 
 
 @pytest.mark.parametrize(
@@ -36,9 +36,9 @@ def test_only_a_time_well_in_the_future_is_doubted():
 )
 def test_a_due_time_follows_the_corrected_clock(schedule, now, due, expected):
     find_next = parse_schedule(schedule).find_next_after
-    assert correct_due(NIGHT + due, NIGHT + now, find_next) == NIGHT + expected
+    assert correct_due_time(NIGHT + due, NIGHT + now, find_next) == NIGHT + expected
 
 
 def test_what_is_never_due_stays_so():
-    assert correct_due(0, NIGHT, parse_schedule(ALWAYS).find_next_after) == 0
-    assert correct_due(NIGHT + DAY, NIGHT, lambda _: None) == NIGHT + DAY
+    assert correct_due_time(0, NIGHT, parse_schedule(ALWAYS).find_next_after) == 0
+    assert correct_due_time(NIGHT + DAY, NIGHT, lambda _: None) == NIGHT + DAY

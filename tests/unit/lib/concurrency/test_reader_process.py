@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 
-from sampan.lib.concurrency.reader_process import NotRead, run_reader
+from sampan.lib.concurrency.reader_process import ReaderFailed, run_reader
 from sampan.lib.concurrency.workers import Workers
 
 MODULE = """\
@@ -54,7 +54,7 @@ async def test_a_reader_may_stop_early(read):
     ],
 )
 async def test_whatever_goes_wrong_is_a_reason(read, work, reason):
-    with pytest.raises(NotRead, match=reason):
+    with pytest.raises(ReaderFailed, match=reason):
         await read(work)
 
 

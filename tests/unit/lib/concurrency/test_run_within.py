@@ -18,29 +18,29 @@ async def test_a_call_that_hangs_is_given_up_and_costs_one_thread():
 
     for _ in range(3):
         with pytest.raises(TimeoutError):
-            await workers.run_within(0.05, look, key="/mnt/nas")
+            await workers.run_with_timeout(0.05, look, key="/mnt/nas")
     workers.close()  # doesn't wait for it
     answered.set()
-    assert await workers.run_within(None, len, "other") == 5
+    assert await workers.run_with_timeout(None, len, "other") == 5
     [thread] = threads
     thread.join()
-    assert await workers.run_within(20, look, key="/mnt/nas") == "seen"
+    assert await workers.run_with_timeout(20, look, key="/mnt/nas") == "seen"
 
 
 async def test_the_error_of_a_limited_call_is_the_callers():
     with pytest.raises(ValueError, match="literal"):
-        await Workers().run_within(20, int, "x")
+        await Workers().run_with_timeout(20, int, "x")
 
 
 async def test_a_call_that_hangs_is_given_up_also_if_its_caller_has_left_before():
     workers = Workers()
     answered = threading.Event()
-    call = asyncio.create_task(workers.run_within(0.05, answered.wait, key="/mnt/nas"))
+    call = asyncio.create_task(workers.run_with_timeout(0.05, answered.wait, key="/mnt/nas"))
     await asyncio.sleep(0)
     call.cancel()
     await asyncio.sleep(0.1)
     try:
         with pytest.raises(TimeoutError, match="still doesn't answer"):
-            await workers.run_within(0.05, answered.wait, key="/mnt/nas")
+            await workers.run_with_timeout(0.05, answered.wait, key="/mnt/nas")
     finally:
         answered.set()

@@ -6,7 +6,13 @@ from contextlib import suppress
 
 import pytest
 
-from sampan.lib.concurrency.tasks import TaskGroup, handle_signal, read_while, repeat, tasks_beside
+from sampan.lib.concurrency.tasks import (
+    TaskGroup,
+    background_tasks,
+    handle_signal,
+    read_while_running,
+    run_periodically,
+)
 
 
 async def fail():
@@ -31,7 +37,7 @@ async def test_what_fails_is_logged_and_done_again(caplog):
             raise ValueError("once")
         done.set()
 
-    task = asyncio.create_task(repeat(work, every_s=0, complaint="not counted"))
+    task = asyncio.create_task(run_periodically(work, interval_s=0, error_message="not counted"))
     await done.wait()
     task.cancel()
     (record,) = caplog.records
@@ -41,12 +47,12 @@ async def test_what_fails_is_logged_and_done_again(caplog):
 
 async def test_tasks_beside_end_with_the_body_and_a_failure_ends_it():
     ended = []
-    async with tasks_beside() as group:
+    async with background_tasks() as group:
         group.create_task(wait(ended))
         await asyncio.sleep(0)
     assert ended == [True]
     with pytest.raises(ExceptionGroup) as failures:
-        async with tasks_beside() as group:
+        async with background_tasks() as group:
             group.create_task(wait(ended))
             group.create_task(fail())
             await asyncio.Event().wait()
@@ -63,14 +69,14 @@ async def _numbers():
 async def test_a_failure_comes_after_the_last_item():
     results = []
     with pytest.raises(ValueError, match="broken"):
-        async for number in read_while(fail, _numbers(), lambda: results.append("end")):
+        async for number in read_while_running(fail, _numbers(), lambda: results.append("end")):
             results.append(number)
     assert sorted(map(str, results)) == ["0", "1", "2", "end"]
 
 
 async def test_a_reader_that_leaves_ends_the_work():
     ended = []
-    reading = read_while(lambda: wait(ended), _numbers(), lambda: None)
+    reading = read_while_running(lambda: wait(ended), _numbers(), lambda: None)
     await anext(reading)
     await asyncio.sleep(0)
     await reading.aclose()
@@ -103,7 +109,7 @@ async def test_a_group_that_ends_its_own_tasks_heeds_a_cancellation_from_outside
     async def go_on():
         for _ in range(9):
             with suppress(ExceptionGroup):
-                async with tasks_beside() as group:
+                async with background_tasks() as group:
                     group.create_task(end_slowly())
                     await asyncio.sleep(0)
                     if fails:

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from sampan.lib.concurrency.workers import Workers, finish
+from sampan.lib.concurrency.workers import Workers, await_completion
 
 
 async def test_result_and_failure_come_back():
@@ -61,7 +61,7 @@ def test_a_failure_that_no_future_takes_keeps_nobody_else_waiting():
 
 
 async def test_calls_that_hang_keep_nobody_else_waiting(monkeypatch):
-    monkeypatch.setattr("sampan.lib.concurrency.workers.STUCK_S", 0.05)
+    monkeypatch.setattr("sampan.lib.concurrency.workers.STUCK_THRESHOLD_S", 0.05)
     release = threading.Event()
     workers = Workers(2)
     hanging = [asyncio.create_task(workers.run(release.wait)) for _ in range(20)]
@@ -76,7 +76,7 @@ async def test_calls_that_hang_keep_nobody_else_waiting(monkeypatch):
 
 
 async def test_a_set_of_one_thread_stays_one(monkeypatch):
-    monkeypatch.setattr("sampan.lib.concurrency.workers.STUCK_S", 0.01)
+    monkeypatch.setattr("sampan.lib.concurrency.workers.STUCK_THRESHOLD_S", 0.01)
     at_it = []
 
     def work():
@@ -91,7 +91,7 @@ async def test_a_set_of_one_thread_stays_one(monkeypatch):
 def test_a_failure_that_is_handled_after_a_cancellation_is_not_logged(caplog):
     async def scenario():
         work = asyncio.get_running_loop().create_future()
-        waiting = asyncio.ensure_future(finish(work))
+        waiting = asyncio.ensure_future(await_completion(work))
         await asyncio.sleep(0)
         waiting.cancel()
         await asyncio.sleep(0.01)

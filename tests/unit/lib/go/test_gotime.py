@@ -25,6 +25,6 @@ def test_offsets_are_converted():
 
 
 def test_moments_take_seconds_durations_and_dates():
-    assert gotime.parse_moment_ns("12.5") == 12_500_000_000
-    assert gotime.parse_moment_ns("1h", now=7200 * NANOS) == 3600 * NANOS
-    assert gotime.parse_moment_ns("1970-01-02") == 86400 * NANOS
+    assert gotime.parse_since_until_ns("12.5") == 12_500_000_000
+    assert gotime.parse_since_until_ns("1h", now=7200 * NANOS) == 3600 * NANOS
+    assert gotime.parse_since_until_ns("1970-01-02") == 86400 * NANOS

@@ -35,14 +35,14 @@ FLAGS = (
 )
 def test_words_are_read_as_gos_pflag_reads_them(line, values, rest):
     flags, others = parse(FLAGS, line.split())
-    read = {bool: flags.on, list: flags.items, str: flags.text, int: flags.number}
+    read = {bool: flags.get_bool, list: flags.get_list, str: flags.get_text, int: flags.get_int}
     assert {name: read[type(value)](name) for name, value in values.items()} == values
     assert others == rest.split()
 
 
 def test_without_interspersing_the_first_argument_ends_flags():
     flags, rest = parse(FLAGS, ["-i", "image", "ls", "-a"], interspersed=False)
-    assert (flags.on("all"), rest) == (False, ["image", "ls", "-a"])
+    assert (flags.get_bool("all"), rest) == (False, ["image", "ls", "-a"])
 
 
 @pytest.mark.parametrize("word", ["--nosuch", "-Z", "---a", "--=a", "--memory=1x", "--cpus=x"])
@@ -53,4 +53,4 @@ def test_refused(word):
 
 def test_filters_collect_values_by_key():
     flags, _ = parse((Flag("-f, --filter filter"),), ["-f", "label=a=b", "-f", "LABEL=c"])
-    assert flags.filters() == {"label": ["a=b", "c"]}
+    assert flags.get_filters() == {"label": ["a=b", "c"]}

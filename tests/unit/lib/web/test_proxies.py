@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.lib.web.proxies import Proxies, read_proxies
-from sampan.lib.web.url_secrets import hide_in_address
+from sampan.lib.web.url_secrets import redact_address
 
 
 @pytest.mark.parametrize(
@@ -72,4 +72,4 @@ def test_variables_in_capitals_come_first():
     ],
 )
 def test_passwords_of_proxies_are_not_shown(proxy, shown):
-    assert hide_in_address(proxy) == shown
+    assert redact_address(proxy) == shown

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 
 
 @pytest.mark.parametrize(
@@ -18,9 +18,9 @@ from sampan.lib.web.url_secrets import hide_credentials
     ],
 )
 def test_names_and_passwords_are_hidden(text, shown):
-    assert hide_credentials(text) == shown
+    assert redact_credentials(text) == shown
 
 
 def test_a_long_text_takes_no_time():
     text = "http://" + "a:" * 200_000
-    assert hide_credentials(text) == text
+    assert redact_credentials(text) == text

@@ -36,12 +36,12 @@ def run_buildx_history_export(context: Context, flags: Flags, names: list[str]) 
     Raises Exit if no record is found or the output would go to a terminal.
     """
     check_builder(context, flags)
-    if flags.on("all") and names:
+    if flags.get_bool("all") and names:
         raise Exit(1, "ERROR: cannot specify refs when using --all")
-    path = flags.text("output")
+    path = flags.get_text("output")
     if not path and sys.stdout.isatty():
         raise Exit(1, "ERROR: refusing to write to console, use --output to specify a file")
-    if flags.on("all"):
+    if flags.get_bool("all"):
         records = list_records(context, completed_only=True)
     else:
         records = [get_record(context, name) for name in names or [""]]

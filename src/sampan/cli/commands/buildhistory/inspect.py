@@ -56,7 +56,7 @@ def run_buildx_history_inspect(context: Context, flags: Flags, names: list[str])
     check_builder(context, flags)
     record = get_record(context, *names)
     document = make_inspect_document(context, record)
-    format_text = flags.text("format")
+    format_text = flags.get_text("format")
     if format_text == "json":
         context.out(encode_indented(drop_empty(document), "  ") + "\n")
     elif format_text not in {"", "pretty"}:
@@ -166,7 +166,7 @@ def run_buildx_history_inspect_attachment(
     context: Context, flags: Flags, arguments: list[str]
 ) -> None:
     check_builder(context, flags)
-    kind = flags.text("type")
+    kind = flags.get_text("type")
     if len(arguments) < 2 and not kind:
         raise Exit(1, "ERROR: at least one of --type or DIGEST must be specified")
     record = get_record(context, *arguments[:1])

@@ -35,15 +35,15 @@ _STATUS_NAMES = {"running": "Running", "completed": "Completed"}
 
 def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     check_builder(context, flags)
-    filters = [parse_filter(text) for text in flags.items("filter")]
-    if flags.on("local"):
+    filters = [parse_filter(text) for text in flags.get_list("filter")]
+    if flags.get_bool("local"):
         source = _get_git_remote_url()
         filters.append(lambda record: get_repository(record) == source)
     records = [
         record for record in list_records(context) if all(matches(record) for matches in filters)
     ]
     records.sort(key=lambda record: record.CompletedAt is not None)
-    format_text = flags.text("format")
+    format_text = flags.get_text("format")
     if format_text == "json":
         context.out(
             "".join(
@@ -53,7 +53,7 @@ def run_buildx_history_ls(context: Context, flags: Flags, _arguments: list[str])
         )
         return
     is_table = format_text in {"", "table"} or format_text.startswith("table ")
-    listing = _make_listing(context, no_trunc=flags.on("no-trunc") or not is_table)
+    listing = _make_listing(context, no_trunc=flags.get_bool("no-trunc") or not is_table)
     context.out(listing.render(records, format_text))
 
 
@@ -114,7 +114,7 @@ def _get_git_remote_url() -> str:
     """
     import subprocess
 
-    from sampan.lib.web.url_secrets import hide_credentials
+    from sampan.lib.web.url_secrets import redact_credentials
 
     for args in (["remote", "get-url", "origin"], ["remote", "get-url", "upstream"]):
         try:
@@ -122,7 +122,7 @@ def _get_git_remote_url() -> str:
         except OSError as error:
             raise Exit(1, "ERROR: --local requires git to be installed") from error
         if result.returncode == 0:
-            return hide_credentials(result.stdout.strip())
+            return redact_credentials(result.stdout.strip())
     raise Exit(
         1, "ERROR: --local requires the current directory to be in a git repository with a remote"
     )
@@ -131,7 +131,7 @@ def _get_git_remote_url() -> str:
 def run_buildx_history_rm(context: Context, flags: Flags, names: list[str]) -> int:
     """Delete build records and their local references. Return 1 if any deletion fails."""
     check_builder(context, flags)
-    if bool(names) == flags.on("all"):
+    if bool(names) == flags.get_bool("all"):
         raise Exit(1, "ERROR: rm requires either --all or at least one argument")
 
     status = 0

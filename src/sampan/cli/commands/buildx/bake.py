@@ -43,7 +43,7 @@ FORWARDED_FLAGS = ("call", "provenance", "sbom")  # flags passed unchanged to ea
 def _read_files(context: Context, flags: Flags) -> BakeFile:
     """Read the files named by -f, or the default files. Raises Exit or InvalidArgument."""
     environment = dict(context.environment)
-    for item in flags.items("var"):
+    for item in flags.get_list("var"):
         name, _, value = item.partition("=")
         environment[name] = value
     builtin_variables = {
@@ -51,7 +51,7 @@ def _read_files(context: Context, flags: Flags) -> BakeFile:
         "BAKE_LOCAL_PLATFORM": str(host_platform()),
     }
     bake_file = BakeFile(environment, builtin_variables)
-    names = flags.items("file")
+    names = flags.get_list("file")
     if not names:
         compose = [name for name in COMPOSE_FILES if Path(name).exists()][:1]
         names = compose + [name for name in BAKE_FILES if Path(name).exists()]
@@ -75,12 +75,12 @@ def _read_files(context: Context, flags: Flags) -> BakeFile:
 def _read_overrides(context: Context, flags: Flags, file: BakeFile) -> Overrides:
     """Return the overrides from `--set` and its shorthand flags."""
     overrides = Overrides(context.environment)
-    assignments = flags.items("set") + [
-        f"*.{name}=true" for name in ("push", "load") if flags.on(name)
+    assignments = flags.get_list("set") + [
+        f"*.{name}=true" for name in ("push", "load") if flags.get_bool(name)
     ]
     for name in ("no-cache", "pull"):
-        if flags.given(name):
-            assignments.append(f"*.{name}={str(flags.on(name)).lower()}")
+        if flags.is_set(name):
+            assignments.append(f"*.{name}={str(flags.get_bool(name)).lower()}")
     for assignment in assignments:
         overrides.add(assignment, file.expand_targets())
     return overrides
@@ -121,10 +121,10 @@ def _check_privileges(
     On a terminal, prompt and raise Exit if the user declines. Without a terminal, print a warning,
     or raise Exit if BUILDX_BAKE_ENTITLEMENTS_FS=1.
     """
-    allowed = [value for text in flags.items("allow") for value in text.split(",")]
+    allowed = [value for text in flags.get_list("allow") for value in text.split(",")]
     setting = context.environment.get("BUILDX_BAKE_ENTITLEMENTS_FS", "").lower()
     granted = parse_grants([*allowed, "fs=*" if setting in {"0", "false"} else "fs=."])
-    granted += parse_grants(f"fs.read={Path(name).parent}" for name in flags.items("file"))
+    granted += parse_grants(f"fs.read={Path(name).parent}" for name in flags.get_list("file"))
     for name in targets:
         overridden: dict[str, Any] = {}
         overrides.apply(name, overridden)
@@ -148,14 +148,14 @@ def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> None:
     file = _read_files(context, flags)
     overrides = _read_overrides(context, flags, file)
     targets = file.list_targets(overrides)
-    if flags.given("list"):
+    if flags.is_set("list"):
         context.out("".join(f"{name}\n" for name in [*sorted(file.groups), *sorted(targets)]))
         return
     for text in sorted(file.warnings):
         context.err(f"WARN: {text}\n")
     names = _expand_patterns(names or ["default"], [*file.groups, *targets])
     selected, groups = file.expand_groups(names, targets)
-    if flags.on("print"):
+    if flags.get_bool("print"):
         context.out(_format_definition(names, groups, selected, targets))
         return
     check_builder(context, flags)
@@ -172,7 +172,7 @@ def run_buildx_bake(context: Context, flags: Flags, names: list[str]) -> None:
             images,
             metadata=None if name not in selected else metadata,
         )
-    if path := flags.text("metadata-file"):
+    if path := flags.get_text("metadata-file"):
         Path(path).write_text(encode_indented(metadata, "  ") + "\n", encoding="utf-8")
 
 
@@ -203,9 +203,11 @@ def _build_target(
     }
     args = list_build_args(target, contexts)
     if metadata is not None:
-        args += ["--check"] if flags.on("check") else []
-        args += [f"--{flag}={flags.text(flag)}" for flag in FORWARDED_FLAGS if flags.text(flag)]
-    args += ["--progress", flags.text("progress")] if flags.text("progress") else []
+        args += ["--check"] if flags.get_bool("check") else []
+        args += [
+            f"--{flag}={flags.get_text(flag)}" for flag in FORWARDED_FLAGS if flags.get_text(flag)
+        ]
+    args += ["--progress", flags.get_text("progress")] if flags.get_text("progress") else []
     source = normalise_context(target.get("context", ""))
     context.err(f"[{name}] building {source}\n")
     with tempfile.TemporaryDirectory(prefix="sampan-bake") as temp_dir:

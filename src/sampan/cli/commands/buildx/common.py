@@ -12,7 +12,7 @@ COMMON_FLAGS = (BUILDER_FLAG, DEBUG_FLAG)
 
 def check_builder(context: Context, flags: Flags) -> None:
     """Raise NotFound if the selected builder is unknown, because it may refer to another host."""
-    if name := flags.text("builder") or context.environment.get("BUILDX_BUILDER", ""):
+    if name := flags.get_text("builder") or context.environment.get("BUILDX_BUILDER", ""):
         from sampan.cli.commands.buildx.instances import Builders
 
         Builders(context).check_exists(name)

@@ -67,7 +67,7 @@ def run_buildx_ls(context: Context, flags: Flags, _arguments: list[str]) -> None
     drivers = builders.list_all()
     names = [*(name for name in drivers if name != DEFAULT_BUILDER), DEFAULT_BUILDER]
     descriptions = [_describe_builder(context, builders, name, drivers[name]) for name in names]
-    format_text = flags.text("format").strip()
+    format_text = flags.get_text("format").strip()
     if format_text.replace(" ", "") in JSON_FORMATS:
         context.out("".join(encode(builder) + "\n" for builder in descriptions))
         return
@@ -81,7 +81,7 @@ def run_buildx_ls(context: Context, flags: Flags, _arguments: list[str]) -> None
 
 def run_buildx_inspect(context: Context, flags: Flags, names: list[str]) -> None:
     builders = Builders(context)
-    name = names[0] if names else flags.text("builder") or builders.current
+    name = names[0] if names else flags.get_text("builder") or builders.current
     builders.check_exists(name)
     builder = _describe_builder(context, builders, name, builders.list_all()[name])
     node = builder["Nodes"][0]

@@ -8,7 +8,7 @@ from sampan.cli.human import format_age
 from sampan.cli.output import Listing
 from sampan.lib.go.gotime import format_ns, parse_ns
 from sampan.lib.text.flags import Flag, Flags
-from sampan.lib.units import NANOS, human_size
+from sampan.lib.units import NANOS, format_human_size
 
 CacheRecordJson = dict[str, Any]
 
@@ -18,14 +18,14 @@ _PARTIAL_MATCH_FILTERS = frozenset({"id"})  # filters that accept a partial valu
 
 def run_buildx_du(context: Context, flags: Flags, _arguments: list[str]) -> None:
     check_builder(context, flags)
-    items = _list_filtered(context, flags) if flags.items("filter") else _list_records(context)
-    if flags.on("verbose"):
+    items = _list_filtered(context, flags) if flags.get_list("filter") else _list_records(context)
+    if flags.get_bool("verbose"):
         context.out("".join(_format_verbose(item) for item in items))
     else:
         columns = _make_columns()
         listing = Listing("*commands.duContext", columns, tuple(columns)[:4])
-        context.out(listing.render(items, flags.text("format")))
-    if flags.on("verbose") or not flags.text("format"):
+        context.out(listing.render(items, flags.get_text("format")))
+    if flags.get_bool("verbose") or not flags.get_text("format"):
         context.out(_format_totals(items))
 
 
@@ -42,7 +42,7 @@ def _list_filtered(context: Context, flags: Flags) -> list[CacheRecordJson]:
     from sampan.wire.buildkit.control import DiskUsageRequest, DiskUsageResponse
 
     terms = []
-    for text in flags.items("filter"):
+    for text in flags.get_list("filter"):
         name, _, value = text.partition("=")
         terms.append(f"{name}{'~=' if name in _PARTIAL_MATCH_FILTERS else '=='}{value}")
     responses = call_grpc(
@@ -82,7 +82,7 @@ def _make_columns() -> dict[str, Any]:
         "Reclaimable": ("RECLAIMABLE", lambda item: str(not item.get("InUse")).lower()),
         "Size": (
             "SIZE",
-            lambda item: human_size(item["Size"]) + ("*" if item.get("Shared") else ""),
+            lambda item: format_human_size(item["Size"]) + ("*" if item.get("Shared") else ""),
         ),
         "LastUsedSince": ("LAST ACCESSED", _format_last_used),
         "Type": ("TYPE", lambda item: item["Type"]),
@@ -100,7 +100,7 @@ def _format_verbose(item: CacheRecordJson) -> str:
         "Mutable": "false",
         "Reclaimable": str(not item.get("InUse")).lower(),
         "Shared": str(bool(item.get("Shared"))).lower(),
-        "Size": human_size(item["Size"]),
+        "Size": format_human_size(item["Size"]),
         "Description": item.get("Description", ""),
         "Usage count": item.get("UsageCount", 0),
         "Last used": _format_last_used(item),
@@ -115,8 +115,12 @@ def _format_totals(items: list[CacheRecordJson]) -> str:
     shared = sum(item["Size"] for item in items if item.get("Shared"))
     reclaimable = sum(item["Size"] for item in items if not item.get("InUse"))
     total = sum(item["Size"] for item in items)
-    breakdown = f"Shared:\t\t{human_size(shared)}\nPrivate:\t{human_size(total - shared)}\n"
-    totals = f"Reclaimable:\t{human_size(reclaimable)}\nTotal:\t\t{human_size(total)}\n"
+    breakdown = (
+        f"Shared:\t\t{format_human_size(shared)}\nPrivate:\t{format_human_size(total - shared)}\n"
+    )
+    totals = (
+        f"Reclaimable:\t{format_human_size(reclaimable)}\nTotal:\t\t{format_human_size(total)}\n"
+    )
     return (breakdown if shared else "") + totals
 
 

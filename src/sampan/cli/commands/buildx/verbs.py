@@ -25,11 +25,11 @@ def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> N
 
     Raises Exit for an unsupported driver, node option or endpoint, or if the name exists.
     """
-    driver = flags.text("driver") or "docker-container"
+    driver = flags.get_text("driver") or "docker-container"
     if driver not in DRIVERS:
         raise Exit(1, f"ERROR: driver {driver} is not supported: builds run in the engine itself")
     for name in MULTI_NODE_FLAGS:
-        if flags.on(name):
+        if flags.get_bool(name):
             raise Exit(1, f"ERROR: --{name} is not supported: the engine is a builder's only node")
     address = context.get_endpoint().address
     if arguments and arguments[0] not in {address, context.context_name}:
@@ -39,14 +39,14 @@ def run_buildx_create(context: Context, flags: Flags, arguments: list[str]) -> N
             "select another with --context",
         )
     for name in IGNORED_FLAGS:
-        if flags.given(name):
+        if flags.is_set(name):
             context.err(f"WARNING: --{name} has no effect: builds run in the engine itself\n")
     builders = Builders(context)
-    name = flags.text("name") or _generate_builder_name()
-    if name in builders.list_all() and flags.text("name"):
+    name = flags.get_text("name") or _generate_builder_name()
+    if name in builders.list_all() and flags.get_text("name"):
         raise Exit(1, f'ERROR: existing instance for "{name}" but no append mode')
     builders.create(name, driver, address)
-    if flags.on("use"):
+    if flags.get_bool("use"):
         builders.use(name, address)
     context.println(name)
 
@@ -61,18 +61,18 @@ def run_buildx_use(context: Context, _flags: Flags, names: list[str]) -> None:
 
 def run_buildx_rm(context: Context, flags: Flags, names: list[str]) -> int:
     builders = Builders(context)
-    if flags.on("all-inactive"):
+    if flags.get_bool("all-inactive"):
         return 0  # builders are never inactive
     return for_each(
         context,
-        names or [flags.text("builder") or builders.current],
+        names or [flags.get_text("builder") or builders.current],
         lambda name: _remove_builder(builders, name, flags),
     )
 
 
 def _remove_builder(builders: Builders, name: str, flags: Flags) -> str:
     """Remove a builder and return the line to print; `--force` allows a missing one."""
-    if not (flags.on("force") and name not in builders.list_all()):
+    if not (flags.get_bool("force") and name not in builders.list_all()):
         builders.remove(name)
     return f"{name} removed"
 

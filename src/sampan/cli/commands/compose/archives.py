@@ -27,14 +27,14 @@ def _get_container(context: ComposeContext, service: str, index: int) -> Observe
 def run_compose_commit(context: ComposeContext, flags: Flags, args: list[str]) -> None:
     from sampan.cli.references import split_reference
 
-    container = _get_container(context, args[0], flags.number("index"))
+    container = _get_container(context, args[0], flags.get_int("index"))
     query = [
-        ("author", flags.text("author")),
-        ("comment", flags.text("message")),
+        ("author", flags.get_text("author")),
+        ("comment", flags.get_text("message")),
         ("container", container.id),
-        *(("changes", change) for change in flags.items("change")),
+        *(("changes", change) for change in flags.get_list("change")),
     ]
-    if not flags.on("pause"):
+    if not flags.get_bool("pause"):
         query.append(("pause", "0"))
     if len(args) > 1:
         name, tag = split_reference(args[1])
@@ -48,8 +48,8 @@ def run_compose_commit(context: ComposeContext, flags: Flags, args: list[str]) -
 
 def run_compose_export(context: ComposeContext, flags: Flags, args: list[str]) -> None:
 
-    container = _get_container(context, args[0], flags.number("index"))
-    output = flags.text("output")
+    container = _get_container(context, args[0], flags.get_int("index"))
+    output = flags.get_text("output")
     if not output and sys.stdout.isatty():
         raise Exit(1, "output option is required when exporting to terminal")
     response = context.cli.client.call("GET", f"/containers/{container.id}/export")
@@ -85,8 +85,8 @@ def _list_copy_containers(
 
     Raises Exit if there is none.
     """
-    containers = list_service_containers(context, [service], oneoff=flags.on("all"))
-    if index := flags.number("index"):
+    containers = list_service_containers(context, [service], oneoff=flags.get_bool("all"))
+    if index := flags.get_int("index"):
         containers = [container for container in containers if container.number == index]
     if not containers:
         raise Exit(1, f'no container found for service "{service}"')

@@ -57,11 +57,11 @@ def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) 
         )
     if list_flag:
         return
-    output_format = flags.text("format") or "yaml"
+    output_format = flags.get_text("format") or "yaml"
     if output_format not in {"yaml", "json"}:
         raise Exit(1, f'unsupported format "{output_format}"')
-    is_raw = flags.on("no-interpolate")
-    if flags.on("quiet") and not is_raw:
+    is_raw = flags.get_bool("no-interpolate")
+    if flags.get_bool("quiet") and not is_raw:
         _load_checked(context, flags, names)
         return
     text = (
@@ -69,22 +69,22 @@ def run_compose_config(context: ComposeContext, flags: Flags, names: list[str]) 
         if is_raw
         else _format_project(context, flags, names, output_format)
     )
-    if flags.on("quiet"):
+    if flags.get_bool("quiet"):
         return
-    if flags.text("output"):
-        Path(flags.text("output")).write_text(text, encoding="utf-8")
+    if flags.get_text("output"):
+        Path(flags.get_text("output")).write_text(text, encoding="utf-8")
     else:
         context.cli.out(text)
 
 
 def _make_load_options(context: ComposeContext, flags: Flags, names: list[str]) -> LoadOptions:
-    consistent = not flags.on("no-consistency")
+    consistent = not flags.get_bool("no-consistency")
     return replace(
         context.make_load_options(names),
-        interpolate=not flags.on("no-interpolate"),
-        normalise=not (flags.on("no-normalize") or context.flags.on("compatibility")),
-        resolve_paths=not flags.on("no-path-resolution"),
-        resolve_environment=not flags.on("no-env-resolution"),
+        interpolate=not flags.get_bool("no-interpolate"),
+        normalise=not (flags.get_bool("no-normalize") or context.flags.get_bool("compatibility")),
+        resolve_paths=not flags.get_bool("no-path-resolution"),
+        resolve_environment=not flags.get_bool("no-env-resolution"),
         check_consistency=consistent,
         discard_label_files=True,
     )
@@ -106,7 +106,7 @@ def _load_project(
 def _load_checked(context: ComposeContext, flags: Flags, names: list[str]) -> Project:
     """Load the Compose project and, unless `--no-consistency`, check its names."""
     project = _load_project(context, flags, names)
-    if not flags.on("no-consistency"):
+    if not flags.get_bool("no-consistency"):
         check_container_names(project)
     return project
 
@@ -116,8 +116,8 @@ def _format_project(
 ) -> str:
     """Load the project and render it in canonical form; `output_format` is "json" or "yaml"."""
     project = _load_checked(context, flags, names)
-    digests_only = flags.on("lock-image-digests")
-    if digests_only or flags.on("resolve-image-digests"):
+    digests_only = flags.get_bool("lock-image-digests")
+    if digests_only or flags.get_bool("resolve-image-digests"):
         project = pin_project(project, context.cli)
     rendered = render_project(project, json=output_format == "json")
     if digests_only:
@@ -144,9 +144,9 @@ def _format_tree(
     for warning in loaded.notes.warnings:
         context.warn(warning)
     tree = loaded.tree
-    if flags.on("lock-image-digests") or flags.on("resolve-image-digests"):
+    if flags.get_bool("lock-image-digests") or flags.get_bool("resolve-image-digests"):
         tree = pin_tree(tree, context.cli)
-    if flags.on("lock-image-digests"):
+    if flags.get_bool("lock-image-digests"):
         services = tree.get("services") or {}
         tree = {
             "services": {
@@ -166,11 +166,11 @@ def _list_lines(
     context: ComposeContext, flags: Flags, names: list[str], list_flag: str
 ) -> list[str]:
     """Return the output lines for the list flag `list_flag`, such as "services"."""
-    if list_flag == "services" and flags.on("no-interpolate"):
+    if list_flag == "services" and flags.get_bool("no-interpolate"):
         return sorted(load_tree(_make_load_options(context, flags, [])).tree.get("services") or {})
     selected = names if list_flag in {"profiles", "images", "environment"} else []
-    if list_flag == "hash" and flags.text("hash") != "*":
-        selected = flags.text("hash").split(",")
+    if list_flag == "hash" and flags.get_text("hash") != "*":
+        selected = flags.get_text("hash").split(",")
     # Hashes include the env files, so that they match the containers' labels.
     project = _load_project(
         context, flags, selected, environment=list_flag in {"hash", "environment"}
@@ -209,7 +209,7 @@ def _print_variables(context: ComposeContext, flags: Flags, names: list[str]) ->
             "Required": operator == "?",
         }
     variables = dict(sorted(variables.items()))
-    match flags.text("format"):
+    match flags.get_text("format"):
         case "json":
             context.println(to_json(variables, indent_width=4) + "\n")
         case "yaml":

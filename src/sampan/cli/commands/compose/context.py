@@ -68,9 +68,10 @@ class ComposeContext:
 
     def _read_file_choices(self) -> dict[str, Any]:
         return {
-            "files": self.flags.items("file"),
-            "project_directory": self.flags.text("project-directory") or self.flags.text("workdir"),
-            "env_files": self.flags.items("env-file"),
+            "files": self.flags.get_list("file"),
+            "project_directory": self.flags.get_text("project-directory")
+            or self.flags.get_text("workdir"),
+            "env_files": self.flags.get_list("env-file"),
             "environment": self.environment,
         }
 
@@ -82,12 +83,12 @@ class ComposeContext:
 
         return LoadOptions(
             **self._read_file_choices(),
-            project_name=self.flags.text("project-name"),
-            profiles=self.flags.items("profile"),
+            project_name=self.flags.get_text("project-name"),
+            profiles=self.flags.get_list("profile"),
             services=names,
             dependencies=with_dependencies,
-            all_resources=self.flags.on("all-resources"),
-            stdin=self._stdin_text if "-" in self.flags.items("file") else None,
+            all_resources=self.flags.get_bool("all-resources"),
+            stdin=self._stdin_text if "-" in self.flags.get_list("file") else None,
         )
 
     @cached_property
@@ -117,7 +118,7 @@ class ComposeContext:
         if key not in self._projects:
             options = self.make_load_options(names, with_dependencies=with_dependencies)
             project = load_project(replace(options, resolve_environment=read_env_files))
-            if self.flags.on("compatibility") or self.is_env_true("COMPOSE_COMPATIBILITY"):
+            if self.flags.get_bool("compatibility") or self.is_env_true("COMPOSE_COMPATIBILITY"):
                 project = replace(project, separator="_")
             self._projects[key] = project
             if len(self._projects) == 1:
@@ -133,7 +134,7 @@ class ComposeContext:
         That is the case with `-p` but no `-f`, and with COMPOSE_PROJECT_NAME if the files can't be
         read.
         """
-        if self.flags.text("project-name") and not self.flags.items("file"):
+        if self.flags.get_text("project-name") and not self.flags.get_list("file"):
             return None
         try:
             return self.get_project(
@@ -146,7 +147,7 @@ class ComposeContext:
 
     def _get_explicit_name(self) -> str:
         """Return the project name from the flag or COMPOSE_PROJECT_NAME, or ""."""
-        name = self.flags.text("project-name")
+        name = self.flags.get_text("project-name")
         return (name or self.variables.get("COMPOSE_PROJECT_NAME", "")).lower()
 
     def get_project_name(self) -> str:
@@ -156,7 +157,7 @@ class ComposeContext:
 
     @property
     def dry_run(self) -> bool:
-        return self.flags.on("dry-run")
+        return self.flags.get_bool("dry-run")
 
     @property
     def parallel(self) -> int:
@@ -164,8 +165,8 @@ class ComposeContext:
 
         Raises Exit if COMPOSE_PARALLEL_LIMIT is not an integer.
         """
-        limit = self.flags.number("parallel")
-        if not self.flags.given("parallel"):
+        limit = self.flags.get_int("parallel")
+        if not self.flags.is_set("parallel"):
             text = self.variables.get(PARALLEL_VARIABLE, "")
             if text and not text.lstrip("-").isdecimal():
                 raise Exit(1, f'{PARALLEL_VARIABLE} must be an integer (found: "{text}")')
@@ -175,12 +176,12 @@ class ComposeContext:
     def should_use_colour(self, fd: int) -> bool:
         """Return whether escape sequences may be written to a descriptor."""
 
-        mode = self.flags.text("ansi")
-        if not self.flags.given("ansi"):
+        mode = self.flags.get_text("ansi")
+        if not self.flags.is_set("ansi"):
             mode = self.variables.get("COMPOSE_ANSI", mode)
         if mode == ALWAYS:
             return True
-        if mode == NEVER or self.flags.on("no-ansi") or self.environment.get("NO_COLOR"):
+        if mode == NEVER or self.flags.get_bool("no-ansi") or self.environment.get("NO_COLOR"):
             return False
         return os.isatty(fd)
 
@@ -196,7 +197,7 @@ class ComposeContext:
     @property
     def progress(self) -> str:
         """Return the progress mode: auto, tty, plain, json or quiet."""
-        return self.flags.text("progress") or self.environment.get("COMPOSE_PROGRESS", "auto")
+        return self.flags.get_text("progress") or self.environment.get("COMPOSE_PROGRESS", "auto")
 
     def warn(self, text: str) -> None:
         """Print a warning in Docker Compose's log format, unless it was printed already."""
@@ -206,7 +207,7 @@ class ComposeContext:
 
     def debug(self, text: str) -> None:
         """Print a log line if `--verbose` is on."""
-        if self.flags.on("verbose"):
+        if self.flags.get_bool("verbose"):
             self._log("debug", text)
 
     def _log(self, level: str, text: str) -> None:

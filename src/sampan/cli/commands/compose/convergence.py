@@ -42,7 +42,7 @@ SHARED_FLAGS = (
     Flag("--remove-orphans", "Remove containers for services not in the Compose file"),
     Flag("--scale stringArray", "Scale SERVICE to NUM instances"),
     Flag("-y, --yes", 'Assume "yes" as answer to all prompts'),
-    Flag("--y", "Same as --yes", hidden=True, stands_for="yes"),
+    Flag("--y", "Same as --yes", hidden=True, alias_of="yes"),
 )
 
 
@@ -61,51 +61,53 @@ def parse_scale_args(items: Sequence[str]) -> dict[str, int]:
 
 def should_remove_orphans(context: ComposeContext, flags: Flags) -> bool:
     """Return `--remove-orphans` if it is given, else COMPOSE_REMOVE_ORPHANS."""
-    is_explicit = flags.given("remove-orphans")
+    is_explicit = flags.is_set("remove-orphans")
     return (
-        flags.on("remove-orphans") if is_explicit else context.is_env_true(REMOVE_ORPHANS_VARIABLE)
+        flags.get_bool("remove-orphans")
+        if is_explicit
+        else context.is_env_true(REMOVE_ORPHANS_VARIABLE)
     )
 
 
 def read_up_options(context: ComposeContext, flags: Flags, names: Sequence[str]) -> UpOptions:
     """Convert the flags to UpOptions. Raises Exit for conflicting or invalid flags."""
-    if flags.on("force-recreate") and flags.on("no-recreate"):
+    if flags.get_bool("force-recreate") and flags.get_bool("no-recreate"):
         raise Exit(1, "--force-recreate and --no-recreate are incompatible")
-    renew_volumes = flags.on("renew-anon-volumes")
-    if renew_volumes and flags.on("no-recreate"):
+    renew_volumes = flags.get_bool("renew-anon-volumes")
+    if renew_volumes and flags.get_bool("no-recreate"):
         raise Exit(1, "--no-recreate and --renew-anon-volumes are incompatible")
-    if flags.on("build") and flags.on("no-build"):
+    if flags.get_bool("build") and flags.get_bool("no-build"):
         raise Exit(1, "--build and --no-build are incompatible")
-    pull = flags.text("pull")
+    pull = flags.get_text("pull")
     if pull not in PULL_POLICIES:
         raise Exit(1, f'invalid --pull option "{pull}"')
     policy = Recreate.DIVERGED
-    if flags.on("force-recreate") or renew_volumes:
+    if flags.get_bool("force-recreate") or renew_volumes:
         policy = Recreate.FORCE
-    elif flags.on("no-recreate"):
+    elif flags.get_bool("no-recreate"):
         policy = Recreate.NEVER
     dependency_policy = Recreate.NEVER if policy is Recreate.NEVER else Recreate.DIVERGED
-    if flags.on("always-recreate-deps"):
+    if flags.get_bool("always-recreate-deps"):
         dependency_policy = Recreate.FORCE
     return UpOptions(
         images=ImagePlanOptions(
             pull="" if pull == "policy" else pull,
-            build=flags.on("build"),
-            no_build=flags.on("no-build"),
+            build=flags.get_bool("build"),
+            no_build=flags.get_bool("no-build"),
         ),
         plan=PlanOptions(
             selected=frozenset(names),
             recreate=policy,
             recreate_dependencies=dependency_policy,
             remove_orphans=should_remove_orphans(context, flags),
-            recreate_volumes=flags.on("yes"),
-            start=not flags.on("no-start"),
-            rolling=flags.on("rolling") or flags.on("atomic"),
-            atomic=flags.on("atomic"),
+            recreate_volumes=flags.get_bool("yes"),
+            start=not flags.get_bool("no-start"),
+            rolling=flags.get_bool("rolling") or flags.get_bool("atomic"),
+            atomic=flags.get_bool("atomic"),
         ),
         apply=ApplyOptions(
-            stop_timeout_s=flags.number("timeout") if flags.given("timeout") else None,
-            wait_timeout_s=flags.number("wait-timeout"),
+            stop_timeout_s=flags.get_int("timeout") if flags.is_set("timeout") else None,
+            wait_timeout_s=flags.get_int("wait-timeout"),
             renew_volumes=renew_volumes,
             parallel=context.parallel,
             command=HISTORY_COMMAND_NAMES.get(context.cli.command_name, ""),
@@ -119,7 +121,7 @@ def load_scaled_project(
     """Load the project with the replica counts of `--scale` applied."""
     return scale_services(
         context.get_project(names, with_dependencies=with_dependencies),
-        parse_scale_args(flags.items("scale")),
+        parse_scale_args(flags.get_list("scale")),
     )
 
 
@@ -135,7 +137,7 @@ def make_convergence(
 
     check_container_names(project)
     quiet, quiet_build = (
-        flags.on("quiet") or flags.on(f"quiet-{step}") for step in ("pull", "build")
+        flags.get_bool("quiet") or flags.get_bool(f"quiet-{step}") for step in ("pull", "build")
     )
     images = CliImages(context, project, display, quiet=quiet, quiet_build=quiet_build)
     return Convergence(context.api, project, display, images, options)

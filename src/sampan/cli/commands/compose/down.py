@@ -25,7 +25,7 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
     Volumes and images are removed only on request. A dry run prints the plan and returns 2 if
     anything would change.
     """
-    images = flags.text("rmi")
+    images = flags.get_text("rmi")
     if images not in {"", ALL, LOCAL}:
         raise Exit(1, f'invalid value for --rmi: "{images}"')
     check_services(context, names)
@@ -33,10 +33,10 @@ def run_compose_down(context: ComposeContext, flags: Flags, names: list[str]) ->
     name = context.get_project_name()
     options = DownOptions(
         services=frozenset(names),
-        volumes=flags.on("volumes"),
+        volumes=flags.get_bool("volumes"),
         images=images,
         remove_orphans=should_remove_orphans(context, flags),
-        timeout_s=flags.number("timeout") if flags.given("timeout") else None,
+        timeout_s=flags.get_int("timeout") if flags.is_set("timeout") else None,
         parallel=context.parallel,
     )
     if not context.dry_run:
@@ -85,7 +85,7 @@ DOWN = ComposeSubcommand(
             'custom tag ("local"|"all")',
         ),
         Flag("-t, --timeout int", "Specify a shutdown timeout in seconds"),
-        Flag("--volume", "The same as --volumes", hidden=True, stands_for="volumes"),
+        Flag("--volume", "The same as --volumes", hidden=True, alias_of="volumes"),
         Flag(
             "-v, --volumes",
             'Remove named volumes declared in the "volumes" section of the Compose file and '

@@ -70,7 +70,7 @@ def run_compose_events(context: ComposeContext, flags: Flags, names: list[str]) 
     response = context.api.stream_events(encode_filters(filters) + read_time_query(flags))
     for event in context.cli.client.iter_objects(response):
         if _is_selected(event, names):
-            context.println(_format_json(event) if flags.on("json") else _format_line(event))
+            context.println(_format_json(event) if flags.get_bool("json") else _format_line(event))
 
 
 EVENTS = ComposeSubcommand(

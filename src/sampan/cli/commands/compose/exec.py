@@ -14,12 +14,12 @@ from sampan.lib.text.flags import Flag, Flags
 def run_compose_exec(context: ComposeContext, flags: Flags, args: list[str]) -> int:
     """Run a command in a service's container, and return its exit status, or 0 on detach."""
     service, *command = args
-    container = get_running_container(context, service, flags.number("index"))
-    detach = flags.on("detach")
-    tty = sys.stdout.isatty() and sys.stdin.isatty() and not flags.on("no-tty") and not detach
+    container = get_running_container(context, service, flags.get_int("index"))
+    detach = flags.get_bool("detach")
+    tty = sys.stdout.isatty() and sys.stdin.isatty() and not flags.get_bool("no-tty") and not detach
     variables = context.variables
     env = [
-        f"{item}={variables[item]}" if item in variables else item for item in flags.items("env")
+        f"{item}={variables[item]}" if item in variables else item for item in flags.get_list("env")
     ]
     request: dict[str, object] = {"Cmd": command, "Env": env, "Tty": tty}
     try:
@@ -31,11 +31,11 @@ def run_compose_exec(context: ComposeContext, flags: Flags, args: list[str]) -> 
 def run_compose_attach(context: ComposeContext, flags: Flags, args: list[str]) -> int:
     """Attach to a service's container, and return its exit status, or 0 on detach."""
 
-    container = get_running_container(context, args[0], flags.number("index"))
+    container = get_running_container(context, args[0], flags.get_int("index"))
     client = context.cli.client
     config = client.get(f"/containers/{container.id}/json")["Config"]
     tty = bool(config["Tty"])
-    stdin = bool(config["OpenStdin"]) and not flags.on("no-stdin")
+    stdin = bool(config["OpenStdin"]) and not flags.get_bool("no-stdin")
     check_terminal(stdin and tty)
     try:
         return attach_and_wait(
@@ -44,9 +44,9 @@ def run_compose_attach(context: ComposeContext, flags: Flags, args: list[str]) -
             ("stderr", "stdin", "stdout") if stdin else ("stderr", "stdout"),
             lambda _waiting: None,
             tty=tty,
-            signals=flags.on("sig-proxy") and not tty,
+            signals=flags.get_bool("sig-proxy") and not tty,
             exit_wait=ExitWait(client, container.id, condition=""),
-            detach_keys=flags.text("detach-keys"),
+            detach_keys=flags.get_text("detach-keys"),
             redraw=True,
         )
     except Detached:
@@ -62,7 +62,7 @@ EXEC = ComposeSubcommand(
         INDEX_FLAG,
         Flag("-i, --interactive", "Keep STDIN open", default=True, hidden=True),
         Flag("-T, --no-tty", "Disable pseudo-TTY allocation"),
-        Flag("--no-TTY", "Same as -T", hidden=True, stands_for="no-tty"),
+        Flag("--no-TTY", "Same as -T", hidden=True, alias_of="no-tty"),
         Flag("--privileged", "Give extended privileges to the process"),
         Flag("-t, --tty", "Allocate a pseudo-TTY", default=True, hidden=True),
         Flag("-u, --user string", "Run the command as this user"),

@@ -67,8 +67,8 @@ class AttachedUp:
         self._watched_services = (
             self._named_services or self._attached_services or frozenset(project.services)
         )
-        coloured = context.should_use_colour(1) and not flags.on("no-color")
-        prefixed = not flags.on("no-log-prefix")
+        coloured = context.should_use_colour(1) and not flags.get_bool("no-color")
+        prefixed = not flags.get_bool("no-log-prefix")
         self._printer = LogPrinter(sys.stdout, sys.stderr, coloured=coloured, prefixed=prefixed)
         self._monitor = ProjectMonitor(context.api, project.name)
         self._running: dict[str, str] = {}  # running watched containers: ID -> service
@@ -84,15 +84,15 @@ class AttachedUp:
     def _list_attached_services(self) -> set[str]:
         """Return the services whose output is shown."""
         services = self._project.services
-        selected = set(self._flags.items("attach")) or self._named_services or set(services)
-        if self._flags.on("attach-dependencies"):
+        selected = set(self._flags.get_list("attach")) or self._named_services or set(services)
+        if self._flags.get_bool("attach-dependencies"):
             selected = set(services)
-        selected -= set(self._flags.items("no-attach"))
+        selected -= set(self._flags.get_list("no-attach"))
         return {
             name
             for name in selected
             if name in services
-            and (services[name].attach is not False or name in self._flags.items("attach"))
+            and (services[name].attach is not False or name in self._flags.get_list("attach"))
         }
 
     def run(self) -> int:
@@ -153,7 +153,7 @@ class AttachedUp:
             self._context.println(f"Attaching to {text}")
         for member in attached:
             tty = self._project.services[member.service].tty
-            if self._flags.on("timestamps"):
+            if self._flags.get_bool("timestamps"):
                 self._follow_log(member.id, names[member.id], since="")
                 continue
             hijacked = self._context.api.attach(member.id)
@@ -175,14 +175,16 @@ class AttachedUp:
         self._readers[container] = OutputThread(copy)
 
     def _follow_log(self, container: str, name: str, *, since: str) -> None:
-        query = make_logs_query(follow=True, since=since, timestamps=self._flags.on("timestamps"))
+        query = make_logs_query(
+            follow=True, since=since, timestamps=self._flags.get_bool("timestamps")
+        )
         self._readers[container] = start_log_reader(
             self._context, self._printer, container, name, query
         )
 
     def _prepare_watcher(self) -> Callable[[], object]:
         """Start recording file changes for `--watch`; return a function that starts the watcher."""
-        if not self._flags.on("watch"):
+        if not self._flags.get_bool("watch"):
             return lambda: None
 
         from sampan.cli.commands.compose.watch import Watcher
@@ -254,9 +256,11 @@ class AttachedUp:
 
     def _abort_if_requested(self, event: ContainerChange) -> bool:
         """Stop the project if an `--abort-on` flag applies to this exit; return whether it did."""
-        exit_code_service = self._flags.text("exit-code-from")
-        only_on_failure = self._flags.on("abort-on-container-failure")
-        if not (exit_code_service or only_on_failure or self._flags.on("abort-on-container-exit")):
+        exit_code_service = self._flags.get_text("exit-code-from")
+        only_on_failure = self._flags.get_bool("abort-on-container-failure")
+        if not (
+            exit_code_service or only_on_failure or self._flags.get_bool("abort-on-container-exit")
+        ):
             return False
         if event.service == exit_code_service and self._exit_code_from_status is None:
             self._exit_code_from_status = event.status

@@ -38,7 +38,7 @@ def _open_operations(
     context: ComposeContext, flags: Flags, title: str
 ) -> Iterator[ProjectContainerOperations]:
     """Yield the operations on containers, with their progress shown under `title`."""
-    timeout_s = flags.number("timeout") if flags.given("timeout") else None
+    timeout_s = flags.get_int("timeout") if flags.is_set("timeout") else None
     with context.open_display(title) as display:
         yield ProjectContainerOperations(context.api, display, context.find_project(), timeout_s)
 
@@ -106,8 +106,8 @@ def run_compose_start(context: ComposeContext, flags: Flags, names: list[str]) -
             context.api, project, ObservedProject(containers=all_containers), display, options
         )
         apply.run(plan_starts(project, stopped))
-        if flags.on("wait"):
-            timeout_s = flags.number("wait-timeout")
+        if flags.get_bool("wait"):
+            timeout_s = flags.get_int("wait-timeout")
             selected = select_services(project, names, dependencies=False)
             wait_until_running(
                 context.api, selected, display, apply.containers.group_by_service(), timeout_s
@@ -121,7 +121,7 @@ def run_compose_restart(context: ComposeContext, flags: Flags, names: list[str])
     project = enable_services(load_project_or_labels(context), names)
     if names:
         select_services(project, names)  # raises for an unknown name
-        if not flags.on("no-deps"):
+        if not flags.get_bool("no-deps"):
             containers += _list_dependents(
                 context, project, {container.service for container in containers}
             )
@@ -164,7 +164,7 @@ def _list_dependents(
 
 def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     containers: Sequence[ObservedContainer]
-    if flags.on("remove-orphans") and not names:
+    if flags.get_bool("remove-orphans") and not names:
         project_name = context.get_project_name()
         containers = list_containers(context.api, project_name, oneoff=True, all_states=False)
     else:
@@ -174,7 +174,7 @@ def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) ->
         return 0
     if context.dry_run:
         return _print_dry_run(context, "kill", containers)
-    signal = flags.text("signal")
+    signal = flags.get_text("signal")
     with _open_operations(context, flags, "Killing") as operations:
         operations.run_in_dependency_order(
             containers, partial(operations.kill, signal=signal), limit=context.parallel
@@ -185,7 +185,7 @@ def run_compose_kill(context: ComposeContext, flags: Flags, names: list[str]) ->
 def run_compose_rm(context: ComposeContext, flags: Flags, names: list[str]) -> int:
     """Remove stopped containers, prompting unless --force is set. --stop includes running ones."""
     containers = list_service_containers(context, names)
-    if not flags.on("stop"):
+    if not flags.get_bool("stop"):
         containers = [container for container in containers if not container.is_alive]
     if not containers:
         context.err("No stopped containers\n")
@@ -193,19 +193,19 @@ def run_compose_rm(context: ComposeContext, flags: Flags, names: list[str]) -> i
     if context.dry_run:
         return _print_dry_run(context, "remove", containers)
     message = f"Going to remove {', '.join(container.name for container in containers)}"
-    if flags.on("force"):
+    if flags.get_bool("force"):
         context.println(message)
     else:
         context.println(f"? {message} [y/N]")
         if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
             return 0
     with _open_operations(context, flags, "Removing") as operations:
-        if flags.on("stop"):
+        if flags.get_bool("stop"):
             alive = [container for container in containers if container.is_alive]
             operations.run_in_dependency_order(
                 alive, operations.stop, reverse=True, limit=context.parallel
             )
-        remove = partial(operations.remove, volumes=flags.on("volumes"))
+        remove = partial(operations.remove, volumes=flags.get_bool("volumes"))
         operations.run_in_dependency_order(containers, remove, limit=context.parallel)
     return 0
 

@@ -54,14 +54,14 @@ def _split_image_name(reference: str, tags: list[str]) -> tuple[str, str]:
 
 def run_compose_images(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     containers = list_service_containers(context, names, oneoff=True)
-    if flags.on("quiet"):
+    if flags.get_bool("quiet"):
         for image_id in dict.fromkeys(container.image for container in containers):
             context.println(image_id.removeprefix("sha256:"))
         return
     rows = gather(
         [partial(_make_image_row, context, container) for container in containers], context.parallel
     )
-    if flags.text("format") == "json":
+    if flags.get_text("format") == "json":
         context.cli.out(encode([{k: v for k, v in row.items() if k != "Created"} for row in rows]))
         return
     lines = [["CONTAINER", "REPOSITORY", "TAG", "PLATFORM", "IMAGE ID", "SIZE", "CREATED"]]
@@ -101,17 +101,17 @@ def _format_state_counts(members: list[ObservedContainer]) -> str:
 
 
 def run_compose_ls(context: ComposeContext, flags: Flags, _names: list[str]) -> None:
-    containers = context.api.list_containers([PROJECT], all_states=flags.on("all"))
+    containers = context.api.list_containers([PROJECT], all_states=flags.get_bool("all"))
     rows = _list_projects(map(read_container, containers))
-    for key, values in flags.filters().items():
+    for key, values in flags.get_filters().items():
         if key != "name":
             raise Exit(1, f"invalid filter '{key}'")
         rows = [row for row in rows if any(value in row["Name"] for value in values)]
-    if flags.on("quiet"):
+    if flags.get_bool("quiet"):
         for row in rows:
             context.println(row["Name"])
         return
-    if flags.text("format") == "json":
+    if flags.get_text("format") == "json":
         context.println(encode(rows))
         return
     lines = [["NAME", "STATUS", "CONFIG FILES"]]
@@ -133,11 +133,11 @@ def run_compose_volumes(context: ComposeContext, flags: Flags, names: list[str])
             for item in volumes
             if item["Name"] in declared or (item.get("Labels") or {}).get(VOLUME)
         ]
-    if flags.on("quiet"):
+    if flags.get_bool("quiet"):
         for item in volumes:
             context.println(item["Name"])
         return
-    context.cli.out(make_volume_listing().render(volumes, flags.text("format")))
+    context.cli.out(make_volume_listing().render(volumes, flags.get_text("format")))
 
 
 IMAGES = ComposeSubcommand(
@@ -197,7 +197,7 @@ def run_compose_wait(context: ComposeContext, flags: Flags, names: list[str]) ->
     for container, code in zip(containers, codes, strict=True):
         context.println(f'container "{container.id}" exited with status code {code}')
     status = codes[-1]
-    if flags.on("down-project"):
+    if flags.get_bool("down-project"):
         from sampan.cli.commands.compose.down import DOWN
 
         return DOWN.run(context, Flags(DOWN.flags), []) or status

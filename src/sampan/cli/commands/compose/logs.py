@@ -90,17 +90,19 @@ def run_compose_logs(context: ComposeContext, flags: Flags, names: list[str]) ->
     from sampan.cli.commands.system.events import read_time_query
 
     containers = list_service_containers(context, names)
-    if index := flags.number("index"):
+    if index := flags.get_int("index"):
         containers = [container for container in containers if container.number == index]
-    coloured = context.should_use_colour(1) and not flags.on("no-color")
-    prefixed = not flags.on("no-log-prefix")
+    coloured = context.should_use_colour(1) and not flags.get_bool("no-color")
+    prefixed = not flags.get_bool("no-log-prefix")
     printer = LogPrinter(sys.stdout, coloured=coloured, prefixed=prefixed)
     printer.register(container.short_name for container in containers)
     query = make_logs_query(
-        follow=flags.on("follow"), tail=flags.text("tail"), timestamps=flags.on("timestamps")
+        follow=flags.get_bool("follow"),
+        tail=flags.get_text("tail"),
+        timestamps=flags.get_bool("timestamps"),
     )
     query = [*query, *read_time_query(flags)]
-    if flags.on("follow"):
+    if flags.get_bool("follow"):
         ProjectLogFollower(context, printer, query).run(containers, set(names))
         return
     readers = {

@@ -85,7 +85,12 @@ GLOBAL_FLAGS = (
     Flag("--env-file stringArray", "Specify an alternate environment file"),
     Flag("-f, --file stringArray", "Compose configuration files"),
     Flag("--no-ansi", "Do not print ANSI control characters", hidden=True),
-    Flag("--parallel int", "Control max parallelism, -1 for unlimited", default=-1, shown="-1"),
+    Flag(
+        "--parallel int",
+        "Control max parallelism, -1 for unlimited",
+        default=-1,
+        shown_default="-1",
+    ),
     Flag("--profile stringArray", "Specify a profile to enable"),
     Flag("--progress string", "Set type of progress output (auto, tty, plain, json, quiet)"),
     Flag("--project-directory string", "Specify an alternate working directory"),
@@ -174,11 +179,11 @@ def _dispatch(context: Context, global_flags: Flags, args: list[str]) -> int:
 
     Raises FlagError for invalid usage, and Exit for an unsupported subcommand.
     """
-    if global_flags.on("version"):
+    if global_flags.get_bool("version"):
         args = ["version"]
     if args[:1] == ["help"]:
         args = [*args[1:2], "--help"] if args[1:] else []
-    if not args or global_flags.on("help") or args[0] == "--help":
+    if not args or global_flags.get_bool("help") or args[0] == "--help":
         context.out(_format_help())
         return 0
     name = ALIASES.get(args[0], args[0])
@@ -193,9 +198,9 @@ def _dispatch(context: Context, global_flags: Flags, args: list[str]) -> int:
     flags, arguments = parse(
         (*subcommand.flags, DRY_RUN_FLAG), args[1:], interspersed=subcommand.interspersed
     )
-    if flags.on(DRY_RUN_FLAG.name):
+    if flags.get_bool(DRY_RUN_FLAG.name):
         global_flags.store(DRY_RUN_FLAG, "true")
-    if flags.on("help"):
+    if flags.get_bool("help"):
         from sampan.cli.commands.help.lessons import list_help_sections
         from sampan.cli.usage import format_flags, format_help
 
@@ -207,7 +212,7 @@ def _dispatch(context: Context, global_flags: Flags, args: list[str]) -> int:
             format_help(f"compose {name} {subcommand.usage}", SUBCOMMANDS[name][1], *sections)
         )
         return 0
-    if global_flags.on(DRY_RUN_FLAG.name) and name in WITHOUT_DRY_RUN:
+    if global_flags.get_bool(DRY_RUN_FLAG.name) and name in WITHOUT_DRY_RUN:
         raise Exit(1, f"{PROGRAM} compose {name} does not support --dry-run; nothing was done")
     if message := subcommand.find_arg_count_error(len(arguments)):
         raise FlagError(message)

@@ -103,8 +103,8 @@ def _read_statuses(flags: Flags) -> list[str]:
 
     Raises InvalidArgument for an unknown filter or state.
     """
-    statuses = flags.items("status")
-    if text := flags.text("filter"):
+    statuses = flags.get_list("status")
+    if text := flags.get_text("filter"):
         key, equals, value = text.partition("=")
         if key == "source":
             raise InvalidArgument("filter source is not supported")
@@ -124,7 +124,7 @@ def _list_containers(
     statuses = _read_statuses(flags)
     check_services(context, names)
     project = context.find_project()
-    all_states = flags.on("all") or bool(statuses)
+    all_states = flags.get_bool("all") or bool(statuses)
     labels = [f"{PROJECT}={context.get_project_name()}"]
     if not all_states:
         labels.append(f"{ONEOFF}=False")
@@ -132,7 +132,7 @@ def _list_containers(
     items = [item for item in items if not _get_label(item, HOOK)]
     if names:
         items = [item for item in items if _get_label(item, SERVICE) in names]
-    elif project is not None and not flags.on("orphans"):
+    elif project is not None and not flags.get_bool("orphans"):
         items = [item for item in items if _get_label(item, SERVICE) in project.services]
     if statuses:
         items = [item for item in items if item.get("State") in statuses]
@@ -141,18 +141,18 @@ def _list_containers(
 
 def run_compose_ps(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     items = _list_containers(context, flags, names)
-    if flags.on("quiet"):
+    if flags.get_bool("quiet"):
         for item in items:
             context.println(item["Id"])
         return
-    if flags.on("services"):
+    if flags.get_bool("services"):
         for service in dict.fromkeys(_get_label(item, SERVICE) for item in items):
             context.println(service)
         return
-    format_text = flags.text("format") or context.cli.config.get_string("psFormat")
+    format_text = flags.get_text("format") or context.cli.config.get_string("psFormat")
     show_engine = any(_get_label(item, ENGINE) for item in items)
     context.cli.out(
-        make_listing(no_trunc=flags.on("no-trunc"), show_engine=show_engine).render(
+        make_listing(no_trunc=flags.get_bool("no-trunc"), show_engine=show_engine).render(
             items, format_text
         )
     )
@@ -181,12 +181,12 @@ def run_compose_port(context: ComposeContext, flags: Flags, args: list[str]) -> 
     service, text = (*args, "")[:2]
     if args[1:] and (not text.isdecimal() or int(text) > 65535):
         raise Exit(1, f'strconv.ParseUint: parsing "{text}": invalid syntax')
-    protocol = flags.text("protocol").lower()
-    container = get_running_container(context, service, flags.number("index"))
+    protocol = flags.get_text("protocol").lower()
+    container = get_running_container(context, service, flags.get_int("index"))
     ports = context.api.inspect_container(container.id)["NetworkSettings"]["Ports"] or {}
     if not text:
         for key, bound in sorted(ports.items(), key=lambda item: (len(item[0]), item[0])):
-            if key.endswith(f"/{protocol}") or not flags.given("protocol"):
+            if key.endswith(f"/{protocol}") or not flags.is_set("protocol"):
                 context.cli.out(
                     "".join(f"{key} -> {format_binding(binding)}\n" for binding in bound or ())
                 )

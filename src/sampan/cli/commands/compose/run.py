@@ -39,13 +39,13 @@ OVERRIDE_FLAGS = (  # flags that override container settings, which a scheduled 
 def _read_environment(context: ComposeContext, flags: Flags) -> dict[str, str | None]:
     """Collect the variables of `--env-from-file` and `--env`."""
     environment: dict[str, str | None] = {}
-    files = flags.items("env-from-file")
+    files = flags.get_list("env-from-file")
     if files:
         from sampan.compose.load.environment import read_env_files
 
         environment.update(read_env_files(files, context.environment))
     variables = context.variables
-    for item in flags.items("env"):
+    for item in flags.get_list("env"):
         name, equals, value = item.partition("=")
         if equals:
             environment[name] = value
@@ -59,35 +59,35 @@ def _should_allocate_tty(flags: Flags) -> bool:
 
     Raises Exit for conflicting flags, or if an interactive TTY is requested without a terminal.
     """
-    if flags.given("tty") and flags.given("no-tty"):
+    if flags.is_set("tty") and flags.is_set("no-tty"):
         raise Exit(1, "--tty and --no-TTY can't be used together")
-    if not (flags.given("tty") or flags.given("no-tty")):
+    if not (flags.is_set("tty") or flags.is_set("no-tty")):
         return sys.stdout.isatty() and sys.stdin.isatty()
-    use_tty = flags.on("tty") and not flags.on("no-tty")
-    check_terminal(use_tty and flags.on("interactive"))
+    use_tty = flags.get_bool("tty") and not flags.get_bool("no-tty")
+    check_terminal(use_tty and flags.get_bool("interactive"))
     return use_tty
 
 
 def _read_oneoff_options(context: ComposeContext, flags: Flags, args: list[str]) -> OneOffOptions:
     """Convert the flags and command of `compose run` to a one-off container's settings."""
-    detached = flags.on("detach")
+    detached = flags.get_bool("detach")
     return OneOffOptions(
         command=args,
-        entrypoint=flags.text("entrypoint") if flags.given("entrypoint") else None,
+        entrypoint=flags.get_text("entrypoint") if flags.is_set("entrypoint") else None,
         environment=_read_environment(context, flags),
-        labels=flags.mapping("label"),
-        volumes=flags.items("volume"),
-        ports=flags.items("publish"),
-        service_ports=flags.on("service-ports"),
-        user=flags.text("user"),
-        workdir=flags.text("workdir"),
-        cap_add=flags.items("cap-add"),
-        cap_drop=flags.items("cap-drop"),
+        labels=flags.get_map("label"),
+        volumes=flags.get_list("volume"),
+        ports=flags.get_list("publish"),
+        service_ports=flags.get_bool("service-ports"),
+        user=flags.get_text("user"),
+        workdir=flags.get_text("workdir"),
+        cap_add=flags.get_list("cap-add"),
+        cap_drop=flags.get_list("cap-drop"),
         tty=not detached and _should_allocate_tty(flags),
-        stdin=flags.on("interactive"),
-        remove=flags.on("rm"),
-        name=flags.text("name"),
-        use_aliases=flags.on("use-aliases"),
+        stdin=flags.get_bool("interactive"),
+        remove=flags.get_bool("rm"),
+        name=flags.get_text("name"),
+        use_aliases=flags.get_bool("use-aliases"),
     )
 
 
@@ -100,7 +100,7 @@ class OneOffRun:
         self._context = context
         self._flags = flags
         self._options = options
-        self._project = context.get_project([name], with_dependencies=not flags.on("no-deps"))
+        self._project = context.get_project([name], with_dependencies=not flags.get_bool("no-deps"))
         service = self._project.services.get(name) or self._project.jobs.get(name)
         if service is None:
             raise NoSuchService(name)
@@ -121,11 +121,13 @@ class OneOffRun:
         services = {**self._project.services, name: self._service}
         project = replace(self._project, services=services, jobs={})
         progress = (
-            StepDisplay() if self._flags.on("quiet") else self._context.open_display("Creating")
+            StepDisplay()
+            if self._flags.get_bool("quiet")
+            else self._context.open_display("Creating")
         )
         with progress as display:
             apply = converge(self._context, project, display, up_options, self._flags)
-            if not self._flags.on("no-deps"):
+            if not self._flags.get_bool("no-deps"):
                 waiter = ConditionWaiter(self._context.api, display)
                 waiter.wait_for_dependencies(
                     name, self._service.depends_on, apply.containers.group_by_service()
@@ -188,18 +190,18 @@ class OneOffRun:
 def run_compose_run(context: ComposeContext, flags: Flags, args: list[str]) -> int:
     """Run a one-off container or a job, and return its exit status. A dry run returns 2."""
     name, *command = args
-    if flags.on("service-ports") and flags.items("publish"):
+    if flags.get_bool("service-ports") and flags.get_list("publish"):
         raise Exit(1, "--service-ports and --publish are incompatible")
     if context.dry_run:
         context.println(f"create   container {name}: a one-off container was requested")
         return 2
     options = _read_oneoff_options(context, flags, command)
-    project = context.get_project([name], with_dependencies=not flags.on("no-deps"))
+    project = context.get_project([name], with_dependencies=not flags.get_bool("no-deps"))
     if name in project.jobs:
         return _run_jobs(context, flags, project, name, options)
     one_off = OneOffRun(context, flags, name, options)
     container = one_off.create()
-    if flags.on("detach"):
+    if flags.get_bool("detach"):
         one_off.start(container)
         context.println(container)
         return 0
@@ -214,9 +216,9 @@ def _run_jobs(
     Returns that status, or 0. The container of a successful unscheduled job is removed with its
     anonymous volumes. Raises Exit for --detach, overrides of a scheduled job, or `manual: false`.
     """
-    if flags.on("detach"):
+    if flags.get_bool("detach"):
         raise Exit(1, "a job can't be run with --detach")
-    if project.jobs[name].schedule and (options.command or any(map(flags.given, OVERRIDE_FLAGS))):
+    if project.jobs[name].schedule and (options.command or any(map(flags.is_set, OVERRIDE_FLAGS))):
         raise Exit(1, f'job "{name}" has a schedule: it runs as defined, without other options')
     for key, job in project.jobs.items():
         if job.triggers and job.triggers.manual is False:
@@ -253,11 +255,11 @@ RUN = ComposeSubcommand(
         Flag("--env-from-file stringArray", "Set environment variables from file"),
         Flag("-i, --interactive", "Keep STDIN open even if not attached", default=True),
         Flag("-l, --label stringArray", "Add or override a label"),
-        Flag("--labels stringArray", "Same as --label", hidden=True, stands_for="label"),
+        Flag("--labels stringArray", "Same as --label", hidden=True, alias_of="label"),
         Flag("--name string", "Assign a name to the container"),
         Flag("--no-deps", "Don't start linked services"),
         Flag("--no-recreate", "Don't recreate dependencies that exist"),
-        Flag("-T, --no-TTY", "Disable pseudo-TTY allocation", stands_for="no-tty"),
+        Flag("-T, --no-TTY", "Disable pseudo-TTY allocation", alias_of="no-tty"),
         Flag("--no-tty", "Same as -T"),
         Flag("-p, --publish stringArray", "Publish a container's port(s) to the host"),
         Flag("--pull string", "Pull image before running", default="policy"),
@@ -271,7 +273,7 @@ RUN = ComposeSubcommand(
         Flag("--use-aliases", "Use the service's network useAliases"),
         Flag("-u, --user string", "Run as specified username or uid"),
         Flag("-v, --volume stringArray", "Bind mount a volume"),
-        Flag("--volumes stringArray", "Same as --volume", hidden=True, stands_for="volume"),
+        Flag("--volumes stringArray", "Same as --volume", hidden=True, alias_of="volume"),
         Flag("-w, --workdir string", "Working directory inside the container"),
     ),
     min_args=1,

@@ -62,21 +62,21 @@ def sum_samples(samples: list[stats.Sample]) -> stats.Sample:
 
 
 def run_compose_stats(context: ComposeContext, flags: Flags, names: list[str]) -> int:
-    if not flags.on("all-projects"):
-        containers = list_service_containers(context, names, all_states=flags.on("all"))
+    if not flags.get_bool("all-projects"):
+        containers = list_service_containers(context, names, all_states=flags.get_bool("all"))
     elif names:
         raise Exit(1, "--all-projects can't be combined with a service")
     else:
-        summaries = context.api.list_containers([PROJECT], all_states=flags.on("all"))
+        summaries = context.api.list_containers([PROJECT], all_states=flags.get_bool("all"))
         containers = sorted(map(read_container, summaries), key=lambda container: container.name)
     projects = {container.id: container.labels[PROJECT] for container in containers}
-    listing = stats.make_listing(no_trunc=flags.on("no-trunc"))
-    listing = ProjectStatsListing(projects) if flags.on("aggregate") else listing
+    listing = stats.make_listing(no_trunc=flags.get_bool("no-trunc"))
+    listing = ProjectStatsListing(projects) if flags.get_bool("aggregate") else listing
     if containers:
         return stats.print_stats(context.cli, flags, list(projects), listing)
     if names:
         raise Exit(1, f'no containers for service "{names[0]}"')
-    context.cli.out(listing.render([], flags.text("format")))
+    context.cli.out(listing.render([], flags.get_text("format")))
     return 0
 
 

@@ -31,14 +31,14 @@ def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) ->
     A failed pull raises an error unless --ignore-pull-failures is set. A dry run returns 2 if any
     image would be pulled.
     """
-    policy = flags.text("policy")
+    policy = flags.get_text("policy")
     if policy not in PULL_POLICIES:
         raise Exit(1, f'invalid --policy "{policy}": must be "missing" or "always"')
     project = context.get_project(
-        names, with_dependencies=flags.on("include-deps"), read_env_files=False
+        names, with_dependencies=flags.get_bool("include-deps"), read_env_files=False
     )
     with context.open_display("Pulling") as display:
-        images = CliImages(context, project, display, quiet=flags.on("quiet"))
+        images = CliImages(context, project, display, quiet=flags.get_bool("quiet"))
         to_pull: dict[str, ComposeService] = {}
         service_images = {service.image for service in project.list_enabled()}
         for service in project.list_enabled():
@@ -65,7 +65,7 @@ def run_compose_pull(context: ComposeContext, flags: Flags, names: list[str]) ->
             gather(calls, context.parallel)
     if failures:
         context.err(f"{MUST_BUILD_WARNING}\n    docker compose build {' '.join(failures)}\n")
-    if failures and not flags.on("ignore-pull-failures"):
+    if failures and not flags.get_bool("ignore-pull-failures"):
         raise Exit(1, "\n".join(error.message for error in failures.values()))
     return 0
 
@@ -76,9 +76,12 @@ def _explain_skip(context: ComposeContext, flags: Flags, service: ComposeService
         return "- No image to be pulled"
     if service.pull_policy in {"never", "build"}:
         return f"- Pull policy is {service.pull_policy}"
-    if service.build is not None and flags.on("ignore-buildable"):
+    if service.build is not None and flags.get_bool("ignore-buildable"):
         return "- Image can be built"
-    only_if_missing = (flags.text("policy") or service.pull_policy) in {"missing", "if_not_present"}
+    only_if_missing = (flags.get_text("policy") or service.pull_policy) in {
+        "missing",
+        "if_not_present",
+    }
     is_latest = (
         get_image_tag(service.image) == "latest"
     )  # `latest` changes, so it is pulled even if present
@@ -106,21 +109,21 @@ def _pull_service_image(
     except SampanError as error:
         if service.build is not None:
             failures[service.name] = error
-        elif not flags.on("ignore-pull-failures"):
+        elif not flags.get_bool("ignore-pull-failures"):
             raise
 
 
 def run_compose_push(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     """Push the images of the services that have both `build` and `image`."""
     project = context.get_project(
-        names, with_dependencies=flags.on("include-deps"), read_env_files=False
+        names, with_dependencies=flags.get_bool("include-deps"), read_env_files=False
     )
     with context.open_display("Pushing") as display:
         calls = []
         for service in project.list_enabled():
             if service.build is None or not service.image:
                 StepReporter(display, service.name, is_compact=True).done("Skipped")
-            elif flags.on("ignore-missing") and not context.api.find_image(service.image):
+            elif flags.get_bool("ignore-missing") and not context.api.find_image(service.image):
                 StepReporter(display, service.name, is_compact=True).done(
                     "Skipped - Image is missing"
                 )
@@ -143,7 +146,7 @@ def _push_service_image(
         list(read_progress(context, request_push(context.cli, name, tag or "latest")))
     except SampanError as error:
         reporter.failed(detail=error.message)
-        if not flags.on("ignore-push-failures"):
+        if not flags.get_bool("ignore-push-failures"):
             raise
     else:
         reporter.done("Pushed")

@@ -23,29 +23,29 @@ ABORT_FLAGS = ("abort-on-container-exit", "abort-on-container-failure", "exit-co
 
 def _check_flags(flags: Flags) -> None:
     """Raise Unsupported for --menu, and Exit for conflicting flags of `compose up`."""
-    if flags.on("menu"):
+    if flags.get_bool("menu"):
         raise Unsupported(
             "up --menu is not supported: use --watch to watch files and Ctrl-C to stop"
         )
-    detached = flags.on("detach") or flags.on("wait")
-    if flags.on("abort-on-container-exit") and flags.on("abort-on-container-failure"):
+    detached = flags.get_bool("detach") or flags.get_bool("wait")
+    if flags.get_bool("abort-on-container-exit") and flags.get_bool("abort-on-container-failure"):
         raise Exit(1, "cannot combine --abort-on-container-exit and --abort-on-container-failure")
     if detached and any(
-        flags.given(name) for name in (*ABORT_FLAGS, "attach", "attach-dependencies")
+        flags.is_set(name) for name in (*ABORT_FLAGS, "attach", "attach-dependencies")
     ):
         raise Exit(
             1,
             "--wait and --detach cannot be combined with --abort-on-container-exit, "
             "--abort-on-container-failure, --exit-code-from, --attach or --attach-dependencies",
         )
-    if flags.items("attach") and flags.on("attach-dependencies"):
+    if flags.get_list("attach") and flags.get_bool("attach-dependencies"):
         raise Exit(1, "cannot combine --attach and --attach-dependencies")
-    if flags.on("no-start") and (detached or flags.on("watch")):
+    if flags.get_bool("no-start") and (detached or flags.get_bool("watch")):
         raise Exit(1, "--no-start can't be combined with --detach, --wait or --watch")
     for name in ("rolling", "atomic"):
-        if flags.on(name) and (flags.on("no-start") or flags.on("no-recreate")):
+        if flags.get_bool(name) and (flags.get_bool("no-start") or flags.get_bool("no-recreate")):
             raise Exit(1, f"--{name} can't be combined with --no-start or --no-recreate")
-    if flags.on("detach") and flags.on("watch"):
+    if flags.get_bool("detach") and flags.get_bool("watch"):
         raise Exit(1, "--detach and --watch cannot be combined")
 
 
@@ -56,21 +56,21 @@ def run_compose_up(context: ComposeContext, flags: Flags, names: list[str]) -> i
     """
     _check_flags(flags)
     options = read_up_options(context, flags, names)
-    if flags.on("always-recreate-deps") and flags.on("no-recreate"):
+    if flags.get_bool("always-recreate-deps") and flags.get_bool("no-recreate"):
         raise Exit(1, "--always-recreate-deps and --no-recreate are incompatible")
-    with_dependencies = not flags.on("no-deps")
+    with_dependencies = not flags.get_bool("no-deps")
     project = load_scaled_project(context, flags, names, with_dependencies=with_dependencies)
-    exit_code_service = flags.text("exit-code-from")
+    exit_code_service = flags.get_text("exit-code-from")
     if exit_code_service and exit_code_service not in project.services:
         raise Exit(1, f"no such service: {exit_code_service}")
-    if unknown := sorted(set(flags.items("attach")) - set(project.services)):
+    if unknown := sorted(set(flags.get_list("attach")) - set(project.services)):
         raise Exit(1, f"cannot attach to services not included in up: {', '.join(unknown)}")
-    if not project.list_enabled() and not context.flags.on("all-resources"):
+    if not project.list_enabled() and not context.flags.get_bool("all-resources"):
         raise Exit(1, "no service selected")
     if context.dry_run:
         plan_jobs(context, project, options)  # rejects the same jobs as a real `up`
         return print_dry_run(context, project, options)
-    if flags.on("detach") or flags.on("wait") or flags.on("no-start"):
+    if flags.get_bool("detach") or flags.get_bool("wait") or flags.get_bool("no-start"):
         return _converge_detached(context, flags, project, options)
     from sampan.cli.commands.compose.foreground import AttachedUp
 
@@ -153,7 +153,7 @@ def run_compose_scale(context: ComposeContext, flags: Flags, args: list[str]) ->
         invalid_arg = next(arg for arg in args if not arg.partition("=")[2].isdecimal())
         raise Exit(1, f"invalid scale specifier: {invalid_arg}") from error
     names = list(counts)
-    project = context.get_project(names, with_dependencies=not flags.on("no-deps"))
+    project = context.get_project(names, with_dependencies=not flags.get_bool("no-deps"))
     project = scale_services(project, counts)
     options = read_up_options(context, flags, names)
     if context.dry_run:

@@ -11,9 +11,9 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_compose_version(context: ComposeContext, flags: Flags, _args: list[str]) -> None:
-    if flags.on("short"):
+    if flags.get_bool("short"):
         context.println(COMPOSE_VERSION)
-    elif flags.text("format") == "json":
+    elif flags.get_text("format") == "json":
         context.println(encode({"version": f"v{COMPOSE_VERSION}"}))
     else:
         context.println(f"Docker Compose version v{COMPOSE_VERSION}")

@@ -240,8 +240,10 @@ def _pack_files(files: Mapping[Path, str]) -> Iterator[bytes]:
 
 def run_compose_watch(context: ComposeContext, flags: Flags, names: list[str]) -> None:
     project = context.get_project(names)
-    watcher = Watcher(context, project, quiet=flags.on("quiet"), prune=flags.on("prune"))
-    if not flags.on("no-up"):
+    watcher = Watcher(
+        context, project, quiet=flags.get_bool("quiet"), prune=flags.get_bool("prune")
+    )
+    if not flags.get_bool("no-up"):
         _build_and_start(context, project, names, "Running")
     watcher.start_recording()
     watcher.run()

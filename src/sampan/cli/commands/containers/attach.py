@@ -28,7 +28,7 @@ def run_attach(context: Context, flags: Flags, names: list[str]) -> int:
     inspected = client.get(container_path(name, "/json"))
     _check_running(inspected)
     tty = bool(inspected["Config"]["Tty"])
-    stdin = bool(inspected["Config"]["OpenStdin"]) and not flags.on("no-stdin")
+    stdin = bool(inspected["Config"]["OpenStdin"]) and not flags.get_bool("no-stdin")
     check_terminal(stdin and tty)
     try:
         return attach_and_wait(
@@ -39,9 +39,9 @@ def run_attach(context: Context, flags: Flags, names: list[str]) -> int:
             # forever.
             lambda _exit_wait: _check_running(client.get(container_path(name, "/json"))),
             tty=tty,
-            signals=flags.on("sig-proxy") and not tty,
+            signals=flags.get_bool("sig-proxy") and not tty,
             exit_wait=exit_wait,
-            detach_keys=flags.text("detach-keys") or context.config.get_string("detachKeys"),
+            detach_keys=flags.get_text("detach-keys") or context.config.get_string("detachKeys"),
             redraw=True,
         )
     except Detached:

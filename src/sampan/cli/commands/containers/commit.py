@@ -8,12 +8,12 @@ from sampan.lib.text.flags import Flag, Flags
 
 def run_commit(context: Context, flags: Flags, args: list[str]) -> None:
     query = [
-        ("author", flags.text("author")),
-        ("comment", flags.text("message")),
+        ("author", flags.get_text("author")),
+        ("comment", flags.get_text("message")),
         ("container", args[0]),
     ]
-    query += [("changes", change) for change in flags.items("change")]
-    if flags.on("no-pause") or not flags.on("pause"):
+    query += [("changes", change) for change in flags.get_list("change")]
+    if flags.get_bool("no-pause") or not flags.get_bool("pause"):
         query.append(("pause", "0"))
     if len(args) > 1:
         name, tag = split_reference(args[1])

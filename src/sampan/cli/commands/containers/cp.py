@@ -63,7 +63,7 @@ def _copy_from_container(
     """Copy a container path to a local path, or as a tar archive to stdout for "-"."""
     path = container_path
     rename = ""
-    if flags.on("follow-link"):
+    if flags.get_bool("follow-link"):
         path_stat = _stat_container_path(context, container, path)
         if path_stat is not None and path_stat.link_target:
             rename = posixpath.basename(path.rstrip("/"))
@@ -77,7 +77,7 @@ def _copy_from_container(
     source = CopySource(path, is_directory=ContainerPath(response).is_directory)
     if rename and target.is_directory:
         target = CopyTarget(f"{target.path.rstrip('/')}/{rename}", exists=False, is_directory=False)
-    _unpack(response, source, target, keep_owner=flags.on("archive"))
+    _unpack(response, source, target, keep_owner=flags.get_bool("archive"))
     _print_success(context, flags, local_path)
     return 0
 
@@ -146,7 +146,9 @@ def _copy_to_container(
     Raises Exit if the source is missing or the destination has the wrong type.
     """
     source = (
-        None if local_path == "-" else stat_local_source(local_path, follow=flags.on("follow-link"))
+        None
+        if local_path == "-"
+        else stat_local_source(local_path, follow=flags.get_bool("follow-link"))
     )
     target = _stat_container_target(context, container, container_path)
     if source is None:
@@ -157,9 +159,9 @@ def _copy_to_container(
         body = read_chunks(sys.stdin.buffer)
     else:
         directory, name = plan_copy(source, target)
-        body = _pack(source, name, follow=flags.on("follow-link"))
+        body = _pack(source, name, follow=flags.get_bool("follow-link"))
     query = [("noOverwriteDirNonDir", "true"), ("path", directory)]
-    if flags.on("archive"):
+    if flags.get_bool("archive"):
         query.insert(0, ("copyUIDGID", "true"))
     context.client.call(
         "PUT",
@@ -175,7 +177,7 @@ def _copy_to_container(
 
 def _print_success(context: Context, flags: Flags, target: str) -> None:
     """Print "Successfully copied to ..." on a terminal, unless `--quiet` is set."""
-    if not flags.on("quiet") and sys.stderr.isatty():
+    if not flags.get_bool("quiet") and sys.stderr.isatty():
         context.err(f"Successfully copied to {target}\n")
 
 

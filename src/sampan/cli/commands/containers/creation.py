@@ -38,7 +38,7 @@ def make_create_body(context: Context, flags: Flags, args: list[str]) -> dict[st
     from sampan.cli.runflags.body import make_body
 
     try:
-        _check_pull_policy(flags.text("pull"))
+        _check_pull_policy(flags.get_text("pull"))
         proxies = context.config.get_proxy_variables(context.client.endpoint.address)
         return make_body(flags, args, proxies)
     except InvalidArgument as error:
@@ -95,10 +95,10 @@ def _pull_image(context: Context, flags: Flags, image: str, *, is_missing: bool)
 
     name, tag = split_reference(image)
     tag = tag or "latest"
-    quiet = flags.on("quiet")
+    quiet = flags.get_bool("quiet")
     if is_missing and not quiet:
         context.err(f"Unable to find image '{join_reference(shorten_name(name), tag)}' locally\n")
-    response = request_pull(context, name, tag, context.choose_platform(flags.text("platform")))
+    response = request_pull(context, name, tag, context.choose_platform(flags.get_text("platform")))
     show_progress(context.client.iter_objects(response), None if quiet else sys.stderr)
 
 
@@ -132,12 +132,12 @@ def create_container(
         from sampan.client.guards import require_access_label_support
 
         require_access_label_support(context.client, labels)
-    cidfile = CidFile(flags.text("cidfile"))
-    config_json = mount_api_socket(context, body) if flags.on("use-api-socket") else b""
+    cidfile = CidFile(flags.get_text("cidfile"))
+    config_json = mount_api_socket(context, body) if flags.get_bool("use-api-socket") else b""
     post = post or (lambda query: context.client.post("/containers/create", query, body))
-    policy = flags.text("pull") if reference else NEVER
-    platform = context.choose_platform(flags.text("platform"))
-    query = [pair for pair in (("name", flags.text("name")), ("platform", platform)) if pair[1]]
+    policy = flags.get_text("pull") if reference else NEVER
+    platform = context.choose_platform(flags.get_text("platform"))
+    query = [pair for pair in (("name", flags.get_text("name")), ("platform", platform)) if pair[1]]
     try:
         if policy == ALWAYS:
             _pull_image(context, flags, image, is_missing=False)

@@ -20,7 +20,7 @@ def run_debug(context: Context, flags: Flags, args: list[str]) -> int:
     detach_keys = context.config.get_string("detachKeys")
     request = {
         "Cmd": command,
-        "User": flags.text("user"),
+        "User": flags.get_text("user"),
         "Tty": tty,
         "ConsoleSize": list(get_size(1)) if tty else None,
         "DetachKeys": detach_keys,

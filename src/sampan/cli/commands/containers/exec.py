@@ -13,11 +13,11 @@ from sampan.lib.text.flags import Flag, Flags
 
 def _read_environment(flags: Flags) -> list[str] | None:
     """Return the `NAME=value` entries of `--env-file` and `--env`, or None."""
-    if not flags.items("env-file"):
-        return flags.items("env") or None
+    if not flags.get_list("env-file"):
+        return flags.get_list("env") or None
     from sampan.cli.runflags.keyvalues import read_environment
 
-    return read_environment(flags.items("env-file"), flags.items("env")) or None
+    return read_environment(flags.get_list("env-file"), flags.get_list("env")) or None
 
 
 def run_process(client: Client, container: str, flags: Flags, request: dict[str, object]) -> int:
@@ -25,9 +25,9 @@ def run_process(client: Client, container: str, flags: Flags, request: dict[str,
 
     With --detach, returns 0 without waiting. Raises Detached if the user types the detach keys.
     """
-    detach = flags.on("detach")
+    detach = flags.get_bool("detach")
     tty = bool(request["Tty"])
-    stdin = flags.on("interactive") and not detach
+    stdin = flags.get_bool("interactive") and not detach
     start = {"Detach": detach, "Tty": tty}
     size = {}
     if tty:
@@ -35,8 +35,8 @@ def run_process(client: Client, container: str, flags: Flags, request: dict[str,
 
         size["ConsoleSize"] = list(get_size(1))
     streams = {"AttachStdin": stdin, "AttachStderr": not detach, "AttachStdout": not detach}
-    identity = {"User": flags.text("user"), "Privileged": flags.on("privileged")}
-    body = request | start | size | streams | identity | {"WorkingDir": flags.text("workdir")}
+    identity = {"User": flags.get_text("user"), "Privileged": flags.get_bool("privileged")}
+    body = request | start | size | streams | identity | {"WorkingDir": flags.get_text("workdir")}
     exec_id = client.post(container_path(container, "/exec"), body=body)["Id"]
     if detach:
         client.post(f"/exec/{exec_id}/start", body=start)
@@ -54,17 +54,19 @@ def run_process(client: Client, container: str, flags: Flags, request: dict[str,
 def run_exec(context: Context, flags: Flags, args: list[str]) -> int:
     """Run a command in a container, and return its exit status, or 1 if the user detaches."""
     name, *command = args
-    detach_keys = flags.text("detach-keys") or context.config.get_string("detachKeys")
+    detach_keys = flags.get_text("detach-keys") or context.config.get_string("detachKeys")
     env = _read_environment(flags)
     request: dict[str, object] = {
         "Cmd": command,
         "Env": env,
-        "Tty": flags.on("tty"),
+        "Tty": flags.get_bool("tty"),
         "DetachKeys": detach_keys,
     }
     # Inspect first, so that a missing container is reported before a missing terminal.
     context.client.get(container_path(name, "/json"))
-    check_terminal(flags.on("tty") and flags.on("interactive") and not flags.on("detach"))
+    check_terminal(
+        flags.get_bool("tty") and flags.get_bool("interactive") and not flags.get_bool("detach")
+    )
     try:
         return run_process(context.client, name, flags, request)
     except Detached:

@@ -23,13 +23,13 @@ def _make_post_handler(
     """Return a handler that POSTs `suffix` for each container, passing --signal and --timeout."""
 
     def run(context: Context, flags: Flags, names: list[str]) -> int:
-        if flags.given("timeout") and flags.given("time"):
+        if flags.is_set("timeout") and flags.is_set("time"):
             raise Exit(1, "conflicting options: cannot specify both --timeout and --time")
-        query = [("signal", flags.text("signal"))] if flags.text("signal") else []
+        query = [("signal", flags.get_text("signal"))] if flags.get_text("signal") else []
         query += [
-            ("t", str(flags.number(flag_name)))
+            ("t", str(flags.get_int(flag_name)))
             for flag_name in ("timeout", "time")
-            if flags.given(flag_name)
+            if flags.is_set(flag_name)
         ]
 
         def post(name: str) -> object:
@@ -42,11 +42,11 @@ def _make_post_handler(
 
 def run_rm(context: Context, flags: Flags, names: list[str]) -> int:
     """Remove the containers, and return 1 if any removal fails. --force ignores missing ones."""
-    force = flags.on("force")
+    force = flags.get_bool("force")
     query = [
         (parameter, "1")
         for parameter, flag in (("force", "force"), ("link", "link"), ("v", "volumes"))
-        if flags.on(flag)
+        if flags.get_bool(flag)
     ]
     status = 0
     for name in names:

@@ -179,16 +179,16 @@ def make_listing(*, no_trunc: bool, with_size: bool = False, as_json: bool = Fal
 
 
 def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    format_text = flags.text("format")
-    quiet = flags.on("quiet")
-    with_size = flags.on("size")
+    format_text = flags.get_text("format")
+    quiet = flags.get_bool("quiet")
+    with_size = flags.get_bool("size")
     if not format_text and not quiet:
         format_text = context.config.get_string("psFormat")
     query: list[tuple[str, str]] = []
-    if flags.on("all"):
+    if flags.get_bool("all"):
         query.append(("all", "1"))
-    query += encode_filters(flags.filters())
-    limit = 1 if flags.on("latest") and not flags.given("last") else flags.number("last")
+    query += encode_filters(flags.get_filters())
+    limit = 1 if flags.get_bool("latest") and not flags.is_set("last") else flags.get_int("last")
     if limit > 0:
         query.append(("limit", str(limit)))
     if with_size or ".Size" in format_text or "{{json.}}" in format_text.replace(" ", ""):
@@ -199,7 +199,7 @@ def run_ps(context: Context, flags: Flags, _arguments: list[str]) -> None:
     elif with_size and format_text.startswith("table "):
         format_text += "\t{{.Size}}"
     listing = make_listing(
-        no_trunc=flags.on("no-trunc"), with_size=with_size, as_json="json" in format_text
+        no_trunc=flags.get_bool("no-trunc"), with_size=with_size, as_json="json" in format_text
     )
     context.out(listing.render(items, format_text, strict=not quiet))
 

@@ -9,16 +9,16 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_logs(context: Context, flags: Flags, names: list[str]) -> None:
-    if flags.on("previous"):
+    if flags.get_bool("previous"):
         from sampan.cli.commands.recorder.history import print_previous_logs
 
         print_previous_logs(context, flags, names[0])
         return
     inspected = context.client.get(container_path(names[0], "/json"))
-    query = [(name, "1") for name in ("details", "follow", "timestamps") if flags.on(name)]
-    query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.text("tail"))]
+    query = [(name, "1") for name in ("details", "follow", "timestamps") if flags.get_bool(name)]
+    query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.get_text("tail"))]
     query += [
-        (name, _read_time_flag(flags, name)) for name in ("since", "until") if flags.text(name)
+        (name, _read_time_flag(flags, name)) for name in ("since", "until") if flags.get_text(name)
     ]
     response = context.client.call("GET", container_path(inspected["Id"], "/logs"), query=query)
     copy_output(response.iter_chunks(), framed=not inspected["Config"]["Tty"])
@@ -28,7 +28,7 @@ def _read_time_flag(flags: Flags, name: str) -> str:
     from sampan.cli.commands.system.events import parse_time_flag
 
     try:
-        return parse_time_flag(flags.text(name))
+        return parse_time_flag(flags.get_text(name))
     except InvalidArgument as error:
         message = f'invalid value for "{name}": {error.message}'
         raise InvalidArgument(message, hint=error.hint) from error

@@ -50,7 +50,7 @@ def choose_start_status(message: str) -> int:
 
 def _prepare_terminal(flags: Flags, body: dict[str, Any]) -> None:
     """Raise Exit for invalid attach or TTY flags, and store the terminal size in `body`."""
-    if flags.on("detach") and flags.items("attach"):
+    if flags.get_bool("detach") and flags.get_list("attach"):
         raise Exit(1, "conflicting options: cannot specify both --attach and --detach")
     check_terminal(body["AttachStdin"] and body["Tty"])
     if body["Tty"]:  # the program may query the size before the first resize request
@@ -79,10 +79,12 @@ class _FirstRequest:
         self._query = [(name, "1") for name in _list_attached_streams(body)]
         if keys := _get_detach_keys(context, flags):
             self._query.append(("detachKeys", keys))
-        if flags.on("detach"):
+        if flags.get_bool("detach"):
             self._query.append(("detach", "1"))
         # These flags require client-side work between create and start.
-        self._use_separate_requests = bool(flags.text("cidfile") or flags.on("use-api-socket"))
+        self._use_separate_requests = bool(
+            flags.get_text("cidfile") or flags.get_bool("use-api-socket")
+        )
 
     def post(self, query: list[tuple[str, str]]) -> Any:
         """Create the container, by `/sampan/run` if possible, and return the response."""
@@ -116,7 +118,7 @@ def _list_attached_streams(body: dict[str, Any]) -> list[str]:
 
 
 def _get_detach_keys(context: Context, flags: Flags) -> str:
-    return flags.text("detach-keys") or context.config.get_string("detachKeys")
+    return flags.get_text("detach-keys") or context.config.get_string("detachKeys")
 
 
 def run_run(context: Context, flags: Flags, args: list[str]) -> int:
@@ -149,7 +151,7 @@ def _follow_single_request(
 ) -> int:
     """Await a container's start, stay attached unless `--detach`; return the status."""
     try:
-        if flags.on("sig-proxy") and not flags.on("detach"):
+        if flags.get_bool("sig-proxy") and not flags.get_bool("detach"):
             single_request.forward_signals(container)
         try:
             single_request.read_message()
@@ -157,7 +159,7 @@ def _follow_single_request(
             _print_id(context, container, body)
             raise _make_start_error(context, error) from error
         _print_id(context, container, body)
-        if flags.on("detach"):
+        if flags.get_bool("detach"):
             return 0
         return single_request.stream_until_exit(
             container,
@@ -183,11 +185,11 @@ def _attach_and_start(context: Context, flags: Flags, body: dict[str, Any], cont
             client.post(f"/containers/{container}/start")
         except SampanError as error:
             _print_id(context, container, body)
-            if flags.on("rm"):
+            if flags.get_bool("rm"):
                 exit_wait.wait()
             raise _make_start_error(context, error) from error
         _print_id(context, container, body)
-        if flags.on("detach"):
+        if flags.get_bool("detach"):
             raise Detached
 
     return attach_and_wait(
@@ -196,8 +198,8 @@ def _attach_and_start(context: Context, flags: Flags, body: dict[str, Any], cont
         _list_attached_streams(body),
         begin,
         tty=bool(body["Tty"]),
-        signals=flags.on("sig-proxy") and not flags.on("detach"),
-        auto_remove=flags.on("rm"),
+        signals=flags.get_bool("sig-proxy") and not flags.get_bool("detach"),
+        auto_remove=flags.get_bool("rm"),
         detach_keys=_get_detach_keys(context, flags),
     )
 

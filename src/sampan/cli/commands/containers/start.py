@@ -32,7 +32,7 @@ def _start_attached(context: Context, flags: Flags, name: str) -> int:
     container = inspected["Id"]
     config = inspected["Config"]
     tty = bool(config["Tty"])
-    stdin = flags.on("interactive") and bool(config["OpenStdin"])
+    stdin = flags.get_bool("interactive") and bool(config["OpenStdin"])
     check_terminal(stdin and tty)
     try:
         return attach_and_wait(
@@ -41,16 +41,16 @@ def _start_attached(context: Context, flags: Flags, name: str) -> int:
             ("stderr", "stdin", "stdout") if stdin else ("stderr", "stdout"),
             lambda _exit_wait: client.post(container_path(container, "/start")),
             tty=tty,
-            signals=flags.on("sig-proxy") and not tty,
+            signals=flags.get_bool("sig-proxy") and not tty,
             auto_remove=bool(inspected["HostConfig"].get("AutoRemove")),
-            detach_keys=flags.text("detach-keys") or context.config.get_string("detachKeys"),
+            detach_keys=flags.get_text("detach-keys") or context.config.get_string("detachKeys"),
         )
     except Detached:
         return 0
 
 
 def run_start(context: Context, flags: Flags, names: list[str]) -> int:
-    if flags.on("attach") or flags.on("interactive"):
+    if flags.get_bool("attach") or flags.get_bool("interactive"):
         if len(names) > 1:
             raise Exit(1, "you cannot start and attach multiple containers at once")
         return _start_attached(context, flags, names[0])

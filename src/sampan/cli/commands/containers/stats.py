@@ -11,7 +11,7 @@ from sampan.cli.human import format_size, shorten_id
 from sampan.cli.output import Listing
 from sampan.errors import SampanError
 from sampan.lib.text.flags import Flag
-from sampan.lib.units import binary_size
+from sampan.lib.units import format_binary_size
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def _format_memory_percent(sample: Sample) -> str:
 
 def _format_memory_usage(sample: Sample) -> str:
     limit = (sample.get("memory_stats") or {}).get("limit") or 0
-    return f"{binary_size(compute_memory_bytes(sample))} / {binary_size(limit)}"
+    return f"{format_binary_size(compute_memory_bytes(sample))} / {format_binary_size(limit)}"
 
 
 def _format_pids(sample: Sample) -> str:
@@ -171,11 +171,11 @@ def _print_once(context: Context, names: list[str], listing: Listing, format_tex
 
 def _print_live(context: Context, names: list[str], listing: Listing, flags: Flags) -> int:
     """Redraw the containers' stats until interrupted or all named containers' streams close."""
-    format_text = flags.text("format") or context.config.get_string("statsFormat")
+    format_text = flags.get_text("format") or context.config.get_string("statsFormat")
     readings: dict[str, StatsReading] = {}
     deadline = time.monotonic() + FIRST_SAMPLE_TIMEOUT_S
     while True:
-        current = names or _list_container_ids(context, include_stopped=flags.on("all"))
+        current = names or _list_container_ids(context, include_stopped=flags.get_bool("all"))
         for name in [name for name in current if name not in readings]:
             readings[name] = _start_readers(context, [name], stream=True)[0][0]
         rows = [readings[name] for name in current]
@@ -192,17 +192,17 @@ def _print_live(context: Context, names: list[str], listing: Listing, flags: Fla
 
 
 def run_stats(context: Context, flags: Flags, names: list[str]) -> int:
-    if flags.text("since") or flags.text("until"):
+    if flags.get_text("since") or flags.get_text("until"):
         from sampan.cli.commands.recorder.history import print_charts
 
         return print_charts(context, flags, names)
-    return print_stats(context, flags, names, make_listing(no_trunc=flags.on("no-trunc")))
+    return print_stats(context, flags, names, make_listing(no_trunc=flags.get_bool("no-trunc")))
 
 
 def print_stats(context: Context, flags: Flags, names: list[str], listing: Listing) -> int:
-    format_text = flags.text("format") or context.config.get_string("statsFormat")
-    if flags.on("no-stream"):
-        containers = names or _list_container_ids(context, include_stopped=flags.on("all"))
+    format_text = flags.get_text("format") or context.config.get_string("statsFormat")
+    if flags.get_bool("no-stream"):
+        containers = names or _list_container_ids(context, include_stopped=flags.get_bool("all"))
         return _print_once(context, containers, listing, format_text)
     return _print_live(context, names, listing, flags)
 

@@ -28,7 +28,7 @@ def run_top(context: Context, _flags: Flags, args: list[str]) -> None:
 def run_export(context: Context, flags: Flags, names: list[str]) -> None:
     from sampan.cli.archive import save_body
 
-    target = flags.text("output")
+    target = flags.get_text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
     save_body(context.client.call("GET", container_path(names[0], "/export")), target)

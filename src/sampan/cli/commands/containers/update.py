@@ -44,12 +44,12 @@ STRING_FIELDS = {"cpuset-cpus": "CpusetCpus", "cpuset-mems": "CpusetMems"}
 def run_update(context: Context, flags: Flags, names: list[str]) -> int:
     """Change the resource limits and restart policy of existing containers."""
     declared = [flag.name for flag in UPDATE.flags]
-    if not any(flags.given(name) for name in declared):
+    if not any(flags.is_set(name) for name in declared):
         raise Exit(1, "you must provide one or more flags when using this command")
-    body = UNCHANGED_FIELDS | {key: flags.number(name) for name, key in NUMERIC_FIELDS.items()}
-    body.update({key: flags.text(name) for name, key in STRING_FIELDS.items()})
-    body["PidsLimit"] = flags.number("pids-limit") if flags.given("pids-limit") else None
-    body["RestartPolicy"] = parse_restart_policy(flags.text("restart"))
+    body = UNCHANGED_FIELDS | {key: flags.get_int(name) for name, key in NUMERIC_FIELDS.items()}
+    body.update({key: flags.get_text(name) for name, key in STRING_FIELDS.items()})
+    body["PidsLimit"] = flags.get_int("pids-limit") if flags.is_set("pids-limit") else None
+    body["RestartPolicy"] = parse_restart_policy(flags.get_text("restart"))
     warnings: list[str] = []
 
     def update(name: str) -> None:

@@ -43,8 +43,8 @@ def _shorten_error(row: dict[str, Any]) -> str:
 
 def run_context_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     rows = _list_rows(context)
-    format_text = flags.text("format")
-    if flags.on("quiet"):
+    format_text = flags.get_text("format")
+    if flags.get_bool("quiet"):
         context.out("".join(f"{row['Name']}\n" for row in rows))
         return
     columns: dict[str, Any] = {

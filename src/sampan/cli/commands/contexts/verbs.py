@@ -104,18 +104,18 @@ def run_context_create(context: Context, flags: Flags, names: list[str]) -> None
     if (new_context.meta_dir / "meta.json").exists():
         raise Exit(1, f'context "{name}" already exists')
     material: dict[str, bytes] | None = None
-    if flags.text("docker"):
-        if flags.text("from"):
+    if flags.get_text("docker"):
+        if flags.get_text("from"):
             raise Exit(1, "cannot use --docker flag when --from is set")
-        material = _set_endpoint(context, new_context, flags.text("docker"))
+        material = _set_endpoint(context, new_context, flags.get_text("docker"))
     else:
-        source = _load_context(context, flags.text("from") or context.context_name)
+        source = _load_context(context, flags.get_text("from") or context.context_name)
         material = _copy_endpoints(source, new_context)
         new_context.values["Metadata"] = dict(source.values.get("Metadata") or {})
         if source.name == DEFAULT_CONTEXT:
             new_context.values["Metadata"]["Description"] = DEFAULT_DESCRIPTION
-    if flags.given("description"):
-        new_context.values["Metadata"]["Description"] = flags.text("description")
+    if flags.is_set("description"):
+        new_context.values["Metadata"]["Description"] = flags.get_text("description")
     new_context.write(material)
     context.println(name)
     context.err(f'Successfully created context "{name}"\n')
@@ -127,13 +127,13 @@ def run_context_update(context: Context, flags: Flags, names: list[str]) -> None
     check_name(name)
     stored = read_context(context.directory, name)
     material = None
-    if flags.given("description"):
+    if flags.is_set("description"):
         stored.values["Metadata"] = {
             **(stored.values.get("Metadata") or {}),
-            "Description": flags.text("description"),
+            "Description": flags.get_text("description"),
         }
-    if flags.text("docker"):
-        material = _set_endpoint(context, stored, flags.text("docker")) or {}
+    if flags.get_text("docker"):
+        material = _set_endpoint(context, stored, flags.get_text("docker")) or {}
     stored.write(material)
     context.println(name)
     context.err(f'Successfully updated context "{name}"\n')
@@ -150,11 +150,11 @@ def run_context_rm(context: Context, flags: Flags, names: list[str]) -> int:
             raise Exit(1, 'context "default" cannot be removed')
         stored = StoredContext(context.directory, name)
         if not stored.meta_dir.exists():
-            if flags.on("force"):
+            if flags.get_bool("force"):
                 return
             raise Exit(1, f'context "{name}" does not exist')
         if name == context.context_name:
-            if not flags.on("force"):
+            if not flags.get_bool("force"):
                 raise Exit(1, f'context "{name}" is in use, set -f flag to force remove')
             _set_current_context(context, DEFAULT_CONTEXT)
         stored.remove()
@@ -209,7 +209,7 @@ def run_context_inspect(context: Context, flags: Flags, names: list[str]) -> int
             "Storage": storage,
         }
 
-    return show_objects(context, flags.text("format"), get, names or [context.context_name])
+    return show_objects(context, flags.get_text("format"), get, names or [context.context_name])
 
 
 _DOCKER_FLAG = Flag(

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 
 from sampan.cli.commands.help import label_texts as texts
 from sampan.cli.commands.help.examples import read_examples
-from sampan.lib.labels import KNOWN, PREFIX
+from sampan.lib.labels import KNOWN_LABELS, PREFIX
 from sampan.lib.text.optionlines import WIDTH
 
 _INDENT = " " * 8
@@ -51,7 +51,7 @@ LABELS_BY_COMMAND: Mapping[str, Iterable[str]] = {
 def _format_label(name: str) -> str:
     """Format a label with an example value, followed by its description, values and default."""
     text = texts.LABEL_TEXTS[name]
-    definition = KNOWN[PREFIX + name]
+    definition = KNOWN_LABELS[PREFIX + name]
     values = ", ".join(filter(None, [*definition.words, definition.form]))
     explanation = f"{text.meaning} Values: {values}"
     explanation += f" (default {text.default})." if text.default else "."

@@ -13,14 +13,14 @@ from sampan.lib.text.flags import Flag, Flags
 
 def _reject_unsupported_flags(flags: Flags) -> None:
     """Raise Exit for flags that ask for features which this engine doesn't have."""
-    if not flags.on("disable-content-trust"):
+    if not flags.get_bool("disable-content-trust"):
         raise Exit(1, "ERROR: --disable-content-trust=false: content trust is not supported")
-    for text in flags.items("policy"):
+    for text in flags.get_list("policy"):
         if text != "disabled=true":
             raise Exit(1, "ERROR: --policy: build policies are not supported, only disabled=true")
-    if flags.text("isolation") not in {"", "default"}:
-        raise Exit(1, f"ERROR: --isolation: unsupported isolation {flags.text('isolation')!r}")
-    if flags.items("security-opt"):
+    if flags.get_text("isolation") not in {"", "default"}:
+        raise Exit(1, f"ERROR: --isolation: unsupported isolation {flags.get_text('isolation')!r}")
+    if flags.get_list("security-opt"):
         raise Exit(1, "ERROR: --security-opt: builds have no security options on linux")
 
 
@@ -57,8 +57,8 @@ def run_build(context: Context, flags: Flags, arguments: list[str]) -> int:
 
 def _warn_of_ignored_policy(context: Context, flags: Flags, source: str) -> None:
     """Warn that a policy beside the Dockerfile, which buildx would apply, is ignored."""
-    path = f"{flags.text('file') or f'{source}/Dockerfile'}.rego"
-    if os.path.isfile(path) and not flags.items("policy"):
+    path = f"{flags.get_text('file') or f'{source}/Dockerfile'}.rego"
+    if os.path.isfile(path) and not flags.get_list("policy"):
         context.err(f"WARNING: {path} is not applied: build policies are not supported\n")
 
 
@@ -81,12 +81,12 @@ BUILD = Command(
             "--call string",
             "What to do: build, check, outline or targets",
             check=_parse_call,
-            shown='"build"',
+            shown_default='"build"',
         ),
         Flag("--cache-from list", "External cache sources (images or caches)"),
         Flag("--cache-to list", "Where to write the build cache (type=registry,ref=NAME)"),
         Flag("--cgroup-parent string", "Parent cgroup for the RUN instructions"),
-        Flag("--check", "The same as --call=check", check=_parse_check, stands_for="call"),
+        Flag("--check", "The same as --call=check", check=_parse_check, alias_of="call"),
         Flag("--compress", "No effect: only what is needed is sent"),
         *LIMIT_FLAGS,
         DEBUG_FLAG,

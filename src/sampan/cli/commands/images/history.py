@@ -51,9 +51,9 @@ def make_listing(*, no_trunc: bool, human: bool) -> Listing:
 
 
 def run_history(context: Context, flags: Flags, names: list[str]) -> None:
-    query = make_platform_query(flags.text("platform"))
+    query = make_platform_query(flags.get_text("platform"))
     steps = context.client.get(image_path(names[0], "/history"), query)
-    make_listing(no_trunc=flags.on("no-trunc"), human=flags.on("human")).print_items(
+    make_listing(no_trunc=flags.get_bool("no-trunc"), human=flags.get_bool("human")).print_items(
         context, flags, steps, ""
     )
 

@@ -7,7 +7,7 @@ from sampan.cli.human import format_age, format_local_time, format_size, shorten
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.lib.text.flags import Flag, Flags
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 
 Item = dict[str, Any]
 
@@ -53,7 +53,7 @@ def list_rows(images: list[Item], *, with_digests: bool = False) -> list[Item]:
 
 
 def _format_optional_size(value: Any) -> str:
-    return "N/A" if value is None or value < 0 else human_size(value)
+    return "N/A" if value is None or value < 0 else format_human_size(value)
 
 
 def make_listing(*, no_trunc: bool, digests: bool = False) -> Listing:
@@ -73,7 +73,10 @@ def make_listing(*, no_trunc: bool, digests: bool = False) -> Listing:
             "CONTAINERS",
             lambda row: "N/A" if row.get("Containers", -1) < 0 else str(row["Containers"]),
         ),
-        "VirtualSize": ("SIZE", lambda row: human_size(row.get("VirtualSize") or row["Size"])),
+        "VirtualSize": (
+            "SIZE",
+            lambda row: format_human_size(row.get("VirtualSize") or row["Size"]),
+        ),
         "SharedSize": ("SHARED SIZE", lambda row: _format_optional_size(row.get("SharedSize"))),
         "UniqueSize": ("UNIQUE SIZE", _format_unique_size),
     }
@@ -88,28 +91,28 @@ def _format_unique_size(row: Item) -> str:
     shared = row.get("SharedSize", -1)
     if shared is None or shared < 0:
         return "N/A"
-    return human_size(row["Size"] - shared)
+    return format_human_size(row["Size"] - shared)
 
 
 def run_images(context: Context, flags: Flags, arguments: list[str]) -> None:
-    filters = flags.filters()
+    filters = flags.get_filters()
     if arguments:
         filters.setdefault("reference", []).append(arguments[0])
-    query = [("all", "1")] if flags.on("all") else []
+    query = [("all", "1")] if flags.get_bool("all") else []
     query += encode_filters(filters)
-    if flags.on("tree"):
+    if flags.get_bool("tree"):
         from sampan.cli.commands.images.tree import check_flags, render_tree
 
         check_flags(flags)
         images = context.client.get("/images/json", [*query, ("manifests", "1")])
-        if not flags.on("all") and "dangling" not in filters:
+        if not flags.get_bool("all") and "dangling" not in filters:
             images = [image for image in images if image.get("RepoTags")]
         context.out(render_tree(images, context.environment))
         return
     images = context.client.get("/images/json", query)
     images.sort(key=lambda image: image["Created"], reverse=True)
-    digests = flags.on("digests")
-    listing = make_listing(no_trunc=flags.on("no-trunc"), digests=digests)
+    digests = flags.get_bool("digests")
+    listing = make_listing(no_trunc=flags.get_bool("no-trunc"), digests=digests)
     listing.print_items(context, flags, list_rows(images, with_digests=digests), "imagesFormat")
 
 

@@ -12,11 +12,11 @@ from sampan.lib.text.flags import Flag, Flags
 
 def run_load(context: Context, flags: Flags, _arguments: list[str]) -> None:
     """Load images into the engine from a tar archive in a file or on stdin."""
-    source = flags.text("input")
+    source = flags.get_text("input")
     if not source and sys.stdin.isatty():
         raise Exit(1, "requested load from stdin, but stdin is empty")
-    quiet = flags.on("quiet") or not sys.stdout.isatty()
-    query = [("quiet", "1" if quiet else "0"), *make_platform_query(flags.text("platform"))]
+    quiet = flags.get_bool("quiet") or not sys.stdout.isatty()
+    query = [("quiet", "1" if quiet else "0"), *make_platform_query(flags.get_text("platform"))]
     with open_input(source or "-") as file:
         response = context.client.call(
             "POST",
@@ -33,20 +33,20 @@ def run_load(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 def run_save(context: Context, flags: Flags, names: list[str]) -> None:
     """Write the named images as a tar archive to a file or to stdout."""
-    target = flags.text("output")
+    target = flags.get_text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
-    query = [("names", name) for name in names] + make_platform_query(flags.text("platform"))
+    query = [("names", name) for name in names] + make_platform_query(flags.get_text("platform"))
     save_body(context.client.call("GET", "/images/get", query=query), target)
 
 
 def run_import(context: Context, flags: Flags, args: list[str]) -> None:
     """Create an image from a file system tarball in a file, at a URL or on stdin."""
     source = args[0]
-    query = [("changes", change) for change in flags.items("change")]
-    if flags.text("message"):
-        query.append(("message", flags.text("message")))
-    if platform := context.choose_platform(flags.text("platform")):
+    query = [("changes", change) for change in flags.get_list("change")]
+    if flags.get_text("message"):
+        query.append(("message", flags.get_text("message")))
+    if platform := context.choose_platform(flags.get_text("platform")):
         query.append(("platform", platform.lower()))
     if len(args) > 1:
         query.append(("repo", args[1]))

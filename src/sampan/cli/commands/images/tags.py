@@ -28,17 +28,17 @@ def run_tag(context: Context, _flags: Flags, names: list[str]) -> None:
 
 def run_rmi(context: Context, flags: Flags, names: list[str]) -> int:
     """Untag or delete images, and return 1 on failure. With --force, a 404 is only printed."""
-    query = [("force", "1")] if flags.on("force") else []
-    if flags.on("no-prune"):
+    query = [("force", "1")] if flags.get_bool("force") else []
+    if flags.get_bool("no-prune"):
         query.append(("noprune", "1"))
-    query += [("platforms", encode_platform(platform)) for platform in flags.items("platform")]
+    query += [("platforms", encode_platform(platform)) for platform in flags.get_list("platform")]
     status = 0
     for name in names:
         try:
             removed = context.client.delete(image_path(name), query)
         except EngineError as error:
             context.err(error.message + "\n")
-            if not (flags.on("force") and error.status == 404):
+            if not (flags.get_bool("force") and error.status == 404):
                 status = 1
             continue
         for step in removed or ():

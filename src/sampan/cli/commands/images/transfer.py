@@ -13,8 +13,10 @@ from sampan.lib.text.flags import Flag, Flags
 
 def run_pull(context: Context, flags: Flags, names: list[str]) -> None:
     name, tag = parse_transfer_reference(context, flags, names[0])
-    response = request_pull(context, name, tag, context.choose_platform(flags.text("platform")))
-    show_progress(context.client.iter_objects(response), None if flags.on("quiet") else sys.stdout)
+    response = request_pull(context, name, tag, context.choose_platform(flags.get_text("platform")))
+    show_progress(
+        context.client.iter_objects(response), None if flags.get_bool("quiet") else sys.stdout
+    )
     context.println(join_reference(name, tag))
 
 
@@ -36,13 +38,13 @@ def parse_transfer_reference(context: Context, flags: Flags, text: str) -> tuple
     Prints a notice when defaulting to "latest". Raises BadReference, or Exit for a tag with -a.
     """
     name, tag = split_reference(text)
-    if flags.on("all-tags"):
+    if flags.get_bool("all-tags"):
         if tag:
             raise Exit(1, "tag can't be used with --all-tags/-a")
         return name, ""
     if not tag:
         tag = "latest"
-        if not flags.on("quiet"):
+        if not flags.get_bool("quiet"):
             context.println(f"Using default tag: {tag}")
     return name, tag
 
@@ -65,8 +67,8 @@ def request_push(context: Context, name: str, tag: str, platform: str = "") -> R
 
 def run_push(context: Context, flags: Flags, names: list[str]) -> None:
     name, tag = parse_transfer_reference(context, flags, names[0])
-    quiet = flags.on("quiet")
-    response = request_push(context, name, tag, flags.text("platform"))
+    quiet = flags.get_bool("quiet")
+    response = request_push(context, name, tag, flags.get_text("platform"))
     show_progress(context.client.iter_objects(response), None if quiet else sys.stdout)
     if quiet:
         context.println(join_reference(name, tag))

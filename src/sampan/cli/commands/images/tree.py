@@ -35,7 +35,7 @@ _RESET = "\x1b[0m"
 def check_flags(flags: Flags) -> None:
     """Raise Exit for flags that `--tree` can't be combined with."""
     for name in _INCOMPATIBLE_FLAGS:
-        if flags.given(name):
+        if flags.is_set(name):
             raise Exit(1, f"--{name} is not yet supported with --tree")
 
 

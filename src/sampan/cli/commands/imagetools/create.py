@@ -55,7 +55,7 @@ def parse_source(text: str) -> SourceArgument:
 def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list[SourceArgument]:
     """Parse the source images from `--file` and `names`; `--append` adds the first tag."""
     texts = []
-    for name in flags.items("file"):
+    for name in flags.get_list("file"):
         try:
             texts.append(Path(name).read_text(encoding="utf-8-sig").strip())
         except (OSError, UnicodeDecodeError) as error:
@@ -63,7 +63,7 @@ def _read_sources(flags: Flags, names: list[str], tags: list[Reference]) -> list
     source_args = [parse_source(text) for text in [*texts, *names]]
     if not source_args:
         raise Exit(1, "ERROR: no sources specified")
-    if flags.on("append") and tags:
+    if flags.get_bool("append") and tags:
         source_args.insert(0, SourceArgument(tags[0], {}))
     return source_args
 
@@ -90,13 +90,13 @@ def _resolve_references(
 
 def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str]) -> None:
     """Combine the sources into one index and push it to each tag, or print it with --dry-run."""
-    tags = [parse_reference(tag).with_default_tag() for tag in flags.items("tag")]
-    if not tags and not flags.on("dry-run"):
+    tags = [parse_reference(tag).with_default_tag() for tag in flags.get_list("tag")]
+    if not tags and not flags.get_bool("dry-run"):
         raise Exit(1, "ERROR: can't push with no tags specified, please set --tag or --dry-run")
     source_args = _read_sources(flags, names, tags)
     references = _resolve_references(source_args, tags)
-    annotations = [parse_annotation(text) for text in flags.items("annotation")]
-    platforms = [platform for text in flags.items("platform") for platform in text.split(",")]
+    annotations = [parse_annotation(text) for text in flags.get_list("annotation")]
+    platforms = [platform for text in flags.get_list("platform") for platform in text.split(",")]
 
     async def create_index() -> CombinedIndex:
         async with open_registries(context) as images:
@@ -105,17 +105,17 @@ def run_buildx_imagetools_create(context: Context, flags: Flags, names: list[str
                 for reference, source_arg in zip(references, source_args, strict=True)
             ]
             combined = combine(
-                sources, annotations, platforms, prefer_index=flags.on("prefer-index")
+                sources, annotations, platforms, prefer_index=flags.get_bool("prefer-index")
             )
-            if not flags.on("dry-run"):
+            if not flags.get_bool("dry-run"):
                 await _push(context, images, combined, references, tags)
             return combined
 
     combined = asyncio.run(create_index())
-    if flags.on("dry-run"):
+    if flags.get_bool("dry-run"):
         context.out(combined.data.decode() + "\n")
-    elif flags.text("metadata-file"):
-        _write_metadata(flags.text("metadata-file"), combined, tags)
+    elif flags.get_text("metadata-file"):
+        _write_metadata(flags.get_text("metadata-file"), combined, tags)
 
 
 async def _push(

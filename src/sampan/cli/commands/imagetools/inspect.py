@@ -52,12 +52,12 @@ _MAP_FIELDS = frozenset({"annotations", "Labels", "ExposedPorts", "Volumes"})
 
 
 def run_buildx_imagetools_inspect(context: Context, flags: Flags, names: list[str]) -> None:
-    format_text = flags.text("format")
-    if format_text and flags.on("raw"):
+    format_text = flags.get_text("format")
+    if format_text and flags.get_bool("raw"):
         raise Exit(1, "ERROR: format and raw cannot be used together")
     reference = parse_reference(names[0]).with_default_tag()
     context.out(
-        asyncio.run(_describe_reference(context, reference, format_text, raw=flags.on("raw")))
+        asyncio.run(_describe_reference(context, reference, format_text, raw=flags.get_bool("raw")))
     )
 
 

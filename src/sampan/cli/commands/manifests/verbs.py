@@ -82,13 +82,15 @@ def run_manifest_create(context: Context, flags: Flags, names: list[str]) -> Non
     """
     lists = _open_lists(context)
     list_ref = _parse_name(names[0])
-    if lists.list_file_names(list_ref) and not flags.on("amend"):
+    if lists.list_file_names(list_ref) and not flags.get_bool("amend"):
         raise Exit(1, "refusing to amend an existing manifest list with no --amend flag")
     images = [_parse_name(name) for name in names[1:]]
     new_images = [image for image in images if lists.find(list_ref, image) is None]
 
     async def fetch() -> list[ImageManifest]:
-        async with open_registries(context, new_images if flags.on("insecure") else ()) as remote:
+        async with open_registries(
+            context, new_images if flags.get_bool("insecure") else ()
+        ) as remote:
             return [
                 await _make_list_entry(str(name), *await _resolve_manifest(remote, name))
                 for name in new_images
@@ -106,13 +108,13 @@ def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> N
     if manifest is None:
         raise NotInList(image, list_ref)
     current = manifest.Descriptor.platform or Platform()
-    features = (*(current.os_features or ()), *flags.items("os-features"))
+    features = (*(current.os_features or ()), *flags.get_list("os-features"))
     platform = msgspec.structs.replace(
         current,
-        os=flags.text("os") or current.os,
-        architecture=flags.text("arch") or current.architecture,
-        variant=flags.text("variant") or current.variant,
-        os_version=flags.text("os-version") or current.os_version,
+        os=flags.get_text("os") or current.os,
+        architecture=flags.get_text("arch") or current.architecture,
+        variant=flags.get_text("variant") or current.variant,
+        os_version=flags.get_text("os-version") or current.os_version,
         os_features=tuple(dict.fromkeys(features)) or None,
     )
     check_platform(platform)
@@ -122,7 +124,7 @@ def run_manifest_annotate(context: Context, flags: Flags, names: list[str]) -> N
 
 def run_manifest_inspect(context: Context, flags: Flags, names: list[str]) -> None:
     lists = _open_lists(context)
-    verbose = flags.on("verbose")
+    verbose = flags.get_bool("verbose")
     if len(names) > 1:
         list_ref, image = map(_parse_name, names)
         manifest = lists.find(list_ref, image)
@@ -142,8 +144,10 @@ def run_manifest_inspect(context: Context, flags: Flags, names: list[str]) -> No
 
 async def _print_remote(context: Context, flags: Flags, reference: Reference) -> None:
     """Print an image or a list from its registry, without entries of unknown digest algorithms."""
-    verbose = flags.on("verbose")
-    async with open_registries(context, [reference] if flags.on("insecure") else ()) as remote:
+    verbose = flags.get_bool("verbose")
+    async with open_registries(
+        context, [reference] if flags.get_bool("insecure") else ()
+    ) as remote:
         repository, blob = await _resolve_manifest(remote, reference)
         parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
         if not isinstance(parsed, Index):
@@ -193,7 +197,9 @@ def run_manifest_push(context: Context, flags: Flags, names: list[str]) -> None:
             raise Exit(1, f"{problem}: {source.domain} != {list_ref.domain}")
 
     async def push() -> None:
-        async with open_registries(context, [list_ref] if flags.on("insecure") else ()) as remote:
+        async with open_registries(
+            context, [list_ref] if flags.get_bool("insecure") else ()
+        ) as remote:
             for source, image in images:
                 if source.name != list_ref.name:
                     digest = image.Descriptor.digest
@@ -204,7 +210,7 @@ def run_manifest_push(context: Context, flags: Flags, names: list[str]) -> None:
             context.println(sha256_of(data))
 
     asyncio.run(push())
-    if flags.on("purge"):
+    if flags.get_bool("purge"):
         lists.remove(list_ref)
 
 

@@ -10,7 +10,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 def _read_driver_options(flags: Flags) -> dict[str, str]:
     options = {}
-    for option in flags.items("driver-opt"):
+    for option in flags.get_list("driver-opt"):
         key, equals, value = option.partition("=")
         if not (equals and key.strip()):
             raise Exit(1, "invalid key/value pair format in driver options")
@@ -21,16 +21,16 @@ def _read_driver_options(flags: Flags) -> dict[str, str]:
 def run_network_connect(context: Context, flags: Flags, args: list[str]) -> None:
     network, container = args
     ipam = {
-        "IPv4Address": flags.text("ip"),
-        "IPv6Address": flags.text("ip6"),
-        "LinkLocalIPs": flags.items("link-local-ip"),
+        "IPv4Address": flags.get_text("ip"),
+        "IPv6Address": flags.get_text("ip6"),
+        "LinkLocalIPs": flags.get_list("link-local-ip"),
     }
     endpoint = {
         "IPAMConfig": {name: value for name, value in ipam.items() if value},
-        "Links": flags.items("link"),
-        "Aliases": flags.items("alias"),
+        "Links": flags.get_list("link"),
+        "Aliases": flags.get_list("alias"),
         "DriverOpts": _read_driver_options(flags),
-        "GwPriority": flags.number("gw-priority"),
+        "GwPriority": flags.get_int("gw-priority"),
     }
     context.client.post(
         network_path(network, "/connect"), body={"Container": container, "EndpointConfig": endpoint}
@@ -41,7 +41,7 @@ def run_network_disconnect(context: Context, flags: Flags, args: list[str]) -> N
     network, container = args
     context.client.post(
         network_path(network, "/disconnect"),
-        body={"Container": container, "Force": flags.on("force")},
+        body={"Container": container, "Force": flags.get_bool("force")},
     )
 
 

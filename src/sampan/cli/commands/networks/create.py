@@ -30,13 +30,13 @@ def read_ipam_pools(flags: Flags) -> list[dict[str, object]]:
 
     Raises Exit for an address that lies in no subnet, or for two gateways or ranges in one.
     """
-    subnets = flags.items("subnet")
+    subnets = flags.get_list("subnet")
     pools: dict[str, dict[str, object]] = {subnet: {"Subnet": subnet} for subnet in subnets}
     try:
         _check_subnets(subnets)
-        _assign_to_pools(pools, flags.items("ip-range"), "IPRange", "range")
-        _assign_to_pools(pools, flags.items("gateway"), "Gateway", "gateway")
-        for name, address in flags.mapping("aux-address").items():
+        _assign_to_pools(pools, flags.get_list("ip-range"), "IPRange", "range")
+        _assign_to_pools(pools, flags.get_list("gateway"), "Gateway", "gateway")
+        for name, address in flags.get_map("aux-address").items():
             subnet = _find_subnet(pools, address)
             if subnet is None:
                 raise Exit(1, f"no matching subnet for aux-address {address}")
@@ -73,30 +73,32 @@ def _assign_to_pools(
 
 
 def run_network_create(context: Context, flags: Flags, names: list[str]) -> None:
-    config_from = {"Network": flags.text("config-from")} if flags.given("config-from") else None
+    config_from = (
+        {"Network": flags.get_text("config-from")} if flags.is_set("config-from") else None
+    )
     body: dict[str, object] = {
-        "Driver": flags.text("driver"),
-        "Scope": flags.text("scope"),
+        "Driver": flags.get_text("driver"),
+        "Scope": flags.get_text("scope"),
         "IPAM": {
-            "Driver": flags.text("ipam-driver"),
-            "Options": flags.mapping("ipam-opt"),
+            "Driver": flags.get_text("ipam-driver"),
+            "Options": flags.get_map("ipam-opt"),
             "Config": read_ipam_pools(flags),
         },
-        "Internal": flags.on("internal"),
-        "Attachable": flags.on("attachable"),
-        "Ingress": flags.on("ingress"),
-        "ConfigOnly": flags.on("config-only"),
+        "Internal": flags.get_bool("internal"),
+        "Attachable": flags.get_bool("attachable"),
+        "Ingress": flags.get_bool("ingress"),
+        "ConfigOnly": flags.get_bool("config-only"),
         "ConfigFrom": config_from,
-        "Options": flags.mapping("opt"),
-        "Labels": flags.mapping("label"),
+        "Options": flags.get_map("opt"),
+        "Labels": flags.get_map("label"),
         "Name": names[0],
         # Engines before API 1.44 allow a second network of the same name unless asked to check.
         "CheckDuplicate": True,
     }
     for version in ("4", "6"):
-        if flags.given(f"ipv{version}"):
-            body[f"EnableIPv{version}"] = flags.on(f"ipv{version}")
-    context.warn_of_labels(flags.mapping("label"), "network")
+        if flags.is_set(f"ipv{version}"):
+            body[f"EnableIPv{version}"] = flags.get_bool(f"ipv{version}")
+    context.warn_of_labels(flags.get_map("label"), "network")
     response = context.client.post("/networks/create", body=body)
     if warning := response.get("Warning"):
         context.err(f"WARNING: {warning}\n")
@@ -122,7 +124,7 @@ CREATE = Command(
         ),
         Flag("--ipam-driver string", "Driver of address management", default="default"),
         Flag("--ipam-opt map", "Options of address management"),
-        Flag("--ipv4", "Enable or disable IPv4 address assignment", shown="true"),
+        Flag("--ipv4", "Enable or disable IPv4 address assignment", shown_default="true"),
         Flag("--ipv6", "Enable or disable IPv6 address assignment"),
         Flag("--label list", "Set metadata on a network", check=parse_label),
         Flag("-o, --opt map", "Set driver specific options"),

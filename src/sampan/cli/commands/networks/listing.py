@@ -51,9 +51,9 @@ def make_listing(*, no_trunc: bool) -> Listing:
 
 
 def run_network_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    networks = context.client.get("/networks", encode_filters(flags.filters()))
+    networks = context.client.get("/networks", encode_filters(flags.get_filters()))
     networks.sort(key=lambda network: make_natural_key(network["Name"]))
-    make_listing(no_trunc=flags.on("no-trunc")).print_items(
+    make_listing(no_trunc=flags.get_bool("no-trunc")).print_items(
         context, flags, networks, "networksFormat"
     )
 
@@ -63,7 +63,7 @@ def run_network_rm(context: Context, flags: Flags, names: list[str]) -> int:
         try:
             return context.client.delete(network_path(name))
         except EngineError as error:
-            if flags.on("force") and error.status == 404:
+            if flags.get_bool("force") and error.status == 404:
                 return None
             raise
 

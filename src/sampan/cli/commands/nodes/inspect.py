@@ -7,7 +7,7 @@ from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.human import format_label_lines, format_utc
 from sampan.lib.text.flags import Flags
-from sampan.lib.units import binary_size
+from sampan.lib.units import format_binary_size
 
 
 def run_node_inspect(context: Context, flags: Flags, names: list[str]) -> int:
@@ -59,7 +59,7 @@ def _format_description(description: dict[str, Any]) -> str:
         f" Architecture:\t\t{platform.get('Architecture', '')}\n"
         "Resources:\n"
         f" CPUs:\t\t\t{resources.get('NanoCPUs', 0) // 10**9}\n"
-        f" Memory:\t\t{binary_size(resources.get('MemoryBytes', 0))}\n"
+        f" Memory:\t\t{format_binary_size(resources.get('MemoryBytes', 0))}\n"
     )
     plugins_by_type: dict[str, list[str]] = {}
     for plugin in engine.get("Plugins") or ():

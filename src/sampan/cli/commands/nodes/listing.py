@@ -55,16 +55,16 @@ def make_listing(self_id: str, trust_root: str, *, mark_self: bool) -> Listing:
 
 
 def run_node_ls(context: Context, flags: Flags, _args: list[str]) -> None:
-    query = encode_filters(flags.filters())
+    query = encode_filters(flags.get_filters())
     nodes = context.client.get("/nodes", query)
-    if flags.on("quiet"):
+    if flags.get_bool("quiet"):
         context.out("".join(node["ID"] + "\n" for node in nodes))
         return
     nodes.sort(key=lambda node: make_natural_key(node["Description"].get("Hostname", "")))
     swarm = context.client.get("/info").get("Swarm") or {} if nodes else {}
     cluster = swarm.get("Cluster") or {}
     trust_root = (cluster.get("TLSInfo") or {}).get("TrustRoot", "")
-    format_text = flags.text("format") or context.config.get_string("nodesFormat")
+    format_text = flags.get_text("format") or context.config.get_string("nodesFormat")
     table = make_listing(
         swarm.get("NodeID", ""), trust_root, mark_self=format_text in {"", "table"}
     )

@@ -59,10 +59,10 @@ def run_node_update(context: Context, flags: Flags, names: list[str]) -> None:
     node = context.client.get(node_path(resolve_self(context.client, names[0])))
     spec = node["Spec"]
     for name, key in (("role", "Role"), ("availability", "Availability")):
-        if flags.given(name):
-            spec[key] = flags.text(name)
-    spec["Labels"] = (spec.get("Labels") or {}) | flags.mapping("label-add")
-    for key in flags.items("label-rm"):
+        if flags.is_set(name):
+            spec[key] = flags.get_text(name)
+    spec["Labels"] = (spec.get("Labels") or {}) | flags.get_map("label-add")
+    for key in flags.get_list("label-rm"):
         if key not in spec["Labels"]:
             advice = ": specify the key without a value" if "=" in key else ""
             raise Exit(1, f"key {key} doesn't exist in node's labels{advice}")
@@ -72,7 +72,7 @@ def run_node_update(context: Context, flags: Flags, names: list[str]) -> None:
 
 
 def run_node_rm(context: Context, flags: Flags, names: list[str]) -> int:
-    query = [("force", "1")] if flags.on("force") else []
+    query = [("force", "1")] if flags.get_bool("force") else []
     return for_each(
         context, names, lambda name: context.client.delete(node_path(name), query) or name
     )

@@ -28,7 +28,7 @@ _COLUMNS: Columns = {
 def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
     """Add an alert receiver, and print its ID and setup hints. "-" reads the URL from stdin."""
     url = sys.stdin.readline() if urls[0] == "-" else urls[0]
-    body = {"URL": url, "Heartbeat": flags.on("heartbeat")}
+    body = {"URL": url, "Heartbeat": flags.get_bool("heartbeat")}
     receiver = call_recorder(context, "POST", "alerts", [], body)
     context.println(receiver["Id"])
     if receiver["Kind"] == "webhook":
@@ -42,7 +42,7 @@ def run_add(context: Context, flags: Flags, urls: list[str]) -> None:
 
 def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     listing = Listing("*formatter.alertContext", _COLUMNS, tuple(_COLUMNS))
-    format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
+    format_text = "{{.ID}}" if flags.get_bool("quiet") else flags.get_text("format")
     context.out(listing.render(call_recorder(context, "GET", "alerts", []), format_text))
 
 

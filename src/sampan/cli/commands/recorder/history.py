@@ -8,7 +8,7 @@ from sampan.cli.commands.system.events import read_time_query
 from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.terminal import get_size
-from sampan.lib.go.gotime import format_ns, parse_moment_ns, parse_ns
+from sampan.lib.go.gotime import format_ns, parse_ns, parse_since_until_ns
 from sampan.lib.text.flags import Flags
 from sampan.wire.recorder.wording import (
     format_bytes,
@@ -131,15 +131,15 @@ def print_charts(context: Context, flags: Flags, names: list[str]) -> int:
 
 def print_previous_logs(context: Context, flags: Flags, name: str) -> None:
     """Print the recorded log lines of a container's previous run. Raises Exit with --follow."""
-    if flags.on("follow"):
+    if flags.get_bool("follow"):
         raise Exit(1, "conflicting options: --previous and --follow")
     lines = call_recorder(context, "GET", "history/log", [("name", name)])
-    tail = flags.text("tail")
-    times = {key: parse_moment_ns(text) for key, text in read_time_query(flags)}
+    tail = flags.get_text("tail")
+    times = {key: parse_since_until_ns(text) for key, text in read_time_query(flags)}
     for line in lines[max(0, len(lines) - int(tail)) :] if tail.isdecimal() else lines:
         time_ns = parse_ns(line["Time"])
         if times.get("since", 0) <= time_ns <= (times.get("until") or time_ns):
-            timestamp = f"{format_ns(time_ns, fixed=True)} " if flags.on("timestamps") else ""
+            timestamp = f"{format_ns(time_ns, fixed=True)} " if flags.get_bool("timestamps") else ""
             stream = sys.stderr if line["Stream"] == "stderr" else sys.stdout
             stream.write(timestamp + line["Text"])
             stream.flush()

@@ -53,7 +53,7 @@ def colorize(text: str, colour: str) -> str:
 
 def print_if_formatted(context: Context, flags: Flags, document: dict[str, Any]) -> bool:
     """Print the document and return True, unless --format is the default: then return False."""
-    text = flags.text("format")
+    text = flags.get_text("format")
     if text in {"", "table"}:
         return False
     context.println(render_document(document, "{{json .}}" if text == "json" else text))
@@ -205,7 +205,7 @@ def run_why(context: Context, flags: Flags, args: list[str]) -> None:
     requests = "".join(map(_format_requests, history.get("Requests", ())))
     lines = "".join(f"  {colorize('│', _DIM)} {line}\n" for line in history["Lines"])
     timeline = _format_timeline(subject, history["Facts"])
-    if len(timeline) > _MAX_TIMELINE_LINES and not flags.text("since"):
+    if len(timeline) > _MAX_TIMELINE_LINES and not flags.get_text("since"):
         timeline[:-_MAX_TIMELINE_LINES] = ["  … --since shows earlier events\n"]
     parts = [
         summary + (history["Now"] and f"Now: {history['Now']}\n"),

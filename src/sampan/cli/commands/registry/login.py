@@ -21,13 +21,13 @@ def _make_auth_key(server: str) -> str:
 
 def _read_password(flags: Flags) -> str:
     """Return the password from stdin or --password, or "". Raises Exit for invalid flags."""
-    if flags.on("password-stdin"):
-        if flags.given("password"):
+    if flags.get_bool("password-stdin"):
+        if flags.is_set("password"):
             raise Exit(1, "--password and --password-stdin are mutually exclusive")
-        if not flags.text("username"):
+        if not flags.get_text("username"):
             raise Exit(1, "Must provide --username with --password-stdin")
         return sys.stdin.read().removesuffix("\n").removesuffix("\r")
-    return flags.text("password")
+    return flags.get_text("password")
 
 
 def _prompt_for_credentials(flags: Flags, password: str) -> tuple[str, str]:
@@ -35,7 +35,7 @@ def _prompt_for_credentials(flags: Flags, password: str) -> tuple[str, str]:
 
     Raises Exit without a terminal, or if the input is empty.
     """
-    user = flags.text("username")
+    user = flags.get_text("username")
     if user and password:
         return user, password
     if not sys.stdin.isatty():
@@ -58,10 +58,10 @@ def run_login(context: Context, flags: Flags, servers: list[str]) -> None:
     credentials are stored unencrypted. Raises Exit if a prompt is needed without a terminal.
     """
     key = _make_auth_key(servers[0] if servers else "")
-    if flags.given("password") and not flags.on("password-stdin"):
+    if flags.is_set("password") and not flags.get_bool("password-stdin"):
         context.err("WARNING! Using --password via the CLI is insecure. Use --password-stdin.\n")
     password = _read_password(flags)
-    if not flags.text("username") and not password and _try_stored_login(context, key):
+    if not flags.get_text("username") and not password and _try_stored_login(context, key):
         return
     user, password = _prompt_for_credentials(flags, password)
     response = _authenticate(

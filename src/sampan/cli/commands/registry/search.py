@@ -42,15 +42,17 @@ def make_listing(*, no_trunc: bool) -> Listing:
 def run_search(context: Context, flags: Flags, arguments: list[str]) -> None:
     term = arguments[0]
     query = [("term", term)]
-    if flags.given("limit"):
-        query.append(("limit", flags.text("limit")))
-    query += encode_filters(flags.filters())
+    if flags.is_set("limit"):
+        query.append(("limit", flags.get_text("limit")))
+    query += encode_filters(flags.get_filters())
     headers = {"X-Registry-Auth": make_auth_header(context, term)}
     results = decode(
         context.client.call("GET", "/images/search", query=query, headers=headers).read()
     )
     results.sort(key=lambda item: -item.get("star_count", 0))
-    context.out(make_listing(no_trunc=flags.on("no-trunc")).render(results, flags.text("format")))
+    context.out(
+        make_listing(no_trunc=flags.get_bool("no-trunc")).render(results, flags.get_text("format"))
+    )
 
 
 SEARCH = Command(

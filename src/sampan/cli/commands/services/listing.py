@@ -103,7 +103,7 @@ def print_services(context: Context, flags: Flags, filters: dict[str, list[str]]
 
 
 def run_service_ls(context: Context, flags: Flags, _args: list[str]) -> None:
-    print_services(context, flags, flags.filters())
+    print_services(context, flags, flags.get_filters())
 
 
 LIST_FLAGS = (

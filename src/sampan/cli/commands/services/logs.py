@@ -23,7 +23,7 @@ class TaskPrefixes:
     def __init__(self, context: Context, flags: Flags) -> None:
         self._client = context.client
         self._flags = flags
-        self._resolver = IdResolver(context.client, enabled=not flags.on("no-resolve"))
+        self._resolver = IdResolver(context.client, enabled=not flags.get_bool("no-resolve"))
         self._task_names: dict[str, str] = {}
         self.width = 0
 
@@ -40,13 +40,13 @@ class TaskPrefixes:
 
     def _fetch_task_name(self, identifier: str) -> str:
         """Look a task up by id and return its name for log prefixes, or else its id."""
-        short = identifier if self._flags.on("no-trunc") else identifier[:SHORT_ID_LENGTH]
+        short = identifier if self._flags.get_bool("no-trunc") else identifier[:SHORT_ID_LENGTH]
         try:
             task = self._client.get(f"/tasks/{quote(identifier)}")
         except EngineError:
             return short
         name = format_task_name(task, self._resolver)
-        return name if self._flags.on("no-task-ids") else f"{name}.{short}"
+        return name if self._flags.get_bool("no-task-ids") else f"{name}.{short}"
 
 
 def _parse_details(text: str) -> dict[str, str]:
@@ -62,14 +62,14 @@ def _format_line(record: bytes, prefixes: TaskPrefixes, flags: Flags) -> bytes:
 
     Raises Exit if the record has no task ID.
     """
-    parts = record.split(b" ", 2 if flags.on("timestamps") else 1)
+    parts = record.split(b" ", 2 if flags.get_bool("timestamps") else 1)
     details = _parse_details(parts[-2].decode("utf-8", "replace"))
     if f"{SWARM_LABEL_PREFIX}.task.id" not in details:
         raise Exit(1, "invalid context in log message")
     prefix = prefixes.pop_prefix(details) + "    | "
-    if flags.on("timestamps"):
+    if flags.get_bool("timestamps"):
         prefix = f"{parts[0].decode()} {prefix}"
-    if flags.on("details"):
+    if flags.get_bool("details"):
         prefix += ",".join(f"{key}={value}" for key, value in sorted(details.items())) + " "
     return prefix.encode("utf-8", "surrogateescape") + parts[-1]
 
@@ -88,12 +88,12 @@ def run_service_logs(context: Context, flags: Flags, args: list[str]) -> None:
     from sampan.cli.commands.system.events import read_time_query
 
     target, container = _resolve_target(context, args[0])
-    is_raw = flags.on("raw") or bool(container.get("TTY"))
-    if container.get("TTY") and not flags.on("raw"):
+    is_raw = flags.get_bool("raw") or bool(container.get("TTY"))
+    if container.get("TTY") and not flags.get_bool("raw"):
         raise Exit(1, "tty service logs only supported with --raw")
-    query = [(name, "1") for name in ("follow", "timestamps") if flags.on(name)]
-    query += [("details", "1")] if not is_raw or flags.on("details") else []
-    query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.text("tail"))]
+    query = [(name, "1") for name in ("follow", "timestamps") if flags.get_bool(name)]
+    query += [("details", "1")] if not is_raw or flags.get_bool("details") else []
+    query += [("stderr", "1"), ("stdout", "1"), ("tail", flags.get_text("tail"))]
     query += read_time_query(flags)
     chunks = context.client.call("GET", target, query=query).iter_chunks()
     if container.get("TTY"):

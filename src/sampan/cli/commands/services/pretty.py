@@ -12,7 +12,7 @@ from sampan.client.exchange import quote
 from sampan.errors import SampanError
 from sampan.lib.go.goduration import format_duration
 from sampan.lib.text.flags import Flags
-from sampan.lib.units import binary_size
+from sampan.lib.units import format_binary_size
 
 MODES = ("Replicated", "Global", "ReplicatedJob", "GlobalJob")
 
@@ -183,7 +183,7 @@ def _format_resources(resources: Document) -> str:
         if amounts.get("NanoCPUs"):
             lines += f"  CPU:\t\t{amounts['NanoCPUs'] / 1e9:g}\n"
         if amounts.get("MemoryBytes"):
-            lines += f"  Memory:\t{binary_size(amounts['MemoryBytes'])}\n"
+            lines += f"  Memory:\t{format_binary_size(amounts['MemoryBytes'])}\n"
         if amounts.get("Pids"):
             lines += f"  PIDs:\t\t{amounts['Pids']}\n"
         if lines:

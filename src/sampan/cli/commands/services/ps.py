@@ -11,7 +11,7 @@ from sampan.client.api import Client, encode_filters
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.lib.text.flags import Flag, Flags
-from sampan.lib.units import human_duration
+from sampan.lib.units import format_human_duration
 
 Task = dict[str, Any]
 
@@ -79,7 +79,9 @@ def _format_image(task: Task, *, no_trunc: bool) -> str:
 
 def _format_state(task: Task) -> str:
     status = task["Status"]
-    since = human_duration(max(0.0, time.time() - parse_seconds(status.get("Timestamp", ""))))
+    since = format_human_duration(
+        max(0.0, time.time() - parse_seconds(status.get("Timestamp", "")))
+    )
     return f"{status.get('State', '').capitalize()} {since.lower()} ago"
 
 
@@ -110,14 +112,14 @@ def print_tasks(
     context: Context, tasks: list[Task], flags: Flags, *, full_ids: bool = False
 ) -> None:
     """Sort `tasks` in place, and print them for `service ps`, `node ps` or `stack ps`."""
-    no_trunc = full_ids or flags.on("no-trunc")
-    format_text = flags.text("format")
-    resolver = IdResolver(context.client, enabled=not flags.on("no-resolve"))
+    no_trunc = full_ids or flags.get_bool("no-trunc")
+    format_text = flags.get_text("format")
+    resolver = IdResolver(context.client, enabled=not flags.get_bool("no-resolve"))
     base_names = {task["ID"]: format_task_name(task, resolver) for task in tasks}
     # Sort twice, because names are ascending but tasks within a slot are newest first.
     tasks.sort(key=lambda task: str(task["CreatedAt"]), reverse=True)
     tasks.sort(key=lambda task: make_natural_key(base_names[task["ID"]]))
-    if flags.on("quiet") and format_text in {"", "table"}:
+    if flags.get_bool("quiet") and format_text in {"", "table"}:
         ids = (task["ID"] if no_trunc else task["ID"][:SHORT_ID_LENGTH] for task in tasks)
         context.out("".join(f"{identifier}\n" for identifier in ids))
         return
@@ -161,10 +163,10 @@ def run_service_ps(context: Context, flags: Flags, names: list[str]) -> None:
         else:
             missing.append(f"no such service: {name}")
     if services:
-        filters = {**_resolve_self_filter(context, flags.filters()), "service": services}
+        filters = {**_resolve_self_filter(context, flags.get_filters()), "service": services}
         tasks = list_tasks(context, filters)
-        print_tasks(context, tasks, flags, full_ids=flags.on("quiet"))
-        if not flags.on("quiet") and flags.text("format") in {"", "table"}:
+        print_tasks(context, tasks, flags, full_ids=flags.get_bool("quiet"))
+        if not flags.get_bool("quiet") and flags.get_text("format") in {"", "table"}:
             _print_scaling(context, [services_by_id[identifier] for identifier in services])
     if missing:
         raise Exit(1, "\n".join(missing))
@@ -217,7 +219,7 @@ def run_node_ps(context: Context, flags: Flags, names: list[str]) -> None:
         except EngineError as error:
             failures.append(error.message)
             continue
-        tasks += list_tasks(context, {**flags.filters(), "node": [node["ID"]]})
+        tasks += list_tasks(context, {**flags.get_filters(), "node": [node["ID"]]})
     if tasks or not failures:
         print_tasks(context, tasks, flags)
     if failures:

@@ -54,11 +54,11 @@ def wait_unless_detached(
     context: Context, flags: Flags, service_id: str, *, is_update: bool = False
 ) -> None:
     """Show the progress until the service has converged, unless `--detach` is on."""
-    if flags.on("detach"):
+    if flags.get_bool("detach"):
         return
     from sampan.cli.commands.services.convergence import wait_until_converged
 
-    wait_until_converged(context, service_id, quiet=flags.on("quiet"), is_update=is_update)
+    wait_until_converged(context, service_id, quiet=flags.get_bool("quiet"), is_update=is_update)
 
 
 def run_service_create(context: Context, flags: Flags, args: list[str]) -> None:
@@ -67,8 +67,8 @@ def run_service_create(context: Context, flags: Flags, args: list[str]) -> None:
     from sampan.cli.serviceflags.references import make_auth_headers, pin_image
 
     spec = make_service_spec(context.client, flags, args)
-    warning = "" if flags.on("no-resolve-image") else pin_image(context, spec)
-    headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
+    warning = "" if flags.get_bool("no-resolve-image") else pin_image(context, spec)
+    headers = make_auth_headers(context, spec, send=flags.get_bool("with-registry-auth"))
     created = post_spec(context, "/services/create", spec, headers)
     context.err(warning)
     context.println(created["ID"])
@@ -80,8 +80,8 @@ def run_service_update(context: Context, flags: Flags, args: list[str]) -> None:
 
     While waiting, raises Exit if the update is paused or rolled back.
     """
-    if flags.on("rollback"):
-        given_flags = {flag.name for flag in UPDATE_FLAGS if flags.given(flag.name)}
+    if flags.get_bool("rollback"):
+        given_flags = {flag.name for flag in UPDATE_FLAGS if flags.is_set(flag.name)}
         if given_flags - {"rollback", "detach", "quiet"}:
             raise Exit(1, "other flags may not be combined with --rollback")
         run_service_rollback(context, flags, args)
@@ -92,11 +92,11 @@ def run_service_update(context: Context, flags: Flags, args: list[str]) -> None:
     service = get_service(context, args[0])
     spec = service["Spec"]
     update_spec(context.client, spec, flags)
-    should_pin = flags.given("image") and not flags.on("no-resolve-image")
+    should_pin = flags.is_set("image") and not flags.get_bool("no-resolve-image")
     warning = pin_image(context, spec) if should_pin else ""
-    headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
+    headers = make_auth_headers(context, spec, send=flags.get_bool("with-registry-auth"))
     query = [] if headers else [REUSE_REGISTRY_AUTH]
-    query.append(REFRESH_IMAGE if flags.given("image") else KEEP_IMAGE)
+    query.append(REFRESH_IMAGE if flags.is_set("image") else KEEP_IMAGE)
     post_update(context, service, headers, *query)
     context.err(warning)
     context.println(args[0])

@@ -46,7 +46,7 @@ def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
     """
     name = args[0]
     _check_stack_name(name)
-    policy = flags.text("resolve-image")
+    policy = flags.get_text("resolve-image")
     if policy not in RESOLVE_IMAGE_POLICIES:
         raise Exit(1, f"Invalid option {policy} for flag --resolve-image")
     project = load_stack(context, flags, name)
@@ -56,24 +56,24 @@ def run_stack_deploy(context: Context, flags: Flags, args: list[str]) -> int:
             'this node is not a swarm manager. Use "docker swarm init" or "docker swarm join" '
             "to connect this node to swarm and try again",
         )
-    if flags.on("dry-run"):
+    if flags.get_bool("dry-run"):
         pin = partial(pin_image, context)
-        prune = flags.on("prune")
+        prune = flags.get_bool("prune")
         lines = list(plan_stack(context.client, project, policy, pin, prune=prune))
         for action, kind, subject, reason in lines:
             context.println(f"{action:<8} {kind:<9} {subject}: {reason}")
         return CHANGES_STATUS if any(line[0] != KEEP for line in lines) else 0
-    if flags.on("prune"):
+    if flags.get_bool("prune"):
         _prune_services(context, project)
     _create_networks(context, project)
     for kind in ("secret", "config"):
         _deploy_files(context, project, kind)
     changed = _deploy_services(context, flags, project, policy)
-    if not flags.on("detach"):
+    if not flags.get_bool("detach"):
         from sampan.cli.commands.services.convergence import wait_until_converged
 
         for identifier in changed:
-            wait_until_converged(context, identifier, quiet=flags.on("quiet"), is_update=True)
+            wait_until_converged(context, identifier, quiet=flags.get_bool("quiet"), is_update=True)
     return 0
 
 
@@ -116,7 +116,7 @@ def _deploy_services(context: Context, flags: Flags, project: Project, policy: s
     for spec, existing, warning in pair_services(
         context.client, project, policy, get_file_id, partial(pin_image, context)
     ):
-        headers = make_auth_headers(context, spec, send=flags.on("with-registry-auth"))
+        headers = make_auth_headers(context, spec, send=flags.get_bool("with-registry-auth"))
         if existing is None:
             context.println(f"Creating service {spec['Name']}")
             context.err(warning)
@@ -139,7 +139,7 @@ DEPLOY = Command(
             "-d, --detach",
             "Exit immediately instead of waiting for the services to converge",
             default=True,
-            shown="true",
+            shown_default="true",
         ),
         Flag(
             "--dry-run",

@@ -25,7 +25,7 @@ def make_load_options(context: Context, flags: Flags, name: str) -> LoadOptions:
 
     Raises Exit if no file is given.
     """
-    files = flags.items("compose-file")
+    files = flags.get_list("compose-file")
     if not files:
         raise Exit(1, "Please specify a Compose file (with --compose-file)")
     return LoadOptions(
@@ -82,7 +82,7 @@ def _override_ports(service: ComposeService) -> ComposeService:
 
 
 def run_stack_config(context: Context, flags: Flags, _args: list[str]) -> None:
-    if flags.on("skip-interpolation"):
+    if flags.get_bool("skip-interpolation"):
         options = replace(
             make_load_options(context, flags, PLACEHOLDER_NAME), interpolate=False, normalise=False
         )

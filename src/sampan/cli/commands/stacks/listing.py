@@ -25,11 +25,11 @@ def run_stack_ls(context: Context, flags: Flags, _args: list[str]) -> None:
         "Services": ("SERVICES", lambda row: str(row[1])),
     }
     table = Listing("*stack.stackContext", columns, ("Name", "Services"))
-    context.out(table.render(rows, flags.text("format")))
+    context.out(table.render(rows, flags.get_text("format")))
 
 
 def _add_stack_filter(flags: Flags, name: str) -> dict[str, list[str]]:
-    filters = flags.filters()
+    filters = flags.get_filters()
     filters["label"] = [*filters.get("label", ()), f"{NAMESPACE_LABEL}={name}"]
     return filters
 

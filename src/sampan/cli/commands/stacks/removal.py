@@ -33,7 +33,7 @@ def run_stack_rm(context: Context, flags: Flags, names: list[str]) -> int:
             for item in objects[kind]:
                 if not _remove_object(context, kind, item):
                     status = 1
-        if not flags.on("detach"):
+        if not flags.get_bool("detach"):
             _wait_for_tasks(context, name)
     return status
 
@@ -73,5 +73,7 @@ def _wait_for_tasks(context: Context, name: str) -> None:
 RM = Command(
     run_stack_rm,
     "[OPTIONS] STACK [STACK...]",
-    flags=(Flag("-d, --detach", "Do not wait for stack removal", default=True, shown="true"),),
+    flags=(
+        Flag("-d, --detach", "Do not wait for stack removal", default=True, shown_default="true"),
+    ),
 )

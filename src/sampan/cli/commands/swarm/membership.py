@@ -38,7 +38,7 @@ _COMMON_FLAGS = (
     Flag(
         "--availability string",
         'Availability of the node ("active", "pause", "drain")',
-        shown="active",
+        shown_default="active",
         check=_check_availability,
     ),
     Flag("--data-path-addr string", "Address or interface to use for data path traffic"),
@@ -63,16 +63,16 @@ def run_swarm_init(context: Context, flags: Flags, _args: list[str]) -> None:
     }
     apply_settings(spec, flags)
     body = {
-        "ListenAddr": flags.text("listen-addr"),
-        "AdvertiseAddr": flags.text("advertise-addr"),
-        "DataPathAddr": flags.text("data-path-addr"),
-        "DataPathPort": flags.number("data-path-port"),
-        "ForceNewCluster": flags.on("force-new-cluster"),
+        "ListenAddr": flags.get_text("listen-addr"),
+        "AdvertiseAddr": flags.get_text("advertise-addr"),
+        "DataPathAddr": flags.get_text("data-path-addr"),
+        "DataPathPort": flags.get_int("data-path-port"),
+        "ForceNewCluster": flags.get_bool("force-new-cluster"),
         "Spec": spec,
-        "AutoLockManagers": flags.on("autolock"),
-        "Availability": flags.text("availability"),
-        "DefaultAddrPool": flags.items("default-addr-pool"),
-        "SubnetSize": flags.number("default-addr-pool-mask-length"),
+        "AutoLockManagers": flags.get_bool("autolock"),
+        "Availability": flags.get_text("availability"),
+        "DefaultAddrPool": flags.get_list("default-addr-pool"),
+        "SubnetSize": flags.get_int("default-addr-pool-mask-length"),
     }
     client = context.client
     node = client.post("/swarm/init", body=body)
@@ -82,18 +82,18 @@ def run_swarm_init(context: Context, flags: Flags, _args: list[str]) -> None:
         f"To add a manager to this swarm, run '{PROGRAM} swarm join-token manager' and follow "
         "the instructions.\n\n"
     )
-    if flags.on("autolock"):
+    if flags.get_bool("autolock"):
         context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
 
 
 def run_swarm_join(context: Context, flags: Flags, args: list[str]) -> None:
     body = {
-        "ListenAddr": flags.text("listen-addr"),
-        "AdvertiseAddr": flags.text("advertise-addr"),
-        "DataPathAddr": flags.text("data-path-addr"),
+        "ListenAddr": flags.get_text("listen-addr"),
+        "AdvertiseAddr": flags.get_text("advertise-addr"),
+        "DataPathAddr": flags.get_text("data-path-addr"),
         "RemoteAddrs": args,
-        "JoinToken": flags.text("token"),
-        "Availability": flags.text("availability"),
+        "JoinToken": flags.get_text("token"),
+        "Availability": flags.get_text("availability"),
     }
     context.client.post("/swarm/join", body=body)
     swarm = context.client.get("/info").get("Swarm") or {}
@@ -102,7 +102,7 @@ def run_swarm_join(context: Context, flags: Flags, args: list[str]) -> None:
 
 
 def run_swarm_leave(context: Context, flags: Flags, _args: list[str]) -> None:
-    context.client.post("/swarm/leave", [("force", "1")] if flags.on("force") else [])
+    context.client.post("/swarm/leave", [("force", "1")] if flags.get_bool("force") else [])
     context.println("Node left the swarm.")
 
 

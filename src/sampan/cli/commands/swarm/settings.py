@@ -17,7 +17,7 @@ POLL_INTERVAL_S = 0.2
 
 
 def run_swarm_update(context: Context, flags: Flags, _args: list[str]) -> None:
-    if not any(flags.given(flag.name) for flag in UPDATE.flags):
+    if not any(flags.is_set(flag.name) for flag in UPDATE.flags):
         raise Exit(1, "you must provide one or more flags when using this command")
     client = context.client
     swarm = client.get("/swarm")
@@ -26,7 +26,7 @@ def run_swarm_update(context: Context, flags: Flags, _args: list[str]) -> None:
     apply_settings(spec, flags)
     update_swarm(client, swarm)
     context.println("Swarm updated.")
-    if flags.on("autolock") and not was_locked:
+    if flags.get_bool("autolock") and not was_locked:
         context.out(format_unlock_notice(client.get("/swarm/unlockkey")["UnlockKey"]))
 
 
@@ -37,25 +37,25 @@ def run_swarm_ca(context: Context, flags: Flags, _args: list[str]) -> None:
     """
     client = context.client
     swarm = client.get("/swarm")
-    if not flags.on("rotate"):
+    if not flags.get_bool("rotate"):
         for name in ("ca-cert", "ca-key", "cert-expiry", "external-ca"):
-            if flags.given(name):
+            if flags.is_set(name):
                 raise Exit(1, f"`--{name}` flag requires the `--rotate` flag to update the CA")
         root = (swarm.get("TLSInfo") or {}).get("TrustRoot", "")
         if not root:
             raise Exit(1, "No CA information available")
         context.out(root)
         return
-    if flags.given("ca-key") and not flags.given("ca-cert"):
+    if flags.is_set("ca-key") and not flags.is_set("ca-cert"):
         raise Exit(1, "the --ca-key flag requires the --ca-cert flag")
     spec = swarm["Spec"]
     apply_settings(spec, flags)
     config = spec["CAConfig"]
     config["ForceRotate"] = config.get("ForceRotate", 0) + 1
-    config["SigningCACert"] = flags.text("ca-cert")
-    config["SigningCAKey"] = flags.text("ca-key")
+    config["SigningCACert"] = flags.get_text("ca-cert")
+    config["SigningCAKey"] = flags.get_text("ca-key")
     update_swarm(client, swarm)
-    if flags.on("detach"):
+    if flags.get_bool("detach"):
         return
     context.out(_wait_for_rotation(client))
 

@@ -38,16 +38,18 @@ def parse_external_ca(text: str) -> dict[str, Any]:
 
 
 SETTINGS_FLAGS = (
-    Flag("--cert-expiry duration", "Validity period for node certificates", shown="2160h0m0s"),
-    Flag("--dispatcher-heartbeat duration", "Dispatcher heartbeat period", shown="5s"),
+    Flag(
+        "--cert-expiry duration", "Validity period for node certificates", shown_default="2160h0m0s"
+    ),
+    Flag("--dispatcher-heartbeat duration", "Dispatcher heartbeat period", shown_default="5s"),
     Flag(
         "--external-ca external-ca",
         "Specifications of one or more certificate signing endpoints",
         check=parse_external_ca,
     ),
     Flag("--max-snapshots uint", "Number of additional snapshots to retain"),
-    Flag("--snapshot-interval uint", "Number of entries between snapshots", shown="10000"),
-    Flag("--task-history-limit int", "Task history retention limit", shown="5"),
+    Flag("--snapshot-interval uint", "Number of entries between snapshots", shown_default="10000"),
+    Flag("--task-history-limit int", "Task history retention limit", shown_default="5"),
 )
 
 
@@ -65,5 +67,5 @@ _SPEC_FIELD_BY_FLAG = {
 def apply_settings(spec: dict[str, Any], flags: Flags) -> None:
     """Write the values of the flags that were given into a swarm's spec."""
     for name, (section, key) in _SPEC_FIELD_BY_FLAG.items():
-        if flags.given(name):
+        if flags.is_set(name):
             spec[section][key] = flags.value(name)

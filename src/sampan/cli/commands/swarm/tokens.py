@@ -46,11 +46,11 @@ def run_swarm_join_token(context: Context, flags: Flags, args: list[str]) -> Non
     client = context.client
     if role not in ROLES:
         raise Exit(1, f"unknown role {role}")
-    if flags.on("rotate"):
+    if flags.get_bool("rotate"):
         update_swarm(client, client.get("/swarm"), f"{role.capitalize()}Token")
-        if not flags.on("quiet"):
+        if not flags.get_bool("quiet"):
             context.out(f"Successfully rotated {role} join token.\n\n")
-    if flags.on("quiet"):
+    if flags.get_bool("quiet"):
         tokens = client.get("/swarm")["JoinTokens"]
         context.println(tokens[role.capitalize()])
         return
@@ -60,17 +60,17 @@ def run_swarm_join_token(context: Context, flags: Flags, args: list[str]) -> Non
 
 def run_swarm_unlock_key(context: Context, flags: Flags, _args: list[str]) -> None:
     client = context.client
-    if flags.on("rotate"):
+    if flags.get_bool("rotate"):
         swarm = client.get("/swarm")
         if not swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
             raise Exit(1, "cannot rotate because autolock is not turned on")
         update_swarm(client, swarm, "ManagerUnlockKey")
-        if not flags.on("quiet"):
+        if not flags.get_bool("quiet"):
             context.out("Successfully rotated manager unlock key.\n\n")
     key = client.get("/swarm/unlockkey")["UnlockKey"]
     if not key:
         raise Exit(1, "no unlock key is set")
-    context.out(key + "\n" if flags.on("quiet") else format_unlock_notice(key))
+    context.out(key + "\n" if flags.get_bool("quiet") else format_unlock_notice(key))
 
 
 _QUIET_FLAG = Flag("-q, --quiet", "Only display token")

@@ -69,17 +69,17 @@ class SwarmFileCommands:
 
     def create(self, context: Context, flags: Flags, args: list[str]) -> None:
         """Create a secret or config from a file or stdin, and print its id."""
-        driver = flags.text("driver")
+        driver = flags.get_text("driver")
         if driver and len(args) > 1:
             raise Exit(1, "when using secret driver secret data must be empty")
         if len(args) < 2 and not driver:
             raise Exit(1, f"{self.name} file is required")
-        body: dict[str, object] = {"Name": args[0], "Labels": flags.mapping("label")}
+        body: dict[str, object] = {"Name": args[0], "Labels": flags.get_map("label")}
         if len(args) > 1:
             body["Data"] = base64.b64encode(_read_content(args[1])).decode()
         if driver:
             body["Driver"] = {"Name": driver}
-        if template := flags.text("template-driver"):
+        if template := flags.get_text("template-driver"):
             body["Templating"] = {"Name": template}
         context.println(context.client.post(f"/{self.name}s/create", body=body)["ID"])
 
@@ -95,13 +95,13 @@ class SwarmFileCommands:
 
     def list_all(self, context: Context, flags: Flags, _args: list[str]) -> None:
         """List the secrets or configs, sorted by name."""
-        query = encode_filters(flags.filters())
+        query = encode_filters(flags.get_filters())
         items = context.client.get(f"/{self.name}s", query)
         items.sort(key=lambda item: make_natural_key(item["Spec"]["Name"]))
-        if flags.on("quiet"):
+        if flags.get_bool("quiet"):
             context.out("".join(item["ID"] + "\n" for item in items))
             return
-        format_text = flags.text("format") or context.config.get_string(f"{self.name}Format")
+        format_text = flags.get_text("format") or context.config.get_string(f"{self.name}Format")
         context.out(self._make_listing().render(items, format_text))
 
     def _make_listing(self) -> Listing:
@@ -139,11 +139,11 @@ class SwarmFileCommands:
 
         --signal or --restart applies to the tasks that use it. Raises Exit if both are given.
         """
-        if flags.on("restart") and flags.text("signal"):
+        if flags.get_bool("restart") and flags.get_text("signal"):
             raise Exit(1, "--signal and --restart can't be used together")
         current = context.client.get(self.make_path(name))
         query = [("version", str(current["Version"]["Index"])), ("content", content)]
-        if on_update := "restart" if flags.on("restart") else flags.text("signal"):
+        if on_update := "restart" if flags.get_bool("restart") else flags.get_text("signal"):
             query.append(("then", on_update))
         context.client.post(
             self.make_path(current["ID"]) + "/update", query, body={**current["Spec"], **overrides}

@@ -9,7 +9,7 @@ from sampan.cli.hints import Any
 from sampan.cli.human import format_age, parse_seconds
 from sampan.cli.output import Listing, parse_template, render_template, unescape
 from sampan.lib.text.flags import Flag, Flags
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 
 Usage = dict[str, Any]
 
@@ -23,13 +23,13 @@ CACHE_FIELDS = ("ID", "CacheType", "Size", "CreatedSince", "LastUsedSince", "Usa
 
 
 def _format_reclaimable(size_bytes: int, total_bytes: int) -> str:
-    text = human_size(size_bytes)
+    text = format_human_size(size_bytes)
     return f"{text} ({size_bytes * 100 // total_bytes}%)" if total_bytes > 0 else text
 
 
 def _make_row(kind: str, count: int, active: int, size_bytes: int, reclaimable: str) -> list[str]:
     """Return the cells of one row of the summary, in the order of SUMMARY_FIELDS."""
-    return [kind, str(count), str(active), human_size(size_bytes), reclaimable]
+    return [kind, str(count), str(active), format_human_size(size_bytes), reclaimable]
 
 
 def _make_images_row(usage: Usage) -> list[str]:
@@ -79,7 +79,9 @@ def _make_cache_row(usage: Usage) -> list[str]:
         item["Size"] for item in cache_records if item.get("InUse") and not item.get("Shared")
     )
     active = sum(1 for item in cache_records if item.get("InUse"))
-    return _make_row("Build Cache", len(cache_records), active, total, human_size(total - used))
+    return _make_row(
+        "Build Cache", len(cache_records), active, total, format_human_size(total - used)
+    )
 
 
 def _make_summary_listing() -> Listing:
@@ -101,7 +103,7 @@ def _make_cache_listing() -> Listing:
         "Description": ("DESCRIPTION", lambda item: item.get("Description", "")),
         "InUse": ("IN USE", lambda item: "true" if item.get("InUse") else "false"),
         "Shared": ("SHARED", lambda item: "true" if item.get("Shared") else "false"),
-        "Size": ("SIZE", lambda item: human_size(item["Size"], digits=3)),
+        "Size": ("SIZE", lambda item: format_human_size(item["Size"], digits=3)),
         "CreatedAt": ("CREATED AT", lambda item: item.get("CreatedAt", "")),
         "CreatedSince": ("CREATED", lambda item: format_age(parse_seconds(item["CreatedAt"]))),
         "LastUsedAt": ("LAST USED AT", lambda item: item.get("LastUsedAt") or ""),
@@ -142,7 +144,7 @@ def _list_verbose_items(usage: Usage) -> dict[str, list[Any]]:
 def _format_verbose_text(usage: Usage) -> str:
     listings = _make_verbose_listings(full_ids=False)
     items = _list_verbose_items(usage)
-    cache = human_size(sum(item["Size"] for item in items["BuildCache"]))
+    cache = format_human_size(sum(item["Size"] for item in items["BuildCache"]))
     titles = {
         "Images": "Images space usage:\n\n",
         "Containers": "\nContainers space usage:\n\n",
@@ -174,8 +176,8 @@ def _render_verbose(usage: Usage, format_text: str) -> str:
 
 def run_system_df(context: Context, flags: Flags, _arguments: list[str]) -> None:
     usage = context.client.get("/system/df")
-    format_text = flags.text("format")
-    if flags.on("verbose"):
+    format_text = flags.get_text("format")
+    if flags.get_bool("verbose"):
         context.out(
             _render_verbose(usage, format_text) if format_text else _format_verbose_text(usage)
         )

@@ -8,7 +8,7 @@ from sampan.cli.context import Context
 from sampan.cli.hints import Any
 from sampan.cli.output import LIST_FORMAT, Listing
 from sampan.lib import features
-from sampan.lib.domain_names import USER_NAME, tidy_login
+from sampan.lib.domain_names import USER_NAME, normalize_login
 from sampan.lib.labels import DOMAIN_LOGIN
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.text.textfile import NotText, decode_text
@@ -46,10 +46,10 @@ def run_domains(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.client.require(features.DOMAINS, "domains")
     listing = Listing("*formatter.domainContext", _COLUMNS, tuple(_COLUMNS))
     rows = context.client.get("/sampan/domains")
-    if flags.on("quiet"):
+    if flags.get_bool("quiet"):
         context.out(listing.render([row for row in rows if row["Name"]], "{{.Name}}"))
     else:
-        context.out(listing.render(rows, flags.text("format")))
+        context.out(listing.render(rows, flags.get_text("format")))
     if rows and rows[0].get("Notice"):
         context.err(f"Note: {rows[0]['Notice']}.\n")
 
@@ -64,7 +64,7 @@ def run_password(context: Context, _flags: Flags, users: list[str]) -> None:
     password = _read_password()
     if not 0 < len(password.encode()) <= _MAX_PASSWORD_BYTES or not password.isprintable():
         raise Exit(1, f"a password must be one line of 1 to {_MAX_PASSWORD_BYTES} bytes")
-    login = tidy_login(f"{users[0]}:{hash_password(password)}")
+    login = normalize_login(f"{users[0]}:{hash_password(password)}")
     context.println(f"{DOMAIN_LOGIN}={login}")
 
 

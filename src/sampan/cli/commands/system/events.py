@@ -70,8 +70,8 @@ def _parse_human_time(text: str) -> str:
 
 def read_time_query(flags: Flags) -> list[tuple[str, str]]:
     """Return `--since` and `--until` as parameters of a query, if they are given."""
-    names = filter(flags.text, ("since", "until"))
-    return [(name, parse_time_flag(flags.text(name))) for name in names]
+    names = filter(flags.get_text, ("since", "until"))
+    return [(name, parse_time_flag(flags.get_text(name))) for name in names]
 
 
 def _format_local_time(event: dict[str, Any]) -> str:
@@ -114,11 +114,11 @@ def _to_go_struct(event: dict[str, Any]) -> object:
 
 
 def run_events(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    query = read_time_query(flags) + encode_filters(flags.filters())
-    if flags.on("who"):
+    query = read_time_query(flags) + encode_filters(flags.get_filters())
+    if flags.get_bool("who"):
         context.client.require(RECORDER, "events --who")
         query.append(("who", "1"))
-    format_text = flags.text("format")
+    format_text = flags.get_text("format")
     template = _parse_format(format_text)
     response = context.client.call("GET", "/events", query=query)
     for event in context.client.iter_objects(response):

@@ -8,7 +8,7 @@ from sampan.cli.main import get_version
 from sampan.cli.output import render_document
 from sampan.lib.jsontext import encode
 from sampan.lib.text.flags import Flag, Flags
-from sampan.lib.units import binary_size, human_duration
+from sampan.lib.units import format_binary_size, format_human_duration
 
 Info = dict[str, Any]
 
@@ -107,9 +107,9 @@ def _format_cluster(cluster: Info) -> str:
         ("Heartbeat Tick", raft.get("HeartbeatTick", 0), 3),
         ("Election Tick", raft.get("ElectionTick", 0), 3),
         ("Dispatcher", "", 2),
-        ("Heartbeat Period", human_duration(heartbeat_ns / 1e9), 3),
+        ("Heartbeat Period", format_human_duration(heartbeat_ns / 1e9), 3),
         ("CA Configuration", "", 2),
-        ("Expiry Duration", human_duration(ca_config.get("NodeCertExpiry", 0) / 1e9), 3),
+        ("Expiry Duration", format_human_duration(ca_config.get("NodeCertExpiry", 0) / 1e9), 3),
         ("Force Rotate", ca_config.get("ForceRotate", 0), 3),
         ("Autolock Managers", format_bool(autolock), 2),
         ("Root Rotation In Progress", format_bool(cluster.get("RootRotationInProgress")), 2),
@@ -161,7 +161,7 @@ def _format_host(info: Info) -> str:
         ("Architecture", "Architecture"),
     )
     text += _format_line("CPUs", info.get("NCPU", 0))
-    text += _format_line("Total Memory", binary_size(info.get("MemTotal", 0)))
+    text += _format_line("Total Memory", format_binary_size(info.get("MemTotal", 0)))
     text += _format_set_fields(
         info, ("Name", "Name"), ("ID", "ID"), ("Docker Root Dir", "DockerRootDir")
     )
@@ -228,7 +228,7 @@ def _describe_client(context: Context) -> dict[str, Any]:
 def run_info(context: Context, flags: Flags, _arguments: list[str]) -> None:
     info = context.client.get("/info")
     client = _describe_client(context)
-    format_text = flags.text("format")
+    format_text = flags.get_text("format")
     if format_text == "json":
         context.out(encode({**info, "ClientInfo": client}) + "\n")
         return

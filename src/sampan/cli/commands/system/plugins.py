@@ -10,7 +10,7 @@ from sampan.lib.text.flags import Flag, Flags
 
 
 def run_plugin_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    query = encode_filters(flags.filters())
+    query = encode_filters(flags.get_filters())
     plugins = context.client.get("/plugins", query) or []
     columns: dict[str, Any] = {
         "ID": ("ID", lambda item: shorten_id(item["Id"])),
@@ -18,7 +18,7 @@ def run_plugin_ls(context: Context, flags: Flags, _arguments: list[str]) -> None
         "Description": ("DESCRIPTION", lambda item: item["Config"]["Description"]),
         "Enabled": ("ENABLED", lambda item: str(item["Enabled"]).lower()),
     }
-    format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
+    format_text = "{{.ID}}" if flags.get_bool("quiet") else flags.get_text("format")
     context.out(
         Listing("*plugin.pluginContext", columns, tuple(columns)).render(plugins, format_text)
     )

@@ -19,16 +19,16 @@ _COLUMNS: dict[str, Any] = {
 
 
 def run_create(context: Context, flags: Flags, names: list[str]) -> None:
-    if not flags.text("for"):
+    if not flags.get_text("for"):
         raise Exit(1, "specify the access level: --for discover, watch or restart")
     context.client.require(RESTRICTED_SOCKETS, "socket create")
-    body = {"Name": names[0], "Level": flags.text("for"), "Group": flags.text("group")}
+    body = {"Name": names[0], "Level": flags.get_text("for"), "Group": flags.get_text("group")}
     context.out(f"{context.client.post(_SOCKETS_PATH, body=body)['Path']}\n")
 
 
 def run_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
     context.client.require(RESTRICTED_SOCKETS, "socket ls")
-    format_text = "{{.Name}}" if flags.on("quiet") else flags.text("format")
+    format_text = "{{.Name}}" if flags.get_bool("quiet") else flags.get_text("format")
     listing = Listing("*formatter.socketContext", _COLUMNS, tuple(_COLUMNS))
     context.out(listing.render(context.client.get(_SOCKETS_PATH), format_text))
 

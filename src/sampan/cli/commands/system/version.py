@@ -124,7 +124,7 @@ def run_version(context: Context, flags: Flags, _arguments: list[str]) -> None:
     except SampanError as error:
         failure = error.message
     client = _describe_client(context, server)
-    format_text = flags.text("format")
+    format_text = flags.get_text("format")
     versions = {"Client": client, "Server": server}
     if format_text == "json":
         context.out(encode(versions) + "\n")

@@ -11,19 +11,19 @@ from sampan.cli.output import LIST_FORMAT, Columns, Listing
 from sampan.cli.progress import show_progress
 from sampan.client.exchange import quote
 from sampan.lib import features
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.lib.text.flags import Flag, Flags
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 
 _SNAPSHOT_COLUMNS: Columns = {
     "Name": ("SNAPSHOT", lambda row: row["Name"]),
     "CreatedAt": ("CREATED", lambda row: format_date(parse_seconds(row["CreatedAt"]))),
-    "Size": ("SIZE", lambda row: human_size(row["Size"])),
+    "Size": ("SIZE", lambda row: format_human_size(row["Size"])),
 }
 
 
 def _make_query(flags: Flags, **values: str) -> list[tuple[str, str]]:
-    return [*values.items(), ("pause", "1" if flags.on("pause") else "0")]
+    return [*values.items(), ("pause", "1" if flags.get_bool("pause") else "0")]
 
 
 def _run_copy_operation(
@@ -55,17 +55,17 @@ def run_snapshot(context: Context, flags: Flags, args: list[str]) -> int:
     """Create a volume snapshot, list snapshots with --list, or delete one with --rm."""
     volume, name = (*args, "")[:2]
     path = f"/volumes/{quote(volume)}/snapshots"
-    if flags.given("format") and not flags.on("list"):
+    if flags.is_set("format") and not flags.get_bool("list"):
         raise Exit(1, "--format needs --list")
-    if flags.on("rm"):
-        if not name or flags.on("list"):
+    if flags.get_bool("rm"):
+        if not name or flags.get_bool("list"):
             raise Exit(1, "--rm takes a volume and the name of a snapshot, and no --list")
         context.client.post(f"{path}/remove", [("snapshot", name)])
         context.println(name)
-    elif flags.on("list"):
+    elif flags.get_bool("list"):
         snapshots = context.client.post(f"{path}/list", [("all", "1")])
         listing = Listing("*formatter.snapshotContext", _SNAPSHOT_COLUMNS, tuple(_SNAPSHOT_COLUMNS))
-        context.out(listing.render(snapshots, flags.text("format")))
+        context.out(listing.render(snapshots, flags.get_text("format")))
     else:
         return _run_copy_operation(
             context, volume, "snapshots/create", _make_query(flags, snapshot=name)
@@ -81,7 +81,7 @@ def run_rollback(context: Context, _flags: Flags, args: list[str]) -> int:
 
 
 def run_clone(context: Context, flags: Flags, args: list[str]) -> int:
-    query = _make_query(flags, to=args[1], snapshot=flags.text("snapshot"))
+    query = _make_query(flags, to=args[1], snapshot=flags.get_text("snapshot"))
     if context.client.has_feature(features.DOMAINS):
         _warn_of_caddy_files(context, args[0])
     return _run_copy_operation(context, args[0], "clone", query)
@@ -108,7 +108,7 @@ def _warn_of_caddy_files(context: Context, volume: str) -> None:
 
 def _get_project_or_id(container: dict[str, Any]) -> str:
     """Return a container's Compose project, or else its id."""
-    return str(container["Labels"].get(f"{COMPOSE}project") or container["Id"])
+    return str(container["Labels"].get(f"{COMPOSE_PREFIX}project") or container["Id"])
 
 
 def run_rename(context: Context, _flags: Flags, args: list[str]) -> None:
@@ -116,7 +116,7 @@ def run_rename(context: Context, _flags: Flags, args: list[str]) -> None:
 
 
 def run_export(context: Context, flags: Flags, args: list[str]) -> None:
-    target = flags.text("output")
+    target = flags.get_text("output")
     if not target and sys.stdout.isatty():
         raise Exit(1, "cowardly refusing to save to a terminal. Use the -o flag or redirect")
     path = f"/volumes/{quote(args[0])}/export"

@@ -7,7 +7,7 @@ from sampan.cli.human import format_labels, make_label_getter, make_label_headin
 from sampan.cli.output import Listing
 from sampan.client.api import encode_filters
 from sampan.lib.text.flags import Flag, Flags
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 
 TYPE_NAME = "*formatter.volumeContext"
 
@@ -20,7 +20,7 @@ def _format_links(item: dict[str, Any]) -> str:
 
 def _format_size(item: dict[str, Any]) -> str:
     usage = item.get("UsageData")
-    return human_size(usage["Size"]) if usage else "N/A"
+    return format_human_size(usage["Size"]) if usage else "N/A"
 
 
 def make_listing(fields: tuple[str, ...] = ("Driver", "Name")) -> Listing:
@@ -42,7 +42,7 @@ def make_listing(fields: tuple[str, ...] = ("Driver", "Name")) -> Listing:
 
 
 def run_volume_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
-    query = encode_filters(flags.filters())
+    query = encode_filters(flags.get_filters())
     volumes = context.client.get("/volumes", query).get("Volumes") or []
     volumes.sort(key=lambda volume: make_natural_key(volume["Name"]))
     make_listing().print_items(context, flags, volumes, "volumesFormat")

@@ -8,7 +8,7 @@ from sampan.cli.output import LIST_FORMAT, Listing
 from sampan.errors import SampanError
 from sampan.lib.features import TRASH_REPLACE
 from sampan.lib.text.flags import Flag, Flags
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 
 
 def call_trash_api(context: Context, path: str, query: list[tuple[str, str]] | None = None) -> Any:
@@ -47,10 +47,10 @@ def run_undo(context: Context, _flags: Flags, _arguments: list[str]) -> None:
 
 
 def run_trash_restore(context: Context, flags: Flags, names: list[str]) -> None:
-    if flags.on("replace"):
+    if flags.get_bool("replace"):
         context.client.require(TRASH_REPLACE, "trash restore --replace")
-    query = [*(("name", name) for name in names), ("as", flags.text("as"))]
-    query.append(("replace", "1" if flags.on("replace") else "0"))
+    query = [*(("name", name) for name in names), ("as", flags.get_text("as"))]
+    query.append(("replace", "1" if flags.get_bool("replace") else "0"))
     _print_restored(context, call_trash_api(context, "/trash/restore", query))
 
 
@@ -61,9 +61,9 @@ def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
         "Name": ("NAME", lambda item: item["Name"]),
         "Removed": ("REMOVED", lambda item: format_age(parse_seconds(item["Removed"]))),
         "RemovedAt": ("REMOVED", lambda item: format_date(parse_seconds(item["Removed"]))),
-        "Size": ("SIZE", lambda item: human_size(item["Size"], digits=3)),
+        "Size": ("SIZE", lambda item: format_human_size(item["Size"], digits=3)),
     }
-    format_text = "{{.ID}}" if flags.on("quiet") else flags.text("format")
+    format_text = "{{.ID}}" if flags.get_bool("quiet") else flags.get_text("format")
     listing = Listing(
         "*formatter.trashContext", columns, ("ID", "Type", "Name", "RemovedAt", "Size")
     )
@@ -72,11 +72,13 @@ def run_trash_ls(context: Context, flags: Flags, _arguments: list[str]) -> None:
 
 def run_trash_empty(context: Context, flags: Flags, names: list[str]) -> None:
     description = ", ".join(names) or "everything in the trash"
-    if flags.on("force") or context.confirm(
+    if flags.get_bool("force") or context.confirm(
         f"WARNING! This will permanently delete {description}."
     ):
         items = call_trash_api(context, "/trash/empty", [("name", name) for name in names])["Items"]
-        context.out(f"Total reclaimed space: {human_size(sum(entry['Size'] for entry in items))}\n")
+        context.out(
+            f"Total reclaimed space: {format_human_size(sum(entry['Size'] for entry in items))}\n"
+        )
 
 
 UNDO = Command(run_undo, "")

@@ -10,20 +10,20 @@ from sampan.lib.text.flags import Flag, Flags
 
 def run_volume_create(context: Context, flags: Flags, names: list[str]) -> None:
     body: dict[str, object] = {
-        "Driver": flags.text("driver"),
-        "DriverOpts": flags.mapping("opt"),
-        "Labels": flags.mapping("label"),
+        "Driver": flags.get_text("driver"),
+        "DriverOpts": flags.get_map("opt"),
+        "Labels": flags.get_map("label"),
     }
-    if names and flags.text("name"):
+    if names and flags.get_text("name"):
         raise Exit(1, "conflicting options: cannot specify both --name and a volume name")
-    if name := "".join(names) or flags.text("name"):
+    if name := "".join(names) or flags.get_text("name"):
         body["Name"] = name
-    context.warn_of_labels(flags.mapping("label"), "volume")
+    context.warn_of_labels(flags.get_map("label"), "volume")
     context.out(context.client.post("/volumes/create", body=body)["Name"] + "\n")
 
 
 def run_volume_rm(context: Context, flags: Flags, names: list[str]) -> int:
-    query = [("force", "1")] if flags.on("force") else []
+    query = [("force", "1")] if flags.get_bool("force") else []
     return for_each(
         context, names, lambda name: context.client.delete(f"/volumes/{quote(name)}", query)
     )

@@ -23,7 +23,7 @@ from sampan.errors import NotFound
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 from sampan.oci.digest import sha256_of
 from sampan.wire.buildkit.common import Status, timestamp
 from sampan.wire.buildkit.control import StatusResponse
@@ -232,7 +232,7 @@ class BuildHistory:
 def _hide_secrets(record: HistoryRecord) -> None:
     """Redact credentials in the record's attributes in place, such as in a context's URL."""
     attributes = record.FrontendAttrs
-    record.FrontendAttrs = {name: hide_credentials(value) for name, value in attributes.items()}
+    record.FrontendAttrs = {name: redact_credentials(value) for name, value in attributes.items()}
 
 
 def _get_start_time(record: HistoryRecord) -> tuple[int, int]:

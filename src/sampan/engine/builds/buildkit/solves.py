@@ -28,7 +28,7 @@ from sampan.engine.builds.buildkit.running import RunningBuild
 from sampan.engine.builds.caches import check_targets
 from sampan.errors import NotFound, SampanError, Unsupported
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.concurrency.workers import finish
+from sampan.lib.concurrency.workers import await_completion
 from sampan.lib.structs import Collaborator
 from sampan.rpc.calls import make_status
 from sampan.store.attestations import PREDICATE, STATEMENT
@@ -72,7 +72,9 @@ class Solves(Collaborator, kw_only=True):
             raise
         finally:
             # A disconnecting client cancels twice: this call, then all calls of its connection.
-            await finish(asyncio.ensure_future(self._finish(build, request, record, error)))
+            await await_completion(
+                asyncio.ensure_future(self._finish(build, request, record, error))
+            )
 
     async def _finish(
         self,

@@ -34,7 +34,7 @@ class ScannedPackages(Struct, frozen=True):
 
 
 async def read_packages(tree: DirectoryTree, workers: Workers) -> ScannedPackages:
-    """Scan an untrusted file system in a resource-limited subprocess. Raises NotRead."""
+    """Scan an untrusted file system in a resource-limited subprocess. Raises ReaderFailed."""
     output = await run_reader(__name__, str(tree.root), workers=workers)
     return msgspec.json.decode(output, type=ScannedPackages)
 

@@ -180,7 +180,7 @@ class DataClaims(Collaborator, kw_only=True):
             self._freeze_waiters.remove(claim.holder)
         with self._register_claim(claim):
             async with self.freezes.hold(partial(self._is_covered, claim)) as hold:
-                await pass_point(StoppingPoint.HELD_STILL)
+                await pass_point(StoppingPoint.WRITERS_PAUSED)
                 yield hold
 
     @asynccontextmanager

@@ -19,7 +19,7 @@ from sampan.engine.containers import record
 from sampan.engine.containers.record import Container
 from sampan.engine.containers.registry import ContainerRegistry
 from sampan.errors import Conflict, NotFound, Unavailable
-from sampan.lib.concurrency.workers import finish
+from sampan.lib.concurrency.workers import await_completion
 from sampan.lib.ids import ContainerId
 from sampan.linux.privileges import Privileged, read_privileges
 from sampan.runtime.task import ContainerTask
@@ -58,10 +58,10 @@ class Freezes:
         hold = Hold(select)
         self._holds.append(hold)
         try:
-            await finish(asyncio.ensure_future(self._freeze(hold)))
+            await await_completion(asyncio.ensure_future(self._freeze(hold)))
             yield hold
         finally:
-            await finish(asyncio.ensure_future(self._release(hold)))
+            await await_completion(asyncio.ensure_future(self._release(hold)))
 
     def is_held(self, container: Container) -> bool:
         """Return whether a hold has frozen the container, or is about to."""

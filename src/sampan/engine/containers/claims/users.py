@@ -71,7 +71,7 @@ class DataUsers(Collaborator, kw_only=True):
         """
         name = volume or path
         try:
-            return await self.workers.run_within(
+            return await self.workers.run_with_timeout(
                 RESOLVE_TIMEOUT_S, find_place, self.store, volume, path, key=f"place {name}"
             )
         except OSError:  # TimeoutError too

@@ -37,8 +37,14 @@ from sampan.engine.volumes import Volumes
 from sampan.errors import InvalidArgument, SystemFailed
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.go import gotime
-from sampan.lib.ids import ContainerId, random_id, short
-from sampan.lib.labels import CONTAINER, UPDATE, check_labels, list_ignored, read_labels
+from sampan.lib.ids import ContainerId, random_id, shorten_id
+from sampan.lib.labels import (
+    CONTAINER,
+    UPDATE,
+    check_labels,
+    list_ignored_image_labels,
+    read_labels,
+)
 from sampan.linux.beneath import resolve_beneath
 from sampan.logs import drivers
 from sampan.network.model import BRIDGE, HOST, NONE
@@ -157,7 +163,9 @@ class Creator(ContainerOperation, kw_only=True):
             *check_labels(container.explicit_labels, CONTAINER),
         ]
         warnings += (
-            list_ignored(image.spec.config.Labels, container.control_labels) if image else []
+            list_ignored_image_labels(image.spec.config.Labels, container.control_labels)
+            if image
+            else []
         )
         return PlannedContainer(container, plans, warnings)
 
@@ -261,7 +269,7 @@ class Creator(ContainerOperation, kw_only=True):
     def _choose_hostname(self, identifier: ContainerId, host: HostSettings) -> str:
         if host.NetworkMode == "host":
             return self.hostname
-        return "" if parse_container_mode(host.NetworkMode) is not None else short(identifier)
+        return "" if parse_container_mode(host.NetworkMode) is not None else shorten_id(identifier)
 
     def _pin_namespaces(self, host: HostSettings) -> HostSettings:
         """Replace names in `container:<name>` modes with IDs, because names can be reused.

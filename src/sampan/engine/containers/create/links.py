@@ -17,7 +17,7 @@ from itertools import groupby
 from sampan.engine.containers.create.ports import list_exposed
 from sampan.engine.containers.record import Container
 from sampan.errors import InvalidArgument
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.network.model import BRIDGE
 from sampan.network.ports.ruleset import LinkRule
 
@@ -65,7 +65,7 @@ def format_link(container: Container, target: Container, alias: str) -> str:
 
 def format_hosts_entry(target: Container, alias: str) -> str:
     """Return the names for the target's line in /etc/hosts, each once."""
-    names = dict.fromkeys((alias, target.config.Hostname or short(target.id), target.name))
+    names = dict.fromkeys((alias, target.config.Hostname or shorten_id(target.id), target.name))
     return " ".join(names)
 
 

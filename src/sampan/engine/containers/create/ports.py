@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from sampan.errors import InvalidArgument
-from sampan.lib.portspec import PROTOCOLS, read_range
+from sampan.lib.portspec import PROTOCOLS, parse_port_range
 from sampan.network.model import PortRequest, PublishedPort, parse_address
 from sampan.wire.containers import ContainerConfig, HostSettings, PortBinding
 
@@ -16,7 +16,7 @@ class InvalidPortSpec(InvalidArgument):
 def parse_range(text: str, *, spec: str) -> tuple[int, int]:
     """Parse `8080` or `8080-8090` into first and last port; InvalidPortSpec quotes `spec`."""
     try:
-        return read_range(text)
+        return parse_port_range(text)
     except ValueError as error:
         raise InvalidPortSpec(spec) from error
 

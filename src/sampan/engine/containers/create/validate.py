@@ -12,8 +12,8 @@ from sampan.engine.containers.create.ports import list_port_requests
 from sampan.errors import InvalidArgument
 from sampan.lib.labels import (
     CONTAINER,
+    HEALTH_ACTIONS,
     HEALTH_ON_FAILURE,
-    HEALTH_REACTIONS,
     check_labels,
     read_labels,
 )
@@ -76,8 +76,8 @@ def check_config(config: ContainerConfig) -> None:
     check_health(config.Healthcheck)
     check_labels(config.Labels, CONTAINER)
     reaction = read_labels(config.Labels).get(HEALTH_ON_FAILURE, "none")
-    if reaction not in HEALTH_REACTIONS:
-        choices = ", ".join(HEALTH_REACTIONS)
+    if reaction not in HEALTH_ACTIONS:
+        choices = ", ".join(HEALTH_ACTIONS)
         raise InvalidArgument(f"invalid label {HEALTH_ON_FAILURE}={reaction}: must be of {choices}")
 
 

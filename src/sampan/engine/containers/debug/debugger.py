@@ -37,7 +37,7 @@ from sampan.engine.containers.run.remove import RemovalInProgress, Remover
 from sampan.engine.containers.run.start import ContainerStarter
 from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import NotFound, SystemFailed
-from sampan.lib.ids import ContainerId, ExecId, random_id, short
+from sampan.lib.ids import ContainerId, ExecId, random_id, shorten_id
 from sampan.store.snapshots import Snapshotter
 from sampan.store.trees.tree_copy import TreeCopy
 from sampan.wire.containers import CreateRequest, HostSettings, LogSettings
@@ -95,7 +95,7 @@ class Debugger(ContainerOperation, kw_only=True):
     ) -> DebugProcess:
         """Start the temporary container and the exec; push their removal on `cleanup`."""
         toolbox = await self.workers.run(load_toolbox)
-        name = _NAME_PREFIX + short(random_id())
+        name = _NAME_PREFIX + shorten_id(random_id())
         tools_dir = f"/.{name}"
         is_running = bool(target.state.pid)
         plan = self._plan_sidecar if is_running else self._plan_copy

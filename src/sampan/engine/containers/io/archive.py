@@ -18,9 +18,9 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Denied, InvalidArgument, NotFound, SampanError
-from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread, stream_to_thread
+from sampan.lib.concurrency.thread_streams import DirectSink, stream_from_thread, stream_to_thread
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.linux.beneath import open_beneath, resolve_beneath
 from sampan.runtime.spec.users import resolve_user
 from sampan.store.trees.apply import plain_extract
@@ -59,7 +59,7 @@ class Archives(ContainerOperation, kw_only=True):
             return await self.workers.run(_stat, root, path, name_or_id)
 
     async def get(
-        self, name_or_id: str, path: str, outlet: ThreadOutlet | None = None
+        self, name_or_id: str, path: str, outlet: DirectSink | None = None
     ) -> tuple[PathStat, AsyncIterator[bytes]]:
         """Return a path's description and a tar stream of it.
 
@@ -71,7 +71,7 @@ class Archives(ContainerOperation, kw_only=True):
         return path_stat, self._read(container, path, outlet)
 
     async def _read(
-        self, container: Container, path: str, outlet: ThreadOutlet | None
+        self, container: Container, path: str, outlet: DirectSink | None
     ) -> AsyncIterator[bytes]:
         """Yield a path of the container as a tar stream, then publish "archive-path"."""
         ids = self.remapping.get_id_map(container)
@@ -127,7 +127,7 @@ class Archives(ContainerOperation, kw_only=True):
                 user = await self.workers.run(resolve_user, root, container.config.User)
                 owner = user.uid, user.gid
             buffer = bytearray()
-            is_compose = f"{COMPOSE}service" in container.explicit_labels
+            is_compose = f"{COMPOSE_PREFIX}service" in container.explicit_labels
             is_injection = is_compose and path == "/" and not container.state.pid
             if container.state.started_ns or not is_injection:
                 await self.claims.record_copy_into(container, str(resolved))

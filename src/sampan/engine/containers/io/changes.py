@@ -15,7 +15,7 @@ from sampan.engine.containers.run.rootfs import RootFilesystems
 from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict, SampanError, Unsupported
-from sampan.lib.concurrency.thread_streams import ThreadOutlet, stream_from_thread
+from sampan.lib.concurrency.thread_streams import DirectSink, stream_from_thread
 from sampan.oci.digest import Digest
 from sampan.runtime.placeholders import find_placeholders
 from sampan.store.trees.diff import list_changes, write_tree
@@ -78,12 +78,12 @@ class Changes(ContainerOperation, kw_only=True):
             if change.path.lstrip("/") not in placeholders
         ]
 
-    def export(self, name_or_id: str, outlet: ThreadOutlet | None = None) -> AsyncIterator[bytes]:
+    def export(self, name_or_id: str, outlet: DirectSink | None = None) -> AsyncIterator[bytes]:
         """Return the root file system as a tar stream. Raises NoSuchContainer at once."""
         return self._export(self.registry.get(name_or_id), outlet)
 
     async def _export(
-        self, container: Container, outlet: ThreadOutlet | None
+        self, container: Container, outlet: DirectSink | None
     ) -> AsyncIterator[bytes]:
         """Yield the container's file system as a tar stream, then publish "export"."""
         with self._raise_if_removed(container):

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.create.validate import parse_container_mode
 from sampan.engine.containers.record import Container
 from sampan.lib.ids import ContainerId
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.network.model import BRIDGE
 from sampan.wire.containers import HostSettings
 
@@ -98,12 +98,14 @@ def map_dependencies(
     """Map each container to those that it uses, by namespaces, links or Compose's `depends_on`."""
     services: defaultdict[tuple[str, str], set[ContainerId]] = defaultdict(set)
     for container in containers:
-        if name := container.control_labels.get(f"{COMPOSE}service"):
-            services[container.control_labels.get(f"{COMPOSE}project", ""), name].add(container.id)
+        if name := container.control_labels.get(f"{COMPOSE_PREFIX}service"):
+            services[container.control_labels.get(f"{COMPOSE_PREFIX}project", ""), name].add(
+                container.id
+            )
     graph: dict[ContainerId, set[ContainerId]] = {}
     for container in containers:
-        project = container.control_labels.get(f"{COMPOSE}project", "")
-        entries = container.control_labels.get(f"{COMPOSE}depends_on", "").split(",")
+        project = container.control_labels.get(f"{COMPOSE_PREFIX}project", "")
+        entries = container.control_labels.get(f"{COMPOSE_PREFIX}depends_on", "").split(",")
         service_ids = (services[project, entry.partition(":")[0]] for entry in entries)
         graph[container.id] = {
             dependency.id for dependency in list_dependencies(container, find)

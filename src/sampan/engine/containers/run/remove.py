@@ -178,6 +178,6 @@ def _parse_until_ns(filters: Filters) -> int | None:
     if len(values) > 1:
         raise InvalidArgument("more than one until filter specified")
     try:
-        return gotime.parse_moment_ns(values[0])
+        return gotime.parse_since_until_ns(values[0])
     except ValueError as error:
         raise InvalidFilter("until", values[0]) from error

@@ -20,7 +20,7 @@ from sampan.engine.containers.views.rows import ContainerRow, summarise_row
 from sampan.engine.images.platforms import find_manifest
 from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.go import gotime
-from sampan.lib.labels import COMPOSE
+from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.oci.digest import Digest
 from sampan.store.images import ImageStore
 from sampan.wire.container_views import ContainerSummary
@@ -163,7 +163,9 @@ class Lister(ContainerOperation, kw_only=True):
         """Return one filter's predicate; any value may match, but all labels must match."""
         values = filters.get(key)
         if key == "label":  # Compose would remove a container whose image names its project
-            compose_keys = {text.partition("=")[0] for text in values if text.startswith(COMPOSE)}
+            compose_keys = {
+                text.partition("=")[0] for text in values if text.startswith(COMPOSE_PREFIX)
+            }
             return lambda container: (
                 filters.match_labels(container.labels)
                 and (not compose_keys or compose_keys <= container.explicit_labels.keys())

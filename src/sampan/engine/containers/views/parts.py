@@ -13,7 +13,7 @@ from sampan.engine.containers.record import (
     RunState,
 )
 from sampan.lib.go import gotime
-from sampan.lib.units import NANOS, human_duration
+from sampan.lib.units import NANOS, format_human_duration
 from sampan.wire.container_views import HealthResultView, HealthView, MountView
 from sampan.wire.containers import EndpointSettings
 
@@ -31,7 +31,7 @@ def format_status(state: RunState, now_ns: int) -> str:
 
 
 def _format_age(since_ns: int, now_ns: int) -> str:
-    return human_duration((now_ns - since_ns) / NANOS)
+    return format_human_duration((now_ns - since_ns) / NANOS)
 
 
 def _format_health_suffix(health: Health | None) -> str:

@@ -11,7 +11,7 @@ import hashlib
 from sampan.engine.images.progress import ProgressReporter, StorageFailed, make_status
 from sampan.errors import DataLoss
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.lib.tar.reader import CHUNK
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
@@ -47,7 +47,7 @@ class ImageSourceVerifier(StoreUser, kw_only=True):
         spec = image_config.decode(await fetch_small(repository, manifest.config))
         diff_ids = []
         for layer in manifest.layers:
-            report(make_status("Verifying", short(layer.digest)))
+            report(make_status("Verifying", shorten_id(layer.digest)))
             lease.add_content(layer.digest)
             diff_ids.append(await self._fetch(resolved, layer))
         if tuple(diff_ids) != tuple(spec.rootfs.diff_ids):

@@ -39,7 +39,7 @@ from sampan.engine.images.remote.fetch_layers import (
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.proof import DiffIdsMismatch, ImageSourceVerifier
 from sampan.errors import Denied, SampanError, Unsupported
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest, InvalidDigest, parse_digest
@@ -311,7 +311,7 @@ class Puller(StoreUser, kw_only=True):
             )
             for layer, descriptor in zip(fetched, layers, strict=True):
                 if layer is not None:
-                    report(make_status("Pull complete", short(descriptor.digest)))
+                    report(make_status("Pull complete", shorten_id(descriptor.digest)))
             return await self.workers.run(
                 self._commit, resolved, config, layers, usage.size_bytes, lease
             )
@@ -347,7 +347,9 @@ class Puller(StoreUser, kw_only=True):
         layers = resolved.manifest.layers
         for layer, local in zip(layers, local_blobs, strict=True):
             report(
-                make_status("Already exists" if local else "Pulling fs layer", short(layer.digest))
+                make_status(
+                    "Already exists" if local else "Pulling fs layer", shorten_id(layer.digest)
+                )
             )
         fetched: list[FetchedLayer | None] = [None] * len(layers)
 
@@ -365,7 +367,7 @@ class Puller(StoreUser, kw_only=True):
 def _make_watcher(layer: Descriptor, report: ProgressReporter) -> Callable[[LayerState], None]:
     """Return a callback that shows a layer's states in its progress row."""
     bars = ProgressThrottle(report)
-    row = short(layer.digest)
+    row = shorten_id(layer.digest)
 
     def watch(state: LayerState) -> None:
         if state.phase is DownloadPhase.DOWNLOADING:

@@ -13,7 +13,7 @@ from sampan.engine.images.progress import ProgressReporter, ProgressThrottle, ma
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.lib.concurrency.thread_streams import BlockingSink, stream_from_thread
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference
@@ -40,7 +40,7 @@ class LayerPusher(StoreUser, kw_only=True):
         sent: dict[str, Descriptor] = {}
 
         async def push(layer: LocalLayer) -> None:
-            row = short(layer.diff_id)
+            row = shorten_id(layer.diff_id)
             async with self.get_upload_semaphore(row):
                 sent[layer.diff_id], text = await self._push_layer(layer, row)
             self.report(make_status(text, row))

@@ -13,7 +13,7 @@ import msgspec
 from sampan.engine.images.progress import make_status
 from sampan.engine.images.remote.layer_tasks import open_transfers
 from sampan.engine.images.remote.push_layers import LayerPusher
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
@@ -37,7 +37,7 @@ class NewPusher(LayerPusher):
             for diff_id, blob in zip(image.spec.rootfs.diff_ids, image.layers, strict=True)
         ]
         for layer in reversed(local):
-            self.report(make_status("Preparing", short(layer.diff_id)))
+            self.report(make_status("Preparing", shorten_id(layer.diff_id)))
         async with open_transfers() as group:
             config_task = group.create_task(self.push_config(image.id, mediatypes.DOCKER_CONFIG))
             blobs = await self.push_layers(local[::-1])

@@ -15,7 +15,7 @@ from sampan.engine.images.progress import make_status
 from sampan.engine.images.remote.layer_tasks import run_concurrently
 from sampan.engine.images.remote.push_layers import LayerPusher
 from sampan.errors import NotFound, SampanError
-from sampan.lib.ids import short
+from sampan.lib.ids import shorten_id
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index, Manifest, parse_manifest
@@ -116,10 +116,10 @@ class PublishedPusher(LayerPusher, kw_only=True):
         local = await self.workers.run(self._map_local_layers, document)
         layers = list({layer.digest: layer for layer in document.layers}.values())
         for layer in layers:
-            self.report(make_status("Preparing", short(layer.digest)))
+            self.report(make_status("Preparing", shorten_id(layer.digest)))
 
         async def push(layer: Descriptor) -> None:
-            row = short(layer.digest)
+            row = shorten_id(layer.digest)
             async with self.get_upload_semaphore(row):
                 self.report(
                     make_status(await self._ensure_layer(layer, local.get(layer.digest)), row)
@@ -163,7 +163,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
             if compressed.digest != blob.digest:
                 await self._relay_blob(blob)
                 return "Pushed"
-        await self.upload(blob, short(blob.digest))
+        await self.upload(blob, shorten_id(blob.digest))
         return "Pushed"
 
     def _list_mount_sources(self, blob: Descriptor, local: LocalLayer | None) -> Iterator[str]:
@@ -176,7 +176,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
     async def _relay_blob(self, blob: Descriptor) -> None:
         """Stream a blob from another repository to the target, without storing it."""
         source = await self.origins.get_blob_source(blob.digest)
-        show = self.make_progress_callback(short(blob.digest), blob.size)
+        show = self.make_progress_callback(shorten_id(blob.digest), blob.size)
         await self.pusher.upload_stream(
             blob.digest, blob.size, lambda: stream_blob(source, blob), show
         )

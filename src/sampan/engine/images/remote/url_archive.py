@@ -14,11 +14,11 @@ from msgspec import Struct
 from yarl import URL
 
 from sampan.errors import InvalidArgument, NotFound, SampanError, Unavailable
-from sampan.lib.units import human_size
+from sampan.lib.units import format_human_size
 from sampan.lib.web.bodies import is_gzipped, read_chunks, read_up_to
 from sampan.lib.web.download import open_url
 from sampan.lib.web.failures import describe_failure
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 
 _MAX_ERROR_BODY_BYTES = 1024  # included in the error message
 _INVALID_HOST_CHARS = re.compile(r"[%\s/\\]")
@@ -36,7 +36,7 @@ DEFAULT_LIMITS = ArchiveFetchLimits()
 
 class FetchFailed(Unavailable):
     def __init__(self, url: str, reason: str) -> None:
-        super().__init__(f'Get "{hide_credentials(url)}": {reason}')
+        super().__init__(f'Get "{redact_credentials(url)}": {reason}')
 
 
 class FetchRefused(SampanError):
@@ -51,13 +51,13 @@ class InvalidSource(InvalidArgument):
     """The source is not a URL; it may be a path on the client, for example."""
 
     def __init__(self, url: str) -> None:
-        super().__init__(f'parse "{hide_credentials(url)}": invalid host name')
+        super().__init__(f'parse "{redact_credentials(url)}": invalid host name')
 
 
 class TooLarge(InvalidArgument):
     def __init__(self, url: str, limit_bytes: int) -> None:
         super().__init__(
-            f"{hide_credentials(url)} is larger than {human_size(limit_bytes)}",
+            f"{redact_credentials(url)} is larger than {format_human_size(limit_bytes)}",
             hint="download it and import the file",
         )
 
@@ -65,7 +65,7 @@ class TooLarge(InvalidArgument):
 class UnsupportedScheme(InvalidArgument):
     def __init__(self, url: str) -> None:
         scheme = url.partition("://")[0]
-        super().__init__(f'Get "{hide_credentials(url)}": unsupported protocol scheme "{scheme}"')
+        super().__init__(f'Get "{redact_credentials(url)}": unsupported protocol scheme "{scheme}"')
 
 
 class RemoteArchive(Struct, frozen=True):
@@ -145,8 +145,6 @@ async def _check_status(url: str, response: aiohttp.ClientResponse) -> None:
     """Raise ArchiveMissing for HTTP 404, and FetchRefused for any other error status."""
     if response.status >= 400:
         body = (await read_up_to(response, _MAX_ERROR_BODY_BYTES)).decode(errors="replace").strip()
-        text = (
-            f"failed to GET {hide_credentials(url)} with status {response.status} {response.reason}"
-        )
+        text = f"failed to GET {redact_credentials(url)} with status {response.status} {response.reason}"
         error_class = ArchiveMissing if response.status == 404 else FetchRefused
         raise error_class(f"{text}: {body}" if body else text)

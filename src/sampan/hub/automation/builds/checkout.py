@@ -21,7 +21,7 @@ from sampan.hub.automation.builds.rules import SourceRef
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.git import Git, GitFailed
 from sampan.lib.structs import Collaborator
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 
 _NO_SHALLOW_MESSAGE = "does not support shallow"
 _MAX_REFS = 20_000
@@ -168,7 +168,7 @@ class Checkout(Collaborator, kw_only=True):
         try:
             return parse_remote(url, self.directories)
         except BadSourceUrl as error:
-            redacted = hide_credentials(url)
+            redacted = redact_credentials(url)
             raise BadSourceUrl(f"submodule {redacted}: {error.message}") from error
 
 

@@ -20,7 +20,7 @@ import msgspec
 from msgspec import Struct
 
 from sampan.errors import InvalidArgument, Unavailable
-from sampan.lib.tls import client_context
+from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import AS_STORED, open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 
@@ -213,7 +213,7 @@ def _encode_header(value: object) -> str:
 def _make_tls_context(directory: Path) -> ssl.SSLContext:
     """Load ca.pem, cert.pem and key.pem from the directory. Raises InvalidArgument."""
     try:
-        context = client_context(directory / "ca.pem")
+        context = make_client_context(directory / "ca.pem")
         context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
     except (OSError, ssl.SSLError) as error:
         raise InvalidArgument(f"can't use the TLS files in {directory}: {error}") from error

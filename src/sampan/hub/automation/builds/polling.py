@@ -26,7 +26,7 @@ from sampan.hub.automation.builds.sources import GitBuildSource
 from sampan.hub.automation.rights import explain_lost_access
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.concurrency.tasks import TaskGroup, repeat
+from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 from sampan.lib.structs import Collaborator
 
 log = logging.getLogger(__name__)
@@ -70,7 +70,9 @@ class Poller(Collaborator):
         """Poll each source in its own task when it becomes due, until cancelled."""
         async with TaskGroup() as tasks:
             start = partial(self.start_due, tasks)
-            await repeat(start, every_s=CHECK_INTERVAL_S, complaint="sources not polled")
+            await run_periodically(
+                start, interval_s=CHECK_INTERVAL_S, error_message="sources not polled"
+            )
 
     async def start_due(self, tasks: TaskGroup) -> None:
         """Start a task for each source that is due and isn't being polled."""

@@ -18,7 +18,7 @@ from sampan.hub.automation.builds.queue import AutomatedBuild, BuildStatus
 from sampan.hub.automation.builds.work import AutomatedBuildExecutor, AutomatedBuildOutcome
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.concurrency.tasks import TaskGroup, repeat
+from sampan.lib.concurrency.tasks import TaskGroup, run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
@@ -56,8 +56,8 @@ class BuildRunner(Collaborator):
         """Run queued builds until cancelled."""
         await self._recover()
         async with TaskGroup() as tasks:
-            sweep = repeat(
-                self._sweep_logs, every_s=SWEEP_INTERVAL_S, complaint="old logs not removed"
+            sweep = run_periodically(
+                self._sweep_logs, interval_s=SWEEP_INTERVAL_S, error_message="old logs not removed"
             )
             tasks.create_task(sweep)
             while True:

@@ -30,7 +30,7 @@ from sampan.hub.automation.rights import can_act
 from sampan.hub.automation.schema import build_rules, build_source_refs, build_sources
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.rows import find_record, list_records
-from sampan.lib.concurrency.clock import LOOK_NS
+from sampan.lib.concurrency.clock import CLOCK_CHECK_NS
 
 POLL_CHOICES_S = (0, 60, 300, 900, 3600, 86400)
 MAX_ARGUMENTS = 50
@@ -210,7 +210,8 @@ def read_arguments(source: GitBuildSource, sealer: SecretSealer) -> dict[str, st
 def list_due(connection: Connection, now_ns: int) -> list[GitBuildSource]:
     """Return the sources that are due to be polled."""
     due_ns = build_sources.c.polled_ns + build_sources.c.poll_s * 10**9
-    is_due = (due_ns <= now_ns) | (build_sources.c.polled_ns > now_ns + LOOK_NS)  # the clock moved
+    # The clock moved.
+    is_due = (due_ns <= now_ns) | (build_sources.c.polled_ns > now_ns + CLOCK_CHECK_NS)
     query = select(build_sources).where(build_sources.c.poll_s > 0, is_due)
     return list_records(connection, GitBuildSource, query)
 

@@ -52,7 +52,7 @@ from sampan.hub.automation.rights import require_holder
 from sampan.hub.automation.sealing import SecretSealer
 from sampan.hub.db.engine import HubDatabase
 from sampan.lib.concurrency.cleanup import run_shielded
-from sampan.lib.concurrency.tasks import tasks_beside
+from sampan.lib.concurrency.tasks import background_tasks
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.git import GitFailed
 from sampan.lib.log import fields
@@ -127,7 +127,7 @@ class AutomatedBuildExecutor(Collaborator, kw_only=True):
         out.write_line(f"Build {build.id}: {build.source_type} {build.source_ref} to :{build.tag}")
         outcome = AutomatedBuildOutcome(BuildStatus.CANCELLED, "cancelled")
         try:
-            async with tasks_beside() as tasks:
+            async with background_tasks() as tasks:
                 tasks.create_task(_flush_periodically(out))
                 outcome = await self._try_build(build, out)
         finally:

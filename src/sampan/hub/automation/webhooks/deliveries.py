@@ -39,7 +39,7 @@ from sampan.hub.automation.webhooks.hooks import Webhook, list_active
 from sampan.hub.automation.webhooks.payload import PUSH, TEST, Push, make_payload
 from sampan.hub.db.rows import get_record, has_rows, list_page, make_record
 from sampan.hub.db.schema import push_events, repositories
-from sampan.lib.concurrency.clock import is_ahead
+from sampan.lib.concurrency.clock import is_in_future
 
 PENDING = "pending"
 DELIVERED = "delivered"
@@ -110,7 +110,7 @@ def collect_events(connection: Connection, base_url: str, now_ns: int) -> int:
             webhook
             for webhook in active[event.repository_id]
             # Skip webhooks that were created after the push.
-            if webhook.created_ns <= event.time_ns or is_ahead(webhook.created_ns, now_ns)
+            if webhook.created_ns <= event.time_ns or is_in_future(webhook.created_ns, now_ns)
         ]
         if not hooks:
             continue

@@ -30,7 +30,7 @@ from sampan.hub.automation.webhooks.fairness import (
 )
 from sampan.hub.automation.webhooks.payload import make_headers
 from sampan.hub.db.engine import HubDatabase
-from sampan.lib.concurrency.clock import is_ahead
+from sampan.lib.concurrency.clock import is_in_future
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
@@ -79,7 +79,7 @@ class WebhookDispatcher(Collaborator, kw_only=True):
         collected = await self._collect()
         now = self.clock_ns()
         latest_ns = now + self.schedule.compute_delay_ns(self.schedule.attempts, 1)
-        if self._next_due_ns and is_ahead(self._next_due_ns, latest_ns):
+        if self._next_due_ns and is_in_future(self._next_due_ns, latest_ns):
             await self.database.write(deliveries.reschedule_skewed, latest_ns, now)
         elif not collected and (self._next_due_ns is None or now < self._next_due_ns):
             return False

@@ -17,27 +17,27 @@ def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -
 
     A dry run only lists the builds, and returns 2 if there are any.
     """
-    if flags.given("progress"):
-        context.flags.store(PROGRESS_FLAG, flags.text("progress"))
+    if flags.is_set("progress"):
+        context.flags.store(PROGRESS_FLAG, flags.get_text("progress"))
     project = context.get_project(
-        names, with_dependencies=flags.on("with-dependencies"), read_env_files=False
+        names, with_dependencies=flags.get_bool("with-dependencies"), read_env_files=False
     )
     services = [service for service in project.list_enabled() if service.build is not None]
     if not services:
         context.warn("No services to build")
         return 0
-    if flags.text("builder") not in {"", DEFAULT_BUILDER}:
-        raise Exit(1, f'no builder "{flags.text("builder")}" found')
-    pairs = (item.partition("=") for item in flags.items("build-arg"))
+    if flags.get_text("builder") not in {"", DEFAULT_BUILDER}:
+        raise Exit(1, f'no builder "{flags.get_text("builder")}" found')
+    pairs = (item.partition("=") for item in flags.get_list("build-arg"))
     arguments = resolve_build_args(
         project, {key: text if equals else None for key, equals, text in pairs}
     )
-    if flags.on("print"):
+    if flags.get_bool("print"):
         from sampan.cli.commands.compose.builds.bakefile import format_bake_file
 
         overrides: dict[str, object] = {"args": arguments}
-        overrides |= {name: True for name in ("pull", "no-cache") if flags.on(name)}
-        overrides |= {"ssh": [flags.text("ssh")]} if flags.text("ssh") else {}
+        overrides |= {name: True for name in ("pull", "no-cache") if flags.get_bool(name)}
+        overrides |= {"ssh": [flags.get_text("ssh")]} if flags.get_text("ssh") else {}
         context.cli.out(format_bake_file(project, services, overrides))
         return 0
     if context.dry_run:
@@ -46,16 +46,16 @@ def run_compose_build(context: ComposeContext, flags: Flags, names: list[str]) -
                 f"build    image     {get_service_image_name(project, service)}: a build was requested"
             )
         return 2
-    extra_args = [f"--{name}" for name in FORWARDED_FLAGS if flags.on(name)]
+    extra_args = [f"--{name}" for name in FORWARDED_FLAGS if flags.get_bool(name)]
     for name, value in arguments.items():
         extra_args += ["--build-arg", f"{name}={value}"]
     for name in ("provenance", "sbom"):
-        if flags.text(name):
-            extra_args += [f"--{name}", flags.text(name)]
-    if flags.given("ssh"):
-        extra_args += ["--ssh", flags.text("ssh") or "default"]
-    if flags.number("memory"):
-        extra_args += ["--memory", str(flags.number("memory"))]
+        if flags.get_text(name):
+            extra_args += [f"--{name}", flags.get_text(name)]
+    if flags.is_set("ssh"):
+        extra_args += ["--ssh", flags.get_text("ssh") or "default"]
+    if flags.get_int("memory"):
+        extra_args += ["--memory", str(flags.get_int("memory"))]
     with context.open_display("Building") as display:
         build_services(context, project, services, display, extra_args, for_running=False)
     return 0

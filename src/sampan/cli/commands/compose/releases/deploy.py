@@ -97,7 +97,7 @@ class Deployment:
         project = self._project
         options = self._options
         atomic = is_atomic(project, by_default=options.plan.atomic)
-        wait = self._flags.on("wait")
+        wait = self._flags.get_bool("wait")
         is_checked = atomic or not (wait or options.is_attached or self._is_scale)
         checked = frozenset(
             name
@@ -138,7 +138,7 @@ class Deployment:
         apply.run(plan)
         if self._jobs:
             self._jobs.apply(apply.project, apply.containers.map_names(), display)
-        if self._flags.on("wait"):
+        if self._flags.get_bool("wait"):
             members = apply.containers.group_by_service()
             wait_until_running(
                 self._context.api, self._project, display, members, options.apply.wait_timeout_s

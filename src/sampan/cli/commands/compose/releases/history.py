@@ -87,14 +87,14 @@ def run_compose_history(context: ComposeContext, flags: Flags, names: list[str])
         releases = changes.list_releases()
     else:
         releases = list(map(_convert_change, context.api.list_changes(project)))
-    if flags.text("format") == "json":
+    if flags.get_text("format") == "json":
         for release in reversed(releases):
             if any(_list_rows(release, names)):
                 context.println(encode(release))
         return
     rows = [row for release in reversed(releases) for row in _list_rows(release, names)]
     listing = Listing("*formatter.changeContext", _COLUMNS, tuple(_COLUMNS))
-    context.cli.out(listing.render(rows, flags.text("format")))
+    context.cli.out(listing.render(rows, flags.get_text("format")))
 
 
 HISTORY = ComposeSubcommand(

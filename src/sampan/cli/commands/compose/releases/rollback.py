@@ -22,7 +22,7 @@ from sampan.errors import SampanError
 from sampan.lib.features import PROJECT_CHANGES
 from sampan.lib.ids import describe_volume
 from sampan.lib.text.flags import Flag, Flags
-from sampan.lib.units import human_duration
+from sampan.lib.units import format_human_duration
 
 
 def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]) -> int:
@@ -30,7 +30,7 @@ def run_compose_rollback(context: ComposeContext, flags: Flags, names: list[str]
 
     A running deploy of these services is cancelled first. A dry run prints the steps and returns 2.
     """
-    if flags.given("to"):
+    if flags.is_set("to"):
         context.api.client.require(PROJECT_CHANGES, "rollback --to")
     changes = _open_changes(context, StepDisplay())
     if not changes.refresh_head():
@@ -77,8 +77,8 @@ def _make_request(context: ComposeContext, flags: Flags, names: list[str]) -> Js
                 archives[name] = translate_files(project, service)
     return {
         "Services": names,
-        "To": flags.number("to") if flags.given("to") else None,
-        "WithData": flags.on("with-data"),
+        "To": flags.get_int("to") if flags.is_set("to") else None,
+        "WithData": flags.get_bool("with-data"),
         "Hooks": hooks,
         "Archives": archives,
     }
@@ -144,7 +144,7 @@ def _print_data_restores(context: ComposeContext, result: Json) -> None:
             reason = "it has no snapshot from before the change, or was already restored"
             context.warn(f"{name} is not restored: {reason}")
     if ages := result.get("Ages"):
-        age = human_duration(max(ages.values())).lower()
+        age = format_human_duration(max(ages.values())).lower()
         context.println(
             f"The oldest of these snapshots was taken {age} ago. Later writes are reverted."
         )
@@ -169,7 +169,7 @@ def _roll_back_from_client(context: ComposeContext, flags: Flags, names: list[st
     """Execute the rollback from the client, for engines that do not store project changes."""
     name = context.get_project_name()
     project = context.find_project()
-    rollback = Rollback(context.api, name, names, with_data=flags.on("with-data"))
+    rollback = Rollback(context.api, name, names, with_data=flags.get_bool("with-data"))
     previous = {
         container.name: rollback.versions[container.service] for container in rollback.replaced
     }

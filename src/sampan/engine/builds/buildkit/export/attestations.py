@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.go import gotime
 from sampan.lib.go.gobool import BOOLEANS
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 from sampan.oci.digest import Digest, encoded
 from sampan.oci.platform import Platform, host_platform
 from sampan.oci.reference import Reference, parse_reference
@@ -159,7 +159,7 @@ def make_provenance(
     """
     is_max = inputs.attested.provenance == "max"
     args = {
-        name: hide_credentials(value)
+        name: redact_credentials(value)
         for name, value in inputs.attributes.items()
         if not name.startswith("attest:") and (is_max or not name.startswith(_SENSITIVE_PREFIXES))
     }

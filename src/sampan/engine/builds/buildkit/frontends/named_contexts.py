@@ -23,7 +23,7 @@ from sampan.engine.builds.buildkit.jobs import BuildJob
 from sampan.engine.builds.buildkit.session.client_files import ClientFiles, FetchedContext
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.structs import Collaborator
-from sampan.lib.web.url_secrets import hide_credentials
+from sampan.lib.web.url_secrets import redact_credentials
 from sampan.oci.digest import Digest, sha256_of
 from sampan.wire.buildkit.common import Definition, Op, OpInput, OpMetadata, SourceOp
 from sampan.wire.buildkit.protobuf import decode, encode
@@ -107,7 +107,7 @@ def resolve_named_contexts(
         elif parse_git_url(value) is not None or value.startswith(("http://", "https://")):
             contexts[name] = NamedFiles(RemoteContext(value, files.job))
         else:
-            redacted = hide_credentials(value)
+            redacted = redact_credentials(value)
             raise Unsupported(
                 f"the named context {name}={redacted} is not supported by this engine"
             )
