@@ -30,7 +30,7 @@ from sampan.engine.backups.sources import is_within
 from sampan.errors import Conflict
 from sampan.linux import libc
 from sampan.linux.mounts import list_mounts_below
-from sampan.linux.sync import sync_folder
+from sampan.linux.sync import sync_file_system
 from sampan.store.trees.tree_copy import TreeCopy
 from sampan.volumes.folders import remove_folder
 from sampan.volumes.snapshots import REPLACED, name_replaced
@@ -113,7 +113,7 @@ def _stage_on_target_disk(
     stack.callback(remove_folder, stage)
     copy = stack.enter_context(pin_directory(stage, below=pinned))
     TreeCopy(wrapper, copy, lambda _: None).run()
-    sync_folder(copy)
+    sync_file_system(copy)
     return copy / source.name
 
 
@@ -226,7 +226,7 @@ def hide_replaced(session: BackupSession, replaced: Path, mounted: Collection[st
         private_dir.mkdir(0o700)
         with pin_directory(replaced_dir) as pinned:
             TreeCopy(pinned, private_dir, lambda _: None).run()
-        sync_folder(private_dir)
+        sync_file_system(private_dir)
     except (InsufficientDiskSpace, OSError) as error:
         remove_folder(private_dir)
         send(

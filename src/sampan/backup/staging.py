@@ -20,7 +20,7 @@ from sampan.engine.trash.rules import compute_reserve_bytes
 from sampan.errors import NotFound, Unavailable
 from sampan.lib.units import format_human_size
 from sampan.linux.mountinfo import find_mount
-from sampan.linux.sync import sync_folder
+from sampan.linux.sync import sync_file_system
 from sampan.volumes.folders import remove_folder
 
 _RESERVE_BYTES = 1 << 30  # kept free on each disk, or 5% of the disk if that is less
@@ -164,4 +164,4 @@ def _fetch(session: BackupSession, stage: Path, token: str, trees: list[SavedTre
     for snapshot in {tree.snapshot for tree in trees}:
         batch = [tree for tree in trees if tree.snapshot == snapshot]
         restore_trees(session.restic, batch, stage / f"{token}{snapshot}", check_abort)
-    sync_folder(stage)
+    sync_file_system(stage)

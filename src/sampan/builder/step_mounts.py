@@ -293,7 +293,7 @@ class StepMounts:
         """Set the owner and mode that the mount asks for; `mode` is the default."""
         owner = (mount.uid or 0, mount.gid or 0)
         ids = self._workspaces.ids
-        os.chown(path, *(ids.outside(*owner) if ids else owner))
+        os.chown(path, *(ids.to_host(*owner) if ids else owner))
         path.chmod(mode if mount.mode is None else mount.mode & 0o7777)
 
 

@@ -154,7 +154,7 @@ class Workspace(Collaborator):
         if not any(upper.iterdir()):
             return None
         fill = (
-            partial(deferred.fill, upper, snapshots.early_sync.note_written) if deferred else None
+            partial(deferred.fill, upper, snapshots.early_sync.record_write) if deferred else None
         )
         with content.writer() as writer:
             epoch_ns = self.owner.epoch_ns

@@ -39,7 +39,7 @@ from sampan.lib import log as logs
 from sampan.lib.concurrency.tasks import background_tasks, handle_signal
 from sampan.lib.log import fields
 from sampan.lib.systemd import notify
-from sampan.linux.heap import share_one_heap
+from sampan.linux.heap import use_single_arena
 from sampan.linux.privileges import check_nesting, read_privileges
 from sampan.runtime.sealed_programs import SELINUX
 
@@ -127,7 +127,7 @@ def _run(config: DaemonConfig, args: list[str]) -> None:
     context = tls.make_server_context(config)
     tcp_port = TLS_PORT if context else PLAIN_PORT
     os.umask(0o022)
-    share_one_heap()
+    use_single_arena()
     _raise_file_limit()
     if config.oom_score_adjust:
         Path("/proc/self/oom_score_adj").write_text(str(config.oom_score_adjust))

@@ -18,7 +18,7 @@ from sampan.engine.containers.spec.user_namespace import Remapping
 from sampan.engine.volumes import Volumes
 from sampan.lib import needs
 from sampan.lib.log import fields
-from sampan.linux.cgroups import CgroupLayout, mount_missing
+from sampan.linux.cgroups import CgroupLayout, mount_missing_controllers
 from sampan.linux.privileges import read_privileges
 from sampan.network.model import DEFAULT_ADDRESS_POOLS, NameSettings, NetworkSettings
 from sampan.network.service import NodeNetworking
@@ -58,8 +58,8 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     workers = core.workers
     detected = CgroupLayout.detect()
     if not read_privileges().has_cgroups:
-        detected = detected.drop_hierarchies()
-    layout, unmovable = await workers.run(mount_missing, detected)
+        detected = detected.without_hierarchies()
+    layout, unmovable = await workers.run(mount_missing_controllers, detected)
     runtimes = find_runtimes(config)
     if unmovable:
         runtimes.fall_back_from_crun(f"cgroup controllers on version 2: {' '.join(unmovable)}")

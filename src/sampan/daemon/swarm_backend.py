@@ -17,7 +17,7 @@ from sampan.errors import SampanError, Unavailable
 from sampan.lib import provenance
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.labels import PREFIX
-from sampan.linux.privileges import Privileged, read_privileges
+from sampan.linux.privileges import PrivilegedFeature, read_privileges
 from sampan.server.routers.networks import NetworksBackend
 from sampan.wire.filters import Filters
 from sampan.wire.networks import NetworkCreate, NetworkCreated, NetworksPruned, NetworkView
@@ -148,12 +148,12 @@ class LazySwarm:
 
     async def init(self, request: InitRequest) -> str:
         """Create a swarm with this node as its manager, and return the node's id."""
-        read_privileges().require(Privileged.SWARM)
+        read_privileges().require(PrivilegedFeature.SWARM)
         return await (await self.ensure_loaded()).api.init(request)
 
     async def join(self, request: JoinRequest) -> None:
         """Check that this engine's privileges allow a swarm, then load the swarm and join."""
-        read_privileges().require(Privileged.SWARM)
+        read_privileges().require(PrivilegedFeature.SWARM)
         await (await self.ensure_loaded()).api.join(request)
 
     async def leave(self, *, force: bool) -> None:

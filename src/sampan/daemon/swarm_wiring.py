@@ -111,8 +111,8 @@ def _list_interfaces(instance: Instance) -> Sequence[Interface]:
     """Return the interfaces by which other nodes could reach this one."""
     own_prefixes = (instance.veth_prefix, instance.overlay_prefix)
     with Netlink() as netlink:
-        links = netlink.links()
-        addresses = netlink.addresses()
+        links = netlink.list_links()
+        addresses = netlink.list_addresses()
     interfaces = []
     for link in links:
         is_internal = link.name.startswith(own_prefixes) or _INTERNAL_BRIDGES.fullmatch(link.name)

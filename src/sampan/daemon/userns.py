@@ -20,8 +20,8 @@ from sampan.engine.containers.spec.user_namespace import NO_REMAPPING, Remapping
 from sampan.errors import InvalidArgument
 from sampan.lib.log import fields
 from sampan.linux.mounts import unmount_below
-from sampan.linux.privileges import Privileged, read_privileges
-from sampan.linux.userns import NoShiftedOwners, UserNamespace
+from sampan.linux.privileges import PrivilegedFeature, read_privileges
+from sampan.linux.userns import IdmapUnsupported, UserNamespace
 from sampan.runtime.runtimes import Runtimes
 from sampan.runtime.subids import find_ids
 from sampan.runtime.system_user import make_system_user
@@ -47,12 +47,12 @@ async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack)
     """Set up the user namespace and the shifted layers of `userns-remap`, if it is on.
 
     Registers their cleanup on `stack`. Raises the errors of `find_ids`, Unavailable,
-    NoShiftedOwners and InaccessibleDirectory.
+    IdmapUnsupported and InaccessibleDirectory.
     """
     view = core.instance.exec_root / "shifted/snapshots"
     await core.workers.run(_remove_view, view)  # left by a killed daemon
     if core.config.userns_remap:
-        read_privileges().require(Privileged.REMAPPING)
+        read_privileges().require(PrivilegedFeature.REMAPPING)
     ids = await core.workers.run(find_ids, core.config.userns_remap, make_system_user)
     if ids is None:
         if core.config.userns_remap:
@@ -86,11 +86,11 @@ def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
     # An escaped container process would own everything in the view.
     view.parent.mkdir(mode=0o700, exist_ok=True)
     view.mkdir(exist_ok=True)
-    userns.show(snapshots.root, view)
+    userns.mount_idmapped(snapshots.root, view)
     try:
         snapshots.show(ShiftedView(view, userns.ids))
     except UnfitFolder as error:
-        raise NoShiftedOwners(snapshots.root, error.message) from error
+        raise IdmapUnsupported(snapshots.root, error.message) from error
 
 
 def _remove_view(view: Path) -> None:

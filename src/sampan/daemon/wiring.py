@@ -46,7 +46,7 @@ from sampan.engine.volumes import Volumes
 from sampan.lib import provenance
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.linux.heap import give_back_memory
+from sampan.linux.heap import trim_periodically
 from sampan.logs import drivers as log_drivers
 from sampan.oci.reference import Reference
 from sampan.runtime import subids
@@ -142,7 +142,7 @@ class Daemon:
             count_listeners=lambda: core.events.subscriber_count,
         )
         core.background.spawn(collect_garbage(core.collector, workers), what="garbage collection")
-        core.background.spawn(give_back_memory(workers), what="giving memory back")
+        core.background.spawn(trim_periodically(workers), what="giving memory back")
         metrics = await self._start_metrics(containers, stack)
         system = self._make_system_router()
         routes = [*system.routes(), *EventsRouter(core.events, self._archive).routes()]

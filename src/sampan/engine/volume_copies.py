@@ -21,7 +21,7 @@ from sampan.lib.concurrency.thread_streams import stream_from_thread, stream_to_
 from sampan.lib.concurrency.workers import await_completion
 from sampan.lib.go import gotime
 from sampan.lib.units import format_human_size
-from sampan.linux.sync import sync_folder
+from sampan.linux.sync import sync_file_system
 from sampan.store.disk import measure_allocated, measure_files
 from sampan.store.metadata import Documents
 from sampan.store.trees.members import NoSpace
@@ -192,7 +192,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
                 await self._check_empty(volume)
                 await self.claims.check_unused([location])  # no claim yet: the client may be slow
             await stream_to_thread(archive, partial(read_archive, draft))
-            await self.workers.run(sync_folder, draft)
+            await self.workers.run(sync_file_system, draft)
             if volume is None:
                 await self._create(name, draft)
             else:
@@ -262,7 +262,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
         progress.total_bytes = await self.workers.run(self._check_free_space, source, draft)
         async with self.claims.freeze_writers_checked(locations_to_pause):
             await self.sweeper.run_with_eviction(_copy_tree, source, draft, progress)
-        await self.workers.run(sync_folder, draft)
+        await self.workers.run(sync_file_system, draft)
         # Raises Cancelled, so that the caller doesn't commit a cancelled copy.
         progress.add_bytes(0)
 

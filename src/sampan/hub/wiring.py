@@ -47,7 +47,7 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.tasks import TaskGroup, background_tasks, run_periodically
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
-from sampan.linux.heap import give_back_memory
+from sampan.linux.heap import trim_periodically
 
 if TYPE_CHECKING:
     from sampan.hub.extras import HubExtras
@@ -147,7 +147,7 @@ class Hub:
         self._tasks = await exit_stack.enter_async_context(background_tasks())
         exit_stack.callback(self._collector.stop)
         self._tasks.create_task(self._run_low_space_gc())
-        self._tasks.create_task(give_back_memory(workers))
+        self._tasks.create_task(trim_periodically(workers))
         flush = partial(
             run_periodically,
             pulls.flush,

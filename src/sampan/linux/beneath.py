@@ -15,33 +15,33 @@ from pathlib import Path
 from sampan.linux import libc
 from sampan.linux.file_owner import get_current_owner
 
-_LINK_LIMIT = 40  # the kernel's MAXSYMLINKS
+_MAX_SYMLINKS = 40  # the kernel's MAXSYMLINKS
 
 
 def open_beneath(
-    root: Path | int, path: str, flags: int, mode: int = 0, *, refuse_exits: bool = False
+    root: Path | int, path: str, flags: int, mode: int = 0, *, reject_escapes: bool = False
 ) -> int:
     """Open `path` as if chrooted to `root`; absolute symlinks and ".." stay inside.
 
     The descriptor is close-on-exec. With O_CREAT the last component may be missing. With
-    `refuse_exits`, a path that would escape raises OSError (EXDEV).
+    `reject_escapes`, a path that would escape raises OSError (EXDEV).
     """
     _check_no_nul(path)
-    own = root if isinstance(root, int) else os.open(root, os.O_PATH | os.O_CLOEXEC)
+    root_fd = root if isinstance(root, int) else os.open(root, os.O_PATH | os.O_CLOEXEC)
     try:
-        scope = libc.RESOLVE_BENEATH if refuse_exits else libc.RESOLVE_IN_ROOT
+        scope = libc.RESOLVE_BENEATH if reject_escapes else libc.RESOLVE_IN_ROOT
         resolve = scope | libc.RESOLVE_NO_MAGICLINKS
         name = path.lstrip("/") or "."
         while True:
             try:
-                return libc.openat2(own, name, flags, mode, resolve)
+                return libc.openat2(root_fd, name, flags, mode, resolve)
             except OSError as error:
                 # EAGAIN: a rename elsewhere raced with ".."; the kernel asks to try again
                 if error.errno != errno.EAGAIN:
                     raise
     finally:
         if not isinstance(root, int):
-            os.close(own)
+            os.close(root_fd)
 
 
 def _check_no_nul(path: str) -> None:
@@ -58,9 +58,9 @@ def resolve_beneath(root: Path, path: str) -> Path:
     """
     base = os.fspath(root)
 
-    def read_link(place: list[str]) -> str | None:
+    def read_link(parts: list[str]) -> str | None:
         try:
-            return os.readlink("/".join([base, *place]))  # noqa: PTH115 - hot, and no Path
+            return os.readlink("/".join([base, *parts]))  # noqa: PTH115 - hot, and no Path
         except OSError:  # not a symlink, or missing
             return None
 
@@ -70,28 +70,28 @@ def resolve_beneath(root: Path, path: str) -> Path:
 def follow_links(path: str, read_link: Callable[[list[str]], str | None]) -> list[str]:
     """Resolve `path` with `read_link`, and return its components. Raises OSError (ELOOP)."""
     _check_no_nul(path)
-    done: list[str] = []
-    rest = path.split("/")[::-1]
-    links = 0
-    while rest:
-        part = rest.pop()
+    resolved: list[str] = []
+    pending = path.split("/")[::-1]
+    symlink_count = 0
+    while pending:
+        part = pending.pop()
         if part in {"", "."}:
             continue
         if part == "..":
-            del done[-1:]
+            del resolved[-1:]
             continue
-        done.append(part)
-        link = read_link(done)
+        resolved.append(part)
+        link = read_link(resolved)
         if link is None:
             continue
-        done.pop()
-        links += 1
-        if links > _LINK_LIMIT:
+        resolved.pop()
+        symlink_count += 1
+        if symlink_count > _MAX_SYMLINKS:
             raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
         if link.startswith("/"):
-            done.clear()
-        rest.extend(link.split("/")[::-1])
-    return done
+            resolved.clear()
+        pending.extend(link.split("/")[::-1])
+    return resolved
 
 
 def make_dirs_beneath(
@@ -106,15 +106,15 @@ def make_dirs_beneath(
     current = os.open(root, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         for part in resolved.relative_to(root).parts:
-            made = False
+            created = False
             with suppress(FileExistsError):
                 os.mkdir(part, mode, dir_fd=current)
-                made = True
+                created = True
             flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
             child = os.open(part, flags, dir_fd=current)
             os.close(current)
             current = child
-            if made:
+            if created:
                 os.fchmod(current, mode)
                 os.fchown(current, *(owner or get_current_owner()))
     finally:
@@ -134,13 +134,13 @@ def open_regular_beneath(root: Path | int, path: str) -> int:
 
     The type is checked first, because opening a device or FIFO can have side effects.
     """
-    held = open_beneath(root, path, os.O_PATH)
+    path_fd = open_beneath(root, path, os.O_PATH)
     try:
-        if not stat.S_ISREG(os.fstat(held).st_mode):
+        if not stat.S_ISREG(os.fstat(path_fd).st_mode):
             raise OSError(errno.EINVAL, "not a regular file", path)
-        return os.open(f"/proc/self/fd/{held}", os.O_RDONLY | os.O_CLOEXEC)
+        return os.open(f"/proc/self/fd/{path_fd}", os.O_RDONLY | os.O_CLOEXEC)
     finally:
-        os.close(held)
+        os.close(path_fd)
 
 
 def open_target_beneath(root: Path, path: str, *, directory: bool) -> int:
@@ -156,11 +156,11 @@ def open_target_beneath(root: Path, path: str, *, directory: bool) -> int:
     make_parents_beneath(root, inside)
     with suppress(FileExistsError):
         os.close(open_beneath(root, inside, os.O_CREAT | os.O_EXCL, 0o644))
-    descriptor = open_beneath(root, path, os.O_PATH)
-    if stat.S_ISDIR(os.fstat(descriptor).st_mode):
-        os.close(descriptor)
+    fd = open_beneath(root, path, os.O_PATH)
+    if stat.S_ISDIR(os.fstat(fd).st_mode):
+        os.close(fd)
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), path)
-    return descriptor
+    return fd
 
 
 def bind_beneath(source: Path, root: Path, path: str, *, readonly: bool = False) -> None:

@@ -53,20 +53,20 @@ class GroupStats(Struct, frozen=True, kw_only=True):
 
 
 def read_stats(layout: CgroupLayout, group: str) -> GroupStats:
-    if layout.version is CgroupVersion.V2 and (folder := layout.folder(group, "")):
+    if layout.version is CgroupVersion.V2 and (directory := layout.find_directory(group, "")):
         return GroupStats(
-            cpu=_read_cpu_v2(folder),
-            memory=_read_memory_v2(folder),
-            pids=_read_number(folder / "pids.current"),
-            pids_limit=_read_number(folder / "pids.max"),
-            io_bytes=tuple(_read_io_v2(folder, {"rbytes": "read", "wbytes": "write"})),
-            io_operations=tuple(_read_io_v2(folder, {"rios": "read", "wios": "write"})),
+            cpu=_read_cpu_v2(directory),
+            memory=_read_memory_v2(directory),
+            pids=_read_number(directory / "pids.current"),
+            pids_limit=_read_number(directory / "pids.max"),
+            io_bytes=tuple(_read_io_v2(directory, {"rbytes": "read", "wbytes": "write"})),
+            io_operations=tuple(_read_io_v2(directory, {"rios": "read", "wios": "write"})),
         )
-    pids = layout.folder(group, "pids")
-    blkio = layout.folder(group, "blkio")
+    pids = layout.find_directory(group, "pids")
+    blkio = layout.find_directory(group, "blkio")
     return GroupStats(
         cpu=_read_cpu_v1(layout, group),
-        memory=_read_memory_v1(layout.folder(group, "memory")),
+        memory=_read_memory_v1(layout.find_directory(group, "memory")),
         pids=_read_number(pids / "pids.current") if pids else 0,
         pids_limit=_read_number(pids / "pids.max") if pids else 0,
         io_bytes=tuple(_read_io_v1(blkio, "io_service_bytes")),
@@ -93,11 +93,11 @@ def read_usage(layout: CgroupLayout, group: str) -> tuple[int, int]:
 
     if is_unified := layout.version is CgroupVersion.V2:
         cpu_ns = 1000 * read("", "cpu.stat", b"usage_usec ")
-        used = read("", "memory.current")
-        return cpu_ns, max(0, used - read("", "memory.stat", b"\ninactive_file "))
-    used = read("memory", "memory.usage_in_bytes")
-    idle = read("memory", "memory.stat", b"\ntotal_inactive_file ")
-    return read("cpuacct", "cpuacct.usage"), max(0, used - idle)
+        usage_bytes = read("", "memory.current")
+        return cpu_ns, max(0, usage_bytes - read("", "memory.stat", b"\ninactive_file "))
+    usage_bytes = read("memory", "memory.usage_in_bytes")
+    inactive = read("memory", "memory.stat", b"\ntotal_inactive_file ")
+    return read("cpuacct", "cpuacct.usage"), max(0, usage_bytes - inactive)
 
 
 def _read_text(path: Path) -> str:
@@ -121,25 +121,25 @@ def _read_rows(path: Path) -> dict[str, int]:
 
 
 def _read_cpu_v1(layout: CgroupLayout, group: str) -> CgroupCpuStats:
-    account = layout.folder(group, "cpuacct")
-    if account is None:
+    cpuacct = layout.find_directory(group, "cpuacct")
+    if cpuacct is None:
         return CgroupCpuStats()
-    ticks = _read_rows(account / "cpuacct.stat")
-    cpu = layout.folder(group, "cpu")
+    ticks = _read_rows(cpuacct / "cpuacct.stat")
+    cpu = layout.find_directory(group, "cpu")
     throttling = _read_rows(cpu / "cpu.stat") if cpu else {}
     return CgroupCpuStats(
-        total_ns=_read_number(account / "cpuacct.usage"),
+        total_ns=_read_number(cpuacct / "cpuacct.usage"),
         user_ns=ticks.get("user", 0) * _TICK_NS,
         kernel_ns=ticks.get("system", 0) * _TICK_NS,
-        per_cpu_ns=tuple(map(int, (account / "cpuacct.usage_percpu").read_text().split())),
+        per_cpu_ns=tuple(map(int, (cpuacct / "cpuacct.usage_percpu").read_text().split())),
         periods=throttling.get("nr_periods", 0),
         throttled_periods=throttling.get("nr_throttled", 0),
         throttled_ns=throttling.get("throttled_time", 0),
     )
 
 
-def _read_cpu_v2(folder: Path) -> CgroupCpuStats:
-    rows = _read_rows(folder / "cpu.stat")
+def _read_cpu_v2(directory: Path) -> CgroupCpuStats:
+    rows = _read_rows(directory / "cpu.stat")
     return CgroupCpuStats(
         total_ns=rows.get("usage_usec", 0) * 1000,
         user_ns=rows.get("user_usec", 0) * 1000,
@@ -150,33 +150,37 @@ def _read_cpu_v2(folder: Path) -> CgroupCpuStats:
     )
 
 
-def _read_memory_v1(folder: Path | None) -> CgroupMemoryStats:
-    if folder is None:
+def _read_memory_v1(directory: Path | None) -> CgroupMemoryStats:
+    if directory is None:
         return CgroupMemoryStats()
-    limit = _read_number(folder / "memory.limit_in_bytes")
+    limit = _read_number(directory / "memory.limit_in_bytes")
     return CgroupMemoryStats(
-        usage_bytes=_read_number(folder / "memory.usage_in_bytes"),
-        max_usage_bytes=_read_number(folder / "memory.max_usage_in_bytes"),
+        usage_bytes=_read_number(directory / "memory.usage_in_bytes"),
+        max_usage_bytes=_read_number(directory / "memory.max_usage_in_bytes"),
         limit_bytes=0 if limit >= 1 << 62 else limit,
-        failures=_read_number(folder / "memory.failcnt"),
-        details=_read_rows(folder / "memory.stat"),
+        failures=_read_number(directory / "memory.failcnt"),
+        details=_read_rows(directory / "memory.stat"),
     )
 
 
-def _read_memory_v2(folder: Path) -> CgroupMemoryStats:
+def _read_memory_v2(directory: Path) -> CgroupMemoryStats:
     return CgroupMemoryStats(
-        usage_bytes=_read_number(folder / "memory.current"),
-        max_usage_bytes=_read_number(folder / "memory.peak"),
-        limit_bytes=_read_number(folder / "memory.max"),
-        failures=_read_rows(folder / "memory.events").get("oom", 0),
-        details=_read_rows(folder / "memory.stat"),
+        usage_bytes=_read_number(directory / "memory.current"),
+        max_usage_bytes=_read_number(directory / "memory.peak"),
+        limit_bytes=_read_number(directory / "memory.max"),
+        failures=_read_rows(directory / "memory.events").get("oom", 0),
+        details=_read_rows(directory / "memory.stat"),
     )
 
 
-def _read_io_v1(folder: Path | None, name: str) -> Iterator[IoEntry]:
+def _read_io_v1(directory: Path | None, name: str) -> Iterator[IoEntry]:
     names = (f"blkio.throttle.{name}_recursive", f"blkio.{name}_recursive")
     path = next(
-        (folder / file_name for file_name in names if folder and (folder / file_name).exists()),
+        (
+            directory / file_name
+            for file_name in names
+            if directory and (directory / file_name).exists()
+        ),
         None,
     )
     for line in path.read_text().splitlines() if path else ():
@@ -186,12 +190,12 @@ def _read_io_v1(folder: Path | None, name: str) -> Iterator[IoEntry]:
             yield IoEntry(int(major), int(minor), row[1], int(row[2]))
 
 
-def _read_io_v2(folder: Path, wanted: dict[str, str]) -> Iterator[IoEntry]:
+def _read_io_v2(directory: Path, operations: dict[str, str]) -> Iterator[IoEntry]:
     """Yield the per-device counters of `io.stat`; `operations` maps keys to operation names."""
-    for line in _read_text(folder / "io.stat").splitlines():
+    for line in _read_text(directory / "io.stat").splitlines():
         device, *pairs = line.split()
         major, _, minor = device.partition(":")
         values = dict(pair.split("=", 1) for pair in pairs if "=" in pair)
-        for key, operation in wanted.items():
+        for key, operation in operations.items():
             if key in values:
                 yield IoEntry(int(major), int(minor), operation, int(values[key]))

@@ -6,9 +6,9 @@ what is mounted where; the functions of cgroup_stats.py and the methods here tak
 OCI runtime creates and removes a container's group; this module reads and updates groups, and
 cleans up leftover ones.
 
-crun refuses hybrid mode while v2 still has controllers. `mount_missing` gives each of them its own
-v1 hierarchy, as Debian's cgroupfs-mount does. These mounts belong to the host and are never
-removed.
+crun refuses hybrid mode while v2 still has controllers. `mount_missing_controllers` gives each of
+them its own v1 hierarchy, as Debian's cgroupfs-mount does. These mounts belong to the host and are
+never removed.
 """
 
 import math
@@ -34,8 +34,8 @@ _V1_DEVICE_FILES = {
     "wiops": "blkio.throttle.write_iops_device",
     "weight": "blkio.weight_device",
 }
-_SWAP = {"memory.memsw.limit_in_bytes", "memory.swap.max"}
-_CLEARING_S = 5
+_SWAP_FILES = {"memory.memsw.limit_in_bytes", "memory.swap.max"}
+_KILL_TIMEOUT_S = 5
 _CPU_PERIOD_US = 100_000  # the kernel's default
 
 
@@ -131,57 +131,58 @@ class CgroupLayout(Struct, frozen=True):
             return ()
         return tuple((self.unified / "cgroup.controllers").read_text().split())
 
-    def drop_hierarchies(self) -> "CgroupLayout":
+    def without_hierarchies(self) -> "CgroupLayout":
         """Return the layout of an engine that may write to no group."""
         return CgroupLayout(self.version, {}, None)
 
-    def has(self, controller: str) -> bool:
+    def has_controller(self, controller: str) -> bool:
         if self.version is CgroupVersion.V2 and self.unified is not None:
             return controller in (self.unified / "cgroup.controllers").read_text().split()
         return controller in self.controllers
 
-    def folder(self, group: str, controller: str) -> Path | None:
+    def find_directory(self, group: str, controller: str) -> Path | None:
         """Return the group's directory for a controller (ignored in v2); None if not mounted."""
         base = (
             self.unified if self.version is CgroupVersion.V2 else self.controllers.get(controller)
         )
         return None if base is None else base / group.lstrip("/")
 
-    def folders(self, group: str) -> list[Path]:
+    def list_directories(self, group: str) -> list[Path]:
         """Return the group's directory in every hierarchy, without duplicates."""
         bases = {*self.controllers.values(), *([self.unified] if self.unified else [])}
         return [base / group.lstrip("/") for base in sorted(bases)]
 
-    def list_tracking_folders(self, group: str) -> list[Path]:
+    def list_tracking_directories(self, group: str) -> list[Path]:
         """Return the group's directories in the hierarchies where systemd tracks processes."""
         bases = (self.controllers.get("systemd"), self.unified)
         return [base / group.lstrip("/") for base in bases if base is not None]
 
-    def oom_file(self, group: str) -> Path | None:
+    def find_oom_file(self, group: str) -> Path | None:
         """Return a file with an `oom_kill N` row that counts the group's OOM kills."""
-        folder = self.folder(group, "memory")
+        directory = self.find_directory(group, "memory")
         name = "memory.events" if self.version is CgroupVersion.V2 else "memory.oom_control"
-        return None if folder is None else folder / name
+        return None if directory is None else directory / name
 
-    def processes(self, group: str) -> list[int]:
+    def list_pids(self, group: str) -> list[int]:
         """Return the pids in the group and below it."""
         pids: set[int] = set()
-        folder = self.folder(group, "devices")  # in v1, every container is in this hierarchy
-        for below, _, _ in os.walk(folder) if folder else ():
+        # In v1, every container is in this hierarchy.
+        directory = self.find_directory(group, "devices")
+        for subgroup, _, _ in os.walk(directory) if directory else ():
             with suppress(OSError):
-                pids.update(map(int, (Path(below) / "cgroup.procs").read_text().split()))
+                pids.update(map(int, (Path(subgroup) / "cgroup.procs").read_text().split()))
         return sorted(pids)
 
     def remove(self, group: str) -> None:
         """Remove the group and its subgroups in every hierarchy. Raises OSError if one is busy."""
-        for folder in self.folders(group):
-            for below, _, _ in os.walk(folder, topdown=False):
-                Path(below).rmdir()
+        for directory in self.list_directories(group):
+            for subgroup, _, _ in os.walk(directory, topdown=False):
+                Path(subgroup).rmdir()
 
-    def clear(self, group: str) -> None:
+    def kill_and_remove(self, group: str) -> None:
         """Kill the group's processes and remove it. Blocks; raises OSError if it stays busy."""
-        deadline = time.monotonic() + _CLEARING_S
-        while (pids := self.processes(group)) and time.monotonic() < deadline:
+        deadline = time.monotonic() + _KILL_TIMEOUT_S
+        while (pids := self.list_pids(group)) and time.monotonic() < deadline:
             for pid in filter(None, pids):  # 0 is a process of another pid namespace
                 with suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
@@ -194,8 +195,10 @@ class CgroupLayout(Struct, frozen=True):
         Raises Internal if a setting is missing or rejected; earlier writes are not reverted.
         Missing swap settings are skipped.
         """
-        as_settings = render_v2_settings if self.version is CgroupVersion.V2 else render_v1_settings
-        settings = as_settings(limits)
+        render_settings = (
+            render_v2_settings if self.version is CgroupVersion.V2 else render_v1_settings
+        )
+        settings = render_settings(limits)
         if "io.weight" in settings and self._find_setting(group, "io.bfq.weight"):
             del settings["io.weight"]  # BFQ's weight takes effect, and has its own range
             settings["io.bfq.weight"] = str(limits.blkio_weight)
@@ -206,13 +209,13 @@ class CgroupLayout(Struct, frozen=True):
         for name, value in (*settings.items(), *devices):
             if file := self._find_setting(group, name):
                 _write(file, value)
-            elif name not in _SWAP:  # without swap accounting, limit only memory, as at start
+            elif name not in _SWAP_FILES:  # without swap accounting, limit only memory, as at start
                 raise Internal(f"this kernel has no cgroup setting {name}")
 
     def _find_setting(self, group: str, name: str) -> Path | None:
         """Return the path of the group's file `name`, like `memory.max`, or None."""
-        folder = self.folder(group, name.partition(".")[0])
-        return folder / name if folder is not None and (folder / name).exists() else None
+        directory = self.find_directory(group, name.partition(".")[0])
+        return directory / name if directory is not None and (directory / name).exists() else None
 
     def _render_device_limit(self, limit: DeviceLimit) -> tuple[str, str]:
         """Return the file name and the line that set one device's limit."""
@@ -230,8 +233,8 @@ class CgroupLayout(Struct, frozen=True):
         swap = self._find_setting(group, "memory.memsw.limit_in_bytes")
         if limits.memory_swap_bytes is None or swap is None:
             return False
-        now = int(swap.read_text())
-        return limits.memory_swap_bytes == -1 or limits.memory_swap_bytes > now
+        current = int(swap.read_text())
+        return limits.memory_swap_bytes == -1 or limits.memory_swap_bytes > current
 
 
 def _write(setting: Path, value: str) -> None:
@@ -239,8 +242,8 @@ def _write(setting: Path, value: str) -> None:
     try:
         setting.write_text(value)
     except OSError as error:
-        why = os.strerror(error.errno or 0).lower()
-        raise Internal(f"writing {value} to {setting.name}: {why}") from error
+        reason = os.strerror(error.errno or 0).lower()
+        raise Internal(f"writing {value} to {setting.name}: {reason}") from error
 
 
 def render_v1_settings(limits: CgroupLimits) -> dict[str, str]:
@@ -266,16 +269,16 @@ def render_v2_settings(limits: CgroupLimits) -> dict[str, str]:
     """Return the values to write by cgroup v2 file name."""
     settings: dict[str, str] = {}
 
-    def limit(name: str, value: int | None) -> None:
+    def set_limit(name: str, value: int | None) -> None:
         if value is not None:
             settings[name] = "max" if value < 0 else str(value)
 
-    limit("memory.max", limits.memory_bytes)
+    set_limit("memory.max", limits.memory_bytes)
     swap = limits.memory_swap_bytes
     if swap is not None and swap >= 0:  # version 2 counts swap alone
         swap = max(0, swap - max(0, limits.memory_bytes or 0))
-    limit("memory.swap.max", swap)
-    limit("memory.low", limits.memory_reservation_bytes)
+    set_limit("memory.swap.max", swap)
+    set_limit("memory.low", limits.memory_reservation_bytes)
     if limits.cpu_shares:
         settings["cpu.weight"] = str(convert_cpu_shares(limits.cpu_shares))
     if limits.cpu_quota_us is not None or limits.cpu_period_us is not None:
@@ -286,7 +289,7 @@ def render_v2_settings(limits: CgroupLimits) -> dict[str, str]:
         settings["cpuset.cpus"] = limits.cpuset_cpus
     if limits.cpuset_mems is not None:
         settings["cpuset.mems"] = limits.cpuset_mems
-    limit("pids.max", limits.pids)
+    set_limit("pids.max", limits.pids)
     if limits.blkio_weight:
         # from 10..1000 to 1..10000, as the OCI runtimes do
         settings["io.weight"] = str(1 + (limits.blkio_weight - 10) * 9999 // 990)
@@ -313,13 +316,15 @@ def find_own_procs_file(layout: CgroupLayout) -> Path | None:
         if names and layout.version is CgroupVersion.V2:  # a v1 hierarchy hidden by the v2 mount
             continue
         for controller in names.split(","):
-            folder = layout.folder(group.removeprefix(layout.top), controller.removeprefix("name="))
-            if folder is not None and (folder / "cgroup.procs").exists():
-                return folder / "cgroup.procs"
+            directory = layout.find_directory(
+                group.removeprefix(layout.top), controller.removeprefix("name=")
+            )
+            if directory is not None and (directory / "cgroup.procs").exists():
+                return directory / "cgroup.procs"
     return None
 
 
-def mount_missing(layout: CgroupLayout) -> tuple[CgroupLayout, tuple[str, ...]]:
+def mount_missing_controllers(layout: CgroupLayout) -> tuple[CgroupLayout, tuple[str, ...]]:
     """Give controllers that hybrid mode leaves to version 2 their own version 1 hierarchy.
 
     Returns the new layout and the controllers that couldn't be moved (in use, or not permitted);

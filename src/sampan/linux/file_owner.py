@@ -9,12 +9,12 @@ from contextlib import contextmanager
 
 from sampan.linux import libc
 
-_NOBODY_NEW = 2**32 - 1  # with it, setfsuid changes nothing and returns the current id
+_INVALID_ID = 2**32 - 1  # with it, setfsuid changes nothing and returns the current id
 
 
 def get_current_owner() -> tuple[int, int]:
     """Return the uid and gid that the calling thread's new files get."""
-    return libc.setfsuid(_NOBODY_NEW), libc.setfsgid(_NOBODY_NEW)
+    return libc.setfsuid(_INVALID_ID), libc.setfsgid(_INVALID_ID)
 
 
 @contextmanager
@@ -26,13 +26,13 @@ def act_as(owner: tuple[int, int] | None) -> Iterator[None]:
     if owner is None:
         yield
         return
-    powers = libc.capget()
+    capabilities = libc.capget()
     uid = libc.setfsuid(owner[0])
     gid = libc.setfsgid(owner[1])
     try:
-        libc.capset(powers)  # setfsuid cleared the file system capabilities
+        libc.capset(capabilities)  # setfsuid cleared the file system capabilities
         yield
     finally:
         libc.setfsgid(gid)
         libc.setfsuid(uid)
-        libc.capset(powers)
+        libc.capset(capabilities)

@@ -2,7 +2,7 @@
 
 A build, a push or many starts briefly use megabytes. glibc keeps freed memory between allocated
 chunks; `malloc_trim` releases its free pages. glibc also gives threads their own arenas, up to
-eight per CPU, which `share_one_heap` prevents. With other C libraries both do nothing.
+eight per CPU, which `use_single_arena` prevents. With other C libraries both do nothing.
 """
 
 import ctypes
@@ -13,8 +13,8 @@ from functools import partial
 from sampan.lib.concurrency.tasks import run_periodically
 from sampan.lib.concurrency.workers import Workers
 
-EVERY_S = 15.0
-WORK_S = 0.5  # minimum CPU time between trims; less work frees too little
+TRIM_INTERVAL_S = 15.0
+MIN_CPU_TIME_S = 0.5  # minimum CPU time between trims; less work frees too little
 M_ARENA_MAX = -8  # malloc.h
 
 
@@ -24,7 +24,7 @@ def find_trim() -> Callable[[], object] | None:
     return None if trim is None else partial(trim, ctypes.c_size_t(0))
 
 
-def share_one_heap() -> None:
+def use_single_arena() -> None:
     """Make glibc use one heap for all threads. Call it before any thread starts."""
     set_option = getattr(ctypes.CDLL(None), "mallopt", None)
     if set_option is not None:
@@ -38,24 +38,27 @@ class Heap:
         self,
         trim: Callable[[], object] | None,
         workers: Workers,
-        spent_s: Callable[[], float] = time.process_time,
+        cpu_time_s: Callable[[], float] = time.process_time,
     ) -> None:
         self._trim = trim
         self._workers = workers
-        self._spent_s = spent_s
-        self._last_s = 0.0
+        self._cpu_time_s = cpu_time_s
+        self._last_trim_cpu_s = 0.0
 
-    async def tidy(self) -> None:
+    async def trim_if_due(self) -> None:
         """Return free pages to the kernel, if enough CPU time was used since the last trim."""
-        if self._trim is not None and self._spent_s() - self._last_s >= WORK_S:
+        if self._trim is not None and self._cpu_time_s() - self._last_trim_cpu_s >= MIN_CPU_TIME_S:
             await self._workers.run(self._trim)
-            self._last_s = self._spent_s()
+            self._last_trim_cpu_s = self._cpu_time_s()
 
 
-async def give_back_memory(workers: Workers) -> None:
-    """Return free heap pages to the kernel every `EVERY_S`, until cancelled."""
+async def trim_periodically(workers: Workers) -> None:
+    """Return free heap pages to the kernel every `TRIM_INTERVAL_S`, until cancelled."""
     heap = Heap(find_trim(), workers)
-    complaint = "memory not given back"
+    error_message = "memory not given back"
     await run_periodically(
-        heap.tidy, interval_s=EVERY_S, initial_delay_s=EVERY_S, error_message=complaint
+        heap.trim_if_due,
+        interval_s=TRIM_INTERVAL_S,
+        initial_delay_s=TRIM_INTERVAL_S,
+        error_message=error_message,
     )

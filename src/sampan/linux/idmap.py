@@ -9,7 +9,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-OVERFLOW = 65534  # "nobody": what the kernel shows for an unmapped id
+OVERFLOW_ID = 65534  # "nobody": what the kernel shows for an unmapped id
 
 
 class IdRange(Struct, frozen=True):
@@ -25,29 +25,29 @@ class IdMap(Struct, frozen=True):
     @property
     def root(self) -> tuple[int, int]:
         """The host uid and gid of the namespace's root."""
-        return self.outside(0, 0)
+        return self.to_host(0, 0)
 
-    def outside(self, uid: int, gid: int) -> tuple[int, int]:
+    def to_host(self, uid: int, gid: int) -> tuple[int, int]:
         """Translate a uid and gid of the namespace to host ids; unmapped ones become 65534."""
         return _translate(uid, _map_outward(self.uids)), _translate(gid, _map_outward(self.gids))
 
-    def inside(self, uid: int, gid: int) -> tuple[int, int]:
+    def to_namespace(self, uid: int, gid: int) -> tuple[int, int]:
         """Translate a host uid and gid to the namespace's ids; unmapped ones become 65534."""
         return _translate(uid, _map_inward(self.uids)), _translate(gid, _map_inward(self.gids))
 
-    def has(self, uid: int, gid: int) -> bool:
+    def is_mapped(self, uid: int, gid: int) -> bool:
         """Return whether the namespace has this user and this group."""
-        return self.inside(*self.outside(uid, gid)) == (uid, gid)
+        return self.to_namespace(*self.to_host(uid, gid)) == (uid, gid)
 
     @property
     def last_gid(self) -> int:
         """The highest gid up to which all groups from 0 are mapped."""
-        following = 0
+        next_gid = 0
         for gid in sorted(self.gids, key=lambda id_range: id_range.inside):
-            if gid.inside != following:
+            if gid.inside != next_gid:
                 break
-            following += gid.count
-        return following - 1
+            next_gid += gid.count
+        return next_gid - 1
 
 
 def read(pid: int, proc: Path = Path("/proc")) -> IdMap | None:
@@ -79,8 +79,8 @@ def _map_inward(ranges: Sequence[IdRange]) -> Iterable[tuple[int, int, int]]:
 
 
 def _translate(number: int, ranges: Iterable[tuple[int, int, int]]) -> int:
-    """Map an id through (start, target, count) ranges; an unmapped one becomes OVERFLOW."""
+    """Map an id through (start, target, count) ranges; an unmapped one becomes OVERFLOW_ID."""
     for start, target, count in ranges:
         if start <= number < start + count:
             return target + number - start
-    return OVERFLOW
+    return OVERFLOW_ID

@@ -19,16 +19,16 @@ _NONBLOCK_CLOEXEC = os.O_NONBLOCK | os.O_CLOEXEC
 _READ_BYTES = 1 << 16
 
 
-class FolderWatch:
+class DirectoryWatch:
     """A context manager that reports when a directory's files are created, changed or removed."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         """Start watching. Raises OSError (EMFILE: the user has too many inotify instances)."""
         self._fd = _libc.inotify_init1(_NONBLOCK_CLOEXEC)
         if self._fd < 0:
             raise make_error("inotify_init1")
         mask = IN_MODIFY | IN_CLOSE_WRITE | IN_MOVED_FROM | IN_MOVED_TO | IN_CREATE | IN_DELETE
-        if _libc.inotify_add_watch(self._fd, os.fsencode(folder), mask) < 0:
+        if _libc.inotify_add_watch(self._fd, os.fsencode(directory), mask) < 0:
             error = make_error("inotify_add_watch")
             os.close(self._fd)
             raise error
@@ -42,7 +42,7 @@ class FolderWatch:
         asyncio.get_running_loop().remove_reader(self._fd)
         os.close(self._fd)
 
-    async def changed(self) -> None:
+    async def wait_for_change(self) -> None:
         """Wait until the directory has changed since the previous call returned."""
         await self._changed.wait()
         self._changed.clear()
@@ -58,5 +58,5 @@ class FolderWatch:
 
 def make_error(subject: str) -> OSError:
     """Return the error of the last failed C call; `subject` is a path or the call's name."""
-    number = ctypes.get_errno()
-    return OSError(number, os.strerror(number), subject)
+    code = ctypes.get_errno()
+    return OSError(code, os.strerror(code), subject)

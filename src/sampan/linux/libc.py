@@ -94,13 +94,13 @@ _libc.mount.argtypes = [*[ctypes.c_char_p] * 3, ctypes.c_ulong, ctypes.c_char_p]
 StrPath = str | os.PathLike[str]
 
 
-def _raise(name: str, path: StrPath | None = None) -> None:
+def _raise_errno(name: str, path: StrPath | None = None) -> None:
     """Raise the C library's errno as an OSError of the system call `name`."""
-    number = ctypes.get_errno()
-    text = f"{name}: {os.strerror(number)}"
+    code = ctypes.get_errno()
+    text = f"{name}: {os.strerror(code)}"
     if path is None:
-        raise OSError(number, text)
-    raise OSError(number, text, os.fspath(path))
+        raise OSError(code, text)
+    raise OSError(code, text, os.fspath(path))
 
 
 def _syscall(name: str, path: StrPath | None, number: int, *args: int | bytes | None) -> int:
@@ -108,7 +108,7 @@ def _syscall(name: str, path: StrPath | None, number: int, *args: int | bytes | 
     converted = [ctypes.c_long(arg) if isinstance(arg, int) else arg for arg in args]
     result: int = _libc.syscall(ctypes.c_long(number), *converted)
     if result < 0:
-        _raise(name, path)
+        _raise_errno(name, path)
     return result
 
 
@@ -122,18 +122,18 @@ def mount(source: StrPath, target: StrPath, fstype: str, flags: int = 0, data: s
         os.fsencode(data) or None,
     )
     if result < 0:
-        _raise("mount", target)
+        _raise_errno("mount", target)
 
 
 def umount2(target: StrPath, flags: int = 0) -> None:
     if _libc.umount2(os.fsencode(target), flags) < 0:
-        _raise("umount2", target)
+        _raise_errno("umount2", target)
 
 
 def exchange(dirfd: int, path: StrPath, other_dirfd: int, other: StrPath) -> None:
     """Swap two files or directories atomically."""
     if _libc.renameat2(dirfd, os.fsencode(path), other_dirfd, os.fsencode(other), _RENAME_EXCHANGE):
-        _raise("renameat2", other)
+        _raise_errno("renameat2", other)
 
 
 def punch_hole(descriptor: int, offset: int, size_bytes: int) -> None:
@@ -142,7 +142,7 @@ def punch_hole(descriptor: int, offset: int, size_bytes: int) -> None:
     start = ctypes.c_int64(offset)
     length = ctypes.c_int64(size_bytes)
     if _libc.fallocate64(descriptor, mode, start, length) < 0:
-        _raise("fallocate")
+        _raise_errno("fallocate")
 
 
 def memfd_create(name: str, flags: int = 0) -> int:
@@ -151,7 +151,7 @@ def memfd_create(name: str, flags: int = 0) -> int:
         os.fsencode(name), flags | _MFD_CLOEXEC | _MFD_ALLOW_SEALING
     )
     if descriptor < 0:
-        _raise("memfd_create")
+        _raise_errno("memfd_create")
     return descriptor
 
 
@@ -159,20 +159,20 @@ def pidfd_open(pid: int) -> int:
     return _syscall("pidfd_open", None, _NR_PIDFD_OPEN, pid, 0)
 
 
-def pidfd_send_signal(descriptor: int, number: int) -> None:
-    _syscall("pidfd_send_signal", None, _NR_PIDFD_SEND_SIGNAL, descriptor, number, None, 0)
+def pidfd_send_signal(descriptor: int, signum: int) -> None:
+    _syscall("pidfd_send_signal", None, _NR_PIDFD_SEND_SIGNAL, descriptor, signum, None, 0)
 
 
 def unshare(flags: int) -> None:
     """Give the calling thread namespaces (or a working directory) of its own."""
     if _libc.unshare(flags) < 0:
-        _raise("unshare")
+        _raise_errno("unshare")
 
 
 def setns(descriptor: int, kind: int) -> None:
     """Move the calling thread into the namespace behind `descriptor`."""
     if _libc.setns(descriptor, kind) < 0:
-        _raise("setns")
+        _raise_errno("setns")
 
 
 def setfsuid(uid: int) -> int:
@@ -188,13 +188,13 @@ def capget() -> bytes:
     """Return the calling thread's capabilities, for `capset`."""
     sets = ctypes.create_string_buffer(_CAPABILITIES_BYTES)
     if _libc.capget(struct.pack("=Ii", _CAPABILITY_VERSION, 0), sets) < 0:
-        _raise("capget")
+        _raise_errno("capget")
     return sets.raw
 
 
 def capset(sets: bytes) -> None:
     if _libc.capset(struct.pack("=Ii", _CAPABILITY_VERSION, 0), sets) < 0:
-        _raise("capset")
+        _raise_errno("capset")
 
 
 def open_tree(dirfd: int, path: StrPath, flags: int) -> int:

@@ -18,16 +18,16 @@ class HostMount(Struct, frozen=True):
 
 def find_mount(path: Path) -> HostMount:
     """Return the topmost mount that contains `path`, following symlinks."""
-    wanted = str(path.resolve())
+    resolved = str(path.resolve())
     best = HostMount("/", shared=False, slave=False)
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         fields = line.split(" ")
-        point = _OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[4])
-        covers = point in {"/", wanted} or wanted.startswith(f"{point}/")
-        if covers and len(point) >= len(best.point):  # the last one is on top
+        mount_point = _OCTAL.sub(lambda match: chr(int(match[1], 8)), fields[4])
+        contains_path = mount_point in {"/", resolved} or resolved.startswith(f"{mount_point}/")
+        if contains_path and len(mount_point) >= len(best.point):  # the last one is on top
             optional = fields[6 : fields.index("-", 6)]
             best = HostMount(
-                point,
+                mount_point,
                 shared=any(field.startswith("shared:") for field in optional),
                 slave=any(field.startswith("master:") for field in optional),
                 fstype=fields[fields.index("-", 6) + 1],

@@ -24,7 +24,7 @@ from sampan.linux.file_owner import act_as
 
 _PAGE_BYTES = 4096  # mount(2) copies one page of data; the last byte is its NUL
 
-_SET = {
+_SET_FLAGS = {
     "ro": libc.MS_RDONLY,
     "nosuid": libc.MS_NOSUID,
     "nodev": libc.MS_NODEV,
@@ -42,7 +42,7 @@ _SET = {
     "bind": libc.MS_BIND,
     "rbind": libc.MS_BIND | libc.MS_REC,
 }
-_CLEAR = {
+_CLEAR_FLAGS = {
     "rw": libc.MS_RDONLY,
     "suid": libc.MS_NOSUID,
     "dev": libc.MS_NODEV,
@@ -56,7 +56,7 @@ _CLEAR = {
     "nolazytime": libc.MS_LAZYTIME,
     "defaults": 0,
 }
-_PROPAGATION = {
+_PROPAGATION_FLAGS = {
     "private": libc.MS_PRIVATE,
     "shared": libc.MS_SHARED,
     "slave": libc.MS_SLAVE,
@@ -68,7 +68,7 @@ _PROPAGATION = {
 }
 
 
-_LOCKED = {
+_LOCKED_FLAGS = {
     "ro": os.ST_RDONLY,
     "nosuid": os.ST_NOSUID,
     "nodev": os.ST_NODEV,
@@ -121,12 +121,12 @@ def parse_options(options: Iterable[str]) -> ParsedOptions:
     flags = propagation = 0
     data = []
     for option in options:
-        if option in _SET:
-            flags |= _SET[option]
-        elif option in _CLEAR:
-            flags &= ~_CLEAR[option]
-        elif option in _PROPAGATION:
-            propagation = _PROPAGATION[option]
+        if option in _SET_FLAGS:
+            flags |= _SET_FLAGS[option]
+        elif option in _CLEAR_FLAGS:
+            flags &= ~_CLEAR_FLAGS[option]
+        elif option in _PROPAGATION_FLAGS:
+            propagation = _PROPAGATION_FLAGS[option]
         else:
             data.append(option)
     return ParsedOptions(flags, propagation, tuple(data))
@@ -134,11 +134,11 @@ def parse_options(options: Iterable[str]) -> ParsedOptions:
 
 def mount_all(mounts: Sequence[KernelMount], target: Path) -> None:
     """Stack the mounts at `target`, in order; on failure, unmount them again."""
-    for done, mount in enumerate(mounts):
+    for mounted_count, mount in enumerate(mounts):
         try:
             mount_one(mount, target)
         except BaseException:
-            for _ in range(done):
+            for _ in range(mounted_count):
                 unmount(target, lazy=True)
             raise
 
@@ -190,13 +190,13 @@ def list_locked_options(source: str) -> tuple[str, ...]:
         flags = os.statvfs(source).f_flag
     except OSError:
         return ()
-    return tuple(word for word, flag in _LOCKED.items() if flags & flag)
+    return tuple(option for option, flag in _LOCKED_FLAGS.items() if flags & flag)
 
 
 def _convert_flags(flags: int) -> int:
     """Return the per-mount flags of mount(2) as MOUNT_ATTR bits, which have the same values."""
-    own = libc.MS_RDONLY | libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC
-    return flags & own
+    mask = libc.MS_RDONLY | libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC
+    return flags & mask
 
 
 def _escape(path: str) -> str:
@@ -215,14 +215,14 @@ def _mount_overlay(mount: KernelMount, parsed: ParsedOptions, target: Path) -> N
         libc.mount(mount.source, target, "overlay", parsed.flags, data)
         return
     try:
-        _mount_overlay_stepwise(mount, parsed, target)
+        _mount_overlay_fsconfig(mount, parsed, target)
     except OSError as error:
         if error.errno not in {errno.EINVAL, errno.ENOSYS}:
             raise
         _mount_overlay_relative(mount, parsed, target)
 
 
-def _mount_overlay_stepwise(mount: KernelMount, parsed: ParsedOptions, target: Path) -> None:
+def _mount_overlay_fsconfig(mount: KernelMount, parsed: ParsedOptions, target: Path) -> None:
     """Mount an overlay by fsconfig, one lower layer per call, to avoid the length limit."""
     context = libc.fsopen("overlay")
     try:
@@ -236,32 +236,32 @@ def _mount_overlay_stepwise(mount: KernelMount, parsed: ParsedOptions, target: P
             else:
                 libc.fsconfig_flag(context, key)
         libc.fsconfig_create(context)
-        mounted = libc.fsmount(context, _convert_flags(parsed.flags))
+        mount_fd = libc.fsmount(context, _convert_flags(parsed.flags))
     finally:
         os.close(context)
     try:
-        libc.move_mount(mounted, "", libc.AT_FDCWD, target, libc.MOVE_MOUNT_F_EMPTY_PATH)
+        libc.move_mount(mount_fd, "", libc.AT_FDCWD, target, libc.MOVE_MOUNT_F_EMPTY_PATH)
     finally:
-        os.close(mounted)
+        os.close(mount_fd)
 
 
 def _mount_overlay_relative(mount: KernelMount, parsed: ParsedOptions, target: Path) -> None:
     """Mount an overlay by relative paths, for kernels without `lowerdir+`."""
-    folder = os.path.commonpath(mount.lowers)
+    directory = os.path.commonpath(mount.lowers)
     data = _format_overlay_data(
-        (os.path.relpath(lower, folder) for lower in mount.lowers), parsed.data
+        (os.path.relpath(lower, directory) for lower in mount.lowers), parsed.data
     )
     failures: list[OSError] = []
 
-    def work() -> None:
+    def mount_in_thread() -> None:
         try:
             libc.unshare(libc.CLONE_FS)
-            os.chdir(folder)
+            os.chdir(directory)
             libc.mount(mount.source, target.absolute(), "overlay", parsed.flags, data)
         except OSError as error:
             failures.append(error)
 
-    thread = threading.Thread(target=work, name="mount-overlay")
+    thread = threading.Thread(target=mount_in_thread, name="mount-overlay")
     thread.start()
     thread.join()
     if failures:
@@ -284,13 +284,13 @@ def unmount(target: Path, *, lazy: bool = False) -> None:
 
 def list_mounts_below(path: Path) -> list[str]:
     """Return the mount points at or below `path`, in the order in which they were mounted."""
-    wanted = os.path.realpath(path)
-    prefix = wanted.rstrip("/") + "/"
+    resolved = os.path.realpath(path)
+    prefix = resolved.rstrip("/") + "/"
     mount_points = []
     with Path("/proc/self/mountinfo").open("rb") as lines:
         for line in lines:
             point = _unescape(line.split(b" ", 5)[4])
-            if point == wanted or point.startswith(prefix):
+            if point == resolved or point.startswith(prefix):
                 mount_points.append(point)
     return mount_points
 

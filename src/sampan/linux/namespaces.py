@@ -7,8 +7,8 @@ soon as nobody else holds it; the kernel then removes its interfaces in the back
 `enter_netns` temporarily moves the *calling thread*; anything opened inside (sockets, /proc/sys)
 belongs to that namespace permanently. Don't await inside it.
 
-A thread can't return from a container's mount namespace, so `act_in_mounts_of` uses a disposable
-thread.
+A thread can't return from a container's mount namespace, so `run_in_mount_namespace` uses a
+disposable thread.
 """
 
 import errno
@@ -21,7 +21,7 @@ from pathlib import Path
 from sampan.linux import libc
 from sampan.linux.mounts import unmount
 
-OWN = Path("/proc/thread-self/ns/net")  # resolves to the namespace of the opening thread
+CURRENT_NETNS = Path("/proc/thread-self/ns/net")  # resolves to the namespace of the opening thread
 
 
 def open_netns(path: Path) -> int:
@@ -32,33 +32,33 @@ def open_netns(path: Path) -> int:
 def is_netns(path: Path) -> bool:
     """Return whether `path` is a namespace's mount and not just the file below it."""
     try:
-        return os.stat(path).st_dev == os.stat(OWN).st_dev  # noqa: PTH116 - nsfs is one device
+        return os.stat(path).st_dev == os.stat(CURRENT_NETNS).st_dev  # noqa: PTH116 - nsfs is one device
     except FileNotFoundError:
         return False
 
 
 @contextmanager
-def _return_home() -> Iterator[None]:
+def _restore_netns() -> Iterator[None]:
     """Restore the calling thread's current network namespace after the block.
 
     Raises PermissionError before the block if the thread could not return. A rootless engine's
     thread can leave the host's namespace, but can't enter it.
     """
-    home = os.open(OWN, os.O_RDONLY | os.O_CLOEXEC)
+    original = os.open(CURRENT_NETNS, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        libc.setns(home, libc.CLONE_NEWNET)
+        libc.setns(original, libc.CLONE_NEWNET)
         try:
             yield
         finally:
-            libc.setns(home, libc.CLONE_NEWNET)
+            libc.setns(original, libc.CLONE_NEWNET)
     finally:
-        os.close(home)
+        os.close(original)
 
 
 @contextmanager
 def enter_netns(netns: int) -> Iterator[None]:
     """Run the block with the calling thread in the network namespace behind the descriptor."""
-    with _return_home():
+    with _restore_netns():
         libc.setns(netns, libc.CLONE_NEWNET)
         yield
 
@@ -66,7 +66,7 @@ def enter_netns(netns: int) -> Iterator[None]:
 @contextmanager
 def enter_new_netns() -> Iterator[None]:
     """Run the block in a new network namespace, which lives as long as its sockets."""
-    with _return_home():
+    with _restore_netns():
         libc.unshare(libc.CLONE_NEWNET)
         yield
 
@@ -81,29 +81,31 @@ def enter_netns_at(path: Path) -> Iterator[None]:
         os.close(netns)
 
 
-MakeNetns = Callable[[], int]  # returns the descriptor of a new namespace
+NetnsFactory = Callable[[], int]  # returns the descriptor of a new namespace
 
 
-def create_netns(path: Path, prepare: Callable[[], None], make: MakeNetns | None = None) -> None:
+def create_netns(
+    path: Path, prepare: Callable[[], None], factory: NetnsFactory | None = None
+) -> None:
     """Create a namespace, run `prepare` inside it and mount it at `path`; undo on failure.
 
     `path` must not be a mount yet. `factory` creates a namespace owned by another user namespace.
     """
     os.close(os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o444))
     try:
-        with _return_home():
-            if make is None:
+        with _restore_netns():
+            if factory is None:
                 libc.unshare(libc.CLONE_NEWNET)
             else:
-                move_into(make())
+                switch_netns(factory())
             prepare()
-            libc.mount(OWN, path, "", libc.MS_BIND)
+            libc.mount(CURRENT_NETNS, path, "", libc.MS_BIND)
     except BaseException:
         remove_netns(path)
         raise
 
 
-def move_into(netns: int) -> None:
+def switch_netns(netns: int) -> None:
     """Move this thread into `netns` permanently, and close that descriptor."""
     try:
         libc.setns(netns, libc.CLONE_NEWNET)
@@ -124,7 +126,7 @@ def remove_netns(path: Path) -> None:
             path.unlink()
 
 
-def act_in_mounts_of(pid: int, act: Callable[[], None]) -> None:
+def run_in_mount_namespace(pid: int, action: Callable[[], None]) -> None:
     """Call `action` in the mount namespace of `pid`, unless the process exited. Raises OSError."""
     try:
         namespace = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY | os.O_CLOEXEC)
@@ -134,7 +136,7 @@ def act_in_mounts_of(pid: int, act: Callable[[], None]) -> None:
     def enter() -> None:
         libc.unshare(libc.CLONE_FS)
         libc.setns(namespace, libc.CLONE_NEWNS)
-        act()
+        action()
 
     try:
         with ThreadPoolExecutor(1, "mounts") as thread:  # the thread can't leave again

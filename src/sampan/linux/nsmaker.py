@@ -22,21 +22,21 @@ def serve(channel_fd: int, userns: int | None) -> None:
     libc = ctypes.CDLL(None, use_errno=True)
     channel = socket.socket(fileno=channel_fd)
 
-    def failed(result: int) -> bytes:
+    def encode_errno(result: int) -> bytes:
         return str(ctypes.get_errno()).encode() if result else b""
 
-    entered = libc.unshare(_NEWUSER) if userns is None else libc.setns(userns, _NEWUSER)
-    failure = failed(entered) or failed(libc.unshare(_NEWNET))
+    status = libc.unshare(_NEWUSER) if userns is None else libc.setns(userns, _NEWUSER)
+    failure = encode_errno(status) or encode_errno(libc.unshare(_NEWNET))
     channel.send(failure or b"ready")
-    home = os.open("/proc/self/ns/net", os.O_RDONLY)
+    idle_netns = os.open("/proc/self/ns/net", os.O_RDONLY)
     while not failure and channel.recv(1):
-        if refused := failed(libc.unshare(_NEWNET)):
-            channel.send(refused)
+        if error := encode_errno(libc.unshare(_NEWNET)):
+            channel.send(error)
             continue
-        made = os.open("/proc/self/ns/net", os.O_RDONLY)
-        libc.setns(home, _NEWNET)  # don't keep the new namespace alive
-        socket.send_fds(channel, [b"made"], [made])
-        os.close(made)
+        netns = os.open("/proc/self/ns/net", os.O_RDONLY)
+        libc.setns(idle_netns, _NEWNET)  # don't keep the new namespace alive
+        socket.send_fds(channel, [b"made"], [netns])
+        os.close(netns)
 
 
 if __name__ == "__main__":

@@ -18,22 +18,22 @@ class PidFd:
         """Open a process's descriptor. Raises ProcessLookupError if there's no such process."""
         return cls(libc.pidfd_open(pid))
 
-    def send_signal(self, number: int) -> None:
+    def send_signal(self, signum: int) -> None:
         """Send a signal. Raises ProcessLookupError if the process has exited."""
-        libc.pidfd_send_signal(self._fd, number)
+        libc.pidfd_send_signal(self._fd, signum)
 
     async def wait(self) -> None:
         """Wait until the process has exited."""
         loop = asyncio.get_running_loop()
-        ended = loop.create_future()
+        exited = loop.create_future()
 
         def wake() -> None:
-            if not ended.done():
-                ended.set_result(None)
+            if not exited.done():
+                exited.set_result(None)
 
         loop.add_reader(self._fd, wake)
         try:
-            await ended
+            await exited
         finally:
             loop.remove_reader(self._fd)
 

@@ -25,13 +25,15 @@ from sampan.linux.mounts import unmount
 
 _ALL_IDS = (IdRange(0, 0, 2**32 - 1),)
 _NS_GET_USERNS = 0xB701  # <linux/nsfs.h>
-_OWN_GROUPS = ("/sys/fs/cgroup/cgroup.procs", "/sys/fs/cgroup/freezer/cgroup.procs")  # v2, v1
+_ROOT_PROCS_FILES = ("/sys/fs/cgroup/cgroup.procs", "/sys/fs/cgroup/freezer/cgroup.procs")  # v2, v1
 
-NESTING = "in an LXC container, turn nesting on (Proxmox: features: nesting=1)"
-DELEGATION = "a rootless engine gets them from the user's systemd instance, with cgroup version 2"
+NESTING_HINT = "in an LXC container, turn nesting on (Proxmox: features: nesting=1)"
+DELEGATION_HINT = (
+    "a rootless engine gets them from the user's systemd instance, with cgroup version 2"
+)
 
 
-class Privileged(Enum):
+class PrivilegedFeature(Enum):
     """A feature that needs privileges; the value is the error message if it is unavailable."""
 
     PAUSE = "containers can't be paused: this engine has no cgroups"
@@ -63,19 +65,22 @@ class Privileges(Struct, frozen=True):
             return ("index=off", "userxattr")
         return ("index=off", "metacopy=off", "redirect_dir=off")
 
-    def require(self, feature: Privileged) -> None:
+    def require(self, feature: PrivilegedFeature) -> None:
         """Raise Unsupported, with the reason, if the feature is unavailable to this engine."""
         is_allowed, hint = {
-            Privileged.PAUSE: (self.has_cgroups, DELEGATION),
-            Privileged.REMAPPING: (self.ids is None, ""),
-            Privileged.SWARM: (not self.is_rootless, ""),
-            Privileged.HOST_LINKS: (not self.is_rootless, "publish ports, or use --network host"),
+            PrivilegedFeature.PAUSE: (self.has_cgroups, DELEGATION_HINT),
+            PrivilegedFeature.REMAPPING: (self.ids is None, ""),
+            PrivilegedFeature.SWARM: (not self.is_rootless, ""),
+            PrivilegedFeature.HOST_LINKS: (
+                not self.is_rootless,
+                "publish ports, or use --network host",
+            ),
         }[feature]
         if not is_allowed:
             raise Unsupported(feature.value, hint=hint)
 
 
-FULL = Privileges()
+FULL_PRIVILEGES = Privileges()
 
 
 @cache
@@ -84,39 +89,39 @@ def read_privileges() -> Privileges:
     try:
         uids, gids = (parse_ranges(Path(f"/proc/self/{k}_map").read_text()) for k in ("uid", "gid"))
     except FileNotFoundError:  # a kernel without user namespaces
-        return FULL
+        return FULL_PRIVILEGES
     if uids == _ALL_IDS:
-        return FULL
+        return FULL_PRIVILEGES
     return Privileges(
         IdMap(uids, gids),
         frozenset(kind for kind in ("net", "pid", "ipc") if _is_foreign(kind)),
-        any(os.access(file, os.W_OK) for file in _OWN_GROUPS),
+        any(os.access(file, os.W_OK) for file in _ROOT_PROCS_FILES),
     )
 
 
-def check_nesting(folder: Path) -> None:
+def check_nesting(directory: Path) -> None:
     """Raise Unsupported if this engine, which is root in a user namespace, can't run containers.
 
-    Temporarily mounts procfs below `folder`, since each container needs it. The kernel refuses that
-    if every existing procfs mount is partly covered, as in LXC without nesting.
+    Temporarily mounts procfs below `directory`, since each container needs it. The kernel refuses
+    that if every existing procfs mount is partly covered, as in LXC without nesting.
     """
     if read_privileges().foreign:
         raise Unsupported(
             "this user namespace doesn't own the network, processes and IPC that it sees",
             hint="start the engine outside of it, with --rootless",
         )
-    place = folder / "proc-trial"
-    place.mkdir(exist_ok=True)
+    mount_point = directory / "proc-trial"
+    mount_point.mkdir(exist_ok=True)
     try:
-        unmount(place)  # left by a daemon that was killed
-        libc.mount("proc", place, "proc", libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC)
-        unmount(place)
+        unmount(mount_point)  # left by a daemon that was killed
+        libc.mount("proc", mount_point, "proc", libc.MS_NOSUID | libc.MS_NODEV | libc.MS_NOEXEC)
+        unmount(mount_point)
     except PermissionError as error:
         raise Unsupported(
-            "containers can't have a /proc of their own here", hint=NESTING
+            "containers can't have a /proc of their own here", hint=NESTING_HINT
         ) from error
     finally:
-        place.rmdir()
+        mount_point.rmdir()
 
 
 def _is_foreign(kind: str) -> bool:

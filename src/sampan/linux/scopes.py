@@ -18,44 +18,48 @@ from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 
 RUNTIME_FLAG = "--systemd-cgroup"
 DEFAULT_SLICE = "system.slice"
-RUNNING = Path("/run/systemd/system")  # sd_booted(3)
-BUS = Path("/run/dbus/system_bus_socket")
+SYSTEMD_RUNTIME_DIR = Path("/run/systemd/system")  # sd_booted(3)
+SYSTEM_BUS_SOCKET = Path("/run/dbus/system_bus_socket")
 _PREFIX = "docker"
-_ROOT = "-.slice"
-_SLICE = re.compile(rf"{_ROOT}|[^/:-]+(-[^/:-]+)*\.slice")
-_PATH = re.compile(rf"/(?:[^/]+\.slice/)*?(?:([^/]+\.slice)/)?{_PREFIX}-([^/]+)\.scope")
+_ROOT_SLICE = "-.slice"
+_SLICE_PATTERN = re.compile(rf"{_ROOT_SLICE}|[^/:-]+(-[^/:-]+)*\.slice")
+_SCOPE_PATH_PATTERN = re.compile(
+    rf"/(?:[^/]+\.slice/)*?(?:([^/]+\.slice)/)?{_PREFIX}-([^/]+)\.scope"
+)
 
 
-def find_obstacle(layout: CgroupLayout, running: Path = RUNNING, bus: Path = BUS) -> str:
+def find_unavailable_reason(
+    layout: CgroupLayout, runtime_dir: Path = SYSTEMD_RUNTIME_DIR, bus: Path = SYSTEM_BUS_SOCKET
+) -> str:
     """Return why systemd can't create cgroups for containers here; "" if it can."""
     if layout.version is not CgroupVersion.V2:
         return "the host doesn't use cgroup version 2 exclusively"
-    if not running.is_dir():
+    if not runtime_dir.is_dir():
         return "systemd isn't running"
     return "" if bus.exists() else "there is no system bus (the package dbus)"
 
 
 def is_slice(parent: str) -> bool:
     """Return whether a cgroup parent is a slice name rather than a path."""
-    return _SLICE.fullmatch(parent) is not None
+    return _SLICE_PATTERN.fullmatch(parent) is not None
 
 
 def make_scope_path(slice_name: str, name: str) -> str:
     """Return the cgroup path of the scope `name` in a slice; `a-b.slice` is in `a.slice`."""
-    words = slice_name.removesuffix(".slice").split("-") if slice_name != _ROOT else []
-    slices = ["-".join(words[: count + 1]) + ".slice/" for count in range(len(words))]
+    parts = slice_name.removesuffix(".slice").split("-") if slice_name != _ROOT_SLICE else []
+    slices = ["-".join(parts[: count + 1]) + ".slice/" for count in range(len(parts))]
     return f"/{''.join(slices)}{_PREFIX}-{name}.scope"
 
 
 def is_scope(group: str) -> bool:
     """Return whether the control group's path is that of a container's systemd scope."""
-    return _PATH.fullmatch(group) is not None
+    return _SCOPE_PATH_PATTERN.fullmatch(group) is not None
 
 
 def format_cgroups_path(group: str) -> str:
     """Return OCI's `linux.cgroupsPath` for a cgroup path, which differs for a scope."""
-    match = _PATH.fullmatch(group)
-    return f"{match[1] or _ROOT}:{_PREFIX}:{match[2]}" if match else group
+    match = _SCOPE_PATH_PATTERN.fullmatch(group)
+    return f"{match[1] or _ROOT_SLICE}:{_PREFIX}:{match[2]}" if match else group
 
 
 def parse_cgroups_path(runtime_path: str) -> str:

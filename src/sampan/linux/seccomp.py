@@ -28,7 +28,7 @@ _ACTIONS = {
     "SCMP_ACT_LOG": 0x7FFC0000,
     "SCMP_ACT_ALLOW": 0x7FFF0000,
 }
-_WITH_NUMBER = {"SCMP_ACT_ERRNO", "SCMP_ACT_TRACE"}
+_ACTIONS_WITH_ERRNO = {"SCMP_ACT_ERRNO", "SCMP_ACT_TRACE"}
 _OPERATORS = {
     "SCMP_CMP_NE": 1,
     "SCMP_CMP_LT": 2,
@@ -40,22 +40,22 @@ _OPERATORS = {
 }
 _OPTIMIZE, _BINARY_TREE = 8, 2  # SCMP_FLTATR_CTL_OPTIMIZE: a tree instead of a list of tests
 _UNKNOWN = -1  # __NR_SCMP_ERROR
-_PERMISSIVE = {"SCMP_ACT_ALLOW", "SCMP_ACT_LOG", "SCMP_ACT_TRACE"}
+_PERMISSIVE_ACTIONS = {"SCMP_ACT_ALLOW", "SCMP_ACT_LOG", "SCMP_ACT_TRACE"}
 
 # <linux/audit.h>: the library names architectures as the kernel does, except x32, whose system
 # calls are those of x86-64 with an extra bit set
 _X86_64 = 0xC000003E
 _X32 = 0x4000003E
 _ARM = 0x40000028
-_OTHER_NUMBERS = {_X86_64: 1 << 30, _ARM: 0x0F0000}  # the x32 bit, and __ARM_NR_BASE
+_NEXT_RANGE_START = {_X86_64: 1 << 30, _ARM: 0x0F0000}  # the x32 bit, and __ARM_NR_BASE
 # <linux/bpf_common.h>: load a word of struct seccomp_data, compare, return
 _LOAD = 0x20
 _EQUAL = 0x15
 _GREATER = 0x25
 _AT_LEAST = 0x35
 _RETURN = 0x06
-_NUMBER_AT = 0
-_ARCHITECTURE_AT = 4
+_NUMBER_OFFSET = 0
+_ARCHITECTURE_OFFSET = 4
 
 
 class _Comparison(ctypes.Structure):
@@ -115,29 +115,29 @@ def compile_filter(profile: dict[str, Any]) -> bytes:
         for architecture in architectures:
             library.seccomp_arch_add(context, architecture)
         for rule in profile.get("syscalls") or ():
-            _add(library, context, rule, profile["defaultAction"])
+            _add_rule(library, context, rule, profile["defaultAction"])
         program = _export(library, context)
     finally:
         library.seccomp_release(context)
-    if profile["defaultAction"] in _PERMISSIVE:
+    if profile["defaultAction"] in _PERMISSIVE_ACTIONS:
         return program
     names = {name.encode() for rule in profile.get("syscalls") or () for name in rule["names"]}
-    return _refuse_newer(library, architectures, names) + program
+    return _build_enosys_stub(library, architectures, names) + program
 
 
-def _refuse_newer(library: ctypes.CDLL, architectures: list[int], names: set[bytes]) -> bytes:
+def _build_enosys_stub(library: ctypes.CDLL, architectures: list[int], names: set[bytes]) -> bytes:
     """Return instructions that return ENOSYS for system calls numbered above all of `names`."""
     program = b""
     for architecture in architectures:
-        end = _OTHER_NUMBERS.get(architecture, 0x7FFFFFFF)
+        end = _NEXT_RANGE_START.get(architecture, 0x7FFFFFFF)
         numbers = [library.seccomp_syscall_resolve_name_arch(architecture, name) for name in names]
         last = max((number for number in numbers if number < end), default=_UNKNOWN)
         if last < 0:
             continue
         for code, if_true, if_false, value in (
-            (_LOAD, 0, 0, _ARCHITECTURE_AT),
+            (_LOAD, 0, 0, _ARCHITECTURE_OFFSET),
             (_EQUAL, 0, 4, _X86_64 if architecture == _X32 else architecture),
-            (_LOAD, 0, 0, _NUMBER_AT),
+            (_LOAD, 0, 0, _NUMBER_OFFSET),
             (_GREATER, 0, 2, last),
             (_AT_LEAST, 1, 0, end),
             (_RETURN, 0, 0, _ACTIONS["SCMP_ACT_ERRNO"] | errno.ENOSYS),
@@ -146,32 +146,32 @@ def _refuse_newer(library: ctypes.CDLL, architectures: list[int], names: set[byt
     return program
 
 
-def _encode_action(name: str, number: int | None) -> int:
+def _encode_action(name: str, errno_ret: int | None) -> int:
     """Return libseccomp's value for the action, with `errno_ret` (default EPERM)."""
     try:
         action = _ACTIONS[name]
     except KeyError:
         raise Unsupported(f"seccomp action {name} is left to the runtime") from None
-    if name in _WITH_NUMBER:
-        action |= errno.EPERM if number is None else number & 0xFFFF
+    if name in _ACTIONS_WITH_ERRNO:
+        action |= errno.EPERM if errno_ret is None else errno_ret & 0xFFFF
     return action
 
 
-def _add(library: ctypes.CDLL, context: int, rule: dict[str, Any], default: str) -> None:
+def _add_rule(library: ctypes.CDLL, context: int, rule: dict[str, Any], default: str) -> None:
     """Add a seccomp profile's rule to the filter, unless it repeats the `default` action."""
     if rule["action"] == default and "errnoRet" not in rule:
         return  # the library refuses rules that change nothing
     action = _encode_action(rule["action"], rule.get("errnoRet"))
-    tests = [
+    comparisons = [
         _Comparison(arg["index"], _OPERATORS[arg["op"]], arg["value"], arg.get("valueTwo", 0))
         for arg in rule.get("args") or ()
     ]
-    array = (_Comparison * len(tests))(*tests)
+    array = (_Comparison * len(comparisons))(*comparisons)
     for name in rule["names"]:
         number = library.seccomp_syscall_resolve_name(name.encode())
         if number == _UNKNOWN:
             continue
-        failure = library.seccomp_rule_add_array(context, action, number, len(tests), array)
+        failure = library.seccomp_rule_add_array(context, action, number, len(comparisons), array)
         if failure:
             raise Internal(f"seccomp rule for {name}: {os.strerror(-failure)}")
 

@@ -15,17 +15,17 @@ _libc.sync_file_range.argtypes = [ctypes.c_int, ctypes.c_int64, ctypes.c_int64, 
 def syncfs(descriptor: int) -> None:
     """Write out the whole file system that the descriptor is on, and wait."""
     if _libc.syncfs(ctypes.c_int(descriptor)) < 0:
-        number = ctypes.get_errno()
-        raise OSError(number, f"syncfs: {os.strerror(number)}")
+        code = ctypes.get_errno()
+        raise OSError(code, f"syncfs: {os.strerror(code)}")
 
 
-def sync_folder(path: Path) -> None:
+def sync_file_system(path: Path) -> None:
     """Write out the whole file system that the directory is on."""
-    held = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        syncfs(held)
+        syncfs(fd)
     finally:
-        os.close(held)
+        os.close(fd)
 
 
 class EarlySync:
@@ -34,30 +34,30 @@ class EarlySync:
     Starting the writes isn't enough: most of a sync's time may be the flush of the disk's cache.
     """
 
-    def __init__(self, folder: Path, every_bytes: int) -> None:
-        self._folder = folder
-        self._every_bytes = every_bytes
+    def __init__(self, directory: Path, interval_bytes: int) -> None:
+        self._directory = directory
+        self._interval_bytes = interval_bytes
         self._unsynced_bytes = 0
-        self._early: Future[None] | None = None  # until `wait` has seen its outcome
+        self._pending: Future[None] | None = None  # until `wait` has seen its outcome
 
-    def note_written(self, size_bytes: int) -> None:
+    def record_write(self, size_bytes: int) -> None:
         """Count written bytes; after `interval_bytes`, start a background sync if none is running.
 
         After a failed sync, no new one starts until `wait` has raised the error.
         """
         self._unsynced_bytes += size_bytes
-        if self._unsynced_bytes >= self._every_bytes:
-            early = self._early
-            if early is None or (early.done() and not early.exception()):
+        if self._unsynced_bytes >= self._interval_bytes:
+            pending = self._pending
+            if pending is None or (pending.done() and not pending.exception()):
                 self._unsynced_bytes, thread = 0, ThreadPoolExecutor(1, "sync")
-                self._early = thread.submit(sync_folder, self._folder)
+                self._pending = thread.submit(sync_file_system, self._directory)
                 thread.shutdown(wait=False)
 
     def wait(self) -> None:
         """Wait for the background sync and raise its error, which the kernel reports only once."""
-        early, self._early, self._unsynced_bytes = self._early, None, 0
-        if early is not None:
-            early.result()
+        pending, self._pending, self._unsynced_bytes = self._pending, None, 0
+        if pending is not None:
+            pending.result()
 
 
 def start_writeback(descriptor: int, offset: int, length: int) -> None:

@@ -5,43 +5,43 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 _ROOT = "/proc/sys/"
-_MOST_BYTES = 4096  # the kernel returns no more in one read
+_MAX_READ_BYTES = 4096  # the kernel returns no more in one read
 
 
 def _open(path: str, flags: int) -> int:
-    """Open a path below /proc/sys, or an absolute one from `open_sysctl_folder`."""
-    whole = os.path.join(_ROOT, path)  # noqa: PTH118 - hot path of container starts
-    return os.open(whole, flags | os.O_CLOEXEC)
+    """Open a path below /proc/sys, or an absolute one from `open_sysctl_directory`."""
+    full_path = os.path.join(_ROOT, path)  # noqa: PTH118 - hot path of container starts
+    return os.open(full_path, flags | os.O_CLOEXEC)
 
 
 def read_sysctl(path: str) -> str:
     """Return the value at a path with slashes, such as "net/ipv4/ip_forward"."""
-    held = _open(path, os.O_RDONLY)
+    fd = _open(path, os.O_RDONLY)
     try:
-        return os.read(held, _MOST_BYTES).decode().strip()
+        return os.read(fd, _MAX_READ_BYTES).decode().strip()
     finally:
-        os.close(held)
+        os.close(fd)
 
 
 def write_sysctl(path: str, value: str) -> None:
-    held = _open(path, os.O_WRONLY)
+    fd = _open(path, os.O_WRONLY)
     try:
-        os.write(held, value.encode())
+        os.write(fd, value.encode())
     finally:
-        os.close(held)
+        os.close(fd)
 
 
 @contextmanager
-def open_sysctl_folder(path: str) -> Iterator[str]:
+def open_sysctl_directory(path: str) -> Iterator[str]:
     """Open a sysctl directory and yield a path to it that resolves quickly.
 
     With 500 network namespaces, a lookup below net/ takes a millisecond.
     """
-    held = _open(path, os.O_PATH | os.O_DIRECTORY)
+    fd = _open(path, os.O_PATH | os.O_DIRECTORY)
     try:
-        yield f"/proc/self/fd/{held}"
+        yield f"/proc/self/fd/{fd}"
     finally:
-        os.close(held)
+        os.close(fd)
 
 
 def ensure_sysctl(path: str, value: str) -> bool:
@@ -51,7 +51,7 @@ def ensure_sysctl(path: str, value: str) -> bool:
     because lookups slow down with each network namespace that has the same path.
     """
     try:
-        held = _open(path, os.O_RDWR)
+        fd = _open(path, os.O_RDWR)
     except FileNotFoundError:
         return False
     except OSError:  # not writable, but the value may already be correct
@@ -59,8 +59,8 @@ def ensure_sysctl(path: str, value: str) -> bool:
             raise
         return True
     try:
-        if os.read(held, _MOST_BYTES).decode().strip() != value:
-            os.pwrite(held, value.encode(), 0)
+        if os.read(fd, _MAX_READ_BYTES).decode().strip() != value:
+            os.pwrite(fd, value.encode(), 0)
     finally:
-        os.close(held)
+        os.close(fd)
     return True

@@ -45,7 +45,7 @@ class TreeWatch:
             raise make_error("inotify_init1")
         self._roots = tuple(roots)
         self._skip = skip
-        self._folders: dict[int, Path] = {}
+        self._directories: dict[int, Path] = {}
         try:
             for root in self._roots:
                 self._add_root(root)
@@ -62,15 +62,15 @@ class TreeWatch:
     def _add_root(self, root: Path) -> None:
         """Watch a tree, or a single file through its directory, since editors replace files."""
         if root.is_dir():
-            self._add(root)
+            self._watch_tree(root)
         else:
             self._watch(root.parent)
 
-    def _add(self, folder: Path) -> list[Path]:
+    def _watch_tree(self, directory: Path) -> list[Path]:
         """Watch the directory recursively, and return all paths in it."""
-        self._watch(folder)
+        self._watch(directory)
         added = []
-        with os.scandir(folder) as listed:
+        with os.scandir(directory) as listed:
             entries = list(listed)
         for entry in entries:
             path = Path(entry.path)
@@ -78,14 +78,14 @@ class TreeWatch:
                 continue
             added.append(path)
             if entry.is_dir(follow_symlinks=False):
-                added += self._add(path)
+                added += self._watch_tree(path)
         return added
 
-    def _watch(self, folder: Path) -> None:
-        number = _libc.inotify_add_watch(self._fd, os.fsencode(folder), _MASK)
-        if number < 0:
-            raise make_error(str(folder))
-        self._folders[number] = folder
+    def _watch(self, directory: Path) -> None:
+        watch_id = _libc.inotify_add_watch(self._fd, os.fsencode(directory), _MASK)
+        if watch_id < 0:
+            raise make_error(str(directory))
+        self._directories[watch_id] = directory
 
     def read(self, timeout_s: float | None) -> set[Path]:
         """Wait up to `timeout_s` for a change; return the paths changed since the last call."""
@@ -95,25 +95,25 @@ class TreeWatch:
             return changed
         data = os.read(self._fd, _READ_BYTES)
         while data:
-            number, mask, _, length = _HEADER.unpack_from(data)
+            watch_id, mask, _, length = _HEADER.unpack_from(data)
             name = data[_HEADER.size : _HEADER.size + length].rstrip(b"\0")
             data = data[_HEADER.size + length :]
-            changed |= self._find_changed(number, mask, os.fsdecode(name))
+            changed |= self._handle_event(watch_id, mask, os.fsdecode(name))
         return changed
 
-    def _find_changed(self, number: int, mask: int, name: str) -> set[Path]:
+    def _handle_event(self, watch_id: int, mask: int, name: str) -> set[Path]:
         """Return the paths that one inotify event changes, and watch any new directories."""
         if mask & IN_Q_OVERFLOW:
             return set(self._roots)
         if mask & IN_IGNORED:
-            self._folders.pop(number, None)
+            self._directories.pop(watch_id, None)
             return set()
-        folder = self._folders.get(number)
-        if folder is None or not name or self._skip(folder / name):
+        directory = self._directories.get(watch_id)
+        if directory is None or not name or self._skip(directory / name):
             return set()
-        path = folder / name
+        path = directory / name
         changed = {path}
         if mask & IN_ISDIR and mask & (IN_CREATE | IN_MOVED_TO):
             with suppress(FileNotFoundError):  # it was already removed
-                changed |= set(self._add(path))
+                changed |= set(self._watch_tree(path))
         return changed

@@ -4,8 +4,8 @@ The namespace's root is an ordinary user outside (idmap.py). It has capabilities
 namespaces that this one owns, so the containers' network namespaces are created inside it, by a
 helper process (nsmaker.py). The namespace lives as long as that process or any container in it.
 
-On disk, files have the owners that containers see: `show` mounts a directory a second time with
-shifted owners (Linux 5.12; ext4, xfs, btrfs and others).
+On disk, files have the owners that containers see: `mount_idmapped` mounts a directory a second
+time with shifted owners (Linux 5.12; ext4, xfs, btrfs and others).
 """
 
 import os
@@ -20,10 +20,10 @@ from sampan.linux import idmap, libc, nsmaker
 from sampan.linux.idmap import IdMap
 from sampan.linux.mountinfo import find_mount
 
-_WAIT_S = 10.0
+_HELPER_TIMEOUT_S = 10.0
 
 
-class NoShiftedOwners(Unsupported):
+class IdmapUnsupported(Unsupported):
     """The kernel or the file system has no id-mapped mounts."""
 
     def __init__(self, path: Path, reason: str) -> None:
@@ -34,31 +34,31 @@ class NoShiftedOwners(Unsupported):
         )
 
 
-class _Maker:
+class _HelperProcess:
     """The process behind a user namespace: see nsmaker.py."""
 
     def __init__(self, userns: int | None = None) -> None:
-        self._channel, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self._channel.settimeout(_WAIT_S)
-        handed = [theirs.fileno(), *([] if userns is None else [userns])]
-        with theirs:
+        self._channel, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        self._channel.settimeout(_HELPER_TIMEOUT_S)
+        passed_fds = [child_end.fileno(), *([] if userns is None else [userns])]
+        with child_end:
             self._process = subprocess.Popen(
-                [sys.executable, "-I", "-S", nsmaker.__file__, *map(str, handed)],
+                [sys.executable, "-I", "-S", nsmaker.__file__, *map(str, passed_fds)],
                 env={"PATH": os.defpath},
                 cwd="/",
-                pass_fds=handed,
+                pass_fds=passed_fds,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 start_new_session=True,
             )
         try:
-            _check(self._channel.recv(16), b"ready")
+            _check_response(self._channel.recv(16), b"ready")
         except BaseException:
             self.close()
             raise
 
     @property
-    def home(self) -> Path:
+    def proc_dir(self) -> Path:
         """Return the /proc directory of the process that holds the user namespace."""
         return Path(f"/proc/{self._process.pid}")
 
@@ -68,7 +68,7 @@ class _Maker:
         self._process.kill()
         self._process.wait()
 
-    def make_netns(self) -> int:
+    def create_netns(self) -> int:
         """Request a network namespace from the helper, and return its descriptor.
 
         Raises OSError if the helper has exited, and Unavailable if the kernel refuses.
@@ -77,14 +77,14 @@ class _Maker:
         message, descriptors, _, _ = socket.recv_fds(self._channel, 16, 1)
         if not message:
             raise BrokenPipeError
-        _check(message, b"made")
+        _check_response(message, b"made")
         os.set_inheritable(descriptors[0], False)
         return descriptors[0]
 
 
-def _check(message: bytes, wanted: bytes) -> None:
+def _check_response(message: bytes, expected: bytes) -> None:
     """Raise Unavailable unless the helper's response is `expected`; any other is an errno."""
-    if message == wanted:
+    if message == expected:
         return
     reason = os.strerror(int(message)).lower() if message else "its process exited"
     raise Unavailable(
@@ -99,46 +99,46 @@ class UserNamespace:
     def __init__(self, ids: IdMap) -> None:
         self.ids = ids
         self._lock = threading.Lock()
-        self._maker = _Maker()
+        self._helper = _HelperProcess()
         try:
-            home = self._maker.home
-            (home / "uid_map").write_text(idmap.format_ranges(ids.uids))
-            (home / "gid_map").write_text(idmap.format_ranges(ids.gids))
-            self._descriptor = os.open(home / "ns/user", os.O_RDONLY | os.O_CLOEXEC)
+            proc_dir = self._helper.proc_dir
+            (proc_dir / "uid_map").write_text(idmap.format_ranges(ids.uids))
+            (proc_dir / "gid_map").write_text(idmap.format_ranges(ids.gids))
+            self._descriptor = os.open(proc_dir / "ns/user", os.O_RDONLY | os.O_CLOEXEC)
         except BaseException:
-            self._maker.close()
+            self._helper.close()
             raise
         # runc takes any path that begins with /proc/PID for that process's own namespace
         self.path = f"/proc/./{os.getpid()}/fd/{self._descriptor}"
 
     def close(self) -> None:
         """Release the namespace; containers in it keep running."""
-        self._maker.close()
+        self._helper.close()
         os.close(self._descriptor)
 
-    def make_netns(self) -> int:
+    def create_netns(self) -> int:
         """Create a network namespace owned by this user namespace; the caller closes the fd.
 
         Restarts the helper process if it has died. Raises Unavailable.
         """
         with self._lock:
             try:
-                return self._maker.make_netns()
+                return self._helper.create_netns()
             except OSError:  # the helper process was killed
-                self._maker.close()
-                self._maker = _Maker(self._descriptor)
-                return self._maker.make_netns()
+                self._helper.close()
+                self._helper = _HelperProcess(self._descriptor)
+                return self._helper.create_netns()
 
-    def show(self, source: Path, target: Path) -> None:
+    def mount_idmapped(self, source: Path, target: Path) -> None:
         """Create an id-mapped bind mount of `source` at `target`.
 
-        The mount is not recursive. Raises NoShiftedOwners.
+        The mount is not recursive. Raises IdmapUnsupported.
         """
         with libc.clone_tree(source) as tree:
             try:
-                shifted = libc.MOUNT_ATTR_IDMAP
+                idmap_attr = libc.MOUNT_ATTR_IDMAP
                 userns = self._descriptor
-                libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH, set_=shifted, userns=userns)
+                libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH, set_=idmap_attr, userns=userns)
                 libc.move_mount(tree, "", libc.AT_FDCWD, target, libc.MOVE_MOUNT_F_EMPTY_PATH)
             except OSError as error:
-                raise NoShiftedOwners(source, os.strerror(error.errno or 0).lower()) from error
+                raise IdmapUnsupported(source, os.strerror(error.errno or 0).lower()) from error

@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from sampan.linux.inotify import FolderWatch
+from sampan.linux.inotify import DirectoryWatch
 from sampan.logs.handover import Handover
 from sampan.logs.jsonfile import JsonLogParser, JsonLogRecord
 from sampan.logs.segments import Segment, close_all, open_segments
@@ -143,20 +143,20 @@ async def follow(
         follower.close()
 
 
-def _watch(folder: Path) -> contextlib.AbstractContextManager[FolderWatch | None]:
+def _watch(folder: Path) -> contextlib.AbstractContextManager[DirectoryWatch | None]:
     """Return a watch of the directory, or a context that yields None if inotify is exhausted."""
     try:
-        return FolderWatch(folder)
+        return DirectoryWatch(folder)
     except OSError:  # out of inotify instances
         return contextlib.nullcontext()
 
 
-async def _wait(watch: FolderWatch | None, stop: "asyncio.Future[Any]") -> None:
+async def _wait(watch: DirectoryWatch | None, stop: "asyncio.Future[Any]") -> None:
     """Wait until the directory changes, `stop` is done, or the polling interval is over."""
     if watch is None:
         await asyncio.wait([stop], timeout=POLL_ALONE_S)
         return
-    changed = asyncio.ensure_future(watch.changed())
+    changed = asyncio.ensure_future(watch.wait_for_change())
     try:
         await asyncio.wait([stop, changed], timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
     finally:

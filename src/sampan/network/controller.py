@@ -138,7 +138,9 @@ class SandboxController:
 
     # --- sandboxes ---------------------------------------------------------------------------
 
-    def create_sandbox(self, container_id: str, make: namespaces.MakeNetns | None = None) -> Path:
+    def create_sandbox(
+        self, container_id: str, make: namespaces.NetnsFactory | None = None
+    ) -> Path:
         """Create the container's network namespace, replacing an old one; return its path."""
         path = self.sandbox_path(container_id)
         if container_id in self._sandboxes:

@@ -26,7 +26,7 @@ from sampan.errors import AlreadyExists, Unsupported
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
-from sampan.linux.namespaces import MakeNetns
+from sampan.linux.namespaces import NetnsFactory
 from sampan.network.bridge.sandbox import open_socket
 from sampan.network.dns.resolvers import Resolvers, ResolverSettings, ShareAnswer, Sockets
 from sampan.network.dns.table import NameTable
@@ -68,7 +68,7 @@ class NewSandbox(Struct, frozen=True):
 
     dns: Sequence[str] = ()
     sees_rules: bool = False
-    make: MakeNetns | None = None
+    make: NetnsFactory | None = None
 
 
 def _open_boundary(netns: Path) -> "Boundary":
@@ -220,7 +220,7 @@ class NodeNetworking:
         *,
         dns: Sequence[str] = (),
         sees_rules: bool = False,
-        make: MakeNetns | None = None,
+        make: NetnsFactory | None = None,
     ) -> Path:
         """Create a network namespace with loopback (see NewSandbox), and return its path."""
         await self._expect(container_id, NewSandbox(dns, sees_rules, make))

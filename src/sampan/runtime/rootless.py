@@ -118,7 +118,7 @@ def _render_mapping(program: str, ranges: tuple[IdRange, ...]) -> str:
 def _create_netns(path: Path) -> None:
     path.touch()
     libc.unshare(libc.CLONE_NEWNET)
-    libc.mount(namespaces.OWN, path, "", libc.MS_BIND)
+    libc.mount(namespaces.CURRENT_NETNS, path, "", libc.MS_BIND)
 
 
 def find_delegated_groups() -> list[Path]:

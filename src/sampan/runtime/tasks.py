@@ -66,7 +66,7 @@ class TaskService:
         self._workers = workers or Workers(4)
         self._programs = SeccompPrograms()
         self._sealed = SealedPrograms()
-        self._monitors = self._layout.list_tracking_folders(monitors) if monitors else []
+        self._monitors = self._layout.list_tracking_directories(monitors) if monitors else []
         groups = [folder / "cgroup.procs" for folder in self._monitors]
         self._zygote = Zygote(groups)
         self._log_sender = LogSenderProcess(log_queues or root / "log-queues", groups)
@@ -252,7 +252,7 @@ class TaskService:
 
     def _render_task_file(self, spec: ContainerTaskSpec, program: RuntimeProgram) -> bytes:
         """Render the JSON file that tells a monitor how to run the container."""
-        oom_file = self._layout.oom_file(spec.cgroup_path) if spec.cgroup_path else None
+        oom_file = self._layout.find_oom_file(spec.cgroup_path) if spec.cgroup_path else None
         beside = spec.log.path.parent if isinstance(spec.log, LogTarget) else spec.state_dir
         task = {
             "id": spec.id,

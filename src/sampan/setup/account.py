@@ -86,7 +86,7 @@ def check_delegation(layout: CgroupLayout) -> Finding:
     """Report the controllers that systemd delegates to this account's services."""
     uid = os.geteuid()
     given = list[str]()
-    group = layout.folder(f"user.slice/user-{uid}.slice/user@{uid}.service", "")
+    group = layout.find_directory(f"user.slice/user-{uid}.slice/user@{uid}.service", "")
     remedy = "systemd with cgroup version 2"
     if layout.version is CgroupVersion.V2 and group is not None and group.is_dir():
         given = (group / "cgroup.controllers").read_text().split()

@@ -67,6 +67,6 @@ def _has_controller(layout: CgroupLayout, v1_name: str, two: str) -> bool:
     """Return whether a controller is usable, given its names in versions 1 and 2."""
     name = two if layout.version is CgroupVersion.V2 else v1_name
     try:
-        return layout.has(name) or two in layout.list_unified_controllers()
+        return layout.has_controller(name) or two in layout.list_unified_controllers()
     except OSError:
         return False

@@ -12,7 +12,7 @@ from pathlib import Path
 from sampan.lib import needs
 from sampan.linux.cgroups import CgroupLayout
 from sampan.linux.mountinfo import find_mount
-from sampan.linux.privileges import NESTING, read_privileges
+from sampan.linux.privileges import NESTING_HINT, read_privileges
 from sampan.setup import account, cgroups, kernel, machine, neighbours, programs
 from sampan.setup.findings import Finding, FindingStatus, can_engine_run
 
@@ -77,6 +77,6 @@ def _check_container_and_disk(
             status=FindingStatus.MISSING if said else FindingStatus.OK,
             found=said or f"started and stopped by {Path(runtime).name}",
             why="the host's `true`, with namespaces and limits",
-            remedy=NESTING if said and read_privileges().ids else "",
+            remedy=NESTING_HINT if said and read_privileges().ids else "",
         )
     yield machine.check_disk(data_root, find_mount(data_root).fstype, answers)

@@ -26,7 +26,7 @@ def check_neighbours(address: str, bridge: str) -> list[Finding]:
     """Check the engine's socket `address`, other engines, and a subnet for `bridge`."""
     ours = is_listening(Path(address.removeprefix("unix://")))
     with Netlink() as netlink:
-        claimed = netlink.claimed()
+        claimed = netlink.list_routed_subnets()
     listener = f"{address}: {'an engine is listening' if ours else 'free'}"
     others = ", ".join(find_engines()) or "none"
     beside = "they can run alongside this engine: nothing is shared"

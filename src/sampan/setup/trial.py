@@ -129,7 +129,7 @@ def try_vxlan(netlink: Netlink) -> None:
 def try_interface(kind: str, netlink: Netlink) -> None:
     """Create and delete a macvlan, ipvlan or VLAN interface on an end of the veth pair."""
     parent = netlink.get_link("trial2").index
-    with namespaces.OWN.open() as own:
+    with namespaces.CURRENT_NETNS.open() as own:
         child = rt.ChildLink("trial4", parent, own.fileno())
         requests = {
             "macvlan": rt.create_macvlan(child, _MAC),
@@ -171,7 +171,7 @@ def try_balancing() -> None:
 
 def try_container(folder: Path, runtime: str) -> None:
     """Run the host's `true` in a container, after mounting the cgroups that the engine would."""
-    HierarchyMounts().complete()
+    HierarchyMounts().mount_missing()
     bundle = folder / "bundle"
     (bundle / "rootfs").mkdir(parents=True)
     libc.mount("/", bundle / "rootfs", "", libc.MS_BIND | libc.MS_REC)

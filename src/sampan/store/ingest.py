@@ -281,7 +281,7 @@ class LayerIngest:
             writer.take_kept(lambda: self._to_blob.aborted or self._suspended)
             while chunk := self._to_blob.read(CHUNK):
                 writer.write(chunk)
-                self._snapshotter.early_sync.note_written(len(chunk))
+                self._snapshotter.early_sync.record_write(len(chunk))
             if self._suspended:
                 writer.keep()
                 return
@@ -303,7 +303,7 @@ class LayerIngest:
         def work() -> None:
             while piece := plain.read(CHUNK):
                 self._decompressed.write(piece)
-                self._snapshotter.early_sync.note_written(len(piece))
+                self._snapshotter.early_sync.record_write(len(piece))
             self._decompressed.end()
 
         thread = threading.Thread(

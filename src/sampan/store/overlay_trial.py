@@ -11,7 +11,7 @@ from pathlib import Path
 from sampan.errors import Unsupported
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import describe_overlay, mount_all, unmount, unmount_below
-from sampan.linux.privileges import NESTING, read_privileges
+from sampan.linux.privileges import NESTING_HINT, read_privileges
 
 _PREFIX = "trial-"
 
@@ -22,7 +22,7 @@ class UnfitFolder(Unsupported):
             f"{root} can't hold images: its file system ({find_mount(root).fstype}) refuses overlay"
             f" mounts: {reason}",
             hint="put the data root on a disk; in a privileged container, on a volume"
-            + (f"; {NESTING}" if read_privileges().ids else ""),
+            + (f"; {NESTING_HINT}" if read_privileges().ids else ""),
         )
 
 

@@ -34,7 +34,7 @@ from sampan.lib.log import fields
 from sampan.linux.idmap import IdMap
 from sampan.linux.mounts import KernelMount, describe_overlay
 from sampan.linux.privileges import read_privileges
-from sampan.linux.sync import EarlySync, sync_folder
+from sampan.linux.sync import EarlySync, sync_file_system
 from sampan.oci.digest import ChainId
 from sampan.store.metadata import Database
 from sampan.store.overlay_trial import UnfitFolder, end_trial, try_overlay
@@ -327,7 +327,7 @@ class Snapshotter(SnapshotRows):
     def _sync(self) -> None:
         """Flush the file system that holds the snapshots to disk."""
         self.early_sync.wait()
-        sync_folder(self._root)
+        sync_file_system(self._root)
 
 
 def _copy_root_attributes(source: Path, target: Path) -> None:

@@ -151,7 +151,7 @@ def clear_bridges(networks: Iterable[Json]) -> list[str]:
     names = {name_bridge(network): network for network in networks if is_made_by_engine(network)}
     removed = []
     with Netlink() as netlink:
-        links = netlink.links()
+        links = netlink.list_links()
         used = {link.master for link in links}
         for link in links:
             if link.kind == "bridge" and link.name in names and link.index not in used:

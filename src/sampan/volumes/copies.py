@@ -20,7 +20,7 @@ import msgspec
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.concurrency.thread_streams import BlockingSink, BlockingSource
 from sampan.lib.go import gotime
-from sampan.linux.sync import sync_folder
+from sampan.linux.sync import sync_file_system
 from sampan.store.disk import walk_tree
 from sampan.store.removal import remove_tree
 from sampan.volumes.store import VolumeStore
@@ -101,7 +101,7 @@ class Copies:
         tree.mkdir(mode=0o700)
         try:
             read_tree(source, tree, before)
-            sync_folder(tree)
+            sync_file_system(tree)
         except BaseException:
             remove_tree(tree)
             raise

@@ -40,7 +40,7 @@ def _copy_attributes(source: Path, target: Path, ids: IdMap | None) -> None:
     held = os.open(f"{target}/.", _DIRECTORY)  # the path may be that of a descriptor
     try:
         owner = (facts.st_uid, facts.st_gid)
-        os.fchown(held, *(ids.outside(*owner) if ids else owner))
+        os.fchown(held, *(ids.to_host(*owner) if ids else owner))
         os.fchmod(held, stat.S_IMODE(facts.st_mode))
         os.utime(held, ns=(facts.st_atime_ns, facts.st_mtime_ns))
     finally:

@@ -66,7 +66,7 @@ class VolumeMounter:
             if subpath:
                 try:
                     flags = os.O_RDONLY | os.O_DIRECTORY
-                    held = open_beneath(target, subpath, flags, refuse_exits=True)
+                    held = open_beneath(target, subpath, flags, reject_escapes=True)
                 except OSError:  # starting the container reports the error
                     return False
                 after.callback(os.close, held)

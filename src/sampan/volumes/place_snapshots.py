@@ -25,7 +25,7 @@ from msgspec import Struct
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS, format_human_size
 from sampan.linux.beneath import open_beneath
-from sampan.linux.sync import sync_folder
+from sampan.linux.sync import sync_file_system
 from sampan.store.disk import walk_tree
 from sampan.store.trees.tree_copy import Progress, TreeCopy
 from sampan.volumes.folders import can_clone, remove_folder, sign_tree
@@ -135,11 +135,11 @@ class PlaceSnapshots:
             if not opened.is_dir():
                 return
             begun_ns = gotime.now_ns() - _TICK_NS
-            sync_folder(opened)
+            sync_file_system(opened)
             with suppress(FileNotFoundError):  # the next pass copies what this one misses
                 TreeCopy(opened, draft / DATA, progress).run()
         _remove_files(draft / DATA, lambda facts: facts.st_mtime_ns > begun_ns)
-        sync_folder(draft)
+        sync_file_system(draft)
 
     def finish_copy(self, draft: Path, progress: Progress) -> None:
         """Bring the draft up to date with the location. Raises OSError."""
@@ -148,7 +148,7 @@ class PlaceSnapshots:
 
     def keep(self, name: str, draft: Path) -> None:
         """Sync a finished draft to disk and commit it as the snapshot `name`."""
-        sync_folder(draft)
+        sync_file_system(draft)
         self.stored.add(name, draft)
 
     # --- restoring --------------------------------------------------------------------------------
@@ -192,7 +192,7 @@ class PlaceSnapshots:
             if opened.is_dir():
                 _remove_differing(opened, saved, snapshot.taken_ns - _TICK_NS)
             _copy(saved, opened, _ignore)
-            sync_folder(opened if opened.is_dir() else self._place.path.parent)
+            sync_file_system(opened if opened.is_dir() else self._place.path.parent)
 
     def _has_files_of(self, snapshot: VolumeSnapshot) -> bool:
         """Return whether the data equals a snapshot, ignoring directory attributes."""

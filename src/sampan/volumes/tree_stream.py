@@ -68,7 +68,7 @@ class TreeSender:
         while pending:
             folder = pending.pop()
             try:
-                held = open_beneath(self._root, folder or ROOT, _DIRECTORY, refuse_exits=True)
+                held = open_beneath(self._root, folder or ROOT, _DIRECTORY, reject_escapes=True)
             except (FileNotFoundError, NotADirectoryError):  # removed meanwhile
                 continue
             try:

@@ -346,5 +346,5 @@ async def test_limits_that_cannot_be_kept_are_taken_back(world, monkeypatch):
     with monkeypatch.context() as disk, pytest.raises(NoSpace):
         disk.setattr(Documents, "put", refuse)
         await world.updater.update(identifier, UpdateRequest(PidsLimit=33))
-    folder = world.updater.layout.folder(group, "pids")
+    folder = world.updater.layout.find_directory(group, "pids")
     assert (folder / "pids.max").read_text() == "50\n"

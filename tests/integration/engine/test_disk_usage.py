@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from integration.harness import BUSYBOX
-from sampan.linux.sync import sync_folder
+from sampan.linux.sync import sync_file_system
 
 USAGE = "/v1.51/system/df"
 MEGABYTE = 1 << 20
@@ -40,7 +40,7 @@ def filled(file_engine, tmp_path_factory):
         file_engine.docker(*words)
     file_engine.docker("run", "-d", "--name", "running", "-v", "vol-one:/v", BUSYBOX, "top")
     file_engine.docker("volume", "create", "unused")
-    sync_folder(file_engine.home)
+    sync_file_system(file_engine.home)
     return file_engine
 
 

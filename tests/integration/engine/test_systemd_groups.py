@@ -15,7 +15,7 @@ from integration.small_disk import FULL, MIB, SmallDisk, engine_on_small_disk
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout
 
-OBSTACLE = scopes.find_obstacle(CgroupLayout.detect())
+OBSTACLE = scopes.find_unavailable_reason(CgroupLayout.detect())
 pytestmark = pytest.mark.skipif(bool(OBSTACLE), reason=OBSTACLE)
 
 BY_SYSTEMD = ("--exec-opt", "native.cgroupdriver=systemd")

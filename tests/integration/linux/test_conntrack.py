@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from sampan.linux.net import conntrack
-from sampan.linux.net.conntrack import forget_udp_address, forget_udp_ports
+from sampan.linux.net.conntrack import delete_udp_flows_to_address, delete_udp_flows_to_ports
 from sampan.linux.net.nft import Nft
 
 MANY = range(7000, 7040)
@@ -53,12 +53,12 @@ def test_flows_of_some_ports_or_to_an_address_are_forgotten(monkeypatch, filters
         without_filters(monkeypatch)
     make_flows([53], "127.0.0.2")
     make_flows(range(7000, 7004), "127.0.0.1", "::1")
-    forget_udp_address("127.0.0.2")
-    forget_udp_ports({7001, 7002})
-    forget_udp_ports([7003], socket.AF_INET6)
+    delete_udp_flows_to_address("127.0.0.2")
+    delete_udp_flows_to_ports({7001, 7002})
+    delete_udp_flows_to_ports([7003], socket.AF_INET6)
     left = {("127.0.0.1", port) for port in (7000, 7003)} | {("::1", p) for p in (7000, 7001, 7002)}
     assert known() == left
-    forget_udp_ports(())
+    delete_udp_flows_to_ports(())
     assert known() == left
 
 
@@ -67,5 +67,5 @@ def test_many_ports_share_one_dump(monkeypatch):
     real = conntrack._dump
     monkeypatch.setattr(conntrack, "_dump", lambda *what: asked.append(1) or real(*what))
     make_flows([*MANY, 53], "127.0.0.1")
-    forget_udp_ports(MANY)
+    delete_udp_flows_to_ports(MANY)
     assert (known(), asked) == ({("127.0.0.1", 53)}, [1])

@@ -11,7 +11,7 @@ import pytest
 from sampan.linux import namespaces
 from sampan.linux.net import rtmessages, rtroutes
 from sampan.linux.net.netlink import Netlink
-from sampan.linux.net.nft import Nft, RulesetRefused
+from sampan.linux.net.nft import Nft, RulesetRejected
 from sampan.linux.net.nfwatch import RulesetChange, RulesetWatch
 from sampan.linux.net.rtmessages import NetlinkError
 
@@ -28,13 +28,13 @@ def test_bridge_with_address_and_route(inside):
             rtroutes.replace_default_route(ip_address("10.0.0.2"), link.index),
             rtroutes.add_route(ip_network("10.9.0.0/16"), link.index),
         )
-        assert netlink.addresses(link.index) == [(link.index, address)]
-        routes = {str(r.destination): r.gateway for r in netlink.routes()}
+        assert netlink.list_addresses(link.index) == [(link.index, address)]
+        routes = {str(r.destination): r.gateway for r in netlink.list_routes()}
         assert routes["0.0.0.0/0"] == ip_address("10.0.0.2")
         assert set(routes) == {"0.0.0.0/0", "10.0.0.0/24", "10.9.0.0/16"}
         netlink.execute(rtroutes.delete_default_route(4))
         netlink.execute(rtroutes.delete_address(link.index, address))
-        assert netlink.addresses(link.index) == []
+        assert netlink.list_addresses(link.index) == []
         netlink.execute(rtmessages.delete_link(link.index))
         assert netlink.find_link("b0") is None
 
@@ -51,16 +51,16 @@ def test_only_what_is_asked_for_is_told(inside, monkeypatch):
             )
             netlink.execute(rtmessages.set_master(netlink.get_link(f"p{number}").index, index))
         told = []
-        ask = netlink.ask
-        monkeypatch.setattr(netlink, "ask", lambda request: told.append(ask(request)) or told[-1])
+        ask = netlink.query
+        monkeypatch.setattr(netlink, "query", lambda request: told.append(ask(request)) or told[-1])
         bridge = netlink.get_link("b7")
         assert IPv4Interface("10.0.7.1/24") in [
-            address for _, address in netlink.addresses(bridge.index)
+            address for _, address in netlink.list_addresses(bridge.index)
         ]
-        assert [port.name for port in netlink.links(bridge.index)] == ["p7"]
-        assert netlink.find_link_at(bridge.index) == bridge
+        assert [port.name for port in netlink.list_links(bridge.index)] == ["p7"]
+        assert netlink.find_link_by_index(bridge.index) == bridge
         assert max(map(len, told)) <= 2  # an IPv4 address, and the link-local one
-        assert netlink.find_link_at(0) is None
+        assert netlink.find_link_by_index(0) is None
 
 
 def test_refusals_carry_errno_and_later_requests_still_work(inside):
@@ -69,7 +69,7 @@ def test_refusals_carry_errno_and_later_requests_still_work(inside):
         with pytest.raises(NetlinkError) as failure:
             netlink.execute(rtmessages.create_bridge("b0"), rtmessages.create_bridge("b1"))
         assert failure.value.errno == errno.EEXIST
-        assert {link.name for link in netlink.links()} >= {"b0", "b1"}
+        assert {link.name for link in netlink.list_links()} >= {"b0", "b1"}
         with pytest.raises(NetlinkError):
             netlink.get_link("nosuch")
 
@@ -97,7 +97,7 @@ def test_is_netns_tells_mounts_from_files(inside, tmp_path):
 def test_commands_of_one_run_happen_together_or_not_at_all(inside):
     with Nft() as nft:
         nft.run("add table ip a\nadd set ip a s { type ipv4_addr; }")
-        with pytest.raises(RulesetRefused, match="No such file"):
+        with pytest.raises(RulesetRejected, match="No such file"):
             nft.run("add element ip a s { 10.0.0.1 }\ndelete element ip a s { 10.0.0.2 }")
         (nft_set,) = nft.list("set ip a s")
         assert "elem" not in nft_set["set"]

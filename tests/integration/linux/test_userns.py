@@ -10,7 +10,7 @@ import pytest
 from sampan.linux import idmap
 from sampan.linux.idmap import IdMap, IdRange
 from sampan.linux.mounts import unmount
-from sampan.linux.userns import NoShiftedOwners, UserNamespace
+from sampan.linux.userns import IdmapUnsupported, UserNamespace
 
 RANGES = (IdRange(0, 700000, 65536),)
 
@@ -35,9 +35,9 @@ def test_its_path_is_not_taken_for_the_namespace_of_our_own_process(userns):
 
 
 def test_network_namespaces_go_on_when_their_maker_was_killed(userns):
-    first = userns.make_netns()
+    first = userns.create_netns()
     os.kill(makers()[0], signal.SIGKILL)
-    second = userns.make_netns()
+    second = userns.create_netns()
     assert os.fstat(first).st_ino != os.fstat(second).st_ino
     for netns in (first, second):
         os.close(netns)
@@ -49,7 +49,7 @@ def test_files_are_shown_with_other_owners_and_stay_as_they_are(userns, tmp_path
     source.mkdir()
     target.mkdir()
     (source / "file").touch()
-    userns.show(source, target)
+    userns.mount_idmapped(source, target)
     try:
         assert (target / "file").stat().st_uid == 700000
     finally:
@@ -58,5 +58,5 @@ def test_files_are_shown_with_other_owners_and_stay_as_they_are(userns, tmp_path
 
 
 def test_a_file_system_that_cannot_do_it_is_named(userns, tmp_path):
-    with pytest.raises(NoShiftedOwners, match=r"its file system \(proc\) or the kernel"):
-        userns.show(Path("/proc"), tmp_path)
+    with pytest.raises(IdmapUnsupported, match=r"its file system \(proc\) or the kernel"):
+        userns.mount_idmapped(Path("/proc"), tmp_path)

@@ -53,7 +53,7 @@ class Place:
 
     def list_links(self):
         with self.netlink() as netlink:
-            return {link.name for link in netlink.links()}
+            return {link.name for link in netlink.list_links()}
 
     def delete_link(self, name):
         with self.netlink() as netlink:
@@ -69,7 +69,7 @@ class Place:
 
     def list_gateways(self):
         with self.netlink() as netlink:
-            ways = [*netlink.routes(4), *netlink.routes(6)]
+            ways = [*netlink.list_routes(4), *netlink.list_routes(6)]
         return [str(way.gateway) for way in ways if not way.destination.prefixlen]
 
     def open_socket(self, address, kind=socket.SOCK_STREAM):

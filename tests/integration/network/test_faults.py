@@ -74,7 +74,9 @@ def faults(monkeypatch):
     monkeypatch.setattr(nfmessages, "commit", made.wrap(nfmessages.commit))
     for module in (device, sandbox):
         monkeypatch.setattr(module, "ensure_sysctl", made.wrap(sysctl.ensure_sysctl))
-    monkeypatch.setattr(publisher, "forget_udp_ports", made.wrap(publisher.forget_udp_ports))
+    monkeypatch.setattr(
+        publisher, "delete_udp_flows_to_ports", made.wrap(publisher.delete_udp_flows_to_ports)
+    )
     return made
 
 
@@ -85,8 +87,10 @@ def create(arena, subnets=("10.213.77.0/24", "fd00:213:77::/64")):
 def read_facts(arena, box=None):
     """Return everything that a half-made network or endpoint could leave."""
     with Netlink() as netlink:
-        links = {link.index: link.name for link in netlink.links() if link.name.startswith(TAG)}
-        addresses = [(links.get(index), entry) for index, entry in netlink.addresses()]
+        links = {
+            link.index: link.name for link in netlink.list_links() if link.name.startswith(TAG)
+        }
+        addresses = [(links.get(index), entry) for index, entry in netlink.list_addresses()]
     tables = [f"table {family} {arena.settings.table_name}" for family in arena.list_families()]
     facts = {
         "documents": dict(arena.documents.bodies),
@@ -96,7 +100,7 @@ def read_facts(arena, box=None):
     }
     if box:
         with box.netlink() as inside:
-            ways = [*inside.routes(4), *(way for way in inside.routes(6) if way.gateway)]
+            ways = [*inside.list_routes(4), *(way for way in inside.list_routes(6) if way.gateway)]
         facts["inside"] = box.list_links(), sorted(map(str, ways))
     return facts
 
@@ -119,7 +123,7 @@ async def test_a_bridge_of_somebody_else_gets_back_what_it_had(arena, faults):
     async def undo():
         await arena.service.remove("n")
         with Netlink() as netlink:
-            for index, entry in netlink.addresses(netlink.get_link(BRIDGE).index):
+            for index, entry in netlink.list_addresses(netlink.get_link(BRIDGE).index):
                 netlink.execute(rtroutes.delete_address(index, entry))
 
     attempt = partial(create, arena, ["10.213.78.0/24"])

@@ -5,7 +5,7 @@ import pytest
 from integration.network.arena import change_rules, list_rules
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfchains import list_tables
-from sampan.linux.net.nft import RulesetRefused
+from sampan.linux.net.nft import RulesetRejected
 from sampan.linux.net.nftwin import NftTwin
 from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network.ports.firewall import Firewall
@@ -72,7 +72,7 @@ def test_what_the_kernel_refused_is_done_by_the_next_change_or_look(nft, monkeyp
 
     with monkeypatch.context() as patched:
         patched.setattr(nf, "commit", refuse)
-        with pytest.raises(RulesetRefused):
+        with pytest.raises(RulesetRejected):
             firewall.remove_ports([port(1)])
     firewall.add_ports([port(3)]) if more else firewall.repair_unwatched()
     assert set(published()) == {2, *more}
@@ -118,7 +118,7 @@ def test_a_bridge_that_is_refused_does_not_take_the_others_with_it(nft):
     firewall.add_bridges([good, bad])
     assert own_bridges() == ["br"]
     firewall.add_bridge(good)
-    with pytest.raises(RulesetRefused):
+    with pytest.raises(RulesetRejected):
         firewall.add_bridge(bad)
 
 

@@ -58,7 +58,7 @@ async def test_an_interface_that_is_no_bridge_stays_the_hosts(arena):
     with pytest.raises(Denied, match="existing interface lo is not a bridge"):
         await arena.create(options={OPTION_BRIDGE_NAME: "lo"})
     with Netlink() as netlink:
-        assert {str(entry) for _, entry in netlink.addresses(1)} <= {"127.0.0.1/8", "::1/128"}
+        assert {str(entry) for _, entry in netlink.list_addresses(1)} <= {"127.0.0.1/8", "::1/128"}
 
 
 async def test_default_bridge_has_the_range_and_the_gateway_of_the_settings(arena):

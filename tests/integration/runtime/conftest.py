@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from integration.harness import eventually
-from sampan.linux.cgroups import CgroupLayout, mount_missing
+from sampan.linux.cgroups import CgroupLayout, mount_missing_controllers
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import load_default_profile, resolve
 from sampan.runtime.spec.spec_builder import (
@@ -33,7 +33,7 @@ BUSYBOX = next(path for path in map(Path, ("/bin/busybox", "/usr/bin/busybox")) 
 
 @pytest.fixture(scope="session")
 def layout():
-    layout, _ = mount_missing(CgroupLayout.detect())
+    layout, _ = mount_missing_controllers(CgroupLayout.detect())
     return layout
 
 

@@ -20,7 +20,7 @@ async def test_statistics_and_update_of_a_living_group(bench):
     assert stats.memory.usage_bytes > 0
     assert (stats.pids, stats.pids_limit) == (1, 50)
     assert stats.cpu.total_ns > 0
-    assert bench.layout.processes(task.spec.cgroup_path) == [task.pid]
+    assert bench.layout.list_pids(task.spec.cgroup_path) == [task.pid]
     for memory, swap in ((256 << 20, 300 << 20), (32 << 20, 40 << 20)):
         wanted = CgroupLimits(memory_bytes=memory, memory_swap_bytes=swap, pids=20, cpu_shares=256)
         bench.layout.update(task.spec.cgroup_path, wanted)

@@ -27,7 +27,7 @@ async def test_a_container_keeps_its_control_group_under_a_daemon_of_other_setti
     await bench.restart(task)
     elsewhere = replace(task.spec, cgroup_path="/system.slice/docker-1f.scope")
     task = await bench.adopt(elsewhere)
-    assert bench.layout.processes(task.spec.cgroup_path) == [task.pid]
+    assert bench.layout.list_pids(task.spec.cgroup_path) == [task.pid]
     assert scopes.RUNTIME_FLAG not in task.program.argv
     await kill(task)
 
@@ -49,7 +49,9 @@ async def test_a_killed_monitor_ends_its_container_with_137(bench):
     assert status.code == 137
     assert await bench.adopt(task.spec) == status
     await task.delete()
-    assert not any(folder.exists() for folder in bench.layout.folders(task.spec.cgroup_path))
+    assert not any(
+        folder.exists() for folder in bench.layout.list_directories(task.spec.cgroup_path)
+    )
 
 
 async def test_a_monitor_killed_while_no_daemon_ran_is_buried_at_adoption(bench):

@@ -31,7 +31,9 @@ async def test_output_is_framed_logged_and_the_exit_code_known(bench):
     assert output(data, Stream.STDERR) == b"err\n"
     await task.delete()
     assert not task.spec.state_dir.exists()
-    assert not any(folder.exists() for folder in bench.layout.folders(task.spec.cgroup_path))
+    assert not any(
+        folder.exists() for folder in bench.layout.list_directories(task.spec.cgroup_path)
+    )
     logged = {row["stream"]: row["log"] for row in bench.log(task.spec)}
     assert (logged, len(bench.log(task.spec))) == ({"stdout": "out\n", "stderr": "err\n"}, 2)
 
@@ -46,7 +48,9 @@ async def test_a_task_whose_launch_was_cancelled_leaves_nothing(bench, command):
     with suppress(MonitorGone):
         await task.control.ask_state()  # the monitor has gone on all the same
     await task.end()
-    assert not any(folder.exists() for folder in bench.layout.folders(task.spec.cgroup_path))
+    assert not any(
+        folder.exists() for folder in bench.layout.list_directories(task.spec.cgroup_path)
+    )
 
 
 async def test_the_event_loop_goes_on_while_files_are_removed(bench, monkeypatch):
@@ -216,7 +220,7 @@ async def test_execs_end_with_their_container(bench):
 
 
 def is_frozen(layout, group):
-    folder = layout.folder(group, "freezer")
+    folder = layout.find_directory(group, "freezer")
     if layout.version is CgroupVersion.V2:
         return "frozen 1" in (folder / "cgroup.events").read_text()
     return (folder / "freezer.state").read_text().strip() == "FROZEN"

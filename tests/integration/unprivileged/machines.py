@@ -203,7 +203,7 @@ class Lxc(Machine):
 
     def _build(self):
         layout = CgroupLayout.detect()
-        hierarchies = layout.folders("/")
+        hierarchies = layout.list_directories("/")
         self._delegate(hierarchies)
         own = ("--user", "--net", "--ipc", "--uts", "--cgroup", "--pid", "--fork")
         outer = ("nsenter", "-t", str(self.outer), "--mount")

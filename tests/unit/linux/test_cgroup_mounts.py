@@ -27,10 +27,10 @@ def test_what_a_container_has_left_open_is_mounted_once(tmp_path, mounted):
         mounted[target.name] = options
 
     hierarchies = HierarchyMounts(root, memberships, mount)
-    hierarchies.complete()
-    hierarchies.complete()
+    hierarchies.mount_missing()
+    hierarchies.mount_missing()
     expected = {"net_cls,net_prio": "net_cls,net_prio", "own": "none,name=own"}
     assert mounted == {"cpu": "by the machine", **expected}
     (root / "perf_event").mkdir()  # later, by another container
-    hierarchies.complete()
+    hierarchies.mount_missing()
     assert mounted["perf_event"] == "perf_event"

@@ -34,10 +34,10 @@ def test_the_version_is_seen_from_the_mounts(text, version, docker):
 
 def test_joint_controllers_share_a_folder():
     layout = CgroupLayout.detect(HYBRID)
-    assert str(layout.folder("/a/b", "cpuacct")) == "/sys/fs/cgroup/cpu,cpuacct/a/b"
-    assert str(layout.folder("/a/b", "memory")) == "/sys/fs/cgroup/memory/a/b"
-    assert layout.folder("/a/b", "pids") is None
-    assert [str(path) for path in layout.folders("/a")] == [
+    assert str(layout.find_directory("/a/b", "cpuacct")) == "/sys/fs/cgroup/cpu,cpuacct/a/b"
+    assert str(layout.find_directory("/a/b", "memory")) == "/sys/fs/cgroup/memory/a/b"
+    assert layout.find_directory("/a/b", "pids") is None
+    assert [str(path) for path in layout.list_directories("/a")] == [
         "/sys/fs/cgroup/cpu,cpuacct/a",
         "/sys/fs/cgroup/memory/a",
         "/sys/fs/cgroup/systemd/a",
@@ -46,8 +46,8 @@ def test_joint_controllers_share_a_folder():
 
 
 def test_oom_kills_are_counted_in_different_files():
-    assert str(CgroupLayout.detect(V1).oom_file("/a")).endswith("memory/a/memory.oom_control")
-    assert str(CgroupLayout.detect(V2).oom_file("/a")) == "/sys/fs/cgroup/a/memory.events"
+    assert str(CgroupLayout.detect(V1).find_oom_file("/a")).endswith("memory/a/memory.oom_control")
+    assert str(CgroupLayout.detect(V2).find_oom_file("/a")) == "/sys/fs/cgroup/a/memory.events"
 
 
 def test_version_two_counts_swap_alone():

@@ -17,12 +17,12 @@ async def test_memory_is_given_back_once_after_work():
     heap = Heap(lambda: trims.append(spent[0]), Workers(1), lambda: spent[0])
     for work_s in (0, 0.1, 5):
         spent[0] += work_s
-        await heap.tidy()
+        await heap.trim_if_due()
     assert trims == [1.0, 6.1]
 
 
 async def test_a_c_library_without_it_is_left_alone():
-    await Heap(None, Workers(1), lambda: 9.0).tidy()
+    await Heap(None, Workers(1), lambda: 9.0).trim_if_due()
 
 
 def test_this_machine_s_c_library_takes_the_call():

@@ -7,13 +7,13 @@ IDS = IdMap(TWO, (IdRange(0, 200000, 65536),))
 
 def test_owners_are_translated_both_ways_over_several_ranges():
     assert IDS.root == (100000, 200000)
-    assert IDS.outside(1001, 5) == (300001, 200005)
-    assert IDS.inside(300001, 200005) == (1001, 5)
+    assert IDS.to_host(1001, 5) == (300001, 200005)
+    assert IDS.to_namespace(300001, 200005) == (1001, 5)
 
 
 def test_who_has_no_counterpart_is_nobody():
-    assert IDS.inside(0, 0) == (65534, 65534)
-    assert IDS.outside(70000, 70000) == (65534, 65534)
+    assert IDS.to_namespace(0, 0) == (65534, 65534)
+    assert IDS.to_host(70000, 70000) == (65534, 65534)
 
 
 def test_groups_are_counted_up_to_the_first_gap():

@@ -2,7 +2,7 @@ import pytest
 
 from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 from sampan.linux.scopes import (
-    find_obstacle,
+    find_unavailable_reason,
     format_cgroups_path,
     is_scope,
     is_slice,
@@ -44,10 +44,10 @@ def test_a_group_of_the_engine_is_called_by_its_path(path):
 def test_systemd_must_run_and_be_reached(tmp_path):
     running = tmp_path / "system"
     bus = tmp_path / "bus"
-    assert "isn't running" in find_obstacle(UNIFIED, running, bus)
+    assert "isn't running" in find_unavailable_reason(UNIFIED, running, bus)
     running.mkdir()
-    assert "no system bus" in find_obstacle(UNIFIED, running, bus)
+    assert "no system bus" in find_unavailable_reason(UNIFIED, running, bus)
     bus.touch()
-    assert find_obstacle(UNIFIED, running, bus) == ""
+    assert find_unavailable_reason(UNIFIED, running, bus) == ""
     mixed = CgroupLayout(CgroupVersion.HYBRID, {"memory": tmp_path}, tmp_path)
-    assert "version 2" in find_obstacle(mixed, running, bus)
+    assert "version 2" in find_unavailable_reason(mixed, running, bus)

@@ -2,11 +2,11 @@
 
 import pytest
 
-from sampan.linux.sysctl import ensure_sysctl, open_sysctl_folder, read_sysctl, write_sysctl
+from sampan.linux.sysctl import ensure_sysctl, open_sysctl_directory, read_sysctl, write_sysctl
 
 
 def test_a_folder_s_other_path_has_the_same_settings():
-    with open_sysctl_folder("net/ipv4/conf") as folder:
+    with open_sysctl_directory("net/ipv4/conf") as folder:
         value = read_sysctl(f"{folder}/lo/arp_notify")
         assert value == read_sysctl("net/ipv4/conf/lo/arp_notify")
         assert ensure_sysctl(f"{folder}/lo/arp_notify", value)

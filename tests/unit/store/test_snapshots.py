@@ -173,8 +173,8 @@ def test_a_commit_learns_of_a_failure_of_the_sync_in_the_background(snapshotter,
     stage = snapshotter.stage()
     name = sha256_of(b"layer")
     for _ in range(3):
-        snapshotter.early_sync.note_written(1 << 30)
-        snapshotter.early_sync._early.exception()  # waits
+        snapshotter.early_sync.record_write(1 << 30)
+        snapshotter.early_sync._pending.exception()  # waits
     with pytest.raises(OSError, match="lost"):
         snapshotter.commit_stage(stage, name, None)
     assert not snapshotter.exists(name)

@@ -15,7 +15,7 @@ from sampan.backup.placing import UNFINISHED_MARKER
 from sampan.backup.session import BackupSession
 from sampan.engine.backups.restore_record import RestoreItem, RestorePlan, StagedItem
 from sampan.engine.backups.sources import is_within
-from sampan.linux.sync import sync_folder
+from sampan.linux.sync import sync_file_system
 
 
 def make_item_name(tree: SavedTree, parts: Sequence[str] = ()) -> str:
@@ -75,7 +75,7 @@ class RestoreProgress:
             for pending in self._list_pending()
             if is_within(pending, [name]) and (tree.volume or tree.contains(pending))
         ]
-        sync_folder(target if os.path.ismount(target) and target.is_dir() else target.parent)
+        sync_file_system(target if os.path.ismount(target) and target.is_dir() else target.parent)
         self._post("done", [name, *inside])
 
     def _list_pending(self) -> list[str]:

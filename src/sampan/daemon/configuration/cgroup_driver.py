@@ -9,7 +9,7 @@ from sampan.daemon.configuration.config import DaemonConfig
 from sampan.lib.log import fields
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout
-from sampan.linux.privileges import DELEGATION, read_privileges
+from sampan.linux.privileges import DELEGATION_HINT, read_privileges
 from sampan.runtime.runtimes import has_systemd_support
 
 log = logging.getLogger(__name__)
@@ -29,7 +29,7 @@ def choose_driver(
     config: DaemonConfig,
     find_runtime: Callable[[], str],
     *,
-    find_obstacle: Callable[[CgroupLayout], str] = scopes.find_obstacle,
+    find_obstacle: Callable[[CgroupLayout], str] = scopes.find_unavailable_reason,
 ) -> CgroupDriver:
     """Return the configured cgroup driver, or cgroupfs with a warning where systemd can't work.
 
@@ -41,7 +41,7 @@ def choose_driver(
     if not privileges.has_cgroups:
         return CgroupDriver(
             "none",
-            f"WARNING: Running without cgroups, so resource limits don't apply: {DELEGATION}",
+            f"WARNING: Running without cgroups, so resource limits don't apply: {DELEGATION_HINT}",
         )
     if config.cgroup_driver != SYSTEMD:
         return CgroupDriver(CGROUPFS)

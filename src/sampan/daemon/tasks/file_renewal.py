@@ -15,7 +15,7 @@ from sampan.errors import SystemFailed
 from sampan.linux import libc
 from sampan.linux.beneath import open_regular_beneath
 from sampan.linux.mounts import unmount
-from sampan.linux.namespaces import act_in_mounts_of
+from sampan.linux.namespaces import run_in_mount_namespace
 from sampan.swarm.agent.container_spec import PlacedFile
 
 
@@ -24,7 +24,7 @@ def list_stale(pid: int, payloads: Sequence[Payload]) -> list[int]:
     roots: list[int] = []
     try:
         # Not /proc/PID/root: the process may have called chroot.
-        act_in_mounts_of(pid, lambda: roots.append(os.open("/", os.O_PATH | os.O_CLOEXEC)))
+        run_in_mount_namespace(pid, lambda: roots.append(os.open("/", os.O_PATH | os.O_CLOEXEC)))
         return [
             index
             for root in roots
@@ -56,7 +56,7 @@ def replace_files(pid: int, files: Sequence[PlacedFile]) -> None:
 
     try:
         trees += (_clone_mount(file.host_path) for file in files)
-        act_in_mounts_of(pid, mount)
+        run_in_mount_namespace(pid, mount)
     except OSError as error:
         raise SystemFailed(error) from error
     finally:

@@ -202,7 +202,7 @@ def _write_payload(path: Path, payload: Payload, ids: IdMap | None) -> str:
     with os.fdopen(descriptor, "wb") as out:
         out.write(payload.content)
         owner = (payload.uid, payload.gid)
-        os.fchown(out.fileno(), *(ids.outside(*owner) if ids else owner))
+        os.fchown(out.fileno(), *(ids.to_host(*owner) if ids else owner))
         os.fchmod(out.fileno(), payload.mode)
     return str(path)
 

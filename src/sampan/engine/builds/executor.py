@@ -132,7 +132,7 @@ class BuildExecutor:
 
     @asynccontextmanager
     async def _open_session(self, host: HostSettings) -> AsyncIterator[StepSession]:
-        make_netns = self._userns.make_netns if self._userns else None
+        make_netns = self._userns.create_netns if self._userns else None
         network = BuildNetwork(self._networks, host, self._find_process, make_netns)
         try:
             yield _Session(self, host, network)
@@ -225,7 +225,7 @@ class BuildExecutor:
         step_network: StepNetwork,
     ) -> None:
         """Write config.json and the files for /etc into a new bundle directory. Blocks."""
-        self._hierarchies.complete()
+        self._hierarchies.mount_missing()
         bundle.mkdir(parents=True, mode=0o711)
         mounts = []
         for name, text in network.render_etc_files(
@@ -339,7 +339,7 @@ class BuildExecutor:
     async def _clean_up_container(self, identifier: str, cgroup: str) -> None:
         """Clean up a container that a killed runtime had started but not yet registered."""
         await self._runtime.delete(identifier)
-        await self._workers.run(self._layout.clear, cgroup)
+        await self._workers.run(self._layout.kill_and_remove, cgroup)
 
 
 def _merge_step_settings(host: HostSettings, overrides: StepOverrides | None) -> HostSettings:

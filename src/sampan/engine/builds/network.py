@@ -19,7 +19,7 @@ from sampan.engine.containers.run.networking import get_running_target
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import random_id, shorten_id
 from sampan.linux.beneath import open_beneath
-from sampan.linux.namespaces import MakeNetns
+from sampan.linux.namespaces import NetnsFactory
 from sampan.network.dns import files
 from sampan.network.dns.host_resolver import read_host_resolv_conf
 from sampan.network.model import (
@@ -59,14 +59,14 @@ class StepNetwork(Struct, frozen=True):
 
 
 class BuildNetwork:
-    """The network of one build. `make_netns` creates its namespace; `close` removes it."""
+    """The network of one build. `create_netns` creates its namespace; `close` removes it."""
 
     def __init__(
         self,
         networks: NodeNetworking,
         host: HostSettings,
         find_process: GetContainerPid,
-        make_netns: MakeNetns | None = None,
+        make_netns: NetnsFactory | None = None,
     ) -> None:
         self._make_netns = make_netns
         self._networks = networks

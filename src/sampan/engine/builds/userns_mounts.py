@@ -43,7 +43,7 @@ class StepUsernsMounts:
                     mount_point.mkdir()
                 else:
                     mount_point.touch()
-                self._userns.show(mount.source, mount_point)
+                self._userns.mount_idmapped(mount.source, mount_point)
                 mount = replace(mount, source=mount_point)
             mapped_mounts.append(mount)
         return mapped_mounts

@@ -22,7 +22,7 @@ from pathlib import Path
 from sampan.engine.domains.targets import WEB_PORTS
 from sampan.engine.domains.upstreams import RELOADING_LINK, link_to_process
 from sampan.lib.log import fields
-from sampan.linux.net.reuseport import ensure_migration, open_holder
+from sampan.linux.net.reuseport import ensure_migration, open_holding_socket
 from sampan.linux.net.tcpdiag import TcpListener, list_established, list_listeners
 
 log = logging.getLogger(__name__)
@@ -48,7 +48,7 @@ def holding_connections(directory: Path, uid: int) -> Iterator[None]:
             if ensure_migration():
                 old_listeners = _list_listeners(uid)
             for listener in old_listeners:
-                holders.enter_context(open_holder(listener))
+                holders.enter_context(open_holding_socket(listener))
             if old_listeners:
                 _drain_connections(directory)
         except OSError as error:
@@ -87,7 +87,7 @@ def _read_idle_times_s() -> dict[_Peer, float]:
     return {
         (port, str(connection.remote), connection.remote_port): connection.quiet_s
         for port in WEB_PORTS
-        for connection in list_established(local_port=port, unsettled=True)
+        for connection in list_established(local_port=port, include_transitional=True)
     }
 
 

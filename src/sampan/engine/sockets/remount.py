@@ -11,7 +11,7 @@ from pathlib import Path, PurePosixPath
 
 from sampan.linux import libc
 from sampan.linux.beneath import open_beneath, resolve_beneath
-from sampan.linux.namespaces import act_in_mounts_of
+from sampan.linux.namespaces import run_in_mount_namespace
 
 
 def remount_socket(pid: int, source: Path, destination: str, *, rw: bool) -> None:
@@ -22,7 +22,7 @@ def remount_socket(pid: int, source: Path, destination: str, *, rw: bool) -> Non
     with libc.clone_tree(source) as tree:
         flags = 0 if rw else libc.MOUNT_ATTR_RDONLY
         libc.mount_setattr(tree, "", libc.AT_EMPTY_PATH, set_=flags, propagation=libc.MS_PRIVATE)
-        act_in_mounts_of(pid, lambda: _replace_mount(tree, destination))
+        run_in_mount_namespace(pid, lambda: _replace_mount(tree, destination))
 
 
 def _replace_mount(tree: int, destination: str) -> None:

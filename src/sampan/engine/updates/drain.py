@@ -115,7 +115,7 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
             if segment.interface != "lo":
                 self._record_segment(segment)
         with enter_netns_at(self._sandbox):
-            connections = list_established(unsettled=True)
+            connections = list_established(include_transitional=True)
         self.open = [
             self._domains.resolve_order(connection)
             for connection in connections
@@ -156,7 +156,7 @@ class ConnectionWatch(AbstractContextManager["ConnectionWatch"]):
             and is_quiet
             and all(
                 self._last_request_at
-                and connection.has_talked_since(self._first_seen[connection.id])
+                and connection.has_exchanged_data_since(self._first_seen[connection.id])
                 for connection in self.list_busy()
             )
         )

@@ -193,7 +193,7 @@ def _remove_gate(sandbox: Path) -> None:
 def _count_admitted(sandbox: Path) -> int | None:
     """Return how many packets the gate has counted; None if the sandbox has no gate."""
     with enter_netns_at(sandbox):
-        rules = nf.ask(nf.GET_RULE, _FAMILY, pack_text(1, _TABLE))
+        rules = nf.dump(nf.GET_RULE, _FAMILY, pack_text(1, _TABLE))
     packets = 0
     for _, rule in rules:
         for name, values in nf.read_expressions(dict(attributes(rule))[_RULE_EXPRESSIONS]):

@@ -92,7 +92,7 @@ class RequestWatch(AbstractContextManager["RequestWatch"]):
         """Return the number of requests in progress."""
         self._record_websockets()
         with enter_netns_at(self._netns):
-            connections = list(filter(self._is_client, list_established(unsettled=True)))
+            connections = list(filter(self._is_client, list_established(include_transitional=True)))
         running = 0
         for connection in connections:
             ports = (connection.local_port, connection.remote_port)

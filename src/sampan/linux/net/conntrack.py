@@ -33,25 +33,32 @@ _PROTO_NUM = 1
 _PROTO_DST_PORT = 3
 _FILTER_ORIG = 1
 _BY_IP_DST, _BY_PROTO, _BY_DST_PORT = 1 << 1, 1 << 3, 1 << 5  # CTA_FILTER_F_CTA_*
-_FEW = 16  # this many deletions cost as much as one dump
+_MAX_FILTERED_DELETES = 16  # this many deletions cost as much as one dump
 _UDP = bytes([socket.IPPROTO_UDP])
 
 
-def forget_udp_ports(ports: Collection[int], family: socket.AddressFamily = socket.AF_INET) -> None:
+def delete_udp_flows_to_ports(
+    ports: Collection[int], family: socket.AddressFamily = socket.AF_INET
+) -> None:
     """Drop the UDP flows of a family whose clients sent to one of `ports`."""
     if ports:
-        numbers = {struct.pack(">H", port) for port in ports}
+        packed_ports = {struct.pack(">H", port) for port in ports}
         with Netlink(_NETLINK_NETFILTER) as channel:
-            if len(numbers) > _FEW or not all(
-                _delete(channel, family, _make_port_filter(number)) for number in numbers
+            if len(packed_ports) > _MAX_FILTERED_DELETES or not all(
+                _delete(channel, family, _make_port_filter(packed_port))
+                for packed_port in packed_ports
             ):
-                common = _make_port_filter(*numbers) if len(numbers) == 1 else _make_port_filter()
-                for flow in _dump(channel, family, common):
-                    if _read_port(flow) in numbers:
+                dump_filter = (
+                    _make_port_filter(*packed_ports)
+                    if len(packed_ports) == 1
+                    else _make_port_filter()
+                )
+                for flow in _dump(channel, family, dump_filter):
+                    if _read_port(flow) in packed_ports:
                         _delete(channel, family, nest(_TUPLE_ORIG, flow))
 
 
-def forget_udp_address(address: str) -> None:
+def delete_udp_flows_to_address(address: str) -> None:
     """Drop the UDP flows whose clients sent to this address."""
     packed = ip_address(address).packed
     if len(packed) == 16:  # kernels invert the IPv6 address filter
@@ -60,25 +67,25 @@ def forget_udp_address(address: str) -> None:
                 if dict(attributes(dict(attributes(flow))[_TUPLE_IP])).get(_IPV6_DST) == packed:
                     _delete(channel, socket.AF_INET6, nest(_TUPLE_ORIG, flow))
         return
-    place = nest(_TUPLE_IP, attr(_IPV4_DST, packed))
-    wanted = _make_filter(place + nest(_TUPLE_PROTO, attr(_PROTO_NUM, _UDP)), _BY_IP_DST)
+    destination = nest(_TUPLE_IP, attr(_IPV4_DST, packed))
+    selector = _make_filter(destination + nest(_TUPLE_PROTO, attr(_PROTO_NUM, _UDP)), _BY_IP_DST)
     with Netlink(_NETLINK_NETFILTER) as channel:
-        if not _delete(channel, socket.AF_INET, wanted):
-            for flow in _dump(channel, socket.AF_INET, wanted):
+        if not _delete(channel, socket.AF_INET, selector):
+            for flow in _dump(channel, socket.AF_INET, selector):
                 _delete(channel, socket.AF_INET, nest(_TUPLE_ORIG, flow))
 
 
-def _make_port_filter(number: bytes = b"") -> bytes:
+def _make_port_filter(packed_port: bytes = b"") -> bytes:
     """Return a filter for the UDP flows to one port, or for all UDP flows."""
     proto = attr(_PROTO_NUM, _UDP)
-    if number:
-        proto += attr(_PROTO_DST_PORT, number)
-    return _make_filter(nest(_TUPLE_PROTO, proto), _BY_DST_PORT if number else 0)
+    if packed_port:
+        proto += attr(_PROTO_DST_PORT, packed_port)
+    return _make_filter(nest(_TUPLE_PROTO, proto), _BY_DST_PORT if packed_port else 0)
 
 
-def _make_filter(flow: bytes, by: int) -> bytes:
+def _make_filter(flow: bytes, field_mask: int) -> bytes:
     """Pack a conntrack filter that matches `flow` by protocol and the fields in `field_mask`."""
-    flags = attr(_FILTER_ORIG, struct.pack("=I", by | _BY_PROTO))
+    flags = attr(_FILTER_ORIG, struct.pack("=I", field_mask | _BY_PROTO))
     return nest(_TUPLE_ORIG, flow) + nest(_FILTER, flags)
 
 
@@ -92,19 +99,19 @@ def _make_request(family: socket.AddressFamily, kind: int, flags: int, body: byt
     return Request(kind, flags, head + body)
 
 
-def _dump(channel: Netlink, family: socket.AddressFamily, wanted: bytes) -> list[bytes]:
+def _dump(channel: Netlink, family: socket.AddressFamily, selector: bytes) -> list[bytes]:
     """Return the original-direction tuple of each matching flow; [] if the dump fails."""
     try:
-        bodies = channel.ask(_make_request(family, _GET, DUMP, wanted))
+        bodies = channel.query(_make_request(family, _GET, DUMP, selector))
     except NetlinkError:  # no conntrack in this kernel: nothing to delete
         return []
     return [value for body in bodies for name, value in attributes(body, 4) if name == _TUPLE_ORIG]
 
 
-def _delete(channel: Netlink, family: socket.AddressFamily, wanted: bytes) -> bool:
+def _delete(channel: Netlink, family: socket.AddressFamily, selector: bytes) -> bool:
     """Delete one flow, or all that match a filter. Return False if the kernel can't filter."""
     try:
-        channel.execute(_make_request(family, _DELETE, ACK, wanted))
+        channel.execute(_make_request(family, _DELETE, ACK, selector))
     except NetlinkError as error:
         if error.errno in {errno.EINVAL, errno.EOPNOTSUPP}:
             return False

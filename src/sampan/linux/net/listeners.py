@@ -37,30 +37,30 @@ def _summarize(listener: TcpListener) -> ListeningSocket:
 
 
 def _read_from_proc(pid: int) -> list[ListeningSocket]:
-    folder = Path(f"/proc/{pid}/net")
+    directory = Path(f"/proc/{pid}/net")
     sockets: list[ListeningSocket] = []
     for version in ("", "6"):
         with suppress(OSError):  # the process exited, or the kernel has no IPv6
             # Even for an empty table the kernel walks through the whole host's hash buckets.
-            counts = (folder / f"sockstat{version}").read_text()
+            counts = (directory / f"sockstat{version}").read_text()
             if f"TCP{version}: inuse 0" not in counts:
-                sockets += _read_table(folder / f"tcp{version}")
+                sockets += _read_table(directory / f"tcp{version}")
     return sockets
 
 
 def _read_table(path: Path) -> Iterator[ListeningSocket]:
     with path.open() as lines:
         lines.readline()  # the headings
-        for words in map(str.split, lines):
-            if words[3] != _LISTEN:  # only connections follow
+        for columns in map(str.split, lines):
+            if columns[3] != _LISTEN:  # only connections follow
                 return
-            address, _, port = words[1].partition(":")
-            yield ListeningSocket(int(port, 16), int(words[9]), _is_loopback(address))
+            address, _, port = columns[1].partition(":")
+            yield ListeningSocket(int(port, 16), int(columns[9]), _is_loopback(address))
 
 
 def _is_loopback(text: str) -> bool:
     """Return whether an address of /proc/net/tcp, in little-endian words, is a loopback one."""
     prefix = text[:-8].lstrip("0")
     last = text[-8:]
-    is_four = len(text) == 8 or prefix == "FFFF0000"
-    return last.endswith("7F") if is_four else (prefix, last) == ("", "01000000")
+    is_ipv4 = len(text) == 8 or prefix == "FFFF0000"
+    return last.endswith("7F") if is_ipv4 else (prefix, last) == ("", "01000000")

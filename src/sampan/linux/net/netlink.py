@@ -23,34 +23,34 @@ _SOL_NETLINK = 270
 _CAP_ACK, _EXT_ACK = 10, 11  # don't echo the request in errors; add error messages
 _GET_STRICT_CHK = 12
 _BUFFER_BYTES = 1 << 16
-_AT_ONCE = 100  # requests whose responses fit the socket's buffer
-DUMP_TRIES = 10  # after that, an interrupted dump is accepted as it is
+_BATCH_SIZE = 100  # requests whose responses fit the socket's buffer
+MAX_DUMP_ATTEMPTS = 10  # after that, an interrupted dump is accepted as it is
 
 
-def ask_channel(channel: socket.socket, request: Request, sequence: int) -> list[bytes]:
+def query_socket(sock: socket.socket, request: Request, sequence: int) -> list[bytes]:
     """Send a request and return the bodies of its responses. Raises NetlinkError.
 
     A dump is repeated if the kernel says that its table changed meanwhile.
     """
-    for _ in range(DUMP_TRIES):
-        channel.send(request.pack(sequence))
-        responses, is_interrupted = _read_answers(
-            channel, sequence, is_dump=bool(request.flags & DUMP)
+    for _ in range(MAX_DUMP_ATTEMPTS):
+        sock.send(request.pack(sequence))
+        responses, is_interrupted = _read_responses(
+            sock, sequence, is_dump=bool(request.flags & DUMP)
         )
         if not is_interrupted:
             break
     return responses
 
 
-def _read_answers(
-    channel: socket.socket, wanted: int, *, is_dump: bool
+def _read_responses(
+    sock: socket.socket, request_sequence: int, *, is_dump: bool
 ) -> tuple[list[bytes], bool]:
     """Read the replies to `request_sequence`, and whether a dump was interrupted."""
     responses: list[bytes] = []
     is_interrupted = False
     while is_dump or not responses:
-        for kind, flags, sequence, body in split_messages(channel.recv(_BUFFER_BYTES)):
-            if sequence != wanted:
+        for kind, flags, sequence, body in split_messages(sock.recv(_BUFFER_BYTES)):
+            if sequence != request_sequence:
                 continue
             is_interrupted |= bool(flags & rtmessages.DUMP_INTERRUPTED)
             if kind == DONE:
@@ -84,44 +84,44 @@ class Netlink:
     def execute(self, *requests: Request) -> None:
         """Execute all requests in order, then raise the first NetlinkError, if any."""
         failure: NetlinkError | None = None
-        for start in range(0, len(requests), _AT_ONCE):
-            batch = requests[start : start + _AT_ONCE]
+        for start in range(0, len(requests), _BATCH_SIZE):
+            batch = requests[start : start + _BATCH_SIZE]
             first = self._sequence + 1
             self._sequence += len(batch)
             self._socket.send(
                 b"".join(request.pack(number) for number, request in enumerate(batch, first))
             )
-            waiting = len(batch)
-            while waiting:
+            pending_acks = len(batch)
+            while pending_acks:
                 for kind, _, sequence, body in split_messages(self._socket.recv(_BUFFER_BYTES)):
                     if kind == ERROR and sequence >= first:
-                        waiting -= 1
+                        pending_acks -= 1
                         failure = failure or rtmessages.parse_failure(body)
         if failure:
             raise failure
 
-    def ask(self, request: Request) -> list[bytes]:
+    def query(self, request: Request) -> list[bytes]:
         """Send a request and return its response bodies (several for a dump).
 
         Raises NetlinkError.
         """
         self._sequence += 1
-        return ask_channel(self._socket, request, self._sequence)
+        return query_socket(self._socket, request, self._sequence)
 
-    def links(self, master: int = 0) -> list[rtmessages.NetlinkLink]:
+    def list_links(self, master: int = 0) -> list[rtmessages.NetlinkLink]:
         """Return all links, or the ports of the bridge with the index `master`."""
-        return [rtmessages.parse_link(body) for body in self.ask(rtmessages.get_links(master))]
+        return [rtmessages.parse_link(body) for body in self.query(rtmessages.get_links(master))]
 
     def find_link(self, name: str) -> rtmessages.NetlinkLink | None:
         return self._find(rtmessages.get_link(name))
 
-    def find_link_at(self, index: int) -> rtmessages.NetlinkLink | None:
+    def find_link_by_index(self, index: int) -> rtmessages.NetlinkLink | None:
         """Return the link with this index; None if there is none."""
         return self._find(rtmessages.get_link(index=index)) if index else None
 
     def _find(self, request: Request) -> rtmessages.NetlinkLink | None:
         try:
-            return rtmessages.parse_link(self.ask(request)[0])
+            return rtmessages.parse_link(self.query(request)[0])
         except NetlinkError as error:
             if error.errno == errno.ENODEV:
                 return None
@@ -151,18 +151,18 @@ class Netlink:
                 group = secrets.randbits(31) | 1 << 30  # administrators use small group ids
                 self.execute(*rtmessages.delete_links(indexes, group))
         except NetlinkError:
-            if any(map(self.find_link_at, indexes)):  # otherwise their namespace removed them
+            if any(map(self.find_link_by_index, indexes)):  # otherwise their namespace removed them
                 raise
 
-    def addresses(
+    def list_addresses(
         self, index: int | None = None, *, version: int = 0
     ) -> list[tuple[int, rtroutes.Interface]]:
         """Return (interface index, address) pairs, of one interface or of all."""
         if index is None:
-            bodies = self.ask(rtroutes.get_addresses(version=version))
+            bodies = self.query(rtroutes.get_addresses(version=version))
         else:
             with self._filter_strictly():
-                bodies = self.ask(rtroutes.get_addresses(index, version=version))
+                bodies = self.query(rtroutes.get_addresses(index, version=version))
         parsed = map(rtroutes.parse_address, bodies)
         return [entry for entry in parsed if entry and index in {None, entry[0]}]
 
@@ -177,13 +177,13 @@ class Netlink:
             with suppress(OSError):
                 self._socket.setsockopt(_SOL_NETLINK, _GET_STRICT_CHK, 0)
 
-    def routes(self, version: int = 4) -> list[rtroutes.KernelRoute]:
+    def list_routes(self, version: int = 4) -> list[rtroutes.KernelRoute]:
         """Return the unicast routes of the main table; the default one has prefix length 0."""
-        parsed = map(rtroutes.parse_route, self.ask(rtroutes.get_routes(version)))
+        parsed = map(rtroutes.parse_route, self.query(rtroutes.get_routes(version)))
         return [route for route in parsed if route]
 
-    def claimed(self) -> list[rtroutes.Net]:
+    def list_routed_subnets(self) -> list[rtroutes.Net]:
         """Return the IPv4 destinations of all routing tables, except /0 and /1 default routes."""
-        bodies = self.ask(rtroutes.get_routes(4))
-        parsed = (rtroutes.parse_route(body, claims=True) for body in bodies)
-        return [way.destination for way in parsed if way and way.destination.prefixlen > 1]
+        bodies = self.query(rtroutes.get_routes(4))
+        parsed = (rtroutes.parse_route(body, any_in_use=True) for body in bodies)
+        return [route.destination for route in parsed if route and route.destination.prefixlen > 1]

@@ -17,12 +17,13 @@ from sampan.linux.net.rtmessages import CREATE, attr, attributes, nest, pack_tex
 
 PREROUTING, FORWARD, OUTPUT, POSTROUTING = 0, 2, 3, 4  # NF_INET_*
 ACCEPT, DROP, JUMP = 1, 0, -3  # NF_*, NFT_JUMP
-_NAMES = {number: name for name, number in nf.FAMILIES.items()}
-_INTERFACES = {"iifname": 6, "oifname": 7}  # NFT_META_*
-_KEYS = {number: name for name, number in _INTERFACES.items()}
+_FAMILY_NAMES = {number: name for name, number in nf.FAMILIES.items()}
+_META_KEYS = {"iifname": 6, "oifname": 7}  # NFT_META_*
+_META_KEY_NAMES = {number: name for name, number in _META_KEYS.items()}
 _NAME_BYTES = 16  # IFNAMSIZ
 
-Parts = tuple[tuple[str, Mapping[int, bytes]], ...]  # each expression's name and attributes
+# Each expression's name and attributes.
+NftExpressions = tuple[tuple[str, Mapping[int, bytes]], ...]
 
 
 class Chain(NamedTuple):
@@ -30,7 +31,7 @@ class Chain(NamedTuple):
     table: str
     name: str
 
-    def beside(self, name: str) -> "Chain":
+    def sibling(self, name: str) -> "Chain":
         """Return the chain with this name in the same table."""
         return self._replace(name=name)
 
@@ -47,7 +48,7 @@ class ChainHook(NamedTuple):
 
 class NftRule(Struct, frozen=True):
     handle: int
-    parts: Parts
+    parts: NftExpressions
     comment: str = ""
     # ("iifname" or "oifname", name) that the rule matches first; ("", "") for any other rule
     interface: tuple[str, str] = ("", "")
@@ -56,17 +57,17 @@ class NftRule(Struct, frozen=True):
 def list_tables() -> set[tuple[str, str]]:
     """Return family and name of all tables."""
     return {
-        (_NAMES.get(family, ""), nf.read_text(dict(attributes(data)), 1))
-        for family, data in nf.ask(nf.GET_TABLE)
+        (_FAMILY_NAMES.get(family, ""), nf.read_text(dict(attributes(data)), 1))
+        for family, data in nf.dump(nf.GET_TABLE)
     }
 
 
 def list_chains() -> dict[Chain, ChainHook | None]:
     """Return all chains, each with its hook; None for a chain that is only jumped to."""
     chains = {}
-    for family, data in nf.ask(nf.GET_CHAIN):
+    for family, data in nf.dump(nf.GET_CHAIN):
         entry = dict(attributes(data))
-        chain = Chain(_NAMES.get(family, ""), nf.read_text(entry, 1), nf.read_text(entry, 3))
+        chain = Chain(_FAMILY_NAMES.get(family, ""), nf.read_text(entry, 1), nf.read_text(entry, 3))
         hook = dict(attributes(entry[4])) if 4 in entry else None
         policy = _read_number(entry.get(5), ACCEPT)
         chains[chain] = (
@@ -77,33 +78,37 @@ def list_chains() -> dict[Chain, ChainHook | None]:
 
 def list_rules(chain: Chain) -> list[NftRule]:
     """Return the chain's rules in order; none if the chain doesn't exist."""
-    which = pack_text(1, chain.table) + pack_text(2, chain.name)
-    answers = nf.ask(nf.GET_RULE, nf.FAMILIES[chain.family], which)
-    read = (_read_rule(data) for _, data in answers)
-    return [rule for place, rule in read if place == (chain.table, chain.name)]
+    selector = pack_text(1, chain.table) + pack_text(2, chain.name)
+    responses = nf.dump(nf.GET_RULE, nf.FAMILIES[chain.family], selector)
+    parsed = (_read_rule(data) for _, data in responses)
+    return [rule for location, rule in parsed if location == (chain.table, chain.name)]
 
 
 @lru_cache(4096)  # with hundreds of bridges, each change rereads all of their rules
 def _read_rule(data: bytes) -> tuple[tuple[str, str], NftRule]:
     """Parse a rule's message into (table, chain) and the rule."""
     entry = dict(attributes(data))
-    parts = tuple(nf.read_expressions(entry.get(4, b"")))
+    expressions = tuple(nf.read_expressions(entry.get(4, b"")))
     (handle,) = struct.unpack(">Q", entry[3])
-    rule = NftRule(handle, parts, _read_comment(entry.get(7, b"")), _read_interface(parts))
+    rule = NftRule(
+        handle, expressions, _read_comment(entry.get(7, b"")), _read_interface(expressions)
+    )
     return (nf.read_text(entry, 1), nf.read_text(entry, 2)), rule
 
 
-def _read_interface(parts: Parts) -> tuple[str, str]:
+def _read_interface(expressions: NftExpressions) -> tuple[str, str]:
     """Return the meta key and interface name that a rule begins by comparing, or two ""."""
-    if [name for name, _ in parts[:2]] != ["meta", "cmp"]:
+    if [name for name, _ in expressions[:2]] != ["meta", "cmp"]:
         return "", ""
-    key = _KEYS.get(_read_number(parts[0][1].get(2)), "")
-    return (key, nf.read_text(dict(attributes(parts[1][1].get(3, b""))), 1)) if key else ("", "")
+    key = _META_KEY_NAMES.get(_read_number(expressions[0][1].get(2)), "")
+    return (
+        (key, nf.read_text(dict(attributes(expressions[1][1].get(3, b""))), 1)) if key else ("", "")
+    )
 
 
-def read_verdict(part: tuple[str, Mapping[int, bytes]]) -> tuple[int, str] | None:
+def read_verdict(expression: tuple[str, Mapping[int, bytes]]) -> tuple[int, str] | None:
     """Return an expression's verdict and target chain, or None; a jump's verdict is negative."""
-    name, data = part
+    name, data = expression
     value = dict(attributes(data.get(2, b""))) if name == "immediate" else {}
     if 2 not in value:
         return None
@@ -116,17 +121,17 @@ def read_value(data: Mapping[int, bytes]) -> bytes:
     return dict(attributes(data.get(2, b""))).get(1, b"")
 
 
-def is_target(part: tuple[str, Mapping[int, bytes]], target: str) -> bool:
+def is_target(expression: tuple[str, Mapping[int, bytes]], target: str) -> bool:
     """Return whether the expression is the iptables target of this name."""
-    name, data = part
+    name, data = expression
     return name == "target" and nf.read_text(dict(data), 1) == target
 
 
-def _read_comment(notes: bytes) -> str:
+def _read_comment(userdata: bytes) -> str:
     """Return the comment in a rule's user data, which are triples of type, length and value."""
-    if len(notes) < 2 or notes[0] != 0:
+    if len(userdata) < 2 or userdata[0] != 0:
         return ""
-    return notes[2 : 2 + notes[1]].rstrip(b"\0").decode(errors="replace")
+    return userdata[2 : 2 + userdata[1]].rstrip(b"\0").decode(errors="replace")
 
 
 def _read_number(data: bytes | None, default: int = 0) -> int:
@@ -180,7 +185,7 @@ def delete_rule(chain: Chain, handle: int) -> NftMessage:
 def accept_interface(chain: Chain, key: str, name: str) -> NftMessage:
     """Return the message for a rule that accepts packets by "iifname" or "oifname"."""
     match = (
-        nf.load_meta(_INTERFACES[key]),
+        nf.load_meta(_META_KEYS[key]),
         nf.compare_register(name.encode().ljust(_NAME_BYTES, b"\0")),
     )
     return add_rule(chain, *match, nf.make_expression("counter"), nf.make_verdict(ACCEPT))
@@ -193,9 +198,11 @@ def jump(chain: Chain, target: str, *match: bytes, before: int = 0) -> NftMessag
     )
 
 
-def add_rule(chain: Chain, *parts: bytes, before: int = 0) -> NftMessage:
+def add_rule(chain: Chain, *expressions: bytes, before: int = 0) -> NftMessage:
     """Build the message that adds a rule of these expressions, before the handle `before`."""
-    return nf.make_rule(nf.FAMILIES[chain.family], chain.table, chain.name, *parts, before=before)
+    return nf.make_rule(
+        nf.FAMILIES[chain.family], chain.table, chain.name, *expressions, before=before
+    )
 
 
 def _pack_names(chain: Chain, kind: int) -> bytes:

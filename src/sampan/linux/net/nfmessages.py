@@ -44,18 +44,18 @@ DELETE_ELEMENTS = 14
 NEW_OBJECT = 18
 APPEND = 0x800  # NLM_F_APPEND
 FAMILIES = {"inet": 1, "ip": 2, "arp": 3, "netdev": 5, "bridge": 7, "ip6": 10}  # NFPROTO_*
-GENERAL_BYTES = 4  # struct nfgenmsg
+NFGENMSG_BYTES = 4  # struct nfgenmsg
 
 _BATCH_BEGIN = 0x10
 _BATCH_END = 0x11
-_BATCH = struct.pack(">BBH", 0, 0, SUBSYSTEM)
+_BATCH_BODY = struct.pack(">BBH", 0, 0, SUBSYSTEM)
 _SOL_NETLINK = 270
 _ADD_MEMBERSHIP = 1
 _GROUP_NFTABLES = 7  # NFNLGRP_NFTABLES
-_NOTICES_BYTES = 64 << 20  # a limit, not an allocation: fits some 100,000 elements
-_FORCED = {socket.SO_SNDBUF: 32, socket.SO_RCVBUF: 33}  # SO_SNDBUFFORCE, SO_RCVBUFFORCE
+_EVENT_BUFFER_BYTES = 64 << 20  # a limit, not an allocation: fits some 100,000 elements
+_FORCE_OPTIONS = {socket.SO_SNDBUF: 32, socket.SO_RCVBUF: 33}  # SO_SNDBUFFORCE, SO_RCVBUFFORCE
 _BUFFER_BYTES = 1 << 20
-_PATIENCE_S = 30  # the kernel may still be cleaning up an earlier transaction
+_RECEIVE_TIMEOUT_S = 30  # the kernel may still be cleaning up an earlier transaction
 
 
 class NftMessage(NamedTuple):
@@ -75,61 +75,61 @@ def commit(changes: Sequence[NftMessage], channel: socket.socket | None = None) 
     """
     if not changes:
         return
-    parts = [Request(_BATCH_BEGIN, 0, _BATCH).pack(0)]
+    parts = [Request(_BATCH_BEGIN, 0, _BATCH_BODY).pack(0)]
     for number, change in enumerate(changes, start=1):
         parts.append(_make_request(change, ACK if number == len(changes) else 0).pack(number))
-    parts.append(Request(_BATCH_END, 0, _BATCH).pack(0))
-    whole = b"".join(parts)
+    parts.append(Request(_BATCH_END, 0, _BATCH_BODY).pack(0))
+    batch = b"".join(parts)
     if channel is not None:
-        _resize(channel, socket.SO_SNDBUF, max(len(whole) * 2, _BUFFER_BYTES))
-        _exchange(channel, whole, len(changes))
+        _set_buffer_size(channel, socket.SO_SNDBUF, max(len(batch) * 2, _BUFFER_BYTES))
+        _send_batch(channel, batch, len(changes))
         return
-    with open_channel(max(len(whole) * 2, _BUFFER_BYTES)) as own:
-        _exchange(own, whole, len(changes))
+    with open_channel(max(len(batch) * 2, _BUFFER_BYTES)) as temporary:
+        _send_batch(temporary, batch, len(changes))
 
 
-def _exchange(channel: socket.socket, whole: bytes, last: int) -> None:
-    """Send a batch and wait until the change numbered `last` is acknowledged."""
-    channel.send(whole)
+def _send_batch(channel: socket.socket, batch: bytes, last_sequence: int) -> None:
+    """Send a batch and wait until the change numbered `last_sequence` is acknowledged."""
+    channel.send(batch)
     while True:
         for kind, _, sequence, body in split_messages(channel.recv(_BUFFER_BYTES)):
             if kind != ERROR:
                 continue
-            number = -struct.unpack_from("=i", body)[0]
-            if number:
-                raise NetlinkError(number, os.strerror(number))
-            if sequence == last:
+            code = -struct.unpack_from("=i", body)[0]
+            if code:
+                raise NetlinkError(code, os.strerror(code))
+            if sequence == last_sequence:
                 return
 
 
-def ask(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]]:
+def dump(kind: int, family: int = 0, body: bytes = b"") -> list[tuple[int, bytes]]:
     """Dump all objects of a kind, and return family and attributes of each."""
     request = _make_request(NftMessage(kind, family, body), DUMP)
     try:
         with Netlink(NETFILTER) as netlink:
-            return [(data[0], data[GENERAL_BYTES:]) for data in netlink.ask(request)]
+            return [(data[0], data[NFGENMSG_BYTES:]) for data in netlink.query(request)]
     except NetlinkError as error:
         if error.errno == errno.ENOENT:
             return []
         raise
 
 
-def _resize(channel: socket.socket, buffer: int, size_bytes: int) -> None:
+def _set_buffer_size(channel: socket.socket, buffer: int, size_bytes: int) -> None:
     """Set a buffer's size; in a user namespace only up to net.core.wmem_max or rmem_max."""
     try:
-        channel.setsockopt(socket.SOL_SOCKET, _FORCED[buffer], size_bytes)
+        channel.setsockopt(socket.SOL_SOCKET, _FORCE_OPTIONS[buffer], size_bytes)
     except PermissionError:
         channel.setsockopt(socket.SOL_SOCKET, buffer, size_bytes)
 
 
 def open_channel(buffer_bytes: int) -> socket.socket:
     """Open a netfilter netlink socket with buffers of this size and a receive timeout."""
-    made = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, NETFILTER)
-    _resize(made, socket.SO_SNDBUF, buffer_bytes)
-    _resize(made, socket.SO_RCVBUF, buffer_bytes)
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", _PATIENCE_S, 0))
-    made.bind((0, 0))
-    return made
+    sock = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, NETFILTER)
+    _set_buffer_size(sock, socket.SO_SNDBUF, buffer_bytes)
+    _set_buffer_size(sock, socket.SO_RCVBUF, buffer_bytes)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", _RECEIVE_TIMEOUT_S, 0))
+    sock.bind((0, 0))
+    return sock
 
 
 def subscribe() -> socket.socket:
@@ -137,10 +137,10 @@ def subscribe() -> socket.socket:
 
     A transaction's notifications arrive all at once, so a small buffer would always lose some.
     """
-    made = open_channel(_NOTICES_BYTES)
-    made.setsockopt(_SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES)
-    made.setblocking(False)
-    return made
+    sock = open_channel(_EVENT_BUFFER_BYTES)
+    sock.setsockopt(_SOL_NETLINK, _ADD_MEMBERSHIP, _GROUP_NFTABLES)
+    sock.setblocking(False)
+    return sock
 
 
 def _make_request(message: NftMessage, flags: int) -> Request:
@@ -166,29 +166,29 @@ def make_expression(name: str, *data: bytes) -> bytes:
     return nest(1, pack_text(1, name), nest(2, *data))
 
 
-_remembered = lru_cache(256)  # the rules of all containers share the same expressions
+_cached = lru_cache(256)  # the rules of all containers share the same expressions
 
 
-@_remembered
+@_cached
 def compare_register(value: bytes) -> bytes:
     """Return the expression that ends a rule unless register 1 holds `value`."""
     return make_expression("cmp", be32(1, 1), be32(2, 0), nest(3, attr(1, value)))
 
 
-@_remembered
+@_cached
 def load_meta(key: int) -> bytes:
     """Return the expression that loads a packet's meta value (NFT_META_*) into register 1."""
     return make_expression("meta", be32(2, key), be32(1, 1))
 
 
-@_remembered
+@_cached
 def load_payload(header: int, offset: int, length: int) -> bytes:
     """Return the expression that loads bytes of a packet's header into register 1."""
-    places = be32(2, header), be32(3, offset), be32(4, length)
-    return make_expression("payload", be32(1, 1), *places)
+    location = be32(2, header), be32(3, offset), be32(4, length)
+    return make_expression("payload", be32(1, 1), *location)
 
 
-@_remembered
+@_cached
 def load_value(register: int, value: bytes) -> bytes:
     """Return the expression that loads a constant into a register."""
     return make_expression("immediate", be32(1, register), nest(2, attr(1, value)))
@@ -196,8 +196,8 @@ def load_value(register: int, value: bytes) -> bytes:
 
 def make_verdict(verdict: int, chain: str = "") -> bytes:
     """Return the expression for a verdict (NF_* or NFT_*); `chain` is the target of a jump."""
-    words = [be32(1, verdict & 0xFFFFFFFF), *([pack_text(2, chain)] if chain else [])]
-    return make_expression("immediate", be32(1, 0), nest(2, nest(2, *words)))
+    attrs = [be32(1, verdict & 0xFFFFFFFF), *([pack_text(2, chain)] if chain else [])]
+    return make_expression("immediate", be32(1, 0), nest(2, nest(2, *attrs)))
 
 
 def read_expressions(data: bytes) -> list[tuple[str, dict[int, bytes]]]:
@@ -210,9 +210,16 @@ def read_expressions(data: bytes) -> list[tuple[str, dict[int, bytes]]]:
 
 
 def make_rule(
-    family: int, table: str, chain: str, *parts: bytes, before: int = 0, more: bytes = b""
+    family: int,
+    table: str,
+    chain: str,
+    *expressions: bytes,
+    before: int = 0,
+    extra_attrs: bytes = b"",
 ) -> NftMessage:
     """Return the message that appends a rule, or inserts it before the handle `before`."""
-    where = attr(6, struct.pack(">Q", before)) if before else b""
-    body = pack_text(1, table) + pack_text(2, chain) + nest(4, *parts) + where + more
+    position = attr(6, struct.pack(">Q", before)) if before else b""
+    body = (
+        pack_text(1, table) + pack_text(2, chain) + nest(4, *expressions) + position + extra_attrs
+    )
     return NftMessage(NEW_RULE, family, body, CREATE | (0 if before else APPEND))

@@ -30,22 +30,22 @@ _ANONYMOUS, _CONSTANT, _MAP = 1, 2, 8  # NFT_SET_*
 _HOST_ORDER, _NETWORK_ORDER = 1, 2  # user data that nft(8) needs to list the table
 _VERDICT_REGISTER = 0
 _GOTO = -4  # NFT_GOTO
-_BYTES = 4  # of numbers and verdicts
-_AT_ONCE = 500  # an attribute holds at most 64 KiB
+_WORD_BYTES = 4  # of numbers and verdicts
+_MAX_ELEMENTS_PER_MESSAGE = 500  # an attribute holds at most 64 KiB
 
 
-def add_addresses(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
+def add_address_set(kind: AddressType, table: str, name: str, set_id: int) -> NftMessage:
     """Return the message that adds an address set; `set_id` identifies it in the transaction."""
-    notes = _pack_orders(_NETWORK_ORDER)
-    return _make_set(kind, _pack_names(table, name), number, (kind.type, kind.size_bytes), notes)
+    userdata = _pack_byte_orders(_NETWORK_ORDER)
+    return _make_set(kind, _pack_names(table, name), set_id, (kind.type, kind.size_bytes), userdata)
 
 
-def add_verdicts(kind: AddressType, table: str, name: str, number: int) -> NftMessage:
+def add_verdict_map(kind: AddressType, table: str, name: str, set_id: int) -> NftMessage:
     """Return the message that adds a verdict map; `set_id` identifies it in the transaction."""
     key = (kind.type, kind.size_bytes)
-    data = (_VERDICT, _BYTES)
-    notes = _pack_orders(_NETWORK_ORDER, 0)
-    return _make_set(kind, _pack_names(table, name), number, key, notes, flags=_MAP, data=data)
+    data = (_VERDICT, _WORD_BYTES)
+    userdata = _pack_byte_orders(_NETWORK_ORDER, 0)
+    return _make_set(kind, _pack_names(table, name), set_id, key, userdata, flags=_MAP, data=data)
 
 
 def add_element(
@@ -65,39 +65,43 @@ def delete_element(kind: AddressType, table: str, name: str, address: bytes) -> 
 
 def look_up(name: str, *, verdict: bool = False) -> bytes:
     """Return the expression that looks up register 1 in a set, or in a map of verdicts."""
-    more = [nf.be32(3, _VERDICT_REGISTER)] if verdict else []
-    return nf.make_expression("lookup", pack_text(1, name), nf.be32(2, 1), *more)
+    extra_attrs = [nf.be32(3, _VERDICT_REGISTER)] if verdict else []
+    return nf.make_expression("lookup", pack_text(1, name), nf.be32(2, 1), *extra_attrs)
 
 
 def make_round_robin(
-    kind: AddressType, table: str, addresses: Sequence[bytes], number: int
+    kind: AddressType, table: str, addresses: Sequence[bytes], set_id: int
 ) -> tuple[list[NftMessage], bytes]:
     """Return the messages for an anonymous map, and the expressions that select from it.
 
     The expressions load the addresses into register 1, round-robin.
     """
     name = "__map%d"  # the kernel numbers them; the rule finds its map by `set_id`
-    key = (_INTEGER, _BYTES)
+    key = (_INTEGER, _WORD_BYTES)
     data = (kind.type, kind.size_bytes)
-    words = _pack_orders(_HOST_ORDER, _NETWORK_ORDER)
+    userdata = _pack_byte_orders(_HOST_ORDER, _NETWORK_ORDER)
     flags = _ANONYMOUS | _CONSTANT | _MAP
     names = _pack_names(table, name)
-    made = [_make_set(kind, names, number, key, words, flags=flags, data=data)]
-    pairs = [(struct.pack("=I", turn), attr(1, address)) for turn, address in enumerate(addresses)]
-    for first in range(0, len(pairs), _AT_ONCE):
-        body = _pack_elements(table, name, pairs[first : first + _AT_ONCE]) + nf.be32(4, number)
-        made.append(NftMessage(nf.NEW_ELEMENTS, kind.family, body, CREATE))
-    turn = nf.make_expression("numgen", nf.be32(1, 1), nf.be32(2, len(addresses)), nf.be32(3, 0))
-    which = pack_text(1, name), nf.be32(2, 1), nf.be32(3, 1), nf.be32(4, number)
-    return made, turn + nf.make_expression("lookup", *which)
+    messages = [_make_set(kind, names, set_id, key, userdata, flags=flags, data=data)]
+    pairs = [
+        (struct.pack("=I", index), attr(1, address)) for index, address in enumerate(addresses)
+    ]
+    for first in range(0, len(pairs), _MAX_ELEMENTS_PER_MESSAGE):
+        body = _pack_elements(
+            table, name, pairs[first : first + _MAX_ELEMENTS_PER_MESSAGE]
+        ) + nf.be32(4, set_id)
+        messages.append(NftMessage(nf.NEW_ELEMENTS, kind.family, body, CREATE))
+    index = nf.make_expression("numgen", nf.be32(1, 1), nf.be32(2, len(addresses)), nf.be32(3, 0))
+    lookup_attrs = pack_text(1, name), nf.be32(2, 1), nf.be32(3, 1), nf.be32(4, set_id)
+    return messages, index + nf.make_expression("lookup", *lookup_attrs)
 
 
 def _make_set(
     kind: AddressType,
     names: bytes,
-    number: int,
+    set_id: int,
     key: tuple[int, int],
-    notes: bytes,
+    userdata: bytes,
     *,
     flags: int = 0,
     data: tuple[int, int] | None = None,
@@ -107,12 +111,16 @@ def _make_set(
     body += nf.be32(4, key[0]) + nf.be32(5, key[1])
     if data:
         body += nf.be32(6, data[0]) + nf.be32(7, data[1])
-    return NftMessage(nf.NEW_SET, kind.family, body + nf.be32(10, number) + attr(13, notes), CREATE)
+    return NftMessage(
+        nf.NEW_SET, kind.family, body + nf.be32(10, set_id) + attr(13, userdata), CREATE
+    )
 
 
-def _pack_orders(*orders: int) -> bytes:
+def _pack_byte_orders(*orders: int) -> bytes:
     """Return the user data that tell nft(8) the byte orders of keys and values."""
-    return b"".join(struct.pack("=BBI", kind, _BYTES, order) for kind, order in enumerate(orders))
+    return b"".join(
+        struct.pack("=BBI", kind, _WORD_BYTES, order) for kind, order in enumerate(orders)
+    )
 
 
 def _pack_elements(table: str, name: str, pairs: Sequence[tuple[bytes, bytes]]) -> bytes:

@@ -15,14 +15,14 @@ from sampan.lib.needs import NFTABLES
 _JSON, _HANDLE = 1 << 4, 1 << 3  # NFT_CTX_OUTPUT_JSON, NFT_CTX_OUTPUT_HANDLE
 
 
-class RulesetRefused(Internal):
+class RulesetRejected(Internal):
     """The kernel or the parser rejected the commands; none was applied."""
 
-    def __init__(self, said: str) -> None:
-        super().__init__(f"nftables: {said.strip() or 'failed'}")
+    def __init__(self, stderr: str) -> None:
+        super().__init__(f"nftables: {stderr.strip() or 'failed'}")
 
 
-def _load() -> ctypes.CDLL:
+def _load_library() -> ctypes.CDLL:
     """Load libnftables and declare its functions; raise Unsupported if it is missing."""
     try:
         library = ctypes.CDLL(NFTABLES.library)
@@ -47,7 +47,7 @@ class Nft:
     """One libnftables context; close it, or use it as a context manager."""
 
     def __init__(self) -> None:
-        self._library = _load()
+        self._library = _load_library()
         self._context = self._library.nft_ctx_new(0)
         if not self._context:
             raise Internal("nftables: no library context")
@@ -67,17 +67,17 @@ class Nft:
             self._context = None
 
     def run(self, commands: str) -> str:
-        """Run commands as one transaction and return any JSON output. Raises RulesetRefused."""
+        """Run commands as one transaction and return any JSON output. Raises RulesetRejected."""
         result = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
         output: bytes = self._library.nft_ctx_get_output_buffer(self._context) or b""
-        said: bytes = self._library.nft_ctx_get_error_buffer(self._context) or b""
+        stderr: bytes = self._library.nft_ctx_get_error_buffer(self._context) or b""
         if result != 0:
-            raise RulesetRefused(said.decode(errors="replace"))
+            raise RulesetRejected(stderr.decode(errors="replace"))
         return output.decode()
 
     # Any: what nft lists is a JSON document of many shapes (libnftables-json(5))
-    def list(self, what: str) -> list[dict[str, Any]]:
+    def list(self, target: str) -> list[dict[str, Any]]:
         """Return the objects of `list <target>`, each a one-key dict such as {"rule": {...}}."""
-        output = self.run(f"list {what}")
+        output = self.run(f"list {target}")
         objects: list[dict[str, Any]] = json.loads(output)["nftables"] if output else []
         return [entry for entry in objects if "metainfo" not in entry]

@@ -24,11 +24,11 @@ from typing import Self
 from sampan.linux import namespaces
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfmessages import NftMessage
-from sampan.linux.net.nft import Nft, RulesetRefused
+from sampan.linux.net.nft import Nft, RulesetRejected
 from sampan.linux.net.rtmessages import CREATE, NetlinkError, attr, attributes, split_messages
 
 # The attributes (NFTA_*) to keep of each notification type; the others are the twin's own handles
-_KEPT = {
+_KEPT_ATTRIBUTES = {
     nf.NEW_TABLE: {1, 2, 6},  # name, flags, user data
     nf.DELETE_TABLE: {1},
     nf.NEW_CHAIN: {1, 3, 4, 5, 7, 10, 12},  # table, name, hook, policy, type, flags, user data
@@ -48,7 +48,7 @@ class NftTwin:
     def __init__(self) -> None:
         with namespaces.enter_new_netns():
             self._nft = Nft()
-            self._notices = nf.subscribe()
+            self._notifications = nf.subscribe()
 
     def __enter__(self) -> Self:
         return self
@@ -58,51 +58,54 @@ class NftTwin:
 
     def close(self) -> None:
         self._nft.close()
-        self._notices.close()
+        self._notifications.close()
 
     def run(self, commands: str) -> None:
-        """Apply the commands to the real namespace, all or none. Raises RulesetRefused."""
+        """Apply the commands to the real namespace, all or none. Raises RulesetRejected."""
         changes = self.translate(commands)
         try:
             nf.commit(changes)
         except NetlinkError as error:
-            raise RulesetRefused(str(error.strerror)) from error
+            raise RulesetRejected(str(error.strerror)) from error
 
     def translate(self, commands: str) -> list[NftMessage]:
-        """Apply the commands to the twin alone; return the messages. Raises RulesetRefused."""
+        """Apply the commands to the twin alone; return the messages. Raises RulesetRejected."""
         self._nft.run(commands)
         return [
-            change for kind, body in self._read_notices() for change in _make_requests(kind, body)
+            change
+            for kind, body in self._read_notifications()
+            for change in _make_requests(kind, body)
         ]
 
-    def _read_notices(self) -> Iterator[tuple[int, bytes]]:
+    def _read_notifications(self) -> Iterator[tuple[int, bytes]]:
         """Yield type and body of the notifications that the last commands caused in the twin."""
         while True:
             try:
-                data = self._notices.recv(1 << 20)
+                data = self._notifications.recv(1 << 20)
             except BlockingIOError:
                 return
             except OSError as error:
-                raise RulesetRefused(f"notices were lost: {error.strerror}") from error
+                raise RulesetRejected(f"notices were lost: {error.strerror}") from error
             for kind, _, _, body in split_messages(data):
                 yield kind & 0xFF, body
 
 
 def _make_requests(kind: int, body: bytes) -> Iterator[NftMessage]:
     """Yield the messages that repeat the change that a notification reports."""
-    if kind not in _KEPT:  # objects deleted with their table, and the end of the transaction
+    # Objects deleted with their table, and the end of the transaction.
+    if kind not in _KEPT_ATTRIBUTES:
         return
     family = body[0]
-    data = body[nf.GENERAL_BYTES :]
-    kept = b"".join(
-        attr(*attribute) for attribute in attributes(data) if attribute[0] in _KEPT[kind]
+    data = body[nf.NFGENMSG_BYTES :]
+    attrs = b"".join(
+        attr(*attribute) for attribute in attributes(data) if attribute[0] in _KEPT_ATTRIBUTES[kind]
     )
     if kind == nf.DELETE_TABLE:  # add it first, so that deleting a missing table succeeds
-        yield NftMessage(nf.NEW_TABLE, family, kept, CREATE)
-        yield NftMessage(kind, family, kept)
+        yield NftMessage(nf.NEW_TABLE, family, attrs, CREATE)
+        yield NftMessage(kind, family, attrs)
     elif kind == nf.DELETE_ELEMENTS:
-        yield NftMessage(kind, family, kept)
+        yield NftMessage(kind, family, attrs)
     elif kind == nf.NEW_SET:
-        yield NftMessage(kind, family, kept + nf.be32(_SET_ID, 1), CREATE)
+        yield NftMessage(kind, family, attrs + nf.be32(_SET_ID, 1), CREATE)
     else:
-        yield NftMessage(kind, family, kept, CREATE | (nf.APPEND if kind == nf.NEW_RULE else 0))
+        yield NftMessage(kind, family, attrs, CREATE | (nf.APPEND if kind == nf.NEW_RULE else 0))

@@ -23,10 +23,10 @@ _NEWGEN = 15  # NFT_MSG_NEWGEN: the end of a transaction
 _TABLE_NAME = 1  # the same number in every kind of message
 _GEN_PROC_PID = 2
 _BUFFER_BYTES = 1 << 18
-_STRUCTURE = frozenset(
+_STRUCTURAL_CHANGES = frozenset(
     {nf.DELETE_TABLE, nf.NEW_CHAIN, nf.DELETE_CHAIN, nf.NEW_RULE, nf.DELETE_RULE}
 )
-_FIRST_PID_NAMESPACE = 0xEFFFFFFC  # PROC_PID_INIT_INO of <linux/proc_ns.h>
+_INITIAL_PID_NAMESPACE = 0xEFFFFFFC  # PROC_PID_INIT_INO of <linux/proc_ns.h>
 
 
 class RulesetChange(Struct, frozen=True):
@@ -47,9 +47,9 @@ class RulesetWatch:
         self._socket = nf.subscribe()
         self._pending: list[tuple[int, str]] = []
         self._own_thread = own_thread
-        if not _is_first_namespace():
+        if not _is_initial_pid_namespace():
             try:
-                self._own_thread = self._learn_own_id()
+                self._own_thread = self._probe_thread_id()
             except BaseException:
                 self.close()
                 raise
@@ -60,17 +60,17 @@ class RulesetWatch:
     def close(self) -> None:
         self._socket.close()
 
-    def _learn_own_id(self) -> int:
+    def _probe_thread_id(self) -> int:
         """Commit a uniquely named temporary table, and return the thread id in its notification."""
         name = f"probe_{secrets.token_hex(8)}"
         nf.commit([add_table("ip", name), delete_table("ip", name)])
         tables: set[str] = set()
         while True:  # the kernel has queued the notifications before `commit` returned
-            for kind, attribute_map in _split_notices(self._socket.recv(_BUFFER_BYTES)):
+            for kind, attribute_map in _split_notifications(self._socket.recv(_BUFFER_BYTES)):
                 if kind != _NEWGEN:
                     tables.add(nf.read_text(attribute_map, _TABLE_NAME))
                 elif name in tables:
-                    return _read_author(attribute_map)
+                    return _read_committer_pid(attribute_map)
 
     def drain(self) -> RulesetChange:
         """Return the changes that others committed since the last call."""
@@ -89,32 +89,32 @@ class RulesetWatch:
                 continue
             for kind, table in self._parse_foreign(data):
                 tables.add(table)
-                if kind in _STRUCTURE:
+                if kind in _STRUCTURAL_CHANGES:
                     structure.add(table)
 
     def _parse_foreign(self, data: bytes) -> Iterator[tuple[int, str]]:
         """Yield type and table of each change that another thread or program committed."""
-        for kind, attribute_map in _split_notices(data):
+        for kind, attribute_map in _split_notifications(data):
             if kind != _NEWGEN:
                 self._pending.append((kind, nf.read_text(attribute_map, _TABLE_NAME)))
                 continue
-            if _read_author(attribute_map) != self._own_thread:
+            if _read_committer_pid(attribute_map) != self._own_thread:
                 yield from self._pending
             self._pending = []
 
 
-def _is_first_namespace() -> bool:
+def _is_initial_pid_namespace() -> bool:
     """Return whether this process is in the machine's initial PID namespace."""
-    return os.stat("/proc/self/ns/pid").st_ino == _FIRST_PID_NAMESPACE  # noqa: PTH116 - a magic link
+    return os.stat("/proc/self/ns/pid").st_ino == _INITIAL_PID_NAMESPACE  # noqa: PTH116 - a magic link
 
 
-def _read_author(attribute_map: dict[int, bytes]) -> int:
+def _read_committer_pid(attribute_map: dict[int, bytes]) -> int:
     """Return the pid that changed the ruleset, from a notification's attributes, or 0."""
     return int.from_bytes(attribute_map.get(_GEN_PROC_PID, b""))
 
 
-def _split_notices(data: bytes) -> Iterator[tuple[int, dict[int, bytes]]]:
+def _split_notifications(data: bytes) -> Iterator[tuple[int, dict[int, bytes]]]:
     """Yield the type and the attributes of each nftables message in a netlink datagram."""
     for kind, _, _, body in split_messages(data):
         if kind >> 8 == nf.SUBSYSTEM:
-            yield kind & 0xFF, dict(attributes(body, nf.GENERAL_BYTES))
+            yield kind & 0xFF, dict(attributes(body, nf.NFGENMSG_BYTES))

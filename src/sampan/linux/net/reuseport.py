@@ -16,7 +16,7 @@ from contextlib import ExitStack, suppress
 from sampan.linux.net.tcpdiag import TcpListener
 from sampan.linux.sysctl import ensure_sysctl
 
-_MIGRATION = "net/ipv4/tcp_migrate_req"
+_MIGRATION_SYSCTL = "net/ipv4/tcp_migrate_req"
 _ATTACH_REUSEPORT_CBPF = 51
 # BPF_RET | BPF_K: choose the second member. In a group of one, the kernel ignores that.
 _CHOOSE_SECOND = struct.pack("=HBBI", 0x06, 0, 0, 1)
@@ -25,15 +25,15 @@ _CHOOSE_SECOND = struct.pack("=HBBI", 0x06, 0, 0, 1)
 def ensure_migration() -> bool:
     """Enable the `tcp_migrate_req` sysctl if possible; return whether it is enabled."""
     with suppress(PermissionError):  # a rootless engine
-        return ensure_sysctl(_MIGRATION, "1")
+        return ensure_sysctl(_MIGRATION_SYSCTL, "1")
     return False
 
 
-def open_holder(listener: TcpListener) -> socket.socket:
+def open_holding_socket(listener: TcpListener) -> socket.socket:
     """Return a socket at which the listener's new connections wait. Raises OSError."""
     family = socket.AF_INET if listener.address.version == 4 else socket.AF_INET6
-    with ExitStack() as undo:
-        holder = undo.enter_context(socket.socket(family))
+    with ExitStack() as cleanup:
+        holder = cleanup.enter_context(socket.socket(family))
         os.fchown(holder.fileno(), listener.uid, -1)
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
@@ -44,5 +44,5 @@ def open_holder(listener: TcpListener) -> socket.socket:
         code = ctypes.create_string_buffer(_CHOOSE_SECOND)
         program = struct.pack("HP", 1, ctypes.addressof(code))  # struct sock_fprog
         holder.setsockopt(socket.SOL_SOCKET, _ATTACH_REUSEPORT_CBPF, program)
-        undo.pop_all()
+        cleanup.pop_all()
     return holder

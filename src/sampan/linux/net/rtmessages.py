@@ -164,11 +164,11 @@ def set_up(index: int, *, up: bool = True) -> Request:
     return Request(_SETLINK, ACK, body)
 
 
-def set_ipv4_setting(index: int, number: int, value: int) -> Request:
+def set_ipv4_setting(index: int, setting_id: int, value: int) -> Request:
     """Return the request that sets a value of net/ipv4/conf/<interface>. This is faster than
     /proc/sys on a host with many namespaces.
     """
-    conf = nest(socket.AF_INET, nest(_INET_CONF, u32(number, value)))
+    conf = nest(socket.AF_INET, nest(_INET_CONF, u32(setting_id, value)))
     body = _pack_link(index=index) + nest(_IFLA_AF_SPEC, conf)
     return Request(_SETLINK, ACK, body)
 
@@ -196,10 +196,10 @@ def create_bridge(name: str, *, mac: str = "", mtu: int = 0, snooping: bool = Tr
     return _create_link("bridge", body, *(() if snooping else [attr(_BR_MCAST_SNOOPING, b"\0")]))
 
 
-def create_plain(kind: str, name: str, *, netns: int | None = None, mtu: int = 0) -> Request:
+def create_simple_link(kind: str, name: str, *, netns: int | None = None, mtu: int = 0) -> Request:
     """Return the request for a link of a kind that has no settings. The link is down."""
-    place = b"" if netns is None else u32(_IFLA_NET_NS_FD, netns)
-    return _create_link(kind, _pack_link(name, mtu=mtu) + place)
+    netns_attr = b"" if netns is None else u32(_IFLA_NET_NS_FD, netns)
+    return _create_link(kind, _pack_link(name, mtu=mtu) + netns_attr)
 
 
 def create_veth(veth: Veth) -> Request:
@@ -220,8 +220,8 @@ def create_veth_pair(name: str, peer: str) -> list[Request]:
 
 def _pack_child(link: ChildLink) -> bytes:
     """Pack the link's name, MTU, parent interface and target namespace for netlink."""
-    place = u32(_IFLA_LINK, link.parent) + u32(_IFLA_NET_NS_FD, link.netns)
-    return _pack_link(link.name, mtu=link.mtu) + place
+    attrs = u32(_IFLA_LINK, link.parent) + u32(_IFLA_NET_NS_FD, link.netns)
+    return _pack_link(link.name, mtu=link.mtu) + attrs
 
 
 def create_macvlan(link: ChildLink, mac: str, mode: str = "bridge") -> Request:
@@ -237,10 +237,10 @@ def create_ipvlan(link: ChildLink, mode: str = "l2", flag: str = "bridge") -> Re
     return _create_link("ipvlan", _pack_child(link), modes, flags)
 
 
-def create_vlan(name: str, parent: int, number: int) -> Request:
+def create_vlan(name: str, parent: int, vlan_id: int) -> Request:
     """Return the request for the interface of VLAN `vlan_id` on `parent`. The link is up."""
     body = _pack_link(name, up=True) + u32(_IFLA_LINK, parent)
-    return _create_link("vlan", body, attr(_VLAN_ID, struct.pack("=H", number)))
+    return _create_link("vlan", body, attr(_VLAN_ID, struct.pack("=H", vlan_id)))
 
 
 def create_vxlan_link(name: str, mtu: int, bridge: int, netns: int | None, *data: bytes) -> Request:
@@ -261,9 +261,9 @@ def delete_links(indexes: Iterable[int], group: int) -> list[Request]:
 
     `group` must be an unused interface group: all of its links are deleted.
     """
-    number = u32(_IFLA_GROUP, group)
-    joining = [Request(_SETLINK, ACK, _pack_link(index=index) + number) for index in indexes]
-    return [*joining, Request(_DELLINK, ACK, _pack_link() + number)]
+    group_attr = u32(_IFLA_GROUP, group)
+    set_group = [Request(_SETLINK, ACK, _pack_link(index=index) + group_attr) for index in indexes]
+    return [*set_group, Request(_DELLINK, ACK, _pack_link() + group_attr)]
 
 
 def get_links(master: int = 0) -> Request:
@@ -278,11 +278,11 @@ def get_link(name: str = "", *, index: int = 0) -> Request:
 
 def parse_failure(body: bytes) -> NetlinkError | None:
     """Return the error in an acknowledgement that doesn't echo its request; None for success."""
-    number = -struct.unpack_from("=i", body)[0]
-    if number == 0:
+    code = -struct.unpack_from("=i", body)[0]
+    if code == 0:
         return None
-    said = dict(attributes(body, 4 + HEADER.size)).get(1, b"").rstrip(b"\0")  # NLMSGERR_ATTR_MSG
-    return NetlinkError(number, said.decode(errors="replace") or os.strerror(number))
+    message = dict(attributes(body, 4 + HEADER.size)).get(1, b"").rstrip(b"\0")  # NLMSGERR_ATTR_MSG
+    return NetlinkError(code, message.decode(errors="replace") or os.strerror(code))
 
 
 def parse_link(body: bytes) -> NetlinkLink:

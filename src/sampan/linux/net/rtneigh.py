@@ -92,22 +92,22 @@ def set_neighbour(index: int, address: str, mac: str) -> Request:
     return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
 
 
-def drop_neighbour(index: int, address: str) -> Request:
+def delete_neighbour(index: int, address: str) -> Request:
     return Request(_DELNEIGH, ACK, _pack_entry(_choose_family(address), index, 0, address, ""))
 
 
-def set_tunnel(index: int, mac: str, end: str) -> Request:
+def set_fdb_entry(index: int, mac: str, vtep: str) -> Request:
     """Return the request that sends frames for `mac` to the tunnel endpoint `vtep`."""
-    body = _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac)
+    body = _pack_entry(_AF_BRIDGE, index, _NTF_SELF, vtep, mac)
     return Request(_NEWNEIGH, ACK | CREATE | REPLACE, body)
 
 
-def drop_tunnel(index: int, mac: str, end: str) -> Request:
+def delete_fdb_entry(index: int, mac: str, vtep: str) -> Request:
     """Build the request that deletes the VXLAN forwarding entry from `mac` to `vtep`."""
-    return Request(_DELNEIGH, ACK, _pack_entry(_AF_BRIDGE, index, _NTF_SELF, end, mac))
+    return Request(_DELNEIGH, ACK, _pack_entry(_AF_BRIDGE, index, _NTF_SELF, vtep, mac))
 
 
-def drop_learnt(index: int, mac: str) -> Request:
+def delete_learned_mac(index: int, mac: str) -> Request:
     """Return the request that makes a bridge forget that `mac` is behind its port `index`."""
     body = _NDMSG.pack(_AF_BRIDGE, 0, index, 0, _NTF_MASTER, 0)
     return Request(_DELNEIGH, ACK, body + attr(_NDA_LLADDR, pack_mac(mac)))
@@ -115,25 +115,25 @@ def drop_learnt(index: int, mac: str) -> Request:
 
 def _dump(netlink: Netlink, family: int, index: int) -> Iterator[tuple[str, str]]:
     """Yield destination and MAC of one device's permanent entries."""
-    head = _NDMSG.pack(family, 0, 0, 0, 0, 0)
-    for body in netlink.ask(Request(_GETNEIGH, DUMP, head)):
-        _, _, where, state, _, _ = _NDMSG.unpack_from(body)
+    header = _NDMSG.pack(family, 0, 0, 0, 0, 0)
+    for body in netlink.query(Request(_GETNEIGH, DUMP, header)):
+        _, _, ifindex, state, _, _ = _NDMSG.unpack_from(body)
         values = dict(attributes(body, _NDMSG.size))
-        if where == index and state & _NUD_PERMANENT and _NDA_DST in values:
+        if ifindex == index and state & _NUD_PERMANENT and _NDA_DST in values:
             destination = values[_NDA_DST]
             mac = values.get(_NDA_LLADDR, b"")
             yield str(ip_address(destination)), mac.hex(":")
 
 
-def list_neighbours(netlink: Netlink, index: int, *, six: bool = False) -> dict[str, str]:
+def list_neighbours(netlink: Netlink, index: int, *, with_ipv6: bool = False) -> dict[str, str]:
     """Return the MACs of a device's permanent neighbours by address; IPv6 ones are optional."""
     neighbours = dict(_dump(netlink, socket.AF_INET, index))
-    return neighbours | dict(_dump(netlink, socket.AF_INET6, index)) if six else neighbours
+    return neighbours | dict(_dump(netlink, socket.AF_INET6, index)) if with_ipv6 else neighbours
 
 
-def list_tunnels(netlink: Netlink, index: int) -> dict[str, str]:
+def list_fdb_entries(netlink: Netlink, index: int) -> dict[str, str]:
     """Return a VXLAN device's remote tunnel endpoints (VTEPs) by MAC."""
-    return {mac: end for end, mac in _dump(netlink, _AF_BRIDGE, index)}
+    return {mac: vtep for vtep, mac in _dump(netlink, _AF_BRIDGE, index)}
 
 
 def find_vxlan(netlink: Netlink, name: str) -> tuple[int, Vxlan] | None:
@@ -141,7 +141,7 @@ def find_vxlan(netlink: Netlink, name: str) -> tuple[int, Vxlan] | None:
     link = netlink.find_link(name)
     if link is None or link.kind != "vxlan":
         return None
-    values = dict(attributes(netlink.ask(get_link(name))[0], _IFINFO.size))
+    values = dict(attributes(netlink.query(get_link(name))[0], _IFINFO.size))
     data = dict(attributes(dict(attributes(values[_IFLA_LINKINFO]))[_INFO_DATA]))
     local = data.get(_VXLAN_LOCAL, b"\0" * 4)
     vxlan = Vxlan(

@@ -56,17 +56,17 @@ _FRA_FWMARK = 10
 _FRA_TABLE = 15
 _FRA_FWMASK = 16
 # Lower than the main table's rule (32766), so it is evaluated first.
-_BEFORE_MAIN = 32000
+_RULE_PRIORITY = 32000
 _RT_TABLE_MAIN = 254
 _RTPROT_BOOT = 3
 _SCOPE_UNIVERSE = 0
 _SCOPE_LINK = 253
 _RTN_UNICAST = 1
-_RTN_CLAIMS = frozenset({1, 6, 7, 8})  # unicast, blackhole, unreachable, prohibit
+_RTN_IN_USE = frozenset({1, 6, 7, 8})  # unicast, blackhole, unreachable, prohibit
 _RT_TABLE_LOCAL = 255
 
 # Dumps repeat the same hundreds of addresses and routes, so parse results are cached
-_KNOWN = 4096
+_CACHE_SIZE = 4096
 
 _IFADDR = struct.Struct("=BBBBI")
 _RTMSG = struct.Struct("=BBBBBBBBI")
@@ -118,8 +118,8 @@ def replace_default_route(gateway: Address, index: int, table: int = 0) -> Reque
 
     An unspecified gateway means on-link.
     """
-    way = None if gateway.is_unspecified else gateway
-    body = _pack_route(None, way, index, gateway.version)
+    next_hop = None if gateway.is_unspecified else gateway
+    body = _pack_route(None, next_hop, index, gateway.version)
     if table:
         body += u32(_RTA_TABLE, table)
     return Request(_NEWROUTE, ACK | CREATE | REPLACE, body)
@@ -128,7 +128,7 @@ def replace_default_route(gateway: Address, index: int, table: int = 0) -> Reque
 def add_mark_rule(mark: int, table: int) -> Request:
     """Return the request that routes IPv4 packets with `mark` by `table` (EEXIST if repeated)."""
     body = _RTMSG.pack(socket.AF_INET, 0, 0, 0, 0, 0, 0, _TO_TABLE, 0)
-    body += u32(_FRA_PRIORITY, _BEFORE_MAIN) + u32(_FRA_TABLE, table)
+    body += u32(_FRA_PRIORITY, _RULE_PRIORITY) + u32(_FRA_TABLE, table)
     body += u32(_FRA_FWMARK, mark) + u32(_FRA_FWMASK, 0xFFFFFFFF)
     return Request(_NEWRULE, ACK | CREATE | EXCL, body)
 
@@ -154,7 +154,7 @@ def get_routes(version: int) -> Request:
     return Request(_GETROUTE, DUMP, _RTMSG.pack(_choose_family(version), *[0] * 8))
 
 
-@lru_cache(_KNOWN)
+@lru_cache(_CACHE_SIZE)
 def parse_address(body: bytes) -> tuple[int, Interface] | None:
     """Return the interface's index and the address in a message; None if it has no address."""
     family, prefix, _, _, index = _IFADDR.unpack_from(body)
@@ -166,17 +166,17 @@ def parse_address(body: bytes) -> tuple[int, Interface] | None:
     return index, IPv4Interface(text) if family == socket.AF_INET else IPv6Interface(text)
 
 
-@lru_cache(_KNOWN)
-def parse_route(body: bytes, *, claims: bool = False) -> KernelRoute | None:
+@lru_cache(_CACHE_SIZE)
+def parse_route(body: bytes, *, any_in_use: bool = False) -> KernelRoute | None:
     """Return the route in a message; None unless it is a unicast route of the main table.
 
     With `any_in_use`, any route that marks addresses as used counts, including other tables (policy
     routing, VPNs) and blackhole, unreachable and prohibit routes.
     """
     family, length, _, _, table, _, _, kind, _ = _RTMSG.unpack_from(body)
-    if claims and (table == _RT_TABLE_LOCAL or kind not in _RTN_CLAIMS):
+    if any_in_use and (table == _RT_TABLE_LOCAL or kind not in _RTN_IN_USE):
         return None
-    if not claims and (table != _RT_TABLE_MAIN or kind != _RTN_UNICAST):
+    if not any_in_use and (table != _RT_TABLE_MAIN or kind != _RTN_UNICAST):
         return None
     values = dict(attributes(body, _RTMSG.size))
     base = values.get(_RTA_DST, b"\0" * (4 if family == socket.AF_INET else 16))

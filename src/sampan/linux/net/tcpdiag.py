@@ -22,13 +22,14 @@ _BY_FAMILY = 20
 _DESTROY = 21
 _ESTABLISHED = 1
 _LISTEN = 10
-_UNSETTLED = sum(1 << state for state in (3, 4, 8, 9))  # SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK
+# SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK.
+_TRANSITIONAL_STATES = sum(1 << state for state in (3, 4, 8, 9))
 _RETRANSMISSION = 1  # idiag_timer of the retransmission timer
 _ANY_STATE = 0xFFFFFFFF
 _REQUEST = struct.Struct("=BBBxI")  # family, protocol, extensions, states; a socket's id follows
 _ID_BYTES = 48
 _PORTS = struct.Struct(">HH")
-_HEAD = struct.Struct("=BBBB")  # family, state, timer, retransmissions; a socket's id follows
+_HEADER = struct.Struct("=BBBB")  # family, state, timer, retransmissions; a socket's id follows
 _MESSAGE_BYTES, _INFO = 72, 2  # struct inet_diag_msg; INET_DIAG_INFO, also the bit that asks for it
 _OWNER = struct.Struct("=64xII")  # uid and inode in struct inet_diag_msg
 _V6_ONLY = 11  # INET_DIAG_SKV6ONLY
@@ -56,7 +57,7 @@ class TcpConnection(Struct, frozen=True):
     is_answer_due: bool = False  # the other end was the last to send
     is_order_unknown: bool = False  # both ends last sent in the same tick of the kernel's clock
 
-    def has_talked_since(self, earlier: "TcpConnection") -> bool:
+    def has_exchanged_data_since(self, earlier: "TcpConnection") -> bool:
         """Return whether data was both sent and received since the `earlier` snapshot."""
         return self.sent_bytes > earlier.sent_bytes and self.received_bytes > earlier.received_bytes
 
@@ -72,14 +73,14 @@ class TcpListener(Struct, frozen=True):
 
 
 def list_established(
-    *, local_port: int = 0, remote_port: int = 0, unsettled: bool = False
+    *, local_port: int = 0, remote_port: int = 0, include_transitional: bool = False
 ) -> list[TcpConnection]:
     """Return the established connections with these ports (0: any). Raises NetlinkError.
 
     `include_transitional` adds connections in a handshake, and half-closed ones that may still
     send.
     """
-    states = 1 << _ESTABLISHED | _UNSETTLED * unsettled
+    states = 1 << _ESTABLISHED | _TRANSITIONAL_STATES * include_transitional
     return list(map(_parse_connection, _dump(states, local_port, remote_port)))
 
 
@@ -93,31 +94,31 @@ def _dump(states: int, local_port: int, remote_port: int) -> list[bytes]:
     bodies: list[bytes] = []
     with Netlink(_NETLINK_SOCK_DIAG) as netlink:
         for family in (socket.AF_INET, socket.AF_INET6):
-            wanted = _REQUEST.pack(family, socket.IPPROTO_TCP, _INFO, states) + id_
-            bodies += netlink.ask(Request(_BY_FAMILY, DUMP, wanted))
+            request = _REQUEST.pack(family, socket.IPPROTO_TCP, _INFO, states) + id_
+            bodies += netlink.query(Request(_BY_FAMILY, DUMP, request))
     return bodies
 
 
 def abort(connection: TcpConnection) -> None:
     """Reset a connection if it still exists. Raises NetlinkError (EOPNOTSUPP: old kernel)."""
-    wanted = _REQUEST.pack(connection.family, socket.IPPROTO_TCP, 0, _ANY_STATE)
+    request = _REQUEST.pack(connection.family, socket.IPPROTO_TCP, 0, _ANY_STATE)
     with Netlink(_NETLINK_SOCK_DIAG) as netlink:
         try:
-            netlink.execute(Request(_DESTROY, ACK, wanted + connection.id))
+            netlink.execute(Request(_DESTROY, ACK, request + connection.id))
         except NetlinkError as error:
             if error.errno != errno.ENOENT:
                 raise
 
 
 def _parse_connection(body: bytes) -> TcpConnection:
-    family, _, timer, retransmissions = _HEAD.unpack_from(body)
-    id_ = body[_HEAD.size : _HEAD.size + _ID_BYTES]
+    family, _, timer, retransmissions = _HEADER.unpack_from(body)
+    id_ = body[_HEADER.size : _HEADER.size + _ID_BYTES]
     local_port, remote_port = _PORTS.unpack_from(id_)
     remote = ip_address(id_[20 : 24 if family == socket.AF_INET else 36])
     info = dict(attributes(body, _MESSAGE_BYTES)).get(_INFO, b"").ljust(_TRAFFIC.size, b"\0")
-    sent_ms, heard_ms, sent_bytes, received_bytes, unsent_bytes = _TRAFFIC.unpack_from(info)
+    sent_ms, received_ms, sent_bytes, received_bytes, unsent_bytes = _TRAFFIC.unpack_from(info)
     # Both times count from the handshake, in the kernel's ticks: a quick first request equals it.
-    is_answer_due = heard_ms < sent_ms or (received_bytes > 0 and sent_bytes == 0)
+    is_answer_due = received_ms < sent_ms or (received_bytes > 0 and sent_bytes == 0)
     return TcpConnection(
         local_port=local_port,
         remote=getattr(remote, "ipv4_mapped", None) or remote,
@@ -128,14 +129,14 @@ def _parse_connection(body: bytes) -> TcpConnection:
         silent_s=0.0 if unsent_bytes or is_answer_due else sent_ms / 1000,
         sent_bytes=sent_bytes,
         received_bytes=received_bytes,
-        quiet_s=min(sent_ms, heard_ms) / 1000,
+        quiet_s=min(sent_ms, received_ms) / 1000,
         is_answer_due=is_answer_due and not unsent_bytes,
-        is_order_unknown=heard_ms == sent_ms,
+        is_order_unknown=received_ms == sent_ms,
     )
 
 
 def _parse_listener(body: bytes) -> TcpListener:
-    id_ = body[_HEAD.size : _HEAD.size + _ID_BYTES]
+    id_ = body[_HEADER.size : _HEADER.size + _ID_BYTES]
     uid, inode = _OWNER.unpack_from(body)
     v6_only = dict(attributes(body, _MESSAGE_BYTES)).get(_V6_ONLY, b"")
     return TcpListener(

@@ -20,7 +20,7 @@ from sampan.linux.net.rtmessages import (
     Request,
     attr,
     attributes,
-    create_plain,
+    create_simple_link,
     nest,
     u32,
 )
@@ -73,7 +73,7 @@ def is_supported() -> bool:
 
 def create(name: str, *, netns: int | None = None, mtu: int = 0) -> Request:
     """Return the request for a keyless device in `netns`; its socket stays in this namespace."""
-    return create_plain("wireguard", name, netns=netns, mtu=mtu)
+    return create_simple_link("wireguard", name, netns=netns, mtu=mtu)
 
 
 def configure(
@@ -82,25 +82,27 @@ def configure(
     key: bytes,
     port: int,
     peers: Iterable[WireGuardPeer],
-    gone: Iterable[bytes] = (),
-    afresh: bool = False,
+    removed_keys: Iterable[bytes] = (),
+    replace_peers: bool = False,
 ) -> None:
     """Set a device's key and port, add or update `peers`, and remove those with `removed_keys`.
 
     With `replace_peers`, all existing peers are removed first. Not atomic. Raises NetlinkError.
     """
-    nested = [_pack_peer(peer) for peer in peers]
-    nested += [nest(0, attr(_PEER_KEY, peer_key) + u32(_PEER_FLAGS, _REMOVE)) for peer_key in gone]
+    packed_peers = [_pack_peer(peer) for peer in peers]
+    packed_peers += [
+        nest(0, attr(_PEER_KEY, peer_key) + u32(_PEER_FLAGS, _REMOVE)) for peer_key in removed_keys
+    ]
     with Netlink(_NETLINK_GENERIC) as netlink:
-        head = _GENERIC.pack(_GET_FAMILY, 1, 0)
-        asked = Request(_CONTROL, 0, head + attr(_FAMILY_NAME, b"wireguard\0"))
-        device = dict(attributes(netlink.ask(asked)[0], _GENERIC.size))
+        header = _GENERIC.pack(_GET_FAMILY, 1, 0)
+        request = Request(_CONTROL, 0, header + attr(_FAMILY_NAME, b"wireguard\0"))
+        device = dict(attributes(netlink.query(request)[0], _GENERIC.size))
         family = struct.unpack("=H", device[_FAMILY_ID])[0]
         body = _GENERIC.pack(_SET_DEVICE, 1, 0) + attr(_IFNAME, name.encode() + b"\0")
-        own = attr(_PRIVATE_KEY, key) + attr(_LISTEN_PORT, struct.pack("=H", port))
-        own += u32(_FLAGS, _REPLACE_PEERS) if afresh else b""
-        netlink.execute(Request(family, ACK, body + own))
-        for peer in nested:  # one message fits only a few dozen peers
+        settings = attr(_PRIVATE_KEY, key) + attr(_LISTEN_PORT, struct.pack("=H", port))
+        settings += u32(_FLAGS, _REPLACE_PEERS) if replace_peers else b""
+        netlink.execute(Request(family, ACK, body + settings))
+        for peer in packed_peers:  # one message fits only a few dozen peers
             netlink.execute(Request(family, ACK, body + nest(_PEERS, peer)))
 
 

@@ -20,7 +20,7 @@ _L4PROTO = 16  # NFT_META_L4PROTO
 _NETWORK_HEADER = 1
 _MAP_ADDRESS, _MAP_PORT = 1, 2  # NF_NAT_RANGE_*
 _ANY_PORT = 0, 0xFFFF
-_ALIGNED = 8  # XT_ALIGN
+_ALIGNMENT_BYTES = 8  # XT_ALIGN
 
 
 class NatRule(Struct, frozen=True):
@@ -35,7 +35,7 @@ class NatRule(Struct, frozen=True):
     new_port: int
 
 
-def add_translations(table: str, rules: Sequence[NatRule]) -> None:
+def add_nat_rules(table: str, rules: Sequence[NatRule]) -> None:
     """Atomically append rules to chains of an IPv4 table in the thread's network namespace.
 
     Raises OSError on failure; ENOENT or EOPNOTSUPP if the nft_compat module is missing.
@@ -46,27 +46,28 @@ def add_translations(table: str, rules: Sequence[NatRule]) -> None:
 def _make_rule(table: str, rule: NatRule) -> nf.NftMessage:
     proto = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP}[rule.proto]
     packed = socket.inet_aton(rule.address)
-    destination = rule.target == "DNAT"
+    is_dnat = rule.target == "DNAT"
     return nf.make_rule(
         nf.FAMILIES["ip"],
         table,
         rule.chain,
         nf.load_meta(_L4PROTO),
         nf.compare_register(bytes([proto])),
-        nf.load_payload(_NETWORK_HEADER, 16 if destination else 12, len(packed)),
+        nf.load_payload(_NETWORK_HEADER, 16 if is_dnat else 12, len(packed)),
         nf.compare_register(packed),
-        _pack_extension("match", rule.proto, 0, _pack_ports(rule, destination=destination)),
+        _pack_extension("match", rule.proto, 0, _pack_ports(rule, is_dnat=is_dnat)),
         nf.make_expression("counter"),
-        _pack_extension("target", rule.target, 2 if destination else 0, _pack_range(rule)),
-        more=nest(5, nf.be32(1, proto), nf.be32(2, 0)),  # NFTA_RULE_COMPAT, for the extensions
+        _pack_extension("target", rule.target, 2 if is_dnat else 0, _pack_range(rule)),
+        # NFTA_RULE_COMPAT, for the extensions.
+        extra_attrs=nest(5, nf.be32(1, proto), nf.be32(2, 0)),
     )
 
 
-def _pack_ports(rule: NatRule, *, destination: bool) -> bytes:
+def _pack_ports(rule: NatRule, *, is_dnat: bool) -> bytes:
     """Pack the port ranges with which struct xt_tcp and xt_udp begin: source, then destination."""
-    own = (rule.port, rule.port)
-    pair = (*_ANY_PORT, *own) if destination else (*own, *_ANY_PORT)
-    return struct.pack("=4H", *pair).ljust(12, b"\0")
+    port_range = (rule.port, rule.port)
+    ranges = (*_ANY_PORT, *port_range) if is_dnat else (*port_range, *_ANY_PORT)
+    return struct.pack("=4H", *ranges).ljust(12, b"\0")
 
 
 def _pack_range(rule: NatRule) -> bytes:
@@ -81,5 +82,5 @@ def _pack_range(rule: NatRule) -> bytes:
 
 def _pack_extension(kind: str, name: str, revision: int, settings: bytes) -> bytes:
     """Pack an iptables extension, a "match" or "target" by `kind`, as an nftables expression."""
-    padded = settings + bytes(-len(settings) % _ALIGNED)
+    padded = settings + bytes(-len(settings) % _ALIGNMENT_BYTES)
     return nf.make_expression(kind, pack_text(1, name), nf.be32(2, revision), attr(3, padded))

@@ -92,7 +92,7 @@ def ensure_bridge(
         ensure_sysctl(f"net/ipv6/conf/{network.bridge_name}/disable_ipv6", "0")
         # a container must not tell the host where to route
         ensure_sysctl(f"net/ipv6/conf/{network.bridge_name}/accept_ra", "0")
-    present = [entry for _, entry in netlink.addresses(link.index)]
+    present = [entry for _, entry in netlink.list_addresses(link.index)]
     lacking = [entry for entry in wanted if entry not in present]
     undo.callback(_remove_addresses, netlink, link.index, lacking)
     missing = [rtroutes.add_address(link.index, entry) for entry in lacking]
@@ -151,7 +151,7 @@ def list_own_ports(netlink: Netlink, network: LocalNetwork, prefix: str) -> list
     ours = re.compile(f"{re.escape(prefix)}[0-9a-f]{{{_IFNAMSIZ - len(prefix)}}}")
     if bridge is None or network.on_parent:  # a parent may be the bridge of another network
         return []
-    ports = [link.name for link in netlink.links(bridge.index) if link.master == bridge.index]
+    ports = [link.name for link in netlink.list_links(bridge.index) if link.master == bridge.index]
     return list(filter(ours.fullmatch, ports))
 
 

@@ -17,7 +17,7 @@ from sampan.lib.log import fields
 from sampan.linux.net import rtmessages as rt
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import NetlinkError
-from sampan.linux.privileges import Privileged, read_privileges
+from sampan.linux.privileges import PrivilegedFeature, read_privileges
 from sampan.network.model import IPVLAN, MACVLAN, LocalNetwork
 
 log = logging.getLogger(__name__)
@@ -60,7 +60,7 @@ def ensure_parent(netlink: Netlink, network: LocalNetwork) -> int:
         if name == name_dummy_parent(network.driver, network.id[:12]):
             netlink.execute(*rt.create_veth_pair(name, _LONE_PEER + network.id[:12]))
         else:
-            read_privileges().require(Privileged.HOST_LINKS)
+            read_privileges().require(PrivilegedFeature.HOST_LINKS)
             _create_vlan(netlink, name)
         link = netlink.get_link(name)
         log.info(fields("network.parent_created", parent=name, network=network.name))

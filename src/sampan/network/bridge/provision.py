@@ -19,7 +19,7 @@ from sampan.lib.ids import random_id
 from sampan.lib.log import fields
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import NetlinkError
-from sampan.linux.sysctl import open_sysctl_folder
+from sampan.linux.sysctl import open_sysctl_directory
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import parents
 from sampan.network.bridge.default_bridge import apply_bridge_settings, has_fixed_range
@@ -94,7 +94,7 @@ class Provisioner:
         networks = self._table.list_with_devices()
         bridges = [network for network in networks if not network.on_parent]
         self._firewall.add_bridges([bridge.describe_bridge_rules(network) for network in bridges])
-        with open_sysctl_folder(bridge.DEVICE_SETTINGS) as settings:
+        with open_sysctl_directory(bridge.DEVICE_SETTINGS) as settings:
             for network in networks:
                 self._try_to_set_up(network, settings)
 
@@ -171,8 +171,8 @@ class Provisioner:
 
     def _list_uplinks(self) -> list[str]:
         """Return the names of the interfaces that have the host's IPv6 default routes."""
-        ways = {way.index for way in self._netlink.routes(6) if way.destination.prefixlen == 0}
-        return [link.name for link in map(self._netlink.find_link_at, ways) if link]
+        ways = {way.index for way in self._netlink.list_routes(6) if way.destination.prefixlen == 0}
+        return [link.name for link in map(self._netlink.find_link_by_index, ways) if link]
 
     def get_uplink_index(self, network: LocalNetwork) -> int:
         """Return the index of the network's bridge or parent. Raises Unavailable without one."""
@@ -218,11 +218,11 @@ class Provisioner:
         return [
             f"subnet {pool.subnet} overlaps with {entry.network} of the host's interface "
             f"{link.name}: addresses in it may become unreachable"
-            for index, entry in self._netlink.addresses()
+            for index, entry in self._netlink.list_addresses()
             if index != self._indexes.get(network.id) and not entry.is_link_local
             for pool in network.live_pools
             if find_overlap(ip_network(pool.subnet), [entry.network])
-            and (link := self._netlink.find_link_at(index))
+            and (link := self._netlink.find_link_by_index(index))
         ]
 
     def _list_siblings(self, network: LocalNetwork) -> list[LocalNetwork]:
@@ -388,7 +388,7 @@ class Provisioner:
         if self._settings.bip:
             return _parse_pool(self._settings.bip), adopted
         if link:
-            for _, entry in self._netlink.addresses(link.index):
+            for _, entry in self._netlink.list_addresses(link.index):
                 if entry.version == 4 and (
                     adopted or has_fixed_range(_parse_pool(str(entry)), self._settings)
                 ):
@@ -410,8 +410,8 @@ class Provisioner:
         """Return the IPv4 subnets that the host uses: its routes, addresses and name servers."""
         subnets: list[Net] = []
         for netlink in {self._netlink, self._host}:
-            subnets += netlink.claimed()
-            subnets += [entry.network for _, entry in netlink.addresses(version=4)]
+            subnets += netlink.list_routed_subnets()
+            subnets += [entry.network for _, entry in netlink.list_addresses(version=4)]
         for server in list_nameservers(read_host_resolv_conf()):
             with suppress(ValueError):
                 subnets.append(ip_network(server))

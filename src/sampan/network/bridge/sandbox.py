@@ -60,7 +60,7 @@ class InterfacePlan(Struct, frozen=True, kw_only=True):
 
 
 def create_sandbox(
-    path: Path, make: namespaces.MakeNetns | None = None, sysctls: Iterable[tuple[str, str]] = ()
+    path: Path, make: namespaces.NetnsFactory | None = None, sysctls: Iterable[tuple[str, str]] = ()
 ) -> None:
     """Create a network namespace with loopback at `path`, with IPv6 off by default."""
     namespaces.create_netns(path, lambda: _prepare(sysctls), make)
@@ -172,9 +172,9 @@ def detach(netlink: Netlink, path: Path, name: str, host_name: str) -> None:
 def read_endpoint(path: Path, subnet: Net, bare: SandboxEndpoint) -> SandboxEndpoint | None:
     """Complete `template` from the sandbox's interface that has an address in `subnet`, if any."""
     with Netlink() as host, namespaces.enter_netns_at(path), Netlink() as inside:
-        for index, entry in inside.addresses():
-            if entry.ip in subnet and (link := inside.find_link_at(index)):
-                far = host.find_link_at(link.far_index)
+        for index, entry in inside.list_addresses():
+            if entry.ip in subnet and (link := inside.find_link_by_index(index)):
+                far = host.find_link_by_index(link.far_index)
                 return replace(
                     bare,
                     interface=link.name,

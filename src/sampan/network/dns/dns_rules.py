@@ -23,7 +23,7 @@ from sampan.linux import namespaces
 from sampan.linux.net import nfchains
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfchains import Chain
-from sampan.linux.net.xtnat import NatRule, add_translations
+from sampan.linux.net.xtnat import NatRule, add_nat_rules
 from sampan.network.dns.files import EMBEDDED_DNS
 
 log = logging.getLogger(__name__)
@@ -113,12 +113,12 @@ def show(ports: Ports) -> None:
         chain = Chain("ip", _SHOWN, name)
         changes += [
             nfchains.add_base_chain(chain, hook, kind="nat", priority=priority),
-            nfchains.add_chain(chain.beside(target)),
+            nfchains.add_chain(chain.sibling(target)),
             nfchains.jump(chain, target, *_TO_SERVER),
         ]
     try:
         nf.commit(changes)
-        add_translations(_SHOWN, rules)
+        add_nat_rules(_SHOWN, rules)
     except OSError as error:
         log.info(fields("dns.rules_not_shown", reason=error))
 

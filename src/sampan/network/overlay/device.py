@@ -65,8 +65,8 @@ def get_vni(network: LocalNetwork) -> int:
 
 def read_underlay_mtu(netlink: Netlink, vtep: str) -> int:
     """Return the MTU of the interface that has the address `vtep`; 1500 if none has."""
-    index = next((index for index, entry in netlink.addresses() if str(entry.ip) == vtep), 0)
-    link = netlink.find_link_at(index)
+    index = next((index for index, entry in netlink.list_addresses() if str(entry.ip) == vtep), 0)
+    link = netlink.find_link_by_index(index)
     return link.mtu if link else _DEFAULT_UNDERLAY_MTU
 
 
@@ -139,7 +139,11 @@ def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
     """Create a VXLAN device that sends through WireGuard. Raises Unavailable without it."""
     if not namespaces.is_netns(path):
         raise Unavailable("there is no encrypted connection to other nodes")
-    with namespaces.OWN.open() as home, namespaces.enter_netns_at(path), Netlink() as inside:
+    with (
+        namespaces.CURRENT_NETNS.open() as home,
+        namespaces.enter_netns_at(path),
+        Netlink() as inside,
+    ):
         inside.execute(rtneigh.create_vxlan(wanted, home.fileno()))
 
 
@@ -175,17 +179,20 @@ def sync_peers(
     }
     ends = {macs[peer.address]: peer.vtep for peer in far}
     if known is None or known.index != index:
-        told = rtneigh.list_neighbours(netlink, index, six=network.enable_ipv6)
-        known = Entries(index, told, rtneigh.list_tunnels(netlink, index))
+        told = rtneigh.list_neighbours(netlink, index, with_ipv6=network.enable_ipv6)
+        known = Entries(index, told, rtneigh.list_fdb_entries(netlink, index))
     drops = [
-        *(rtneigh.drop_neighbour(index, address) for address in known.macs.keys() - macs),
-        *(rtneigh.drop_tunnel(index, mac, known.ends[mac]) for mac in known.ends.keys() - ends),
+        *(rtneigh.delete_neighbour(index, address) for address in known.macs.keys() - macs),
+        *(
+            rtneigh.delete_fdb_entry(index, mac, known.ends[mac])
+            for mac in known.ends.keys() - ends
+        ),
         # otherwise, if the address moves to this node, the bridge would drop its frames for five
         # minutes
-        *(rtneigh.drop_learnt(index, mac) for mac in known.ends.keys() - ends),
+        *(rtneigh.delete_learned_mac(index, mac) for mac in known.ends.keys() - ends),
     ]
     # FDB entries first: a container may use a MAC as soon as it resolves
-    sets = [rtneigh.set_tunnel(index, *new) for new in ends.items() - known.ends.items()]
+    sets = [rtneigh.set_fdb_entry(index, *new) for new in ends.items() - known.ends.items()]
     sets += [rtneigh.set_neighbour(index, *new) for new in macs.items() - known.macs.items()]
     for request in drops:
         with suppress(NetlinkError):  # already removed

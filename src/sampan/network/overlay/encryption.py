@@ -110,8 +110,8 @@ class EncryptedPath:
                 key=private,
                 port=port + 1,
                 peers=news,
-                gone=[base64.b64decode(key) for key in gone],
-                afresh=known is None,
+                removed_keys=[base64.b64decode(key) for key in gone],
+                replace_peers=known is None,
             )
         self._known = wanted
 

@@ -24,7 +24,7 @@ from sampan.errors import SampanError
 from sampan.lib.ids import random_id
 from sampan.lib.log import fields
 from sampan.linux import namespaces
-from sampan.linux.net.conntrack import forget_udp_ports
+from sampan.linux.net.conntrack import delete_udp_flows_to_ports
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.nft import Nft
 from sampan.linux.sysctl import ensure_sysctl
@@ -173,7 +173,7 @@ class Mesh:
                 endpoint.interface, ports, turn, _read_surroundings(endpoint.interface)
             )
             nft.run(text)
-            forget_udp_ports(
+            delete_udp_flows_to_ports(
                 {
                     number
                     for (proto, number), backends in before.items()
@@ -221,5 +221,5 @@ class Mesh:
 def _read_surroundings(interface: str) -> IngressFacts:
     """Return the subnets and the MTU of the ingress sandbox, in which the thread must be."""
     with Netlink() as netlink:
-        subnets = {str(address.network) for _, address in netlink.addresses(version=4)}
+        subnets = {str(address.network) for _, address in netlink.list_addresses(version=4)}
         return IngressFacts(tuple(sorted(subnets)), netlink.get_link(interface).mtu)

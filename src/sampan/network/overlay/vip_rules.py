@@ -108,8 +108,8 @@ def _make_frame(family: _Family, vni: int, *, spares_open: bool) -> list[NftMess
     spare = nfchains.add_rule(services_chain, *tcp, *_LACKS_SYN, nf.make_verdict(nfchains.ACCEPT))
     return [
         nfchains.add_table(family.ip, table),
-        nfsets.add_verdicts(kind, table, _SERVED, family.numbers),
-        nfsets.add_addresses(kind, table, _REFUSED, family.numbers + 1),
+        nfsets.add_verdict_map(kind, table, _SERVED, family.numbers),
+        nfsets.add_address_set(kind, table, _REFUSED, family.numbers + 1),
         nfchains.add_chain(services_chain),
         nfchains.add_base_chain(unserved, nfchains.OUTPUT),
         nfchains.add_base_chain(output, nfchains.OUTPUT, kind="nat", priority=_NAT_PRIORITY),

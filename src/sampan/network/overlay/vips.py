@@ -27,7 +27,7 @@ from msgspec import Struct
 from sampan.errors import SampanError
 from sampan.lib.log import fields
 from sampan.linux import namespaces
-from sampan.linux.net.conntrack import forget_udp_address
+from sampan.linux.net.conntrack import delete_udp_flows_to_address
 from sampan.linux.net.nfmessages import NftMessage, commit, open_channel
 from sampan.network.overlay.model import OverlayService
 from sampan.network.overlay.vip_rules import make_changes, make_removal, make_whole_table
@@ -208,7 +208,7 @@ class VirtualAddresses:
         if shrunk:
             with namespaces.enter_netns_at(path):
                 for address in shrunk:
-                    forget_udp_address(address)
+                    delete_udp_flows_to_address(address)
         self._written[container_id, network_id] = served
 
 

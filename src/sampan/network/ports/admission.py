@@ -16,7 +16,7 @@ and don't check reverse paths there. If any step is missing, the port is closed.
 """
 
 from sampan.errors import Unsupported
-from sampan.linux.net.nft import RulesetRefused
+from sampan.linux.net.nft import RulesetRejected
 from sampan.linux.sysctl import ensure_sysctl
 
 # `admit` comes after every other input chain, and just before the kernel confirms the connection.
@@ -49,7 +49,7 @@ SETS = {"ports": "gated", "addrports": "addrgated"}  # by the map whose keys the
 
 
 class AdmissionUnsupported(Unsupported):
-    def __init__(self, refusal: RulesetRefused) -> None:
+    def __init__(self, refusal: RulesetRejected) -> None:
         super().__init__(
             f"this kernel refuses the rules of publish-mode firewall: {refusal.message}",
             hint="it needs the modules nft_dup_ipv4 and nft_dup_ipv6, and zones in conntrack",

@@ -36,7 +36,7 @@ def describe_exposure(table: str = "") -> str:
     ungated = [
         chain
         for chain in chains
-        if chain.name == "publish" and chain.beside(ADMIT_CHAIN) not in chains
+        if chain.name == "publish" and chain.sibling(ADMIT_CHAIN) not in chains
         if (chain.table == table if table else chain.table.startswith(OUR_PREFIX))
     ]
     ports = sorted({port for chain in ungated for port in _list_public_ports(chain)})
@@ -68,7 +68,7 @@ def _list_public_ports(chain: Chain) -> Iterator[tuple[int, str]]:
     """Yield number and protocol of the ports in the chain's table that aren't on loopback."""
     for name in SETS:
         which = pack_text(1, chain.table) + pack_text(2, name)
-        for _, data in nf.ask(_GET_ELEMENTS, nf.FAMILIES[chain.family], which):
+        for _, data in nf.dump(_GET_ELEMENTS, nf.FAMILIES[chain.family], which):
             for _, element in attributes(dict(attributes(data)).get(3, b"")):
                 key = dict(attributes(dict(attributes(element))[1]))[1]
                 address, proto, port = key[:-8], key[-8], key[-4:-2]  # each padded to four bytes

@@ -24,7 +24,7 @@ from itertools import chain
 
 from sampan.lib.log import fields
 from sampan.linux.net.nfchains import list_tables
-from sampan.linux.net.nft import RulesetRefused
+from sampan.linux.net.nft import RulesetRejected
 from sampan.linux.net.nftwin import NftTwin
 from sampan.network.ports import admission
 from sampan.network.ports.firewalld import Firewalld
@@ -84,7 +84,7 @@ class Firewall:
         """
         try:
             self._nft.translate(self._render_frame(IPV4))
-        except RulesetRefused as refusal:
+        except RulesetRejected as refusal:
             raise admission.AdmissionUnsupported(refusal) from refusal
         admission.loosen_loopback()
 
@@ -126,7 +126,7 @@ class Firewall:
         twin = self._has_ipv6_table
         try:
             self._nft.run(self._record_bridges(fresh))
-        except RulesetRefused as failure:
+        except RulesetRejected as failure:
             self._bridges = known
             self._has_ipv6_table = twin
             log.info(fields("firewall.bridges_apart", table=self._table, reason=failure.message))
@@ -285,7 +285,7 @@ class Firewall:
             return
         try:
             self._nft.run(commands)
-        except RulesetRefused as failure:
+        except RulesetRejected as failure:
             if self._held:  # the old tables differ; `finish_restore` replaces them
                 log.info(fields("firewall.held", table=self._table, reason=failure.message))
                 return

@@ -79,7 +79,7 @@ class ForeignChains:
             if chain.table.startswith(_LEFT_ALONE):
                 continue
             rules = nfchains.list_rules(chain)
-            own = chain.beside(self._table)
+            own = chain.sibling(self._table)
             present = nfchains.list_rules(own) if own in chains else None
             changes: list[NftMessage] = []
             if closes(rules, hook) and matches and chain.family in families:
@@ -101,7 +101,7 @@ class ForeignChains:
         keep: bool,
     ) -> list[NftMessage]:
         """Return the messages that fill our accepting chain and place the jump to it."""
-        own = chain.beside(self._table)
+        own = chain.sibling(self._table)
         changes = [nfchains.add_chain(own)] if present is None else []
         there = {rule.interface: rule for rule in present or ()}
         changes += [
@@ -139,10 +139,10 @@ class ForeignChains:
             else:
                 rules = nfchains.list_rules(forward)
                 hook = chains[forward]
-                ours = forward.beside(CLOSED_CHAIN) in chains and hook is not None and hook.drops
+                ours = forward.sibling(CLOSED_CHAIN) in chains and hook is not None and hook.drops
                 (self._closed.add if ours else self._closed.discard)(family)
-            if forward.beside(USER_CHAIN) not in chains:
-                changes.append(nfchains.add_chain(forward.beside(USER_CHAIN)))
+            if forward.sibling(USER_CHAIN) not in chains:
+                changes.append(nfchains.add_chain(forward.sibling(USER_CHAIN)))
             if find_jump([_classify(rule) for rule in rules]) is None:
                 first = rules[0].handle if rules else 0
                 changes.append(nfchains.jump(forward, USER_CHAIN, before=first))
@@ -183,7 +183,7 @@ def _make_forward(family: str, *, closed: bool) -> list[NftMessage]:
     return [
         nfchains.add_table(family, _TABLE),
         nfchains.add_base_chain(forward, nfchains.FORWARD, policy=policy),
-        *([nfchains.add_chain(forward.beside(CLOSED_CHAIN))] if closed else []),
+        *([nfchains.add_chain(forward.sibling(CLOSED_CHAIN))] if closed else []),
     ]
 
 

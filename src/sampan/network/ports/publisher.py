@@ -28,7 +28,7 @@ from msgspec.structs import replace
 from sampan.errors import Unsupported
 from sampan.lib.concurrency.cleanup import call_logging_errors
 from sampan.lib.log import fields
-from sampan.linux.net.conntrack import forget_udp_ports
+from sampan.linux.net.conntrack import delete_udp_flows_to_ports
 from sampan.network.model import PortRequest, PublishedPort
 from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.portmap import (
@@ -283,8 +283,8 @@ class PortPublisher:
     def _forget_flows(self, publication: Publication) -> None:
         """Drop the tracked UDP flows to the ports, so that the current rules apply."""
         ports = [(held.port, ":" in held.host_ip) for held, _ in publication.ports if held.is_udp]
-        forget_udp_ports({port for port, six in ports if not six}, socket.AF_INET)
-        forget_udp_ports({port for port, six in ports if six}, socket.AF_INET6)
+        delete_udp_flows_to_ports({port for port, six in ports if not six}, socket.AF_INET)
+        delete_udp_flows_to_ports({port for port, six in ports if six}, socket.AF_INET6)
 
     def doors(self, container_id: str) -> list[tuple[socket.socket, int]]:
         """Listen on the ports that need a relay; return (socket duplicate, container port)."""

@@ -10,7 +10,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from sampan.linux.namespaces import move_into, open_netns
+from sampan.linux.namespaces import open_netns, switch_netns
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import set_up
 from sampan.network.bridge import sandbox
@@ -30,7 +30,7 @@ class Boundary:
 
     def enter(self) -> None:
         """Move the calling thread into the engine's namespace permanently."""
-        move_into(open_netns(self._netns))
+        switch_netns(open_netns(self._netns))
         with Netlink() as netlink:
             netlink.execute(set_up(sandbox.LOOPBACK_INDEX))
 
@@ -50,6 +50,8 @@ class Boundary:
     def find_host_address(self) -> str:
         """Return the host's IPv4 address on its default route, or "". Thread-safe."""
         with self._asking:
-            ways = [way.index for way in self._routes.routes() if way.destination.prefixlen == 0]
-            addresses = self._routes.addresses(ways[0], version=4) if ways else []
+            ways = [
+                way.index for way in self._routes.list_routes() if way.destination.prefixlen == 0
+            ]
+            addresses = self._routes.list_addresses(ways[0], version=4) if ways else []
         return str(addresses[0][1].ip) if addresses else ""

@@ -94,7 +94,7 @@ async def _await_route(ended: asyncio.Event) -> bool:
     with suppress(TimeoutError), Netlink() as netlink:
         async with asyncio.timeout(START_S):
             while not ended.is_set():
-                if any(route.destination.prefixlen == 0 for route in netlink.routes()):
+                if any(route.destination.prefixlen == 0 for route in netlink.list_routes()):
                     return True
                 await asyncio.sleep(0.01)
     return False

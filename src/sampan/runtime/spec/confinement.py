@@ -22,7 +22,7 @@ def confine(spec: dict[str, Any], privileges: Privileges, devices: Iterable[Devi
     linux = spec["linux"]
     user = spec["process"]["user"]
     for gid in (user["gid"], *user["additionalGids"]):
-        if privileges.ids and not privileges.ids.has(user["uid"], gid):
+        if privileges.ids and not privileges.ids.is_mapped(user["uid"], gid):
             raise InvalidArgument(
                 f"the user {user['uid']}:{gid} is outside the ID range of the engine's user "
                 "namespace"

@@ -15,7 +15,7 @@ from pathlib import Path
 from msgspec import Struct, field
 
 from sampan.linux.cgroups import CgroupLayout
-from sampan.linux.privileges import FULL, Privileges, read_privileges
+from sampan.linux.privileges import FULL_PRIVILEGES, Privileges, read_privileges
 from sampan.runtime.spec import apparmor
 from sampan.runtime.spec.supported_limits import find_unsupported
 
@@ -83,7 +83,7 @@ class HostLimits(Struct, frozen=True, kw_only=True):
     most_open_files: int = 1 << 20  # fs.nr_open, the ceiling for every process
     apparmor: bool = False  # enabled in the kernel, and usable
     thermal_paths: tuple[str, ...] = ()  # masked like Docker's list, where they exist
-    privileges: Privileges = FULL
+    privileges: Privileges = FULL_PRIVILEGES
 
     @property
     def can_raise_limits(self) -> bool:

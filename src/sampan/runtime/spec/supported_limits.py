@@ -118,7 +118,7 @@ def find_unsupported(layout: CgroupLayout, blocks: Path = Path("/sys/block")) ->
 def _has_v1(layout: CgroupLayout, file: str) -> bool:
     """Return whether version 1 has the setting; a name without a dot means a whole controller."""
     controller, dot, _ = file.partition(".")
-    folder = layout.folder("/", controller)
+    folder = layout.find_directory("/", controller)
     return folder is not None and (not dot or (folder / file).exists())
 
 
@@ -128,7 +128,7 @@ def _find_unsupported_on_v2(layout: CgroupLayout, blocks: Path) -> frozenset[str
     unsupported.update(_NEVER_ON_V2)
     if not any("bfq" in path.read_text() for path in blocks.glob("*/queue/scheduler")):
         unsupported.add("BlkioWeightDevice")
-        root = layout.folder("/", "io")
+        root = layout.find_directory("/", "io")
         if root is None or not (root / "io.cost.qos").exists():
             unsupported.add("BlkioWeight")
     return frozenset(unsupported)
@@ -137,4 +137,4 @@ def _find_unsupported_on_v2(layout: CgroupLayout, blocks: Path) -> frozenset[str
 def _has_v2(layout: CgroupLayout, file: str) -> bool:
     """Return whether cgroup v2 has the controller that the v1 setting `file` belongs to."""
     controller = file.partition(".")[0]
-    return layout.has("io" if controller == "blkio" else controller)
+    return layout.has_controller("io" if controller == "blkio" else controller)

@@ -60,7 +60,7 @@ class _Syncing:
 
     def read(self, size: int, /) -> Bytes:
         data = self._source.read(size)
-        self._early.note_written(len(data))
+        self._early.record_write(len(data))
         return data
 
     def close(self) -> None:
@@ -123,7 +123,7 @@ def plain_extract(
             root,
             layer=False,
             into=parts,
-            owner=ids.outside(*owner) if owner and ids else owner,
+            owner=ids.to_host(*owner) if owner and ids else owner,
             keep_directories=keep_directories,
             refuse_climbing=refuse_climbing,
         ) as extractor,

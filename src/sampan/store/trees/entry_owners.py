@@ -38,12 +38,12 @@ class OwnerTranslation(Struct, frozen=True):
 
 def inward(ids: IdMap) -> OwnerTranslation:
     """Return the translation from the host's ids to the namespace's."""
-    return OwnerTranslation(ids.inside, _drop_root_uid)
+    return OwnerTranslation(ids.to_namespace, _drop_root_uid)
 
 
 def outward(ids: IdMap) -> OwnerTranslation:
     """Return the translation of file owners from the user namespace's ids to the host's."""
-    return OwnerTranslation(ids.outside, partial(_add_root_uid, ids.root[0]))
+    return OwnerTranslation(ids.to_host, partial(_add_root_uid, ids.root[0]))
 
 
 def from_machine(ids: IdMap) -> Change:
@@ -59,7 +59,7 @@ def to_machine(ids: IdMap) -> Change:
 def unmapped_to_root(ids: IdMap) -> Change:
     """Return a transform that replaces IDs unmapped in the engine's namespace with 0."""
     return OwnerTranslation(
-        lambda uid, gid: (uid if ids.has(uid, 0) else 0, gid if ids.has(0, gid) else 0),
+        lambda uid, gid: (uid if ids.is_mapped(uid, 0) else 0, gid if ids.is_mapped(0, gid) else 0),
         lambda _, value: value,
     ).entry
 

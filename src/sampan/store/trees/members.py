@@ -60,7 +60,7 @@ def is_full(error: OSError) -> bool:
 def explain_error(error: OSError, name: str, owner: tuple[int, int] = (0, 0)) -> Exception:
     """Convert an extraction OSError to BadEntry or NoSpace; return others unchanged."""
     ids = read_privileges().ids
-    if error.errno == errno.EINVAL and ids and not ids.has(*owner):
+    if error.errno == errno.EINVAL and ids and not ids.is_mapped(*owner):
         why = "its owner {}:{} is outside the ID range of the engine's user namespace (/etc/subuid)"
         return BadEntry("lchown", name, why.format(*owner))
     if error.errno in _BAD_NAMES | _BAD_FACTS:

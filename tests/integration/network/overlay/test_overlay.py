@@ -195,7 +195,7 @@ async def test_what_others_took_from_the_tunnel_is_put_back(swarm, front):
     stranger = rtneigh.set_neighbour(index, "10.77.1.99", "02:42:0a:4d:01:63")
     with near.netlink() as netlink:
         for damage in (
-            [rtneigh.drop_neighbour(index, FAR), stranger],
+            [rtneigh.delete_neighbour(index, FAR), stranger],
             [rtmessages.delete_link(index)],
         ):
             netlink.execute(*damage)

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from integration.network.arena import list_rules
 from integration.network.test_newer_tables import add_unreadable_set
-from sampan.linux.net.conntrack import forget_udp_address
+from sampan.linux.net.conntrack import delete_udp_flows_to_address
 from sampan.linux.net.nfchains import list_tables
 from sampan.linux.net.nfmessages import commit
 from sampan.linux.net.rtmessages import NetlinkError
@@ -73,7 +73,7 @@ def test_ipv6_addresses_take_turns_beside_ipv4(host, reached):
     fewer = replace(six, backends6=("fd00::4",))
     commit(make_changes(VNI, [six, idle], [fewer, idle], six=True))
     assert reached("fd00::2") == "fd00::4"
-    forget_udp_address("fd00::2")
+    delete_udp_flows_to_address("fd00::2")
     commit(make_removal(VNI, six=True))
     assert list_tables() == set()
 

@@ -142,7 +142,7 @@ def test_what_nobody_uses_is_taken_away(swarm, web):
 
     def count_tunnels():
         with Netlink() as netlink:
-            return sum(link.kind == "vxlan" for link in netlink.links())
+            return sum(link.kind == "vxlan" for link in netlink.list_links())
 
     for node in swarm.nodes:
         until(lambda node=node: node.call(count_tunnels) == 1)  # ingress

@@ -21,7 +21,7 @@ from sampan.engine.containers.registry import ContainerRegistry
 from sampan.errors import Conflict, NotFound, Unavailable
 from sampan.lib.concurrency.workers import await_completion
 from sampan.lib.ids import ContainerId
-from sampan.linux.privileges import Privileged, read_privileges
+from sampan.linux.privileges import PrivilegedFeature, read_privileges
 from sampan.runtime.task import ContainerTask
 
 
@@ -94,7 +94,7 @@ class Freezes:
 
     async def _pause(self, hold: Hold, container: Container) -> None:
         """Freeze one container; mark the hold as broken if it neither freezes nor exits."""
-        read_privileges().require(Privileged.PAUSE)
+        read_privileges().require(PrivilegedFeature.PAUSE)
         task = self._tasks[container.id]
         self._frozen.add(container.id)
         # Save the flag first, so that the next daemon thaws the container after a crash.

@@ -113,7 +113,7 @@ def _mount_view(container: Container, files: Sequence[MountPoint], root: Path) -
                 continue
             with ExitStack() as stack:
                 if mount.subpath:
-                    descriptor = open_beneath(source, mount.subpath, os.O_PATH, refuse_exits=True)
+                    descriptor = open_beneath(source, mount.subpath, os.O_PATH, reject_escapes=True)
                     stack.callback(os.close, descriptor)
                     source = Path(f"/proc/self/fd/{descriptor}")
                 bind_beneath(source, view, mount.destination, readonly=not mount.rw)

@@ -116,7 +116,7 @@ class Networking(ContainerOperation, kw_only=True):
             pending_sandbox = NewSandbox(
                 dns=tuple(container.host.Dns or ()),
                 sees_rules=_can_change_firewall(container.host),
-                make=userns.make_netns if userns else None,
+                make=userns.create_netns if userns else None,
             )
             sandbox = str(self.service.sandbox_path(container.id))
         networks: dict[str, NetworkMembership] = {}

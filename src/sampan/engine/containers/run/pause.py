@@ -14,7 +14,7 @@ from sampan.engine.containers.record import Container
 from sampan.engine.containers.verb import ContainerOperation
 from sampan.errors import Conflict
 from sampan.lib.ids import ContainerId
-from sampan.linux.privileges import Privileged, read_privileges
+from sampan.linux.privileges import PrivilegedFeature, read_privileges
 from sampan.runtime.monitor_control import MonitorGone
 
 
@@ -34,7 +34,7 @@ class Pauser(ContainerOperation):
                 )
             if container.state.paused:
                 raise Conflict(f"container {container.id} is already paused")
-            read_privileges().require(Privileged.PAUSE)
+            read_privileges().require(PrivilegedFeature.PAUSE)
             task = self.live.get_task(container.id)
             await self.registry.update(container.id, partial(record.set_paused, value=True))
             try:

@@ -51,7 +51,7 @@ class RunResources(Collaborator, kw_only=True):
 
     async def acquire(self, container: Container, undo: AsyncExitStack) -> AcquiredResources:
         """Acquire all resources of a run concurrently, and push their release on `undo`."""
-        self._hierarchies.complete()
+        self._hierarchies.mount_missing()
         for feature in self.features:
             undo.callback(feature.release, container)
             feature.claim(container)

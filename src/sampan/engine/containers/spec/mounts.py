@@ -141,7 +141,7 @@ def _pin_subpath(point: MountPoint, pin_dir: Path, stack: ExitStack) -> MountPoi
     if not point.subpath:
         return point
     try:
-        descriptor = open_beneath(Path(point.source), point.subpath, os.O_PATH, refuse_exits=True)
+        descriptor = open_beneath(Path(point.source), point.subpath, os.O_PATH, reject_escapes=True)
     except OSError as error:
         escapes = error.errno == errno.EXDEV
         reason = "it resolves outside the mount" if escapes else (error.strerror or "").lower()

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.record import MountPoint
 from sampan.engine.containers.spec.mounts import create_pin, remove_pin
-from sampan.linux.userns import NoShiftedOwners, UserNamespace
+from sampan.linux.userns import IdmapUnsupported, UserNamespace
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.store import VolumeStore
 
@@ -28,7 +28,7 @@ class IdMappedVolumes(Struct, frozen=True):
         """Give a volume mount an ID-mapped source until `stack` closes.
 
         Returns other mounts unchanged. If the file system does not support ID-mapped mounts, a
-        volume with options is returned unchanged too, and a plain volume raises NoShiftedOwners.
+        volume with options is returned unchanged too, and a plain volume raises IdmapUnsupported.
         """
         volume = self.store.find(point.name) if point.type == "volume" else None
         if volume is None or is_host_bind(volume.options):
@@ -36,8 +36,8 @@ class IdMappedVolumes(Struct, frozen=True):
         pin = create_pin(self.pins, is_directory=Path(point.source).is_dir())  # may be a file
         stack.callback(remove_pin, pin)
         try:
-            userns.show(Path(point.source), pin)
-        except NoShiftedOwners:
+            userns.mount_idmapped(Path(point.source), pin)
+        except IdmapUnsupported:
             if not volume.options:
                 raise
             return point

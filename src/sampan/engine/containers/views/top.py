@@ -94,7 +94,7 @@ class Top(ContainerOperation, kw_only=True):
         if not container.state.pid:
             raise Conflict(f"Container {container.id} is not running")
         cgroup_path = self.live.get_task(container.id).spec.cgroup_path
-        pids = await self.workers.run(self.layout.processes, cgroup_path)
+        pids = await self.workers.run(self.layout.list_pids, cgroup_path)
         pids = pids or await self.workers.run(list_namespace_members, container.state.pid)
         table = await self.workers.run(list_processes, arguments, frozenset(pids))
         self.publish(container, "top")
