@@ -19,24 +19,30 @@ from urllib.parse import urlsplit
 from sampan.errors import InvalidArgument
 from sampan.logs import awssign, tags
 from sampan.logs.destinations import HttpDestination
-from sampan.logs.goerrors import find_int, read_flag
+from sampan.logs.goerrors import parse_bool_option, try_parse_int
 from sampan.logs.queue import QueuedLine
 
-_FLAGS = ("awslogs-create-group", "awslogs-create-stream")
-_NUMBERS = ("awslogs-force-flush-interval-seconds", "awslogs-max-buffered-events")
-_DATES = "awslogs-datetime-format"
-_PATTERN = "awslogs-multiline-pattern"
-_KEYS = "awslogs-credentials-endpoint"
+_BOOL_OPTIONS = ("awslogs-create-group", "awslogs-create-stream")
+_INT_OPTIONS = ("awslogs-force-flush-interval-seconds", "awslogs-max-buffered-events")
+_DATETIME_FORMAT_OPTION = "awslogs-datetime-format"
+_MULTILINE_OPTION = "awslogs-multiline-pattern"
+_CREDENTIALS_OPTION = "awslogs-credentials-endpoint"
 OPTIONS = frozenset(
     {"awslogs-region", "awslogs-endpoint", "awslogs-group", "awslogs-stream", "awslogs-format"}
-    | {_DATES, _PATTERN, _KEYS, *_FLAGS, *_NUMBERS}
+    | {
+        _DATETIME_FORMAT_OPTION,
+        _MULTILINE_OPTION,
+        _CREDENTIALS_OPTION,
+        *_BOOL_OPTIONS,
+        *_INT_OPTIONS,
+    }
 )
-EVENT_BYTES = 262144 - 26  # CloudWatch's event size limit, less its overhead
-EVERY_S = 5
-BUFFERED = 4096
-_BATCH, _BATCH_BYTES = 10_000, 1 << 20  # limits of one request
+MAX_EVENT_BYTES = 262144 - 26  # CloudWatch's event size limit, less its overhead
+DEFAULT_FLUSH_INTERVAL_S = 5
+DEFAULT_MAX_BUFFERED_EVENTS = 4096
+_MAX_BATCH_EVENTS, _MAX_BATCH_BYTES = 10_000, 1 << 20  # limits of one request
 _EMF = "json/emf"
-_DATE_PARTS = {  # directive -> regex
+_STRFTIME_PATTERNS = {  # directive -> regex
     "%a": "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)",
     "%A": "(?:Monday|Tuesday|Wednesday|Thursday|Friday|Saturday|Sunday)",
     "%w": "[0-6]",
@@ -60,37 +66,37 @@ _DATE_PARTS = {  # directive -> regex
 }
 
 
-def check(options: Mapping[str, str]) -> None:
+def check_options(options: Mapping[str, str]) -> None:
     """Raise InvalidArgument for options that can't be used."""
     if not options.get("awslogs-group"):
         raise InvalidArgument("must specify a value for log opt 'awslogs-group'")
-    for name in _FLAGS:
-        read_flag(options.get(name, ""), f"must specify valid value for log opt '{name}': ")
-    for name in _NUMBERS:
+    for name in _BOOL_OPTIONS:
+        parse_bool_option(options.get(name, ""), f"must specify valid value for log opt '{name}': ")
+    for name in _INT_OPTIONS:
         text = options.get(name)
-        if text and (find_int(text) or 0) <= 0:
+        if text and (try_parse_int(text) or 0) <= 0:
             raise InvalidArgument(f"must specify a positive integer for log opt '{name}': {text}")
-    if _DATES in options and _PATTERN in options:
+    if _DATETIME_FORMAT_OPTION in options and _MULTILINE_OPTION in options:
         raise InvalidArgument(
-            f"you cannot configure log opt '{_DATES}' and '{_PATTERN}' at the same time"
+            f"you cannot configure log opt '{_DATETIME_FORMAT_OPTION}' and '{_MULTILINE_OPTION}' at the same time"
         )
-    if form := options.get("awslogs-format"):
-        if form != _EMF:
-            raise InvalidArgument(f"unsupported log format '{form}'")
-        if _DATES in options or _PATTERN in options:
+    if log_format := options.get("awslogs-format"):
+        if log_format != _EMF:
+            raise InvalidArgument(f"unsupported log format '{log_format}'")
+        if _DATETIME_FORMAT_OPTION in options or _MULTILINE_OPTION in options:
             raise InvalidArgument(
-                f"you cannot configure log opt '{_DATES}' or '{_PATTERN}' "
+                f"you cannot configure log opt '{_DATETIME_FORMAT_OPTION}' or '{_MULTILINE_OPTION}' "
                 f"when log opt 'awslogs-format' is set to '{_EMF}'"
             )
     tags.compile_pattern(_make_pattern(options))
-    if options.get(_KEYS):
+    if options.get(_CREDENTIALS_OPTION):
         raise InvalidArgument(
-            f"log opt '{_KEYS}' isn't supported: give the daemon keys in its environment "
+            f"log opt '{_CREDENTIALS_OPTION}' isn't supported: give the daemon keys in its environment "
             "or in ~/.aws/credentials"
         )
 
 
-def check_complete(options: Mapping[str, str]) -> None:
+def check_start_options(options: Mapping[str, str]) -> None:
     """Check the options that dockerd checks at a container's start only. Raises InvalidArgument."""
     region = _choose_region(options)
     if not re.fullmatch("[a-z0-9-]+", region):
@@ -111,9 +117,9 @@ def _choose_region(options: Mapping[str, str]) -> str:
 
 def _make_pattern(options: Mapping[str, str]) -> str:
     """Return the regex that starts a multi-line log event, or "" if the options set none."""
-    if dates := options.get(_DATES):
-        return re.sub("%.", lambda match: _DATE_PARTS.get(match[0], ""), dates)
-    return options.get(_PATTERN, "")
+    if datetime_format := options.get(_DATETIME_FORMAT_OPTION):
+        return re.sub("%.", lambda match: _STRFTIME_PATTERNS.get(match[0], ""), datetime_format)
+    return options.get(_MULTILINE_OPTION, "")
 
 
 def _choose_url(options: Mapping[str, str]) -> str:
@@ -126,27 +132,27 @@ def _choose_url(options: Mapping[str, str]) -> str:
         _ = parts.port
     except ValueError as error:
         raise InvalidArgument(f"invalid awslogs-endpoint '{url}'") from error
-    is_plain = parts.hostname and parts.path in {"", "/"} and not parts.username
-    if parts.scheme not in {"http", "https"} or not is_plain:
+    is_bare_host = parts.hostname and parts.path in {"", "/"} and not parts.username
+    if parts.scheme not in {"http", "https"} or not is_bare_host:
         raise InvalidArgument(f"invalid awslogs-endpoint '{url}'")
     return f"{parts.scheme}://{parts.netloc}/"
 
 
-def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
     """Turn the `awslogs` driver's options into the log sender's settings."""
-    stream = tags.render(options.get("tag") or "{{.FullID}}", facts)
+    stream = tags.render(options.get("tag") or "{{.FullID}}", context)
     return {
         "url": _choose_url(options),
         "region": _choose_region(options),
         "group": options["awslogs-group"],
         "stream": options.get("awslogs-stream") or stream,
-        "create_group": read_flag(options.get("awslogs-create-group", "")),
-        "create_stream": read_flag(options.get("awslogs-create-stream") or "true"),
+        "create_group": parse_bool_option(options.get("awslogs-create-group", "")),
+        "create_stream": parse_bool_option(options.get("awslogs-create-stream") or "true"),
         "pattern": _make_pattern(options),
         "form": options.get("awslogs-format", ""),
-        "line_bytes": EVENT_BYTES,
-        "every_s": int(options.get(_NUMBERS[0]) or EVERY_S),
-        "buffer_messages": int(options.get(_NUMBERS[1]) or BUFFERED),
+        "line_bytes": MAX_EVENT_BYTES,
+        "every_s": int(options.get(_INT_OPTIONS[0]) or DEFAULT_FLUSH_INTERVAL_S),
+        "buffer_messages": int(options.get(_INT_OPTIONS[1]) or DEFAULT_MAX_BUFFERED_EVENTS),
     }
 
 
@@ -154,8 +160,8 @@ class AwsDestination(HttpDestination):
     _has_stream = False
 
     @cached_property
-    def _keys(self) -> awssign.KeyFinder:
-        return awssign.KeyFinder()
+    def _credentials(self) -> awssign.AwsCredentialsProvider:
+        return awssign.AwsCredentialsProvider()
 
     async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
         """Send the lines as batches of events, yielding the last line of each batch.
@@ -166,21 +172,21 @@ class AwsDestination(HttpDestination):
         if self.settings["pattern"] and len(groups) > 1:
             groups.pop()  # the last event may continue in later lines
         newline = "\n" if self.settings["pattern"] else ""
-        most = min(_BATCH, self.settings["buffer_messages"])
+        max_events = min(_MAX_BATCH_EVENTS, self.settings["buffer_messages"])
         events: list[dict[str, Any]] = []
         size = 0
         last = lines[0]
         for group in groups:
             text = "".join(line.text + newline for line in group)
-            cost = len(text.encode()) + 26
-            if events and (len(events) == most or size + cost > _BATCH_BYTES):
+            event_bytes = len(text.encode()) + 26
+            if events and (len(events) == max_events or size + event_bytes > _MAX_BATCH_BYTES):
                 await self._put_events(events)
                 yield last
                 events = []
                 size = 0
             if text:
                 events.append({"timestamp": group[0].time_ns // 1_000_000, "message": text})
-            size = size + cost
+            size = size + event_bytes
             last = group[-1]
         if events:
             await self._put_events(events)
@@ -188,17 +194,18 @@ class AwsDestination(HttpDestination):
 
     def _group_lines(self, lines: list[QueuedLine]) -> Iterator[list[QueuedLine]]:
         """Yield the lines of each event."""
-        begins = re.compile(self.settings["pattern"]).search  # the empty pattern matches all lines
+        # The empty pattern matches all lines.
+        starts_event = re.compile(self.settings["pattern"]).search
         group: list[QueuedLine] = []
         size = 0
         for line in lines:
-            cost = len(line.text.encode()) + 1
-            if group and (begins(line.text) or size + cost > EVENT_BYTES):
+            line_bytes = len(line.text.encode()) + 1
+            if group and (starts_event(line.text) or size + line_bytes > MAX_EVENT_BYTES):
                 yield group
                 group = []
                 size = 0
             group.append(line)
-            size += cost
+            size += line_bytes
         yield group
 
     async def _put_events(self, events: list[dict[str, Any]]) -> None:
@@ -240,7 +247,7 @@ class AwsDestination(HttpDestination):
         if self.settings["form"] and action == "PutLogEvents":
             headers["X-Amzn-Logs-Format"] = self.settings["form"]
         host = urlsplit(self.settings["url"]).netloc
-        keys = await asyncio.to_thread(self._keys.find)
-        headers |= awssign.sign(keys, host, self.settings["region"], headers, body)
-        status, said = await self.post(headers | {"Host": host}, body)
-        return "" if status == 200 or "ResourceAlreadyExistsException" in said else said
+        credentials = await asyncio.to_thread(self._credentials.find)
+        headers |= awssign.sign_request(credentials, host, self.settings["region"], headers, body)
+        status, detail = await self.post(headers | {"Host": host}, body)
+        return "" if status == 200 or "ResourceAlreadyExistsException" in detail else detail

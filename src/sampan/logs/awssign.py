@@ -16,10 +16,10 @@ from hmac import digest
 from pathlib import Path
 from typing import Any
 
-Keys = tuple[str, str, str]  # key ID, secret, session token; each may be empty
+AwsCredentials = tuple[str, str, str]  # key ID, secret, session token; each may be empty
 
 
-def find_keys() -> Keys:
+def read_static_credentials() -> AwsCredentials:
     """Return the credentials from the environment or the shared file, if any. Blocks."""
     environment = os.environ
     if environment.get("AWS_ACCESS_KEY_ID") and environment.get("AWS_SECRET_ACCESS_KEY"):
@@ -34,53 +34,59 @@ def find_keys() -> Keys:
         profiles.read_file(map(str.strip, text.splitlines()))  # disable continuation lines
     profile = environment.get("AWS_PROFILE") or "default"
     names = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
-    identifier, secret, token = (profiles.get(profile, name, fallback="") or "" for name in names)
-    return identifier, secret, token
+    key_id, secret, token = (profiles.get(profile, name, fallback="") or "" for name in names)
+    return key_id, secret, token
 
 
-class KeyFinder:
+class AwsCredentialsProvider:
     """Provides the AWS credentials of one log stream."""
 
-    _role: Any = None  # from botocore (untyped); refreshed automatically
+    _role_credentials: Any = None  # from botocore (untyped); refreshed automatically
 
-    def find(self) -> Keys:
+    def find(self) -> AwsCredentials:
         """Return the static credentials, or else a role's. Blocks. Raises ConnectionError."""
-        if (keys := find_keys())[0]:
-            return keys
+        if (credentials := read_static_credentials())[0]:
+            return credentials
         try:
             from botocore.exceptions import BotoCoreError, ClientError
             from botocore.session import Session
         except ImportError:
-            return keys
+            return credentials
         try:
-            self._role = self._role or Session().get_credentials()
-            role = self._role and self._role.get_frozen_credentials()
+            self._role_credentials = self._role_credentials or Session().get_credentials()
+            role = self._role_credentials and self._role_credentials.get_frozen_credentials()
         except (BotoCoreError, ClientError) as error:
             raise ConnectionError(f"no AWS credentials: {error}") from error
-        return (role.access_key, role.secret_key, role.token or "") if role else keys
+        return (role.access_key, role.secret_key, role.token or "") if role else credentials
 
 
-def sign(
-    keys: Keys, authority: str, region: str, headers: dict[str, str], body: bytes
+def sign_request(
+    credentials: AwsCredentials, authority: str, region: str, headers: dict[str, str], body: bytes
 ) -> dict[str, str]:
     """Return the headers that sign a POST to `/` of CloudWatch Logs; none without keys."""
-    identifier, secret, token = keys
-    if not identifier:
+    key_id, secret, token = credentials
+    if not key_id:
         return {}
-    moment = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    more = {"X-Amz-Date": moment} | ({"X-Amz-Security-Token": token} if token else {})
-    signed = {name.lower(): value for name, value in (headers | more).items()} | {"host": authority}
-    names = ";".join(sorted(signed))
-    lines = "".join(f"{name}:{signed[name]}\n" for name in sorted(signed))
-    request = f"POST\n/\n\n{lines}\n{names}\n{sha256(body).hexdigest()}"
-    scope = f"{moment[:8]}/{region}/logs/aws4_request"
-    text = f"AWS4-HMAC-SHA256\n{moment}\n{scope}\n{sha256(request.encode()).hexdigest()}"
+    timestamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    auth_headers = {"X-Amz-Date": timestamp} | ({"X-Amz-Security-Token": token} if token else {})
+    signed = {name.lower(): value for name, value in (headers | auth_headers).items()} | {
+        "host": authority
+    }
+    signed_names = ";".join(sorted(signed))
+    canonical_headers = "".join(f"{name}:{signed[name]}\n" for name in sorted(signed))
+    canonical_request = (
+        f"POST\n/\n\n{canonical_headers}\n{signed_names}\n{sha256(body).hexdigest()}"
+    )
+    scope = f"{timestamp[:8]}/{region}/logs/aws4_request"
+    string_to_sign = (
+        f"AWS4-HMAC-SHA256\n{timestamp}\n{scope}\n{sha256(canonical_request.encode()).hexdigest()}"
+    )
     key = b"AWS4" + secret.encode()
     for part in scope.split("/"):
         key = digest(key, part.encode(), "sha256")
-    signature = digest(key, text.encode(), "sha256").hex()
+    signature = digest(key, string_to_sign.encode(), "sha256").hex()
     value = (
-        f"AWS4-HMAC-SHA256 Credential={identifier}/{scope}, "
-        f"SignedHeaders={names}, Signature={signature}"
+        f"AWS4-HMAC-SHA256 Credential={key_id}/{scope}, "
+        f"SignedHeaders={signed_names}, Signature={signature}"
     )
-    return more | {"Authorization": value}
+    return auth_headers | {"Authorization": value}

@@ -2,7 +2,7 @@
 
 Each remote driver derives from one of the two classes and adds its format. `settings` are those
 that the driver's `make_settings` returned: `network`, with `paths` or `host` and `port`, or `url`;
-`tls` has `ca`, `cert`, `key` (paths), `verify` and `name`, all optional.
+`tls` has `ca`, `cert`, `key` (paths), `verify` and `server_name`, all optional.
 """
 
 import asyncio
@@ -23,23 +23,23 @@ if TYPE_CHECKING:
     import aiohttp
 
 SEVERITIES = {"stdout": 6, "stderr": 3}  # syslog's "info" and "error"
-CONNECT_S = 10.0
-WRITE_S = 60.0
-ANSWER_S = 30.0  # as in Docker's Splunk driver
-ANSWER_BYTES = 1 << 16
+CONNECT_TIMEOUT_S = 10.0
+WRITE_TIMEOUT_S = 60.0
+RESPONSE_TIMEOUT_S = 30.0  # as in Docker's Splunk driver
+MAX_RESPONSE_BYTES = 1 << 16
 
 
 class Destination:
     """The receiver of one container's lines. `report` writes into the daemon's log."""
 
-    pauses_s = (0.1, 5.0)  # initial and maximum retry delay
+    retry_delays_s = (0.1, 5.0)  # initial and maximum retry delay
 
     def __init__(self, settings: dict[str, Any], report: Callable[[str], None]) -> None:
         self.settings = settings
         self.report = report
-        self.every_s: float = settings.get("every_s", 0)  # the wait for a fuller batch
+        self.flush_interval_s: float = settings.get("every_s", 0)  # the wait for a fuller batch
         if "retry_s" in settings:
-            self.pauses_s = (max(settings["retry_s"], 0.01), self.pauses_s[1])
+            self.retry_delays_s = (max(settings["retry_s"], 0.01), self.retry_delays_s[1])
 
     def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
         """Send lines in order; yield a line once it and all earlier lines are delivered."""
@@ -60,7 +60,7 @@ class Destination:
         return context
 
 
-def _has_ended(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+def _is_peer_closed(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
     """Return whether the peer has closed, which the kernel may know before the event loop."""
     if reader.at_eof() or writer.is_closing():
         return True
@@ -72,7 +72,7 @@ def _has_ended(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bo
 class SocketDestination(Destination):
     """A socket receiver. A message counts as delivered once the kernel has accepted it."""
 
-    _datagrams: socket.socket | None = None
+    _datagram_socket: socket.socket | None = None
     _stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
     _connected_at = 0.0
 
@@ -93,18 +93,18 @@ class SocketDestination(Destination):
 
     async def connect(self) -> None:
         """Make a connection, unless one is open and younger than the setting `renew_s`."""
-        is_old = 0 < self.settings.get("renew_s", 0) < time.monotonic() - self._connected_at
-        if self._stream and (is_old or _has_ended(*self._stream)):
+        is_expired = 0 < self.settings.get("renew_s", 0) < time.monotonic() - self._connected_at
+        if self._stream and (is_expired or _is_peer_closed(*self._stream)):
             await self.close()
-        if self._stream or self._datagrams:
+        if self._stream or self._datagram_socket:
             return
-        async with asyncio.timeout(CONNECT_S):
+        async with asyncio.timeout(CONNECT_TIMEOUT_S):
             if self.settings["network"].startswith("tcp"):
                 tls = self.make_tls_context() if self.settings["network"] == "tcp+tls" else None
                 address = self.settings["host"], self.settings["port"]
                 self._stream = await asyncio.open_connection(*address, ssl=tls)
             elif (sock := await self._open_socket()).type == socket.SOCK_DGRAM:
-                self._datagrams = sock
+                self._datagram_socket = sock
             else:
                 self._stream = await asyncio.open_connection(sock=sock)
         if self._stream:
@@ -126,12 +126,12 @@ class SocketDestination(Destination):
         else:
             kinds = (socket.SOCK_DGRAM, socket.SOCK_STREAM)
             candidates = [(socket.AF_UNIX, k, p) for p in self.settings["paths"] for k in kinds]
-        failure = errno.ENOENT
+        error_code = errno.ENOENT
         for family, kind, address in candidates:
             with socket.socket(family, kind | socket.SOCK_NONBLOCK) as sock:
-                if not (failure := sock.connect_ex(address)):
+                if not (error_code := sock.connect_ex(address)):
                     return sock.dup()
-        raise OSError(f"can't connect to {candidates[0][2]}: {errno.errorcode[failure]}")
+        raise OSError(f"can't connect to {candidates[0][2]}: {errno.errorcode[error_code]}")
 
     async def write(self, message: bytes) -> None:
         """Write one message on the open connection; oversized datagrams go to `send_large`.
@@ -142,37 +142,37 @@ class SocketDestination(Destination):
             writer = self._stream[1]
             writer.write(message)
             if writer.transport.get_write_buffer_size() or writer.is_closing():
-                async with asyncio.timeout(self.settings.get("patience_s") or WRITE_S):
+                async with asyncio.timeout(self.settings.get("patience_s") or WRITE_TIMEOUT_S):
                     await writer.drain()
             return
-        assert self._datagrams is not None
+        assert self._datagram_socket is not None
         try:
-            async with asyncio.timeout(WRITE_S):
-                await asyncio.get_running_loop().sock_sendall(self._datagrams, message)
+            async with asyncio.timeout(WRITE_TIMEOUT_S):
+                await asyncio.get_running_loop().sock_sendall(self._datagram_socket, message)
         except OSError as error:
             is_udp = self.settings["network"] == "udp"
             if error.errno == errno.EMSGSIZE or (error.errno == errno.ENOBUFS and not is_udp):
-                self.send_large(self._datagrams, message)
+                self.send_large(self._datagram_socket, message)
             else:
                 raise
 
-    async def read_until(self, mark: bytes) -> None:
+    async def read_until(self, marker: bytes) -> None:
         """Wait until the receiver has sent `marker`. Raises OSError, also on a timeout."""
         assert self._stream is not None
-        async with asyncio.timeout(self.settings.get("patience_s") or WRITE_S):
-            await self._stream[0].readuntil(mark)
+        async with asyncio.timeout(self.settings.get("patience_s") or WRITE_TIMEOUT_S):
+            await self._stream[0].readuntil(marker)
 
     async def close(self) -> None:
         stream = self._stream
-        datagrams = self._datagrams
-        self._stream = self._datagrams = None
+        datagrams = self._datagram_socket
+        self._stream = self._datagram_socket = None
         if datagrams:
             datagrams.close()
         if stream:
             stream[1].close()
             try:
                 with suppress(OSError):
-                    async with asyncio.timeout(CONNECT_S):
+                    async with asyncio.timeout(CONNECT_TIMEOUT_S):
                         await stream[1].wait_closed()
             finally:
                 stream[1].transport.abort()
@@ -181,7 +181,7 @@ class SocketDestination(Destination):
 class HttpDestination(Destination):
     """An HTTP receiver, which takes a batch of lines per request."""
 
-    pauses_s = (1.0, 30.0)
+    retry_delays_s = (1.0, 30.0)
     _session: "aiohttp.ClientSession | None" = None
 
     async def post(self, headers: dict[str, str], body: bytes) -> tuple[int, str]:
@@ -197,27 +197,30 @@ class HttpDestination(Destination):
         from sampan.lib.web.proxies import read_proxies
 
         url = self.settings["url"]
-        name = None
+        server_name = None
         is_secure = url.startswith("https:")
         if is_secure:
-            name = self.settings.get("tls", {}).get("name") or None
+            server_name = self.settings.get("tls", {}).get("name") or None
         if self._session is None:
             connector = aiohttp.TCPConnector(ssl=self.make_tls_context() if is_secure else True)
-            self._session = open_session(connector, aiohttp.ClientTimeout(ANSWER_S))
+            self._session = open_session(connector, aiohttp.ClientTimeout(RESPONSE_TIMEOUT_S))
         proxy = read_proxies(os.environ).find(url)
         try:
             async with self._session.post(
                 url,
                 data=body,
                 headers=headers,
-                server_hostname=name,
+                server_hostname=server_name,
                 allow_redirects=False,
                 proxy=proxy,
-            ) as answer:
-                said = await read_up_to(answer, ANSWER_BYTES)
+            ) as response:
+                content = await read_up_to(response, MAX_RESPONSE_BYTES)
         except aiohttp.ClientHttpProxyError as error:
             raise ConnectionError(describe_failure(error)) from error
-        return answer.status, f"status {answer.status}: {said[:500].decode(errors='replace')}"
+        return (
+            response.status,
+            f"status {response.status}: {content[:500].decode(errors='replace')}",
+        )
 
     async def close(self) -> None:
         session, self._session = self._session, None

@@ -17,24 +17,24 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.logs import tags
-from sampan.logs.remotes import ATTRIBUTES, REMOTES
+from sampan.logs.remotes import ATTRIBUTE_OPTIONS, REMOTE_DRIVERS
 
-_ROTATION = frozenset({"max-size", "max-file", "compress"})
-_CACHE = "cache-"
-_COMMON = frozenset(
+_ROTATION_OPTIONS = frozenset({"max-size", "max-file", "compress"})
+_CACHE_PREFIX = "cache-"
+_COMMON_OPTIONS = frozenset(
     {"mode", "max-buffer-size", "cache-disabled"}
-    | {f"{_CACHE}{name}" for name in _ROTATION | ATTRIBUTES}
+    | {f"{_CACHE_PREFIX}{name}" for name in _ROTATION_OPTIONS | ATTRIBUTE_OPTIONS}
 )
 DRIVERS: dict[str, frozenset[str]] = {  # name -> options
-    **{name: remote.options for name, remote in REMOTES.items()},
-    "json-file": ATTRIBUTES | _ROTATION,
-    "local": ATTRIBUTES | _ROTATION,
+    **{name: remote.options for name, remote in REMOTE_DRIVERS.items()},
+    "json-file": ATTRIBUTE_OPTIONS | _ROTATION_OPTIONS,
+    "local": ATTRIBUTE_OPTIONS | _ROTATION_OPTIONS,
     "none": frozenset(),
 }
-DEFAULT = "json-file"
-BUFFER_BYTES = 100 << 20  # a remote driver's on-disk queue
+DEFAULT_DRIVER = "json-file"
+DEFAULT_BUFFER_BYTES = 100 << 20  # a remote driver's on-disk queue
 _UNLIMITED = "-1"
-_HUMAN_SIZE = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)(?:i?b)?")
+_SIZE_PATTERN = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)(?:i?b)?")
 
 
 class RotationSettings(Struct, frozen=True, kw_only=True):
@@ -43,7 +43,7 @@ class RotationSettings(Struct, frozen=True, kw_only=True):
     compress: bool = False
 
 
-_DEFAULTS = {
+_DEFAULT_ROTATION = {
     "json-file": RotationSettings(max_size_bytes=10_000_000, max_files=3, compress=True),
     "local": RotationSettings(max_size_bytes=20 << 20, max_files=5, compress=True),
 }
@@ -63,15 +63,15 @@ class UnknownDriver(InvalidArgument):
 
 def has_log_file(driver: str, options: Mapping[str, str] | None = None) -> bool:
     """Return whether the driver keeps a file that `docker logs` can read: the log, or a cache."""
-    if driver in _DEFAULTS:
+    if driver in _DEFAULT_ROTATION:
         return True
-    cached = driver in REMOTES and driver != "journald"
+    cached = driver in REMOTE_DRIVERS and driver != "journald"
     return cached and not BOOLEANS.get((options or {}).get("cache-disabled", ""), False)
 
 
-def is_file_shown(driver: str) -> bool:
+def is_log_path_exposed(driver: str) -> bool:
     """Return whether `inspect` shows the log file's path; the path of a cache is hidden."""
-    return driver in _DEFAULTS
+    return driver in _DEFAULT_ROTATION
 
 
 def check_defaults(driver: str, options: Mapping[str, str]) -> None:
@@ -79,26 +79,26 @@ def check_defaults(driver: str, options: Mapping[str, str]) -> None:
     if driver not in DRIVERS:
         raise UnknownDriver(driver)
     for name in sorted(options):
-        if name not in DRIVERS[driver] | _COMMON:
+        if name not in DRIVERS[driver] | _COMMON_OPTIONS:
             raise InvalidArgument(f"unknown log opt '{name}' for {driver} log driver")
     parse_buffering(options)
     if (text := options.get("cache-disabled")) and text not in BOOLEANS:
         raise InvalidArgument(f"invalid value for option cache-disabled: {text}")
     for name in ("labels-regex", "env-regex"):
         tags.compile_pattern(options.get(name, ""))
-    tags.render(options.get("tag", ""), tags.SAMPLE)
-    if driver in REMOTES and options:
-        REMOTES[driver].check(options)
+    tags.render(options.get("tag", ""), tags.SAMPLE_CONTEXT)
+    if driver in REMOTE_DRIVERS and options:
+        REMOTE_DRIVERS[driver].check(options)
     if driver != "none":
         parse_rotation(driver, options)
 
 
-def check(driver: str, options: Mapping[str, str]) -> None:
+def check_log_options(driver: str, options: Mapping[str, str]) -> None:
     """Check a container's complete log options. Raises InvalidArgument."""
     check_defaults(driver, options)
-    if driver in REMOTES:
-        REMOTES[driver].check(options)
-        REMOTES[driver].check_complete(options)
+    if driver in REMOTE_DRIVERS:
+        REMOTE_DRIVERS[driver].check(options)
+        REMOTE_DRIVERS[driver].check_complete(options)
 
 
 def parse_buffering(options: Mapping[str, str]) -> Buffering:
@@ -108,7 +108,7 @@ def parse_buffering(options: Mapping[str, str]) -> Buffering:
         raise InvalidArgument(f"logger: logging mode not supported: {mode}")
     drops = mode == "non-blocking"
     if "max-buffer-size" not in options:
-        return Buffering(BUFFER_BYTES, drops)
+        return Buffering(DEFAULT_BUFFER_BYTES, drops)
     if not drops:
         raise InvalidArgument(
             "logger: max-buffer-size option is only supported with 'mode=non-blocking'"
@@ -118,34 +118,38 @@ def parse_buffering(options: Mapping[str, str]) -> Buffering:
 
 def parse_rotation(driver: str, options: Mapping[str, str]) -> RotationSettings:
     """Return how the driver's file, log or cache, is rotated. Raises InvalidArgument."""
-    if driver not in _DEFAULTS:
-        own = {
-            name.removeprefix(_CACHE): v for name, v in options.items() if name.startswith(_CACHE)
+    if driver not in _DEFAULT_ROTATION:
+        cache_options = {
+            name.removeprefix(_CACHE_PREFIX): v
+            for name, v in options.items()
+            if name.startswith(_CACHE_PREFIX)
         }
-        return parse_rotation("local", own)
-    default = _DEFAULTS[driver]
+        return parse_rotation("local", cache_options)
+    default = _DEFAULT_ROTATION[driver]
     size = default.max_size_bytes
     files = default.max_files
     if "max-size" in options:
         unlimited = options["max-size"] == _UNLIMITED
         size = None if unlimited else _parse_size("max-size", options["max-size"], unit=1000)
-        files = 1 if driver == DEFAULT else files
+        files = 1 if driver == DEFAULT_DRIVER else files
     if "max-file" in options:
         files = _parse_max_file(options["max-file"])
-    useful = size is not None and files > 1
+    can_compress = size is not None and files > 1
     if "compress" not in options:
-        return RotationSettings(max_size_bytes=size, max_files=files, compress=useful)
+        return RotationSettings(max_size_bytes=size, max_files=files, compress=can_compress)
     compress = _parse_compress_flag(options["compress"])
-    if compress and not useful and driver == DEFAULT:
+    if compress and not can_compress and driver == DEFAULT_DRIVER:
         raise InvalidArgument(
             "compress cannot be true when max-file is less than 2 or max-size is not set"
         )
-    return RotationSettings(max_size_bytes=size, max_files=files, compress=compress and useful)
+    return RotationSettings(
+        max_size_bytes=size, max_files=files, compress=compress and can_compress
+    )
 
 
 def _parse_size(name: str, text: str, *, unit: int) -> int:
     """Parse the option `name` as a positive size like `10m`; `unit` is 1000 or 1024."""
-    match = _HUMAN_SIZE.fullmatch(text.strip().lower())
+    match = _SIZE_PATTERN.fullmatch(text.strip().lower())
     if match is None:
         raise InvalidArgument(f"invalid size: '{text}'")
     size = int(float(match[1]) * unit ** " kmgtp".index(match[2] or " "))

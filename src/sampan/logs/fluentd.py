@@ -20,34 +20,34 @@ from sampan.lib.go.goduration import format_duration
 from sampan.lib.units import parse_size_bytes
 from sampan.logs import tags
 from sampan.logs.destinations import SocketDestination
-from sampan.logs.goerrors import find_int, read_duration_s, read_flag
+from sampan.logs.goerrors import parse_bool_option, parse_duration_option_s, try_parse_int
 from sampan.logs.queue import QueuedLine
 
-_FLAGS = ("fluentd-async", "fluentd-request-ack", "fluentd-sub-second-precision")
-_TIMEOUTS = ("fluentd-read-timeout", "fluentd-write-timeout")
-_RENEWAL = "fluentd-async-reconnect-interval"
+_BOOL_OPTIONS = ("fluentd-async", "fluentd-request-ack", "fluentd-sub-second-precision")
+_TIMEOUT_OPTIONS = ("fluentd-read-timeout", "fluentd-write-timeout")
+_RECONNECT_OPTION = "fluentd-async-reconnect-interval"
 OPTIONS = frozenset(
     {"fluentd-address", "fluentd-buffer-limit", "fluentd-max-retries", "fluentd-retry-wait"}
-    | {_RENEWAL, *_FLAGS, *_TIMEOUTS}
+    | {_RECONNECT_OPTION, *_BOOL_OPTIONS, *_TIMEOUT_OPTIONS}
 )
-_HOST = "127.0.0.1"
-_PORT = 24224
-_MOST_RETRIES = 2**31 - 1
-_UNANSWERED = 1000  # unacknowledged messages; their acks fit into the socket buffers
+_DEFAULT_HOST = "127.0.0.1"
+_DEFAULT_PORT = 24224
+_MAX_RETRIES = 2**31 - 1
+_MAX_UNACKED = 1000  # unacknowledged messages; their acks fit into the socket buffers
 
 
 def _parse_address(text: str) -> dict[str, Any]:
     """Return the destination's settings for a `fluentd-address`. Raises InvalidArgument."""
     if not text:
-        return {"network": "tcp", "host": _HOST, "port": _PORT}
+        return {"network": "tcp", "host": _DEFAULT_HOST, "port": _DEFAULT_PORT}
     try:
         parts = urlsplit(text if "://" in text else f"tcp://{text}")
-        return _read_url(parts)
+        return _convert_url(parts)
     except ValueError as error:
         raise InvalidArgument(f"invalid fluentd-address ({text}): {error}") from error
 
 
-def _read_url(parts: SplitResult) -> dict[str, Any]:
+def _convert_url(parts: SplitResult) -> dict[str, Any]:
     """Turn a Fluentd address into settings: the network, and a path or a host and port."""
     if parts.scheme == "unix":
         if not parts.path.lstrip("/"):
@@ -57,27 +57,27 @@ def _read_url(parts: SplitResult) -> dict[str, Any]:
         raise ValueError(f"unsupported scheme: '{parts.scheme}'")
     if parts.path:
         raise ValueError("should not contain a path element")
-    where = {"host": parts.hostname or _HOST, "port": parts.port or _PORT}
-    return {"network": "tcp" if parts.scheme == "tcp" else "tcp+tls"} | where
+    address = {"host": parts.hostname or _DEFAULT_HOST, "port": parts.port or _DEFAULT_PORT}
+    return {"network": "tcp" if parts.scheme == "tcp" else "tcp+tls"} | address
 
 
-def check(options: Mapping[str, str]) -> None:
+def check_options(options: Mapping[str, str]) -> None:
     """Raise InvalidArgument for options that can't be used."""
     _parse_address(options.get("fluentd-address", ""))
     _read_buffer_bytes(options)
-    read_duration_s(options.get("fluentd-retry-wait", ""))
+    parse_duration_option_s(options.get("fluentd-retry-wait", ""))
     if text := options.get("fluentd-max-retries"):
-        retries = find_int(text)
+        retries = try_parse_int(text)
         if retries is None or text[0] in "+-":
             raise InvalidArgument(f'strconv.ParseUint: parsing "{text}": invalid syntax')
-        if retries > _MOST_RETRIES:
+        if retries > _MAX_RETRIES:
             raise InvalidArgument("invalid fluentd-max-retries: value out of range")
-    for name in _FLAGS:
-        read_flag(options.get(name, ""))
-    _read_renewal_s(options)
-    for name in _TIMEOUTS:
+    for name in _BOOL_OPTIONS:
+        parse_bool_option(options.get(name, ""))
+    _read_reconnect_interval_s(options)
+    for name in _TIMEOUT_OPTIONS:
         prefix = f"invalid value for {name}: value must be a duration"
-        if read_duration_s(options.get(name, ""), f"{prefix}: ") < 0:
+        if parse_duration_option_s(options.get(name, ""), f"{prefix}: ") < 0:
             raise InvalidArgument(f"{prefix} that is non-negative")
 
 
@@ -88,39 +88,43 @@ def _read_buffer_bytes(options: Mapping[str, str]) -> int:
         raise InvalidArgument(str(error)) from error
 
 
-def _read_renewal_s(options: Mapping[str, str]) -> float:
+def _read_reconnect_interval_s(options: Mapping[str, str]) -> float:
     """Return the seconds between reconnections to Fluentd from the options, or 0."""
-    renewal_s = read_duration_s(options.get(_RENEWAL, ""), f"invalid value for {_RENEWAL}: ")
-    if renewal_s and not 0.1 <= renewal_s <= 10:
-        shown = format_duration(int(renewal_s * 1e9))
+    interval_s = parse_duration_option_s(
+        options.get(_RECONNECT_OPTION, ""), f"invalid value for {_RECONNECT_OPTION}: "
+    )
+    if interval_s and not 0.1 <= interval_s <= 10:
+        formatted = format_duration(int(interval_s * 1e9))
         raise InvalidArgument(
-            f'invalid value for {_RENEWAL}: value ("{shown}") must be between 100ms and 10s'
+            f'invalid value for {_RECONNECT_OPTION}: value ("{formatted}") must be between 100ms and 10s'
         )
-    return renewal_s
+    return interval_s
 
 
-def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
     """Turn the `fluentd` driver's options into the log sender's settings."""
-    chosen = tags.select_attributes(options, facts)
-    own = {"container_id": facts.id, "container_name": f"/{facts.name}"}
+    attributes = tags.select_attributes(options, context)
+    base_fields = {"container_id": context.id, "container_name": f"/{context.name}"}
     settings: dict[str, Any] = {
         **_parse_address(options.get("fluentd-address", "")),
-        "tag": tags.render_tag(options, facts),
-        "fields": own | {k: v for k, v in chosen.items() if k not in {"source", "log"}},
-        "nanoseconds": read_flag(options.get("fluentd-sub-second-precision", "")),
-        "answered": read_flag(options.get("fluentd-request-ack", "")),
-        "renew_s": _read_renewal_s(options),
-        "patience_s": max(read_duration_s(options.get(name, "")) for name in _TIMEOUTS),
-        "retry_s": read_duration_s(options.get("fluentd-retry-wait") or "1s"),
+        "tag": tags.render_tag(options, context),
+        "fields": base_fields | {k: v for k, v in attributes.items() if k not in {"source", "log"}},
+        "nanoseconds": parse_bool_option(options.get("fluentd-sub-second-precision", "")),
+        "answered": parse_bool_option(options.get("fluentd-request-ack", "")),
+        "renew_s": _read_reconnect_interval_s(options),
+        "patience_s": max(
+            parse_duration_option_s(options.get(name, "")) for name in _TIMEOUT_OPTIONS
+        ),
+        "retry_s": parse_duration_option_s(options.get("fluentd-retry-wait") or "1s"),
     }
     if "fluentd-buffer-limit" in options:
         settings["buffer_bytes"] = _read_buffer_bytes(options)
-    if read_flag(options.get("fluentd-async", "")):
+    if parse_bool_option(options.get("fluentd-async", "")):
         settings["drops"] = True
     return settings
 
 
-def _pack_text(text: bytes) -> bytes:
+def _pack_string(text: bytes) -> bytes:
     """Encode the text as a MessagePack string."""
     size = len(text)
     if size < 32:
@@ -140,14 +144,14 @@ class FluentdDestination(SocketDestination):
                 yield line
             return
         await self.connect()
-        for start in range(0, len(lines), _UNANSWERED):
-            marked = [(line, b64encode(os.urandom(18))) for line in lines[start:][:_UNANSWERED]]
-            for line, mark in marked:
+        for start in range(0, len(lines), _MAX_UNACKED):
+            batch = [(line, b64encode(os.urandom(18))) for line in lines[start:][:_MAX_UNACKED]]
+            for line, chunk_id in batch:
                 await self.write(
-                    self._pack(line, b"\x81" + _pack_text(b"chunk") + _pack_text(mark))
+                    self._pack(line, b"\x81" + _pack_string(b"chunk") + _pack_string(chunk_id))
                 )
-            for line, mark in marked:
-                await self.read_until(mark)
+            for line, chunk_id in batch:
+                await self.read_until(chunk_id)
                 yield line
 
     def encode(self, line: QueuedLine) -> list[bytes]:
@@ -163,9 +167,9 @@ class FluentdDestination(SocketDestination):
         fields |= {"source": line.stream, "log": line.text}
         second, nanos = divmod(line.time_ns, 1_000_000_000)
         if self.settings["nanoseconds"]:
-            moment = b"\xd7\x00" + struct.pack(">II", second, nanos)
+            timestamp = b"\xd7\x00" + struct.pack(">II", second, nanos)
         else:
-            moment = b"\xce" + struct.pack(">I", second)
-        texts = (_pack_text(text.encode()) for pair in fields.items() for text in pair)
-        record = b"\xde" + struct.pack(">H", len(fields)) + b"".join(texts)
-        return b"\x94" + _pack_text(self.settings["tag"].encode()) + moment + record + options
+            timestamp = b"\xce" + struct.pack(">I", second)
+        strings = (_pack_string(text.encode()) for pair in fields.items() for text in pair)
+        record = b"\xde" + struct.pack(">H", len(fields)) + b"".join(strings)
+        return b"\x94" + _pack_string(self.settings["tag"].encode()) + timestamp + record + options

@@ -18,17 +18,17 @@ from urllib.parse import urlsplit
 from sampan.errors import InvalidArgument
 from sampan.logs import tags
 from sampan.logs.destinations import SEVERITIES, SocketDestination
-from sampan.logs.goerrors import find_int
+from sampan.logs.goerrors import try_parse_int
 from sampan.logs.queue import QueuedLine
 
-_COMPRESSION = ("gelf-compression-type", "gelf-compression-level")
-_RECONNECTION = ("gelf-tcp-max-reconnect", "gelf-tcp-reconnect-delay")
-OPTIONS = frozenset({"gelf-address", *_COMPRESSION, *_RECONNECTION})
-_TYPES = ("gzip", "zlib", "none")
+_COMPRESSION_OPTIONS = ("gelf-compression-type", "gelf-compression-level")
+_RECONNECT_OPTIONS = ("gelf-tcp-max-reconnect", "gelf-tcp-reconnect-delay")
+OPTIONS = frozenset({"gelf-address", *_COMPRESSION_OPTIONS, *_RECONNECT_OPTIONS})
+_COMPRESSION_TYPES = ("gzip", "zlib", "none")
 _WINDOW_BITS = {"gzip": 31, "zlib": 15}
-DATAGRAM_BYTES = 1420  # fits the Ethernet MTU, with room for extra headers
-_CHUNK_BYTES = DATAGRAM_BYTES - 12
-_MOST_CHUNKS = 128
+MAX_DATAGRAM_BYTES = 1420  # fits the Ethernet MTU, with room for extra headers
+_CHUNK_BYTES = MAX_DATAGRAM_BYTES - 12
+_MAX_CHUNKS = 128
 
 
 def _parse_address(text: str) -> tuple[str, str, int]:
@@ -50,48 +50,50 @@ def _parse_address(text: str) -> tuple[str, str, int]:
     return parts.scheme, parts.hostname or "localhost", port
 
 
-def check(options: Mapping[str, str]) -> None:
+def check_options(options: Mapping[str, str]) -> None:
     """Raise InvalidArgument for options that can't be used."""
     scheme, _, _ = _parse_address(options.get("gelf-address", ""))
-    for name in _COMPRESSION:
+    for name in _COMPRESSION_OPTIONS:
         if name not in options:
             continue
         if scheme != "udp":
             raise InvalidArgument("compression is only supported on UDP")
-        level = find_int(options[name])
+        level = try_parse_int(options[name])
         is_level = level is not None and -1 <= level <= 9
-        if not (options[name] in _TYPES if name == _COMPRESSION[0] else is_level):
+        if not (
+            options[name] in _COMPRESSION_TYPES if name == _COMPRESSION_OPTIONS[0] else is_level
+        ):
             raise InvalidArgument(
                 f'unknown value "{options[name]}" for log opt "{name}" for gelf log driver'
             )
-    for name in _RECONNECTION:
+    for name in _RECONNECT_OPTIONS:
         if name not in options:
             continue
         if scheme != "tcp":
             raise InvalidArgument(f'"{name}" is only valid for TCP')
-        if (find_int(options[name]) or 0) < 0 or find_int(options[name]) is None:
+        if (try_parse_int(options[name]) or 0) < 0 or try_parse_int(options[name]) is None:
             raise InvalidArgument(f'"{name}" must be a positive integer')
 
 
-def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
     """Turn the `gelf` driver's options into the log sender's settings."""
     scheme, host, port = _parse_address(options["gelf-address"])
-    chosen = tags.select_attributes(options, facts)
+    attributes = tags.select_attributes(options, context)
     extra = {
-        "_container_id": facts.id,
-        "_container_name": facts.name,
-        "_image_id": facts.image_id,
-        "_image_name": facts.image_name,
-        "_command": facts.command,
-        "_tag": tags.render_tag(options, facts),
-        "_created": facts.created,
+        "_container_id": context.id,
+        "_container_name": context.name,
+        "_image_id": context.image_id,
+        "_image_name": context.image_name,
+        "_command": context.command,
+        "_tag": tags.render_tag(options, context),
+        "_created": context.created,
     }
-    extra |= {name if name[:1] == "_" else f"_{name}": text for name, text in chosen.items()}
+    extra |= {name if name[:1] == "_" else f"_{name}": text for name, text in attributes.items()}
     settings: dict[str, Any] = {
         "network": scheme,
         "host": host,
         "port": port,
-        "host_name": facts.hostname,
+        "host_name": context.hostname,
         "extra": extra,
         "compression": options.get("gelf-compression-type", "gzip"),
         "level": int(options.get("gelf-compression-level", "1")),
@@ -122,14 +124,15 @@ class GelfDestination(SocketDestination):
 
 
 def split_message(message: bytes) -> list[bytes]:
-    """Split a message into GELF chunks; return [] if it needs more than _MOST_CHUNKS."""
-    if len(message) <= DATAGRAM_BYTES:
+    """Split a message into GELF chunks; return [] if it needs more than _MAX_CHUNKS."""
+    if len(message) <= MAX_DATAGRAM_BYTES:
         return [message]
     starts = range(0, len(message), _CHUNK_BYTES)
-    if len(starts) > _MOST_CHUNKS:
+    if len(starts) > _MAX_CHUNKS:
         return []
-    name = os.urandom(8)
+    message_id = os.urandom(8)
     return [
-        b"\x1e\x0f%b%c%c%b" % (name, number, len(starts), message[start : start + _CHUNK_BYTES])
+        b"\x1e\x0f%b%c%c%b"
+        % (message_id, number, len(starts), message[start : start + _CHUNK_BYTES])
         for number, start in enumerate(starts)
     ]

@@ -5,7 +5,7 @@ from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.go.goduration import parse_duration_ns
 
 
-def read_flag(text: str, prefix: str = "") -> bool:
+def parse_bool_option(text: str, prefix: str = "") -> bool:
     """Parse a boolean; empty is False. Raises InvalidArgument that begins with `prefix`."""
     if not text:
         return False
@@ -14,7 +14,7 @@ def read_flag(text: str, prefix: str = "") -> bool:
     return BOOLEANS[text]
 
 
-def read_duration_s(text: str, prefix: str = "") -> float:
+def parse_duration_option_s(text: str, prefix: str = "") -> float:
     """Parse a duration like `1m30s` into seconds; empty is 0.
 
     Raises InvalidArgument, whose message begins with `prefix`.
@@ -27,7 +27,7 @@ def read_duration_s(text: str, prefix: str = "") -> float:
         raise InvalidArgument(f"{prefix}{error}") from error
 
 
-def find_int(text: str) -> int | None:
+def try_parse_int(text: str) -> int | None:
     """Parse a decimal number as Go's strconv.Atoi does; return None for other text."""
     digits = text[1:] if text[:1] in {"+", "-"} else text
     return int(text) if digits.isascii() and digits.isdecimal() else None

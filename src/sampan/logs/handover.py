@@ -14,12 +14,12 @@ import secrets
 import shutil
 from pathlib import Path
 
-from sampan.logs.segments import Segment, close_all, find_segment
+from sampan.logs.segments import Segment, close_all, try_open_segment
 
-_TAKE = 16  # per call: a follower may be thousands of files behind
+_MAX_OPEN_FILES = 16  # per call: a follower may be thousands of files behind
 
 
-class Handover:
+class FollowerLinks:
     """A follower's directory of rotated files.
 
     Create it before opening the log. If the disk is full, the follower may miss files.
@@ -27,35 +27,35 @@ class Handover:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._folder: Path | None = None
-        self._lock = -1
-        _sweep(path)
+        self._directory: Path | None = None
+        self._lock_fd = -1
+        _remove_abandoned(path)
         with contextlib.suppress(OSError):
-            while self._folder is None:
-                self._make()
+            while self._directory is None:
+                self._create_directory()
 
-    def _make(self) -> None:
+    def _create_directory(self) -> None:
         """Create and lock the follower's directory beside the log."""
-        folder = self._path.with_name(f"{self._path.name}.follower-{secrets.token_hex(6)}")
-        folder.mkdir(mode=0o700)
-        lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        directory = self._path.with_name(f"{self._path.name}.follower-{secrets.token_hex(6)}")
+        directory.mkdir(mode=0o700)
+        lock_fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            if os.fstat(lock).st_nlink:  # otherwise the writer removed it as abandoned
-                self._folder = folder
-                self._lock = lock
+            fcntl.flock(lock_fd, fcntl.LOCK_EX)
+            if os.fstat(lock_fd).st_nlink:  # otherwise the writer removed it as abandoned
+                self._directory = directory
+                self._lock_fd = lock_fd
         finally:
-            if self._folder is None:
-                os.close(lock)
+            if self._directory is None:
+                os.close(lock_fd)
 
     def close(self) -> None:
         """Delete the follower's directory and release its lock."""
-        if self._folder is not None:
-            shutil.rmtree(self._folder, ignore_errors=True)
-            self._folder = None
-            os.close(self._lock)
+        if self._directory is not None:
+            shutil.rmtree(self._directory, ignore_errors=True)
+            self._directory = None
+            os.close(self._lock_fd)
 
-    def open_following(self, last: Segment) -> list[Segment]:
+    def open_next_segments(self, last: Segment) -> list[Segment]:
         """Open the next files after `last`, oldest first; return [] while `last` is current.
 
         Removes their links from the follower's directory. The caller closes the segments.
@@ -63,52 +63,52 @@ class Handover:
         if last.is_file(self._path):
             return []
         # Open the current file first: all files rotated before it are then already linked.
-        current = find_segment(self._path)
-        waiting = self._list_waiting()
+        current = try_open_segment(self._path)
+        pending = self._list_pending()
         segments: list[Segment] = []
-        while waiting and not segments:
-            segments = self._take(waiting[:_TAKE], last)
-            del waiting[:_TAKE]
+        while pending and not segments:
+            segments = self._open_and_unlink(pending[:_MAX_OPEN_FILES], last)
+            del pending[:_MAX_OPEN_FILES]
         if current is None:
             return segments
-        if waiting or any(segment.identity == current.identity for segment in segments):
+        if pending or any(segment.identity == current.identity for segment in segments):
             current.close()
         else:
             segments.append(current)
         return segments
 
     @staticmethod
-    def _take(names: list[Path], last: Segment) -> list[Segment]:
+    def _open_and_unlink(paths: list[Path], last: Segment) -> list[Segment]:
         """Open the files that come after `last`, and unlink all `paths`."""
         segments: list[Segment] = []
-        for name in names:
-            segment = find_segment(name)
+        for path in paths:
+            segment = try_open_segment(path)
             if segment is not None:
                 segments.append(segment)
-                name.unlink(missing_ok=True)
+                path.unlink(missing_ok=True)
         for index, segment in enumerate(segments):
             if segment.identity == last.identity:
                 close_all(segments[: index + 1])
                 return segments[index + 1 :]
         return segments
 
-    def _list_waiting(self) -> list[Path]:
+    def _list_pending(self) -> list[Path]:
         """Return the rotated log files in the follower's directory, in order."""
-        if self._folder is None:
+        if self._directory is None:
             return []
         try:
-            return sorted(self._folder.iterdir())
+            return sorted(self._directory.iterdir())
         except OSError:  # the container was removed
             return []
 
 
-def _sweep(path: Path) -> None:
+def _remove_abandoned(path: Path) -> None:
     """Remove the directories of followers that were killed."""
-    for folder in path.parent.glob(f"{path.name}.follower-*"):
+    for directory in path.parent.glob(f"{path.name}.follower-*"):
         with contextlib.suppress(OSError):
-            lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            lock_fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
             try:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                shutil.rmtree(folder, ignore_errors=True)
+                fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                shutil.rmtree(directory, ignore_errors=True)
             finally:
-                os.close(lock)
+                os.close(lock_fd)

@@ -19,11 +19,11 @@ from sampan.logs.jsonfile import JsonLogRecord
 
 _ID_FIELD = "CONTAINER_ID_FULL"
 _STDERR_PRIORITY = "3"
-_LINE_BYTES = 4 << 20  # limit for one JSON entry; binary data expands up to five times
-_BATCH = 500
+_MAX_LINE_BYTES = 4 << 20  # limit for one JSON entry; binary data expands up to five times
+_BATCH_SIZE = 500
 _KILL_AFTER_S = 5.0
-_SYNC_S = 10.0
-_OWN = frozenset(
+_SYNC_TIMEOUT_S = 10.0
+_BUILTIN_FIELDS = frozenset(
     {
         *("MESSAGE", "MESSAGE_ID", "PRIORITY", "CODE_FILE", "CODE_LINE", "CODE_FUNC", "ERRNO"),
         *("SYSLOG_FACILITY", "SYSLOG_IDENTIFIER", "SYSLOG_PID", "SYSLOG_TIMESTAMP"),
@@ -43,8 +43,8 @@ class NoJournal(Unsupported):
 
 
 class JournalFailed(Unavailable):
-    def __init__(self, said: str) -> None:
-        super().__init__(f"error reading the journal: {said}")
+    def __init__(self, detail: str) -> None:
+        super().__init__(f"error reading the journal: {detail}")
 
 
 def parse_entry(line: bytes) -> tuple[JsonLogRecord, str] | None:
@@ -63,7 +63,7 @@ def parse_entry(line: bytes) -> tuple[JsonLogRecord, str] | None:
     attrs = {
         name: _decode_value(value).decode(errors="replace")
         for name, value in fields.items()
-        if not name.startswith("_") and name not in _OWN
+        if not name.startswith("_") and name not in _BUILTIN_FIELDS
     }
     return JsonLogRecord.make(stream, time_ns, text, attrs or None), cursor
 
@@ -92,7 +92,7 @@ class JournalReader:
     def __init__(self, program: Sequence[str] = ("journalctl",)) -> None:
         self._program = tuple(program)
 
-    def check(self) -> None:
+    def check_installed(self) -> None:
         """Raise NoJournal unless journalctl is installed."""
         if shutil.which(self._program[0]) is None:
             raise NoJournal
@@ -110,24 +110,24 @@ class JournalReader:
 
         With `stop`, follows the journal until that future is done. Raises JournalFailed.
         """
-        last = [f"--lines={tail}"] if tail is not None and tail >= 0 else []
+        tail_args = [f"--lines={tail}"] if tail is not None and tail >= 0 else []
         since = [f"--since=@{_format_seconds(since_ns)}"] if since_ns else []
         if stop is None:
             until = [f"--until=@{_format_seconds(until_ns)}"] if until_ns else []
-            async for batch, _ in self._read_entries(container_id, [*last, *since, *until]):
+            async for batch, _ in self._read_entries(container_id, [*tail_args, *since, *until]):
                 yield batch
             return
         cursor = ""
-        following = [*(last or ["--no-tail"]), *since, "--follow"]
-        async for batch, last_cursor in self._read_entries(container_id, following, stop):
+        follow_args = [*(tail_args or ["--no-tail"]), *since, "--follow"]
+        async for batch, last_cursor in self._read_entries(container_id, follow_args, stop):
             cursor = last_cursor
-            wanted = [entry for entry in batch if not until_ns or entry.time_ns <= until_ns]
-            yield wanted
-            if len(wanted) < len(batch):
+            in_range = [entry for entry in batch if not until_ns or entry.time_ns <= until_ns]
+            yield in_range
+            if len(in_range) < len(batch):
                 return
         await self._sync()
-        rest = [f"--after-cursor={cursor}"] if cursor else [*last, *since]
-        async for batch, _ in self._read_entries(container_id, rest):
+        remaining_args = [f"--after-cursor={cursor}"] if cursor else [*tail_args, *since]
+        async for batch, _ in self._read_entries(container_id, remaining_args):
             yield batch
 
     async def _sync(self) -> None:
@@ -136,10 +136,10 @@ class JournalReader:
             *(*self._program, "--sync"), stdin=DEVNULL, stdout=DEVNULL, stderr=DEVNULL
         )
         try:
-            async with asyncio.timeout(_SYNC_S):
+            async with asyncio.timeout(_SYNC_TIMEOUT_S):
                 await process.wait()
         except TimeoutError:
-            await _end(process)
+            await _terminate(process)
 
     async def _read_entries(
         self,
@@ -154,7 +154,7 @@ class JournalReader:
             stdin=DEVNULL,
             stdout=PIPE,
             stderr=PIPE,
-            limit=_LINE_BYTES,
+            limit=_MAX_LINE_BYTES,
         )
         try:
             async for lines in _read_batches(process, stop):
@@ -163,10 +163,10 @@ class JournalReader:
                     yield [record for record, _ in entries], entries[-1][1]
             if stop is None and await process.wait():
                 assert process.stderr is not None
-                said = (await process.stderr.read()).decode(errors="replace").strip()
-                raise JournalFailed(said or f"journalctl exited with {process.returncode}")
+                detail = (await process.stderr.read()).decode(errors="replace").strip()
+                raise JournalFailed(detail or f"journalctl exited with {process.returncode}")
         finally:
-            await _end(process)
+            await _terminate(process)
 
 
 async def _read_batches(
@@ -175,31 +175,31 @@ async def _read_batches(
     """Yield the process's available lines in batches, until EOF or `stop` is done."""
     assert process.stdout is not None
     lines: list[bytes] = []
-    reading = asyncio.ensure_future(process.stdout.readline())
+    read_task = asyncio.ensure_future(process.stdout.readline())
     try:
         while True:
-            waits: set[asyncio.Future[Any]] = {reading} if stop is None else {reading, stop}
+            futures: set[asyncio.Future[Any]] = {read_task} if stop is None else {read_task, stop}
             done, _ = await asyncio.wait(
-                waits, timeout=0 if lines else None, return_when=asyncio.FIRST_COMPLETED
+                futures, timeout=0 if lines else None, return_when=asyncio.FIRST_COMPLETED
             )
-            if reading in done:
-                line = reading.result()
+            if read_task in done:
+                line = read_task.result()
                 if not line:
                     break
                 lines.append(line)
-                reading = asyncio.ensure_future(process.stdout.readline())
-            if lines and (len(lines) >= _BATCH or reading not in done):
+                read_task = asyncio.ensure_future(process.stdout.readline())
+            if lines and (len(lines) >= _BATCH_SIZE or read_task not in done):
                 yield lines
                 lines = []
-            if stop is not None and stop.done() and reading not in done:
+            if stop is not None and stop.done() and read_task not in done:
                 break
         if lines:
             yield lines
     finally:
-        reading.cancel()
+        read_task.cancel()
 
 
-async def _end(process: Process) -> None:
+async def _terminate(process: Process) -> None:
     """Terminate the process, and kill it if it doesn't exit in time."""
     if process.returncode is None:
         process.terminate()

@@ -20,26 +20,26 @@ from sampan.logs.queue import QueuedLine
 JOURNAL_SOCKET = "/run/systemd/journal/socket"
 
 
-def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
     """Turn the `journald` driver's options into the log sender's settings."""
-    tag = tags.render_tag(options, facts)
-    own = {
-        "CONTAINER_ID": facts.id[:12],
-        "CONTAINER_ID_FULL": facts.id,
-        "CONTAINER_NAME": facts.name,
+    tag = tags.render_tag(options, context)
+    base_fields = {
+        "CONTAINER_ID": context.id[:12],
+        "CONTAINER_ID_FULL": context.id,
+        "CONTAINER_NAME": context.name,
         "CONTAINER_TAG": tag,
-        "IMAGE_NAME": facts.image_name,
+        "IMAGE_NAME": context.image_name,
         "SYSLOG_IDENTIFIER": tag,
     }
     extra = {
-        _spell_field_name(name): text
-        for name, text in tags.select_attributes(options, facts).items()
+        _sanitize_field_name(name): text
+        for name, text in tags.select_attributes(options, context).items()
     }
-    fields = own | {name: text for name, text in extra.items() if name}
+    fields = base_fields | {name: text for name, text in extra.items() if name}
     return {"network": "unixgram", "paths": [JOURNAL_SOCKET], "fields": fields}
 
 
-def _spell_field_name(name: str) -> str:
+def _sanitize_field_name(name: str) -> str:
     """Convert a name to a journal field name: uppercase, digits, no leading underscore."""
     return re.sub(r"[^A-Z0-9]", "_", name.upper()).lstrip("_")
 

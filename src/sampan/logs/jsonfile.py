@@ -16,7 +16,7 @@ from sampan.lib.go import gotime
 from sampan.lib.go.gotime import parse_ns
 from sampan.lib.units import NANOS
 
-PIECE_BYTES = 16384  # longer lines are split into records of this size, or up to 3 bytes less
+MAX_RECORD_BYTES = 16384  # longer lines are split into records of this size, or up to 3 bytes less
 
 
 class JsonLogRecord(msgspec.Struct, frozen=True):
@@ -59,12 +59,12 @@ class JsonLogRecord(msgspec.Struct, frozen=True):
         return gotime.format_ns(self.time_ns, fixed=True)
 
     @property
-    def goes_on(self) -> bool:
+    def is_partial(self) -> bool:
         """True if the line continues in the stream's next record."""
         return (
-            len(self.log) > PIECE_BYTES // 4 - 4  # characters of up to four bytes
+            len(self.log) > MAX_RECORD_BYTES // 4 - 4  # characters of up to four bytes
             and self.log[-1] != "\n"
-            and len(self.line) > PIECE_BYTES - 4
+            and len(self.line) > MAX_RECORD_BYTES - 4
         )
 
 
@@ -78,23 +78,23 @@ class JsonLogParser:
     """A parser of the log's lines that skips damaged ones."""
 
     def __init__(self) -> None:
-        self._one = msgspec.json.Decoder(JsonLogRecord)
-        self._many = msgspec.json.Decoder(list[JsonLogRecord])
+        self._record_decoder = msgspec.json.Decoder(JsonLogRecord)
+        self._list_decoder = msgspec.json.Decoder(list[JsonLogRecord])
 
     def parse(self, line: bytes) -> JsonLogRecord | None:
         try:
-            return self._one.decode(line)
+            return self._record_decoder.decode(line)
         except msgspec.DecodeError:
             return None
 
     def parse_all(self, lines: list[bytes]) -> list[JsonLogRecord]:
         try:
-            return self._many.decode(b"[%b]" % b",".join(lines))
+            return self._list_decoder.decode(b"[%b]" % b",".join(lines))
         except msgspec.DecodeError:
             return [record for record in map(self.parse, lines) if record is not None]
 
 
-def find_highest_number(path: Path) -> int:
+def find_highest_rotation(path: Path) -> int:
     """Return the highest number among the log's rotated files; 0 if there are none."""
     prefix = f"{path.name}."
     try:

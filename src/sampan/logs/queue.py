@@ -40,22 +40,22 @@ class QueuedLine(NamedTuple):
 class LogQueue:
     """The sender's side of one queue. Set `position` to a delivered line's end, then `commit`."""
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
         self.position = (0, 0)
         with suppress(OSError, ValueError):
-            number, offset = (folder / "position").read_bytes().split()
+            number, offset = (directory / "position").read_bytes().split()
             self.position = (int(number), int(offset))
 
     def read(self) -> tuple[bytes, list[QueuedLine]]:
         """Return the settings and the next lines that share them, without moving `position`."""
         settings = b""
-        room = BATCH_BYTES
+        remaining_bytes = BATCH_BYTES
         lines: list[QueuedLine] = []
         for number in self._list_segments():
             if number < self.position[0]:
                 continue
-            with (self._folder / str(number)).open("rb") as segment:
+            with (self._directory / str(number)).open("rb") as segment:
                 header = segment.readline()
                 if lines and header != settings:
                     break
@@ -63,21 +63,22 @@ class LogQueue:
                 if number == self.position[0]:
                     segment.seek(self.position[1])
                 offset = segment.tell()
-                data = segment.read(room) if header.endswith(b"\n") else b""
+                data = segment.read(remaining_bytes) if header.endswith(b"\n") else b""
             records = list(_parse_lines(data, number, offset))
             lines += records
-            if len(data) == room and lines:
+            if len(data) == remaining_bytes and lines:
                 break
-            room -= len(data) if records else 0  # a power failure may leave any amount of zeros
+            # A power failure may leave any amount of zeros.
+            remaining_bytes -= len(data) if records else 0
         return settings, lines
 
     def commit(self) -> None:
         """Delete the segments before `position`, and store it; a failure to store is ignored."""
         for number in self._list_segments():
             if number < self.position[0]:
-                (self._folder / str(number)).unlink()
+                (self._directory / str(number)).unlink()
         with suppress(OSError):  # on a full disk, the next sender repeats some lines
-            fd = os.open(self._folder / "position", os.O_WRONLY | os.O_CREAT, 0o600)
+            fd = os.open(self._directory / "position", os.O_WRONLY | os.O_CREAT, 0o600)
             try:
                 os.write(fd, b"%20d %20d" % self.position)
             finally:
@@ -86,7 +87,7 @@ class LogQueue:
     def count_unread_bytes(self) -> int:
         first, offset = self.position
         numbers = [number for number in self._list_segments() if number >= first]
-        return sum((self._folder / str(number)).stat().st_size for number in numbers) - offset
+        return sum((self._directory / str(number)).stat().st_size for number in numbers) - offset
 
     def has_writer(self) -> bool:
         with self._try_lock() as is_locked:
@@ -100,25 +101,25 @@ class LogQueue:
         with self._try_lock() as is_locked:
             if not is_locked or (not force and self.read()[1]):
                 return False
-            (self._folder / "position").unlink(missing_ok=True)  # must not outlive the segments
-            shutil.rmtree(self._folder)
+            (self._directory / "position").unlink(missing_ok=True)  # must not outlive the segments
+            shutil.rmtree(self._directory)
             return True
 
     @contextmanager
     def _try_lock(self) -> Iterator[bool]:
         """Try to lock the queue's directory without waiting, and yield whether that worked."""
-        lock = os.open(self._folder, os.O_RDONLY | os.O_DIRECTORY)
+        lock_fd = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY)
         is_locked = False
         try:
             with suppress(BlockingIOError):
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 is_locked = True
             yield is_locked
         finally:
-            os.close(lock)
+            os.close(lock_fd)
 
     def _list_segments(self) -> list[int]:
-        return sorted(int(path.name) for path in self._folder.iterdir() if path.name.isdecimal())
+        return sorted(int(path.name) for path in self._directory.iterdir() if path.name.isdecimal())
 
 
 def _parse_lines(data: bytes, number: int, offset: int) -> Iterator[QueuedLine]:
@@ -126,9 +127,9 @@ def _parse_lines(data: bytes, number: int, offset: int) -> Iterator[QueuedLine]:
     for row in data.split(b"\n")[:-1]:
         offset += len(row) + 1
         try:
-            stream, time_ns, name, ordinal, last, text = row.split(b" ", 5)
-            facts = stream.decode(), int(time_ns), name.decode(), int(ordinal), last == b"1"
+            stream, time_ns, partial_id, ordinal, last, text = row.split(b" ", 5)
+            header = stream.decode(), int(time_ns), partial_id.decode(), int(ordinal), last == b"1"
         except ValueError:
             continue
         if stream in {b"stdout", b"stderr"}:
-            yield QueuedLine(*facts, text, (number, offset))
+            yield QueuedLine(*header, text, (number, offset))

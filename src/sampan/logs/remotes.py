@@ -8,10 +8,10 @@ from msgspec import Struct
 from sampan.logs import awslogs, fluentd, gelf, journald, splunk, syslog, tags
 from sampan.logs.destinations import Destination
 
-ATTRIBUTES = frozenset({"labels", "labels-regex", "env", "env-regex", "tag"})
+ATTRIBUTE_OPTIONS = frozenset({"labels", "labels-regex", "env", "env-regex", "tag"})
 
 
-def _accept(options: Mapping[str, str]) -> None:
+def _accept_any_options(options: Mapping[str, str]) -> None:
     """Accept any options: the check for a log driver that needs none."""
     return
 
@@ -24,47 +24,47 @@ class RemoteDriver(Struct, frozen=True, kw_only=True):
     """
 
     options: frozenset[str]
-    settings: Callable[[Mapping[str, str], tags.LogTagFacts], dict[str, Any]]
+    settings: Callable[[Mapping[str, str], tags.LogTagContext], dict[str, Any]]
     destination: type[Destination]
-    check: Callable[[Mapping[str, str]], None] = _accept
-    check_complete: Callable[[Mapping[str, str]], None] = _accept
+    check: Callable[[Mapping[str, str]], None] = _accept_any_options
+    check_complete: Callable[[Mapping[str, str]], None] = _accept_any_options
 
 
-REMOTES = {
+REMOTE_DRIVERS = {
     "awslogs": RemoteDriver(
         options=awslogs.OPTIONS | {"tag"},
         settings=awslogs.make_settings,
         destination=awslogs.AwsDestination,
-        check=awslogs.check,
-        check_complete=awslogs.check_complete,
+        check=awslogs.check_options,
+        check_complete=awslogs.check_start_options,
     ),
     "fluentd": RemoteDriver(
-        options=fluentd.OPTIONS | ATTRIBUTES,
+        options=fluentd.OPTIONS | ATTRIBUTE_OPTIONS,
         settings=fluentd.make_settings,
         destination=fluentd.FluentdDestination,
-        check=fluentd.check,
+        check=fluentd.check_options,
     ),
     "gelf": RemoteDriver(
-        options=gelf.OPTIONS | ATTRIBUTES,
+        options=gelf.OPTIONS | ATTRIBUTE_OPTIONS,
         settings=gelf.make_settings,
         destination=gelf.GelfDestination,
-        check=gelf.check,
+        check=gelf.check_options,
     ),
     "journald": RemoteDriver(
-        options=ATTRIBUTES,
+        options=ATTRIBUTE_OPTIONS,
         settings=journald.make_settings,
         destination=journald.JournaldDestination,
     ),
     "splunk": RemoteDriver(
-        options=splunk.OPTIONS | ATTRIBUTES,
+        options=splunk.OPTIONS | ATTRIBUTE_OPTIONS,
         settings=splunk.make_settings,
         destination=splunk.SplunkDestination,
-        check_complete=splunk.check_complete,
+        check_complete=splunk.check_start_options,
     ),
     "syslog": RemoteDriver(
-        options=syslog.OPTIONS | ATTRIBUTES,
+        options=syslog.OPTIONS | ATTRIBUTE_OPTIONS,
         settings=syslog.make_settings,
         destination=syslog.SyslogDestination,
-        check=syslog.check,
+        check=syslog.check_options,
     ),
 }

@@ -10,19 +10,19 @@ import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
-from sampan.logs.jsonfile import PIECE_BYTES, JsonLogParser, find_highest_number
+from sampan.logs.jsonfile import MAX_RECORD_BYTES, JsonLogParser, find_highest_rotation
 
 BLOCK_BYTES = 1 << 16  # read at a time while seeking
 BATCH_BYTES = 1 << 15  # text per batch; a stalled client retains about ten times as much memory
 _HEAD_BYTES = 512
-_GZIP_WINDOW = 31  # makes zlib expect a gzip header
+_GZIP_WBITS = 31  # makes zlib expect a gzip header
 
 
 class Segment:
     """One open file of a log. `read_lines` yields lines from `offset`, and advances it."""
 
     def __init__(self, path: Path) -> None:
-        self.compressed = path.suffix == ".gz"
+        self.is_compressed = path.suffix == ".gz"
         self.offset = 0
         self._end = sys.maxsize
         self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -35,8 +35,8 @@ class Segment:
     @property
     def identity(self) -> tuple[int, int]:
         """Return the open file's device and inode numbers."""
-        facts = os.fstat(self._fd)
-        return facts.st_dev, facts.st_ino
+        file_stat = os.fstat(self._fd)
+        return file_stat.st_dev, file_stat.st_ino
 
     @property
     def size_bytes(self) -> int:
@@ -49,15 +49,15 @@ class Segment:
     def is_file(self, path: Path) -> bool:
         """Return whether `path` now names this segment's open file."""
         try:
-            facts = path.stat()
+            file_stat = path.stat()
         except FileNotFoundError:
             return False
-        return self.identity == (facts.st_dev, facts.st_ino)
+        return self.identity == (file_stat.st_dev, file_stat.st_ino)
 
-    def is_same_text(self, other: "Segment") -> bool:
+    def has_same_content(self, other: "Segment") -> bool:
         """Return whether both are the same file, or one is the compressed form of the other."""
         return self.identity == other.identity or (
-            self.compressed != other.compressed
+            self.is_compressed != other.is_compressed
             and self.text_bytes == other.text_bytes
             and self.read_head() == other.read_head() != b""
         )
@@ -66,33 +66,33 @@ class Segment:
     def text_bytes(self) -> int:
         """The length of the plain text, modulo 2^32 (the last field of gzip, RFC 1952)."""
         size = self.size_bytes
-        if not self.compressed:
+        if not self.is_compressed:
             return size % (1 << 32)
         return int.from_bytes(os.pread(self._fd, 4, max(0, size - 4)), "little")
 
     def read_head(self) -> bytes:
         """Return the first bytes of the text, the same before and after compression."""
         raw = os.pread(self._fd, _HEAD_BYTES * 2, 0)
-        if not self.compressed:
+        if not self.is_compressed:
             return raw[:_HEAD_BYTES]
         try:
-            return zlib.decompressobj(_GZIP_WINDOW).decompress(raw, _HEAD_BYTES)
+            return zlib.decompressobj(_GZIP_WBITS).decompress(raw, _HEAD_BYTES)
         except zlib.error:
             return b""
 
-    def lines(self) -> Iterator[list[bytes]]:
+    def read_lines(self) -> Iterator[list[bytes]]:
         """Yield batches of whole lines without newlines; an unfinished last line stays unread."""
         rest = b""
         for block in self._read_blocks():
             size_bytes = len(rest) + len(block)
-            *whole, rest = (rest + block).split(b"\n")
-            if whole:
-                if not self.compressed:
+            *complete, rest = (rest + block).split(b"\n")
+            if complete:
+                if not self.is_compressed:
                     self.offset += size_bytes - len(rest)
-                yield whole
+                yield complete
 
     def _read_blocks(self) -> Iterator[bytes]:
-        if self.compressed:
+        if self.is_compressed:
             yield from self._decompress()
             return
         position = self.offset
@@ -102,21 +102,21 @@ class Segment:
 
     def _decompress(self) -> Iterator[bytes]:
         """Yield the decompressed text in blocks; stop silently at corrupt data."""
-        unpacker = zlib.decompressobj(_GZIP_WINDOW)
+        decompressor = zlib.decompressobj(_GZIP_WBITS)
         position = 0
         try:
             while block := os.pread(self._fd, BATCH_BYTES, position):
                 position += len(block)
                 while block:
-                    yield unpacker.decompress(block, BATCH_BYTES)
-                    block = unpacker.unconsumed_tail
-            yield unpacker.flush()
+                    yield decompressor.decompress(block, BATCH_BYTES)
+                    block = decompressor.unconsumed_tail
+            yield decompressor.flush()
         except zlib.error:
             return
 
     def count_lines(self) -> int:
         """Count the complete lines by reading them, which advances a plain file's `offset`."""
-        return sum(len(batch) for batch in self.lines())
+        return sum(len(batch) for batch in self.read_lines())
 
     def seek_tail(self, count: int) -> int:
         """Seek to the last `count` lines of an uncompressed file; return how many it has.
@@ -129,7 +129,7 @@ class Segment:
             if count == 0:
                 self.offset = newline + 1
                 return 0
-            if end >= 0 and not self._is_piece(newline + 1, end):
+            if end >= 0 and not self._is_partial_record(newline + 1, end):
                 line_count += 1
                 if line_count > count:
                     self.offset = end + 1
@@ -150,17 +150,17 @@ class Segment:
             position = start
         yield -1
 
-    def _is_piece(self, start: int, end: int) -> bool:
+    def _is_partial_record(self, start: int, end: int) -> bool:
         """Return whether the record between these offsets is continued in a later record."""
-        if end - start < PIECE_BYTES:
+        if end - start < MAX_RECORD_BYTES:
             return False
         record = JsonLogParser().parse(os.pread(self._fd, end - start, start))
-        return record is not None and record.goes_on
+        return record is not None and record.is_partial
 
     def read_first_time_ns(self) -> int | None:
         """Return the time of the first record; None if the first bytes don't hold a record."""
-        if self.compressed:
-            lines = next(self.lines(), [])
+        if self.is_compressed:
+            lines = next(self.read_lines(), [])
         else:
             lines = os.pread(self._fd, BLOCK_BYTES, 0).split(b"\n")[:-1]
         record = JsonLogParser().parse(lines[0]) if lines else None
@@ -194,13 +194,13 @@ def open_segments(path: Path) -> list[Segment]:
     """
     opened: list[Segment] = []
     try:
-        for number in range(find_highest_number(path) + 2):
+        for number in range(find_highest_rotation(path) + 2):
             name = f"{path}.{number}" if number else str(path)
             # the compressed file exists before the plain one is removed
-            segment = find_segment(Path(name)) or find_segment(Path(f"{name}.gz"))
+            segment = try_open_segment(Path(name)) or try_open_segment(Path(f"{name}.gz"))
             if segment is None:
                 continue
-            if opened and segment.is_same_text(opened[-1]):
+            if opened and segment.has_same_content(opened[-1]):
                 segment.close()
             else:
                 opened.append(segment)
@@ -210,7 +210,7 @@ def open_segments(path: Path) -> list[Segment]:
     return opened[::-1]
 
 
-def find_segment(path: Path) -> Segment | None:
+def try_open_segment(path: Path) -> Segment | None:
     """Open the file as a segment; return None if it doesn't exist."""
     try:
         return Segment(path)

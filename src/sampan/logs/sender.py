@@ -4,8 +4,8 @@
 
 Each queue has its own task and connection, so an unreachable receiver delays only its own
 containers. A line leaves the queue once it is delivered; after a sender crash, the last batch may
-arrive twice. An exited container's undeliverable queue is discarded after `KEEP_S`, or when the
-disk is nearly full.
+arrive twice. An exited container's undeliverable queue is discarded after `RETENTION_S`, or when
+the disk is nearly full.
 
 Standard input is a socket to the daemon, which logs the reports sent over it. The sender outlives
 the daemon while a container runs or a receiver accepts lines. `<root>/sender` names the newest
@@ -27,32 +27,32 @@ from pathlib import Path
 
 from sampan.logs.destinations import Destination
 from sampan.logs.queue import BATCH_BYTES, LogQueue, QueuedLine
-from sampan.logs.remotes import REMOTES
+from sampan.logs.remotes import REMOTE_DRIVERS
 
-KEEP_S = 24 * 3600
-LEAST_FREE_BYTES = 1 << 30
+RETENTION_S = 24 * 3600
+MIN_FREE_BYTES = 1 << 30
 TICK_S = 0.2
-POLL_S = 5.0  # a killed monitor sends no wake-up
-HANDOVER_S = 2.0  # grace period for batches in flight at shutdown
+POLL_INTERVAL_S = 5.0  # a killed monitor sends no wake-up
+SHUTDOWN_GRACE_S = 2.0  # grace period for batches in flight at shutdown
 _LOOKUP_THREADS = 1024  # so that hanging DNS lookups delay no other queue
 
 
 class QueueDelivery:
     """Delivers one queue, with exponential backoff while its receiver fails."""
 
-    def __init__(self, folder: Path, report: Callable[[str], None]) -> None:
+    def __init__(self, directory: Path, report: Callable[[str], None]) -> None:
         self.changed = asyncio.Event()
         self.is_failing = False
         self.is_sending = False
         self.is_stopped = False
-        self.queue = LogQueue(folder)
-        self._folder = folder
+        self.queue = LogQueue(directory)
+        self._directory = directory
         self._report = report
         self._last_report = ""
         self._settings = b""
         self._driver = "log"
         self._destination: Destination | None = None
-        self._pause_s = 0.0
+        self._backoff_s = 0.0
 
     async def run(self) -> None:
         """Deliver lines until stopped; remove the queue and return once it is finished."""
@@ -61,13 +61,15 @@ class QueueDelivery:
                 self.changed.clear()
                 settings, lines = self.queue.read()
                 if lines:
-                    if not await self._deliver(settings, lines) and self._give_up(lines[-1]):
+                    if not await self._deliver(settings, lines) and self._discard_if_expired(
+                        lines[-1]
+                    ):
                         return
                 elif self.queue.remove():
                     return
                 else:
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(POLL_S):
+                        async with asyncio.timeout(POLL_INTERVAL_S):
                             await self.changed.wait()
         finally:
             if self._destination is not None:
@@ -76,34 +78,34 @@ class QueueDelivery:
     async def _deliver(self, settings: bytes, lines: list[QueuedLine]) -> bool:
         """Send a batch and commit the delivered lines. On failure, back off and return False."""
         try:
-            destination = await self._choose_destination(settings)
-            if destination.every_s and not self.is_failing:
-                await self._await_batch(destination.every_s)
+            destination = await self._ensure_destination(settings)
+            if destination.flush_interval_s and not self.is_failing:
+                await self._await_batch(destination.flush_interval_s)
                 lines = self.queue.read()[1]
             await self._send(destination, lines)
         except Exception as error:  # noqa: BLE001 - reported; must not stop other queues
             self.is_failing = True
             self._report_once(str(error) or "no answer")
-            first_s = 1.0
-            last_s = 30.0
+            min_delay_s = 1.0
+            max_delay_s = 30.0
             if self._destination is not None:
                 await self._destination.close()
-                first_s, last_s = self._destination.pauses_s
-            self._pause_s = max(first_s, min(self._pause_s * 2, last_s))
-            await asyncio.sleep(self._pause_s)
+                min_delay_s, max_delay_s = self._destination.retry_delays_s
+            self._backoff_s = max(min_delay_s, min(self._backoff_s * 2, max_delay_s))
+            await asyncio.sleep(self._backoff_s)
             return False
         self.is_failing = False
-        self._pause_s = 0.0
+        self._backoff_s = 0.0
         return True
 
-    async def _choose_destination(self, settings: bytes) -> Destination:
+    async def _ensure_destination(self, settings: bytes) -> Destination:
         """Return the destination for these JSON settings, replacing it if they changed."""
         if self._destination is None or settings != self._settings:
             if self._destination is not None:
                 await self._destination.close()
             parsed_settings = json.loads(settings)
             self._driver = parsed_settings["driver"]
-            self._destination = REMOTES[self._driver].destination(
+            self._destination = REMOTE_DRIVERS[self._driver].destination(
                 parsed_settings, self._report_once
             )
             self._settings = settings
@@ -112,8 +114,8 @@ class QueueDelivery:
     async def _await_batch(self, limit_s: float) -> None:
         """Wait until enough is queued for a request, the container exits, or `limit_s` passes."""
         deadline = time.monotonic() + limit_s
-        enough = min(BATCH_BYTES, json.loads(self._settings)["buffer_bytes"]) // 2
-        while self.queue.count_unread_bytes() < enough and self.queue.has_writer():
+        min_bytes = min(BATCH_BYTES, json.loads(self._settings)["buffer_bytes"]) // 2
+        while self.queue.count_unread_bytes() < min_bytes and self.queue.has_writer():
             if time.monotonic() > deadline:
                 return
             await asyncio.sleep(TICK_S)
@@ -122,27 +124,27 @@ class QueueDelivery:
         """Send the lines, and commit the queue's position as the destination takes them."""
         self.is_sending = True
         count = 0
-        committed = time.monotonic()
+        committed_at = time.monotonic()
         try:
-            async with aclosing(destination.send(lines)) as taken:
-                async for line in taken:
+            async with aclosing(destination.send(lines)) as delivered:
+                async for line in delivered:
                     self.queue.position = line.end
-                    if time.monotonic() - committed > TICK_S:  # a waiting monitor sees progress
+                    if time.monotonic() - committed_at > TICK_S:  # a waiting monitor sees progress
                         self.queue.commit()
-                        committed = time.monotonic()
+                        committed_at = time.monotonic()
                     if (count := count + 1) % 100 == 0:
                         await asyncio.sleep(0)
         finally:
             self.is_sending = False
             self.queue.commit()
 
-    def _give_up(self, line: QueuedLine) -> bool:
+    def _discard_if_expired(self, line: QueuedLine) -> bool:
         """Discard an exited container's queue if it is too old or the disk is nearly full.
 
         Returns whether the queue was removed.
         """
-        is_old = time.time() - line.time_ns / 1e9 > KEEP_S
-        is_due = is_old or shutil.disk_usage(self._folder).free < LEAST_FREE_BYTES
+        is_old = time.time() - line.time_ns / 1e9 > RETENTION_S
+        is_due = is_old or shutil.disk_usage(self._directory).free < MIN_FREE_BYTES
         if is_due and self.queue.remove(force=True):
             self._report_once("the container has exited, and its last lines weren't delivered")
             return True
@@ -152,7 +154,7 @@ class QueueDelivery:
         """Report a problem to the daemon, unless it equals the previous report."""
         if text != self._last_report:
             self._last_report = text
-            self._report(f"{self._folder.name} {self._driver}: {text}")
+            self._report(f"{self._directory.name} {self._driver}: {text}")
 
 
 class LogSender:
@@ -171,21 +173,23 @@ class LogSender:
         except FileNotFoundError:  # a queue has just been removed
             return True
 
-    async def run(self, goes_on: Callable[[], bool]) -> None:
-        """Deliver all queues until `goes_on`, polled every `TICK_S`, returns False."""
+    async def run(self, should_continue: Callable[[], bool]) -> None:
+        """Deliver all queues until `should_continue`, polled every `TICK_S`, returns False."""
         loop = asyncio.get_running_loop()
-        wake = os.open(self._root / "wake", os.O_RDWR | os.O_NONBLOCK)
-        loop.add_reader(wake, lambda: self._wake(set(os.read(wake, 1 << 16).decode().split())))
+        wake_fd = os.open(self._root / "wake", os.O_RDWR | os.O_NONBLOCK)
+        loop.add_reader(
+            wake_fd, lambda: self._wake(set(os.read(wake_fd, 1 << 16).decode().split()))
+        )
         try:
             while True:
                 with suppress(FileNotFoundError):
                     self._wake({path.name for path in self._root.iterdir()} - self._running.keys())
                 await asyncio.sleep(TICK_S)
-                if not goes_on():
+                if not should_continue():
                     return
         finally:
-            loop.remove_reader(wake)
-            os.close(wake)
+            loop.remove_reader(wake_fd)
+            os.close(wake_fd)
             await self._stop()
 
     def _wake(self, names: set[str]) -> None:
@@ -204,7 +208,7 @@ class LogSender:
         except OSError as error:
             delivery.is_failing = True
             self._report(f"{name} the queue can't be read: {error}")
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(POLL_INTERVAL_S)
         finally:
             del self._running[name]
 
@@ -216,7 +220,7 @@ class LogSender:
             if not delivery.is_sending:
                 task.cancel()
         if tasks:
-            await asyncio.wait(tasks, timeout=HANDOVER_S)
+            await asyncio.wait(tasks, timeout=SHUTDOWN_GRACE_S)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -229,7 +233,7 @@ async def _serve(root: Path, daemon: socket.socket) -> None:
         with suppress(OSError):
             daemon.send(" ".join(text.split()).encode() + b"\n", socket.MSG_DONTWAIT)
 
-    def goes_on() -> bool:
+    def should_continue() -> bool:
         try:
             if (root / "sender").readlink().name != str(os.getpid()):
                 return False
@@ -244,21 +248,21 @@ async def _serve(root: Path, daemon: socket.socket) -> None:
 
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(_LOOKUP_THREADS))
     sender = LogSender(root, report)
-    await sender.run(goes_on)
+    await sender.run(should_continue)
     os._exit(0)  # do not wait for DNS lookups
 
 
-def main(root: Path, groups: list[str]) -> None:
+def main(root: Path, procs_files: list[str]) -> None:
     """Join the cgroups, take over from the previous sender, and deliver."""
-    for group in groups:
+    for procs_file in procs_files:
         with suppress(OSError):
-            Path(group).write_text("0")
+            Path(procs_file).write_text("0")
     with suppress(OSError):
         Path("/proc/self/comm").write_text("sampan-logs")
-    claim = root / f"sender.{os.getpid()}"
-    claim.unlink(missing_ok=True)
-    claim.symlink_to(str(os.getpid()))
-    claim.rename(root / "sender")
+    temp_link = root / f"sender.{os.getpid()}"
+    temp_link.unlink(missing_ok=True)
+    temp_link.symlink_to(str(os.getpid()))
+    temp_link.rename(root / "sender")
     fcntl.flock(os.open(root, os.O_RDONLY | os.O_DIRECTORY), fcntl.LOCK_EX)
     asyncio.run(_serve(root, socket.socket(fileno=0)))
 

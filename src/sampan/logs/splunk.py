@@ -17,53 +17,53 @@ from urllib.parse import urlsplit
 from sampan.errors import InvalidArgument
 from sampan.logs import tags
 from sampan.logs.destinations import HttpDestination
-from sampan.logs.goerrors import find_int, read_flag
+from sampan.logs.goerrors import parse_bool_option, try_parse_int
 from sampan.logs.queue import QueuedLine
 
-_FLAGS = (
+_BOOL_OPTIONS = (
     *("splunk-insecureskipverify", "splunk-gzip"),
     *("splunk-index-acknowledgment", "splunk-verify-connection"),
 )
 OPTIONS = frozenset(
     {"splunk-url", "splunk-token", "splunk-source", "splunk-sourcetype", "splunk-index"}
-    | {"splunk-capath", "splunk-caname", "splunk-format", "splunk-gzip-level", *_FLAGS}
+    | {"splunk-capath", "splunk-caname", "splunk-format", "splunk-gzip-level", *_BOOL_OPTIONS}
 )
-EVERY_S = 5
-_PATH = "/services/collector/event/1.0"
-_BATCH = 1000
-_REFUSALS = (400, 413)  # permanent errors, which are not retried
+FLUSH_INTERVAL_S = 5
+_COLLECTOR_PATH = "/services/collector/event/1.0"
+_BATCH_SIZE = 1000
+_PERMANENT_ERROR_STATUSES = (400, 413)  # permanent errors, which are not retried
 
 
-class _NotStarted(InvalidArgument):
-    def __init__(self, why: str) -> None:
-        super().__init__(f"failed to initialize logging driver: {why}")
+class _DriverInitError(InvalidArgument):
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"failed to initialize logging driver: {reason}")
 
 
-def check_complete(options: Mapping[str, str]) -> None:
+def check_start_options(options: Mapping[str, str]) -> None:
     """Check the options that dockerd checks at a container's start only. Raises InvalidArgument."""
     if "splunk-url" not in options:
-        raise _NotStarted("splunk: splunk-url is expected")
+        raise _DriverInitError("splunk: splunk-url is expected")
     _parse_url(options["splunk-url"])
     if "splunk-token" not in options:
-        raise _NotStarted("splunk: splunk-token is expected")
+        raise _DriverInitError("splunk: splunk-token is expected")
     if any(character < " " for character in options["splunk-token"]):
-        raise _NotStarted("splunk: splunk-token is not valid")
-    for name in _FLAGS:
-        read_flag(options.get(name, ""), "failed to initialize logging driver: ")
+        raise _DriverInitError("splunk: splunk-token is not valid")
+    for name in _BOOL_OPTIONS:
+        parse_bool_option(options.get(name, ""), "failed to initialize logging driver: ")
     if ca := options.get("splunk-capath"):
         _check_readable(ca)
     if text := options.get("splunk-gzip-level"):
-        level = find_int(text)
+        level = try_parse_int(text)
         if level is None:
-            raise _NotStarted(f'strconv.ParseInt: parsing "{text}": invalid syntax')
+            raise _DriverInitError(f'strconv.ParseInt: parsing "{text}": invalid syntax')
         if not -1 <= level <= 9:
-            raise _NotStarted(
+            raise _DriverInitError(
                 f"not supported level '{text}' for splunk-gzip-level "
                 "(supported values between -1 and 9)"
             )
-    if (form := options.get("splunk-format", "inline")) not in {"inline", "json", "raw"}:
-        raise _NotStarted(
-            f"unknown format specified {form}, supported formats are inline, json and raw"
+    if (log_format := options.get("splunk-format", "inline")) not in {"inline", "json", "raw"}:
+        raise _DriverInitError(
+            f"unknown format specified {log_format}, supported formats are inline, json and raw"
         )
 
 
@@ -72,7 +72,7 @@ def _check_readable(path: str) -> None:
         with open(path, "rb"):  # noqa: PTH123 - only whether it can be read
             return
     except OSError as error:
-        raise _NotStarted(f"open {path}: {str(error.strerror).lower()}") from error
+        raise _DriverInitError(f"open {path}: {str(error.strerror).lower()}") from error
 
 
 def _parse_url(text: str) -> str:
@@ -81,16 +81,20 @@ def _parse_url(text: str) -> str:
         parts = urlsplit(text)
         _ = parts.port
     except ValueError as error:
-        raise _NotStarted(f"splunk: failed to parse {text} as url value in splunk-url") from error
-    wrong = parts.path not in {"", "/"} or parts.query or parts.fragment or parts.username
-    if parts.scheme not in {"http", "https"} or not parts.hostname or wrong:
-        raise _NotStarted("splunk: expected format scheme://dns_name_or_ip:port for splunk-url")
-    return f"{parts.scheme}://{parts.netloc}{_PATH}"
+        raise _DriverInitError(
+            f"splunk: failed to parse {text} as url value in splunk-url"
+        ) from error
+    has_extra_parts = parts.path not in {"", "/"} or parts.query or parts.fragment or parts.username
+    if parts.scheme not in {"http", "https"} or not parts.hostname or has_extra_parts:
+        raise _DriverInitError(
+            "splunk: expected format scheme://dns_name_or_ip:port for splunk-url"
+        )
+    return f"{parts.scheme}://{parts.netloc}{_COLLECTOR_PATH}"
 
 
-def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
     """Turn the `splunk` driver's options into the log sender's settings."""
-    common = {"host": facts.hostname} | {
+    common = {"host": context.hostname} | {
         name: options[f"splunk-{name}"]
         for name in ("source", "sourcetype", "index")
         if options.get(f"splunk-{name}")
@@ -99,19 +103,19 @@ def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[s
         "url": _parse_url(options["splunk-url"]),
         "tls": {
             "ca": options.get("splunk-capath", ""),
-            "verify": not read_flag(options.get("splunk-insecureskipverify", "")),
+            "verify": not parse_bool_option(options.get("splunk-insecureskipverify", "")),
             "name": options.get("splunk-caname", ""),
         },
         "token": options["splunk-token"],
         "common": common,
         "form": options.get("splunk-format", "inline"),
-        "tag": "" if options.get("tag") == "" else tags.render_tag(options, facts),
-        "attrs": tags.select_attributes(options, facts),
+        "tag": "" if options.get("tag") == "" else tags.render_tag(options, context),
+        "attrs": tags.select_attributes(options, context),
         "gzip": int(options.get("splunk-gzip-level") or -1)
-        if read_flag(options.get("splunk-gzip", ""))
+        if parse_bool_option(options.get("splunk-gzip", ""))
         else None,
-        "channel": read_flag(options.get("splunk-index-acknowledgment", "")),
-        "every_s": EVERY_S,
+        "channel": parse_bool_option(options.get("splunk-index-acknowledgment", "")),
+        "every_s": FLUSH_INTERVAL_S,
     }
 
 
@@ -127,8 +131,8 @@ def _is_json(text: str) -> bool:
 class SplunkDestination(HttpDestination):
     async def send(self, lines: list[QueuedLine]) -> AsyncGenerator[QueuedLine, None]:
         """Post the lines in batches, yielding the last line of each batch once it is posted."""
-        for start in range(0, len(lines), _BATCH):
-            batch = lines[start : start + _BATCH]
+        for start in range(0, len(lines), _BATCH_SIZE):
+            batch = lines[start : start + _BATCH_SIZE]
             if body := "".join(map(self._encode, batch)).encode():
                 await self._post_events(body)
             yield batch[-1]
@@ -141,26 +145,28 @@ class SplunkDestination(HttpDestination):
             headers["Content-Encoding"] = "gzip"
         if self.settings["channel"]:
             headers["X-Splunk-Request-Channel"] = str(uuid.uuid4())
-        status, said = await self.post(headers, body)
-        if status in _REFUSALS:
-            self.report(said)
+        status, detail = await self.post(headers, body)
+        if status in _PERMANENT_ERROR_STATUSES:
+            self.report(detail)
         elif status != 200:
-            raise ConnectionError(said)
+            raise ConnectionError(detail)
 
     def _encode(self, line: QueuedLine) -> str:
-        form = self.settings["form"]
+        log_format = self.settings["form"]
         tag = self.settings["tag"]
         attrs = self.settings["attrs"]
         text = line.text
-        if form == "raw":
+        if log_format == "raw":
             if not text.strip():  # the collector refuses such events
                 return ""
-            words = [tag, *(f"{name}={value}" for name, value in attrs.items()), text]
-            event = json.dumps(" ".join(filter(None, words)))
+            parts = [tag, *(f"{name}={value}" for name, value in attrs.items()), text]
+            event = json.dumps(" ".join(filter(None, parts)))
         else:
-            value = text if form == "json" and _is_json(text) else json.dumps(text)
-            more = {"source": line.stream, "tag": tag, "attrs": attrs}
-            event = f'{{"line":{value},{json.dumps({k: v for k, v in more.items() if v})[1:]}'
+            value = text if log_format == "json" and _is_json(text) else json.dumps(text)
+            event_fields = {"source": line.stream, "tag": tag, "attrs": attrs}
+            event = (
+                f'{{"line":{value},{json.dumps({k: v for k, v in event_fields.items() if v})[1:]}'
+            )
         second, nanos = divmod(line.time_ns, 1_000_000_000)
-        rest = {"time": f"{second}.{nanos // 1000:06d}"} | self.settings["common"]
-        return f'{{"event":{event},{json.dumps(rest)[1:]}'
+        envelope = {"time": f"{second}.{nanos // 1000:06d}"} | self.settings["common"]
+        return f'{{"event":{event},{json.dumps(envelope)[1:]}'

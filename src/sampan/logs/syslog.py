@@ -21,20 +21,31 @@ from sampan.logs import tags
 from sampan.logs.destinations import SEVERITIES, SocketDestination
 from sampan.logs.queue import QueuedLine
 
-LOCAL_SYSLOG = ("/dev/log", "/var/run/syslog", "/var/run/log")  # local syslog sockets
+LOCAL_SYSLOG_PATHS = ("/dev/log", "/var/run/syslog", "/var/run/log")  # local syslog sockets
 OPTIONS = frozenset(
     {"syslog-address", "syslog-facility", "syslog-format"}
     | {"syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key", "syslog-tls-skip-verify"}
 )
-_PORT = 514
+_DEFAULT_PORT = 514
 _FORMATS = ("", "rfc3164", "rfc5424", "rfc5424micro")
-_NAMED = ("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron")
-_FACILITIES = {name: number for number, name in enumerate((*_NAMED, "authpriv", "ftp"))} | {
-    f"local{number}": 16 + number for number in range(8)
-}
+_BASE_FACILITIES = (
+    "kern",
+    "user",
+    "mail",
+    "daemon",
+    "auth",
+    "syslog",
+    "lpr",
+    "news",
+    "uucp",
+    "cron",
+)
+_FACILITIES = {
+    name: number for number, name in enumerate((*_BASE_FACILITIES, "authpriv", "ftp"))
+} | {f"local{number}": 16 + number for number in range(8)}
 
 
-def check(options: Mapping[str, str]) -> None:
+def check_options(options: Mapping[str, str]) -> None:
     """Raise InvalidArgument for options that can't be used."""
     parse_address(options.get("syslog-address", ""))
     parse_facility(options.get("syslog-facility", ""))
@@ -45,7 +56,7 @@ def check(options: Mapping[str, str]) -> None:
 def parse_address(text: str) -> dict[str, Any]:
     """Return the destination's settings for a `syslog-address`. Raises InvalidArgument."""
     if not text:
-        return {"network": "unixgram", "paths": LOCAL_SYSLOG}
+        return {"network": "unixgram", "paths": LOCAL_SYSLOG_PATHS}
     scheme, separator, rest = text.partition("://")
     if not separator or scheme not in {"unix", "unixgram", "udp", "tcp", "tcp+tls"}:
         raise InvalidArgument(f"unsupported syslog address: '{text}'")
@@ -56,7 +67,7 @@ def parse_address(text: str) -> dict[str, Any]:
     try:
         parts = urlsplit(f"//{rest}")
         host = parts.hostname or ""
-        port = parts.port or _PORT
+        port = parts.port or _DEFAULT_PORT
     except ValueError as error:
         raise InvalidArgument(f"invalid syslog-address '{text}': {error}") from error
     if not host:
@@ -78,12 +89,12 @@ def parse_facility(text: str) -> int:
     raise InvalidArgument("invalid syslog facility")
 
 
-def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[str, Any]:
+def make_settings(options: Mapping[str, str], context: tags.LogTagContext) -> dict[str, Any]:
     """Turn the `syslog` driver's options into the log sender's settings."""
     return parse_address(options.get("syslog-address", "")) | {
         "facility": parse_facility(options.get("syslog-facility", "")),
         "format": options.get("syslog-format", ""),
-        "tag": tags.render_tag(options, facts),
+        "tag": tags.render_tag(options, context),
         "tls": {
             "ca": options.get("syslog-tls-ca-cert", ""),
             "cert": options.get("syslog-tls-cert", ""),
@@ -95,17 +106,21 @@ def make_settings(options: Mapping[str, str], facts: tags.LogTagFacts) -> dict[s
 
 class SyslogDestination(SocketDestination):
     def encode(self, line: QueuedLine) -> list[bytes]:
-        form = self.settings["format"]
+        log_format = self.settings["format"]
         tag = self.settings["tag"]
         pid = self.settings["pid"]
         priority = self.settings["facility"] << 3 | SEVERITIES[line.stream]
-        moment = datetime.fromtimestamp(line.time_ns / 1e9, UTC).astimezone()
+        local_time = datetime.fromtimestamp(line.time_ns / 1e9, UTC).astimezone()
         host = os.uname().nodename
-        if form.startswith("rfc5424"):
-            stamp = moment.isoformat(timespec="seconds" if form == "rfc5424" else "microseconds")
-            head = f"<{priority}>1 {stamp.replace('+00:00', 'Z')} {host} {tag} {pid} {tag} - "
+        if log_format.startswith("rfc5424"):
+            timestamp = local_time.isoformat(
+                timespec="seconds" if log_format == "rfc5424" else "microseconds"
+            )
+            header = f"<{priority}>1 {timestamp.replace('+00:00', 'Z')} {host} {tag} {pid} {tag} - "
         else:
-            head = f"<{priority}>{moment:%b %e %H:%M:%S} {f'{host} ' if form else ''}{tag}[{pid}]: "
-        message = head.encode() + line.data + b"\n"
-        is_counted = self.settings["network"] == "tcp+tls" and form.startswith("rfc5424")
-        return [b"%d %b" % (len(message), message) if is_counted else message]
+            header = f"<{priority}>{local_time:%b %e %H:%M:%S} {f'{host} ' if log_format else ''}{tag}[{pid}]: "
+        message = header.encode() + line.data + b"\n"
+        uses_octet_counting = self.settings["network"] == "tcp+tls" and log_format.startswith(
+            "rfc5424"
+        )
+        return [b"%d %b" % (len(message), message) if uses_octet_counting else message]

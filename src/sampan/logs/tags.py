@@ -17,7 +17,7 @@ from sampan.lib.gotemplate.values import GoStruct
 DEFAULT_TAG = "{{.ID}}"
 
 
-class LogTagFacts(Struct, frozen=True, kw_only=True):
+class LogTagContext(Struct, frozen=True, kw_only=True):
     """The container data available to tag templates. `image_id` begins with `sha256:`."""
 
     id: str
@@ -32,7 +32,7 @@ class LogTagFacts(Struct, frozen=True, kw_only=True):
     created: str = ""  # RFC 3339, in UTC
     argv: Sequence[str] = ()
 
-    def fields(self) -> dict[str, object]:
+    def to_template_fields(self) -> dict[str, object]:
         return {
             "ID": self.id[:12],
             "FullID": self.id,
@@ -54,7 +54,7 @@ class LogTagFacts(Struct, frozen=True, kw_only=True):
 
 
 # Placeholder values for validating a template.
-SAMPLE = LogTagFacts(
+SAMPLE_CONTEXT = LogTagContext(
     id="0" * 64,
     name="name",
     image_id=f"sha256:{'0' * 64}",
@@ -69,23 +69,27 @@ SAMPLE = LogTagFacts(
 
 
 class BadTag(InvalidArgument):
-    def __init__(self, why: str) -> None:
-        named = why.replace("template: :", "template: log-tag:", 1)  # parsing doesn't know the name
-        super().__init__(f"failed to initialize logging driver: {named}")
+    def __init__(self, reason: str) -> None:
+        # Parsing doesn't know the name.
+        message = reason.replace("template: :", "template: log-tag:", 1)
+        super().__init__(f"failed to initialize logging driver: {message}")
 
 
-def render(template: str, facts: LogTagFacts) -> str:
+def render(template: str, context: LogTagContext) -> str:
     """Render a tag's template for a container. Raises InvalidArgument."""
-    fields = facts.fields() | {"ContainerLabels": facts.labels, "ContainerEnv": facts.env}
+    fields = context.to_template_fields() | {
+        "ContainerLabels": context.labels,
+        "ContainerEnv": context.env,
+    }
     try:
         return Template(template, name="log-tag").render(GoStruct(fields))
     except TemplateError as error:
         raise BadTag(str(error)) from error
 
 
-def render_tag(options: Mapping[str, str], facts: LogTagFacts) -> str:
+def render_tag(options: Mapping[str, str], context: LogTagContext) -> str:
     """Render the option `tag`, by default the short container id, for a remote driver."""
-    return render(options.get("tag") or DEFAULT_TAG, facts)
+    return render(options.get("tag") or DEFAULT_TAG, context)
 
 
 def compile_pattern(text: str) -> re.Pattern[str]:
@@ -96,29 +100,32 @@ def compile_pattern(text: str) -> re.Pattern[str]:
         raise InvalidArgument(f"invalid regular expression '{text}': {error}") from error
 
 
-def select_attributes(options: Mapping[str, str], facts: LogTagFacts) -> dict[str, str]:
+def select_attributes(options: Mapping[str, str], context: LogTagContext) -> dict[str, str]:
     """Return the labels and environment variables that the log options select.
 
     The options are `labels`, `env`, `labels-regex` and `env-regex`.
     """
     attributes: dict[str, str] = {}
-    for names, source in ((options.get("labels"), facts.labels), (options.get("env"), facts.env)):
+    for names, source in (
+        (options.get("labels"), context.labels),
+        (options.get("env"), context.env),
+    ):
         for name in (names or "").split(","):
             if name.strip() in source:
                 attributes[name.strip()] = source[name.strip()]
     for regex, source in (
-        (options.get("labels-regex"), facts.labels),
-        (options.get("env-regex"), facts.env),
+        (options.get("labels-regex"), context.labels),
+        (options.get("env-regex"), context.env),
     ):
         if regex:
-            wanted = compile_pattern(regex)
-            attributes.update({name: text for name, text in source.items() if wanted.search(name)})
+            pattern = compile_pattern(regex)
+            attributes.update({name: text for name, text in source.items() if pattern.search(name)})
     return attributes
 
 
-def build_attributes(options: Mapping[str, str], facts: LogTagFacts) -> dict[str, str]:
+def build_attributes(options: Mapping[str, str], context: LogTagContext) -> dict[str, str]:
     """Return the `attrs` of json-file records: `select_attributes`, plus the tag if set."""
-    attributes = select_attributes(options, facts)
+    attributes = select_attributes(options, context)
     if tag := options.get("tag"):
-        attributes["tag"] = render(tag, facts)
+        attributes["tag"] = render(tag, context)
     return attributes

@@ -203,9 +203,9 @@ async def test_a_webhook_s_answer_and_an_external_ca_are_read(front):
 @EVERYWHERE
 @pytest.mark.parametrize("driver", ["splunk", "awslogs"])
 def test_log_drivers_deliver_and_report_refusals(front, driver, site, tmp_path, monkeypatch):
-    monkeypatch.setattr(HttpDestination, "pauses_s", (0.02, 0.02))
+    monkeypatch.setattr(HttpDestination, "retry_delays_s", (0.02, 0.02))
     monkeypatch.setattr("sampan.logs.sender.TICK_S", 0.01)
-    monkeypatch.setattr("sampan.logs.sender.LEAST_FREE_BYTES", 0)
+    monkeypatch.setattr("sampan.logs.sender.MIN_FREE_BYTES", 0)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
     url = f"https://{front.host}"

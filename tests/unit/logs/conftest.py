@@ -19,9 +19,9 @@ def stack():
 def start(tmp_path, monkeypatch, stack):
     """Start a monitor's queue and a sender, for a driver and its options."""
     monkeypatch.setattr(sender, "TICK_S", 0.01)
-    monkeypatch.setattr(sender, "HANDOVER_S", 0.01)
-    monkeypatch.setattr(sender, "LEAST_FREE_BYTES", 0)
-    monkeypatch.setattr(HttpDestination, "pauses_s", (0.02, 0.02))
+    monkeypatch.setattr(sender, "SHUTDOWN_GRACE_S", 0.01)
+    monkeypatch.setattr(sender, "MIN_FREE_BYTES", 0)
+    monkeypatch.setattr(HttpDestination, "retry_delays_s", (0.02, 0.02))
     return lambda *args, **options: stack.enter_context(
         closing(Pipeline(tmp_path / "queues", *args, **options))
     )

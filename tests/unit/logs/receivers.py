@@ -10,9 +10,9 @@ from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 from sampan.logs import drivers
-from sampan.logs.remotes import REMOTES
+from sampan.logs.remotes import REMOTE_DRIVERS
 from sampan.logs.sender import LogSender
-from sampan.logs.tags import LogTagFacts
+from sampan.logs.tags import LogTagContext
 from sampan.runtime.monitor.logqueue import QueueWriter
 from sampan.runtime.monitor.loop import Loop
 
@@ -25,12 +25,12 @@ class Pipeline:
 
     def __init__(self, root, driver, overrides=(), **options):
         given = {name.replace("_", "-"): text for name, text in options.items()}
-        drivers.check(driver, given)
+        drivers.check_log_options(driver, given)
         self.folder = root / "box"
         self.settings = {"driver": driver, "queue": str(self.folder), "buffer_bytes": 64 << 20}
         self.settings |= {
             "drops": False,
-            **REMOTES[driver].settings(given, FACTS),
+            **REMOTE_DRIVERS[driver].settings(given, FACTS),
             **dict(overrides),
         }
         root.mkdir()
@@ -143,7 +143,7 @@ def make_certificate(folder):
     return folder
 
 
-FACTS = LogTagFacts(
+FACTS = LogTagContext(
     id="0123456789abcdef" * 4,
     name="box",
     image_id="sha256:fe",

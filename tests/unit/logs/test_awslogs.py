@@ -136,11 +136,11 @@ def test_keys_are_also_found_in_the_file_of_aws_tools(tmp_path, monkeypatch):
     )
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.delenv("AWS_PROFILE", raising=False)
-    assert awssign.find_keys() == ("a", "b", "")
+    assert awssign.read_static_credentials() == ("a", "b", "")
     monkeypatch.setenv("AWS_PROFILE", "work")
-    assert awssign.find_keys() == ("c", "d", "e=")
+    assert awssign.read_static_credentials() == ("c", "d", "e=")
     monkeypatch.setenv("HOME", "/nosuch")
-    assert awssign.find_keys() == ("", "", "")
+    assert awssign.read_static_credentials() == ("", "", "")
 
 
 class InstanceRoles(WebServer):
@@ -163,4 +163,4 @@ def test_the_role_of_the_instance_is_used_where_botocore_is_installed(aws, tmp_p
     assert "Credential=of-role/" in headers["Authorization"]
     assert headers["X-Amz-Security-Token"] == "session"
     monkeypatch.setitem(sys.modules, "botocore.session", None)
-    assert awssign.KeyFinder().find() == ("", "", "")
+    assert awssign.AwsCredentialsProvider().find() == ("", "", "")

@@ -5,8 +5,8 @@ from sampan.logs.drivers import (
     DRIVERS,
     Buffering,
     RotationSettings,
-    check,
     check_defaults,
+    check_log_options,
     has_log_file,
     parse_buffering,
     parse_rotation,
@@ -98,7 +98,7 @@ def _no_region(monkeypatch):
 )
 def test_impossible_options_are_refused(driver, options, text):
     with pytest.raises(InvalidArgument) as failure:
-        check(driver, options)
+        check_log_options(driver, options)
     assert text in failure.value.message
 
 
@@ -127,7 +127,7 @@ def test_the_daemons_own_options_may_be_completed_by_containers():
     ],
 )
 def test_rotation(driver, options, size, files, compress):
-    check(driver, options)
+    check_log_options(driver, options)
     expected = RotationSettings(max_size_bytes=size, max_files=files, compress=compress)
     assert parse_rotation(driver, options) == expected
 

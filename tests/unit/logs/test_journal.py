@@ -84,7 +84,7 @@ def test_what_journalctl_complains_of_is_told(stub):
     with pytest.raises(JournalFailed, match="no such journal"):
         asyncio.run(read(stub("sys.exit('no such journal')")))
     with pytest.raises(NoJournal, match="does not support reading"):
-        JournalReader(["/nonexistent/journalctl"]).check()
+        JournalReader(["/nonexistent/journalctl"]).check_installed()
 
 
 async def test_following_ends_with_the_container_and_misses_nothing(stub):

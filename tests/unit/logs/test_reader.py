@@ -7,8 +7,8 @@ import pytest
 
 from sampan.lib.go.gotime import format_ns
 from sampan.logs import reader
-from sampan.logs.handover import Handover
-from sampan.logs.reader import follow
+from sampan.logs.handover import FollowerLinks
+from sampan.logs.reader import follow_log
 from sampan.runtime.monitor import rotation
 from sampan.runtime.monitor.logfile import LogFile
 
@@ -27,7 +27,7 @@ def numbers(records):
 
 
 def read(path, **options):
-    return [record for batch in reader.read(path, **options) for record in batch]
+    return [record for batch in reader.read_log(path, **options) for record in batch]
 
 
 def write(path, count, *, start=0, **options):
@@ -62,7 +62,7 @@ def test_tail_and_since_begin_in_the_right_file(path, options):
 @pytest.mark.parametrize("options", ROTATIONS)
 def test_lines_that_are_written_during_a_read_are_not_part_of_it(path, options, tail):
     write(path, 100, **options)
-    batches = reader.read(path, tail=tail)
+    batches = reader.read_log(path, tail=tail)
     batch = next(batches)
     write(path, 5, start=100, **options)
     batch += [record for batch in batches for record in batch]
@@ -118,7 +118,7 @@ def gather(path, writer=lambda: asyncio.sleep(0), **options):
             stop.set_result(None)
 
         task = asyncio.create_task(work())
-        batches = [batch async for batch in follow(path, stop=stop, **options)]
+        batches = [batch async for batch in follow_log(path, stop=stop, **options)]
         await task
         return [record for batch in batches for record in batch]
 
@@ -196,7 +196,7 @@ def test_what_a_killed_follower_kept_goes_with_the_next_follower_or_rotation(pat
 
 def test_a_follower_that_reads_nothing_keeps_a_bounded_number_of_files(path, monkeypatch):
     monkeypatch.setattr(rotation, "LAG_FILES", 4)
-    handover = Handover(path)
+    handover = FollowerLinks(path)
     write(path, 300, max_size_bytes=1000, max_files=2)
     (folder,) = path.parent.glob("*.follower-*")
     assert len(list(folder.iterdir())) == 4

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from sampan.logs.syslog import LOCAL_SYSLOG, parse_address, parse_facility
+from sampan.logs.syslog import LOCAL_SYSLOG_PATHS, parse_address, parse_facility
 from unit.logs.receivers import StreamReceiver, receive
 
 HOST = re.escape(os.uname().nodename)
@@ -17,7 +17,7 @@ ZONE = r"(Z|[+-]\d\d:\d\d)"
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("", ["unixgram", LOCAL_SYSLOG]),
+        ("", ["unixgram", LOCAL_SYSLOG_PATHS]),
         ("unix:///a/b", ["unix", ("/a/b",)]),
         ("unixgram:///a/b", ["unixgram", ("/a/b",)]),
         ("udp://10.0.0.1:1514", ["udp", "10.0.0.1", 1514]),

@@ -1,9 +1,9 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.logs.tags import LogTagFacts, build_attributes, render
+from sampan.logs.tags import LogTagContext, build_attributes, render
 
-FACTS = LogTagFacts(
+FACTS = LogTagContext(
     id="0123456789abcdef",
     name="box",
     image_id="sha256:fedcba9876543210",

@@ -238,7 +238,7 @@ class Creator(ContainerOperation, kw_only=True):
         seccomp = security_options.find(host.SecurityOpt, "seccomp")
         if seccomp and seccomp not in {UNCONFINED, BUILTIN}:
             check_profile(seccomp)
-        drivers.check(host.LogConfig.Type, host.LogConfig.Config or {})
+        drivers.check_log_options(host.LogConfig.Type, host.LogConfig.Config or {})
         profile = security_options.find(host.SecurityOpt, "apparmor")
         warnings = apparmor.check(profile, supported=self.host_limits.apparmor)
         return [*warnings, *limits.check(host, self.host_limits)]

@@ -58,7 +58,7 @@ class ContainerLogs(ContainerOperation, kw_only=True):
     def _check_readable(self, container: Container) -> None:
         """Raise Unsupported if the container's log driver can't be read."""
         if _is_in_journal(container):
-            self.journal.check()
+            self.journal.check_installed()
         elif not container.log_path:
             raise Unsupported("configured logging driver does not support reading")
 
@@ -68,7 +68,7 @@ class ContainerLogs(ContainerOperation, kw_only=True):
         """Yield the container's log in batches of records. Raises Unsupported."""
         self._check_readable(container)
         if not (options.follow or _is_in_journal(container)):
-            stored = reader.read(Path(container.log_path), **_make_reader_options(options))
+            stored = reader.read_log(Path(container.log_path), **_make_reader_options(options))
             while batch := await self.workers.run(next, stored, None):
                 yield batch
             return
@@ -98,7 +98,7 @@ class ContainerLogs(ContainerOperation, kw_only=True):
             async for batch in self._read_live(container, options):
                 yield renderer.render_batch(batch)
         elif container.log_path:
-            stored = reader.read(Path(container.log_path), **_make_reader_options(options))
+            stored = reader.read_log(Path(container.log_path), **_make_reader_options(options))
             while chunk := await self.workers.run(renderer.render_chunk, stored):
                 yield chunk
 
@@ -110,7 +110,7 @@ class ContainerLogs(ContainerOperation, kw_only=True):
         reader_options = _make_reader_options(options)
         try:
             if not _is_in_journal(container):
-                async for batch in reader.follow(
+                async for batch in reader.follow_log(
                     Path(container.log_path), **reader_options, stop=exited
                 ):
                     yield batch
@@ -193,7 +193,7 @@ class _Renderer:
         """Prefix a record with the requested timestamp and details, unless it continues a line."""
         line = record.line
         is_mid_line = self._is_mid_line.get(record.stream, False)
-        self._is_mid_line[record.stream] = record.goes_on
+        self._is_mid_line[record.stream] = record.is_partial
         if is_mid_line:
             return line
         if self._options.details:

@@ -11,7 +11,7 @@ from sampan.engine.containers.record import Container
 from sampan.lib.go.gotime import format_ns
 from sampan.lib.ids import ContainerId
 from sampan.logs import drivers, tags
-from sampan.logs.remotes import REMOTES
+from sampan.logs.remotes import REMOTE_DRIVERS
 from sampan.runtime.runtimes import Runtimes
 from sampan.runtime.task_spec import ContainerTaskSpec, LogTarget, RemoteLog
 
@@ -56,12 +56,12 @@ def make_log_target(container: Container) -> LogTarget | RemoteLog | None:
     settings = container.host.LogConfig
     options = settings.Config or {}
     file = _make_file_target(container, options) if container.log_path else None
-    if settings.Type not in REMOTES:
+    if settings.Type not in REMOTE_DRIVERS:
         return file
     buffering = drivers.parse_buffering(options)
     return RemoteLog(
         driver=settings.Type,
-        settings=REMOTES[settings.Type].settings(options, _make_log_tag_input(container)),
+        settings=REMOTE_DRIVERS[settings.Type].settings(options, _make_log_tag_input(container)),
         buffer_bytes=buffering.size_bytes,
         drops=buffering.drops,
         cache=file,
@@ -82,8 +82,8 @@ def _make_file_target(container: Container, options: Mapping[str, str]) -> LogTa
     )
 
 
-def _make_log_tag_input(container: Container) -> tags.LogTagFacts:
-    return tags.LogTagFacts(
+def _make_log_tag_input(container: Container) -> tags.LogTagContext:
+    return tags.LogTagContext(
         id=container.id,
         name=container.name,
         image_id=container.image_id,

@@ -20,7 +20,7 @@ from sampan.engine.images.platforms import find_manifest
 from sampan.errors import NotFound
 from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
-from sampan.logs.drivers import is_file_shown
+from sampan.logs.drivers import is_log_path_exposed
 from sampan.network.model import BRIDGE
 from sampan.runtime.spec import apparmor, security_options
 from sampan.store.images import ImageStore
@@ -88,7 +88,7 @@ class Inspector(ContainerOperation, kw_only=True):
             ResolvConfPath=str(self.paths.resolv_conf(owner_id)) if has_files else "",
             HostnamePath=str(self.paths.hostname(owner_id)) if has_files else "",
             HostsPath=str(self.paths.hosts(owner_id)) if has_files else "",
-            LogPath=container.log_path if has_files and is_file_shown(log_driver) else "",
+            LogPath=container.log_path if has_files and is_log_path_exposed(log_driver) else "",
             Name=f"/{container.name}",
             RestartCount=container.restart_count,
             Driver=container.driver,
