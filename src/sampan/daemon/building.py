@@ -144,7 +144,7 @@ def _make_routes(
         files=FilesExporter(builds=builds, sessions=sessions, workers=workers),
         deliverer=ResultSender(**storage.stores, pusher=images.pusher, sessions=sessions),
     )
-    worker = WorkerDescription(mechanisms.network.host_gateways)
+    worker = WorkerDescription(mechanisms.network.list_host_gateways)
     bridge = Bridge(
         jobs=BuildJobs(builds, sessions),
         posted=posted,

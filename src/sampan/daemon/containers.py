@@ -257,7 +257,9 @@ class ContainerWiring:
             images=core.storage.images,
             pull=pull,
         )
-        self._gate = UpdateGate(**self._shared, find_sandbox=self._mechanisms.network.sandbox_path)
+        self._gate = UpdateGate(
+            **self._shared, find_sandbox=self._mechanisms.network.get_sandbox_path
+        )
         return self.kept_tags, self.sockets, make_domain_targets(core), self._gate
 
     def _make_resources(self) -> None:

@@ -20,7 +20,7 @@ from sampan.lib import needs
 from sampan.lib.log import fields
 from sampan.linux.cgroups import CgroupLayout, mount_missing_controllers
 from sampan.linux.privileges import read_privileges
-from sampan.network.model import DEFAULT_ADDRESS_POOLS, NameSettings, NetworkSettings
+from sampan.network.model import DEFAULT_ADDRESS_POOLS, DnsDefaults, NetworkSettings
 from sampan.network.service import NodeNetworking
 from sampan.runtime.monitor_client import share_answer
 from sampan.runtime.runtimes import OciRuntime, Runtimes
@@ -145,9 +145,9 @@ def list_configured_runtimes(config: DaemonConfig) -> dict[str, OciRuntime]:
     }
 
 
-def make_dns_settings(config: DaemonConfig) -> NameSettings:
+def make_dns_settings(config: DaemonConfig) -> DnsDefaults:
     """Collect the daemon's DNS servers, search domains and options."""
-    return NameSettings(config.dns, config.dns_search, config.dns_opts)
+    return DnsDefaults(config.dns, config.dns_search, config.dns_opts)
 
 
 def make_network_settings(config: DaemonConfig, instance: Instance) -> NetworkSettings:

@@ -32,7 +32,7 @@ from sampan.network.model import (
     Pool,
     SandboxEndpoint,
 )
-from sampan.network.options import parse_truth
+from sampan.network.options import parse_bool_option
 from sampan.network.service import NodeNetworking
 from sampan.wire.filters import Filters, InvalidFilter
 from sampan.wire.networks import (
@@ -71,7 +71,7 @@ class LocalNetworks(Collaborator, kw_only=True):
         check_length("network name", request.Name)
         if self.is_in_swarm(name := request.Name.strip()):
             raise AlreadyExists(f"network with name {name} already exists")
-        defaults = self.service.default_options(request.Driver or BRIDGE)
+        defaults = self.service.get_default_options(request.Driver or BRIDGE)
         network = await self.service.create(_make_spec(request, defaults))
         self._publish("create", network)
         warnings = await self.service.list_warnings(network)
@@ -105,7 +105,7 @@ class LocalNetworks(Collaborator, kw_only=True):
 
     async def is_dangling(self, network: LocalNetwork) -> bool:
         """Return whether a user-defined network has no running container."""
-        return not network.predefined and not await self.service.containers_on(network.id)
+        return not network.predefined and not await self.service.list_endpoints(network.id)
 
     async def remove(self, reference: str) -> None:
         """Remove a network, keeping it in the trash if eligible.
@@ -206,7 +206,7 @@ class LocalNetworks(Collaborator, kw_only=True):
         return NetworksPruned(NetworksDeleted=removed or None)
 
     async def _describe_containers_on(self, network: LocalNetwork) -> dict[str, NetworkContainer]:
-        endpoints = await self.service.containers_on(network.id)
+        endpoints = await self.service.list_endpoints(network.id)
         return {
             container_id: _describe_container(
                 # Internal sandboxes and gateway bridge endpoints have no container name.
@@ -310,7 +310,7 @@ def _resolve_flag(options: dict[str, str], option: str, requested: bool | None) 
     if requested is not None:
         options.pop(option, None)
         return requested
-    return parse_truth(option, options[option]) if option in options else None
+    return parse_bool_option(option, options[option]) if option in options else None
 
 
 def _matches(network: LocalNetwork, filters: Filters) -> bool:

@@ -76,7 +76,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
 
     async def resume_paused(self) -> None:
         """Unpause the containers that an earlier version paused for a copy. Call at startup."""
-        for identifier, _ in await self.workers.run(self.paused.all):
+        for identifier, _ in await self.workers.run(self.paused.list_all):
             with suppress(Conflict, NotFound):
                 await self.pauser.unpause(identifier)
             await self.workers.run(self.paused.remove, identifier)

@@ -28,7 +28,7 @@ from sampan.network.bridge.attachments import EndpointDevices
 from sampan.network.bridge.gwbridge import GatewayBridge
 from sampan.network.bridge.provision import Provisioner
 from sampan.network.dns import dns_rules
-from sampan.network.dns.table import HOST_NAMES, NameTable, View
+from sampan.network.dns.table import HOST_NAMES, DnsView, NameTable
 from sampan.network.ipam import NetworkAddresses
 from sampan.network.model import (
     BRIDGE,
@@ -43,10 +43,10 @@ from sampan.network.model import (
     SandboxEndpoint,
 )
 from sampan.network.networks import NetworkTable
-from sampan.network.overlay.attacher import NoPlace
-from sampan.network.overlay.return_routes import ReturnWays
+from sampan.network.overlay.attacher import AddressPending
+from sampan.network.overlay.return_routes import ReturnRoutes
 from sampan.network.overlay.vips import VirtualAddresses
-from sampan.network.pending_endpoints import UnsettledEndpoints
+from sampan.network.pending_endpoints import PendingEndpoints
 from sampan.network.permanent import PermanentAddresses
 from sampan.network.ports.publisher import PortPublisher, PortTarget
 
@@ -58,7 +58,7 @@ class Sandbox(Struct):
 
     path: Path
     endpoints: dict[str, SandboxEndpoint] = field(default_factory=dict)  # by network id
-    view: View = field(default_factory=View)
+    view: DnsView = field(default_factory=DnsView)
 
 
 class EndpointMissing(Internal):
@@ -76,9 +76,9 @@ class SandboxController:
         attachments: EndpointDevices,
         publisher: PortPublisher,
         names: NameTable,
-        outlets: GatewayBridge,
+        gwbridge: GatewayBridge,
         vips: VirtualAddresses,
-        ways: ReturnWays,
+        return_routes: ReturnRoutes,
         addresses: NetworkAddresses,
         find_host_address: Callable[[], str],
     ) -> None:
@@ -90,19 +90,19 @@ class SandboxController:
         self._attachments = attachments
         self._publisher = publisher
         self._names = names
-        self._outlets = outlets
+        self._gwbridge = gwbridge
         self._vips = vips
-        self._ways = ways
-        self.permanent = PermanentAddresses(settings, addresses, self.containers_on)
-        self._unsettled = UnsettledEndpoints(settings.unsettled_root)
+        self._return_routes = return_routes
+        self.permanent = PermanentAddresses(settings, addresses, self.list_endpoints)
+        self._pending = PendingEndpoints(settings.pending_root)
         self._sandboxes: dict[str, Sandbox] = {}
 
-    def view(self, container_id: str) -> View:
+    def get_dns_view(self, container_id: str) -> DnsView:
         """Return the networks and names that the container's resolver sees. Thread-safe."""
         netns = self._sandboxes.get(container_id)
-        return netns.view if netns else View()
+        return netns.view if netns else DnsView()
 
-    def containers_on(self, network_id: str) -> dict[str, SandboxEndpoint]:
+    def list_endpoints(self, network_id: str) -> dict[str, SandboxEndpoint]:
         """Return the endpoints in a network, by container id."""
         return {
             container_id: netns.endpoints[network_id]
@@ -110,16 +110,16 @@ class SandboxController:
             if network_id in netns.endpoints
         }
 
-    def remove_network(self, text: str) -> LocalNetwork:
+    def remove_network(self, identifier: str) -> LocalNetwork:
         """Remove and return the network with this id, name or id prefix.
 
         Raises NoSuchNetwork, NetworkInUse, or Denied for a predefined network.
         """
-        network = self._table.get(text)
-        users = self.containers_on(network.id)
+        network = self._table.get(identifier)
+        users = self.list_endpoints(network.id)
         if users and not network.predefined:
-            shorts = {end.id[:12]: end.container_name for end in users.values()}
-            raise NetworkInUse(network, shorts)
+            names_by_id = {endpoint.id[:12]: endpoint.container_name for endpoint in users.values()}
+            raise NetworkInUse(network, names_by_id)
         self._provisioner.remove(network)
         return network
 
@@ -128,43 +128,47 @@ class SandboxController:
 
         Unknown and predefined networks are skipped.
         """
-        known = [network for identifier in identifiers if (network := self._table.find(identifier))]
-        free = [
-            network
-            for network in known
-            if not network.predefined and not self.containers_on(network.id)
+        networks = [
+            network for identifier in identifiers if (network := self._table.find(identifier))
         ]
-        return self._provisioner.remove_many(free)
+        unused = [
+            network
+            for network in networks
+            if not network.predefined and not self.list_endpoints(network.id)
+        ]
+        return self._provisioner.remove_many(unused)
 
     # --- sandboxes ---------------------------------------------------------------------------
 
     def create_sandbox(
-        self, container_id: str, make: namespaces.NetnsFactory | None = None
+        self, container_id: str, factory: namespaces.NetnsFactory | None = None
     ) -> Path:
         """Create the container's network namespace, replacing an old one; return its path."""
-        path = self.sandbox_path(container_id)
+        path = self.get_sandbox_path(container_id)
         if container_id in self._sandboxes:
             self.destroy(container_id)
         namespaces.remove_netns(path)
-        sandbox.create_sandbox(path, make, self._settings.sysctls.items())
+        sandbox.create_sandbox(path, factory, self._settings.sysctls.items())
         self._sandboxes[container_id] = Sandbox(path)
         return path
 
     def destroy(self, container_id: str) -> None:
         """Release the ports, names and addresses, and remove the namespace. Idempotent."""
         netns = self._sandboxes.pop(container_id, None)
-        with ExitStack() as steps:  # all steps run, in reverse order, even if one fails
-            steps.callback(self._vips.forget, container_id)
-            steps.callback(self.permanent.forget, container_id)
-            steps.callback(namespaces.remove_netns, self.sandbox_path(container_id))
+        with ExitStack() as cleanup:  # all steps run, in reverse order, even if one fails
+            cleanup.callback(self._vips.forget_container, container_id)
+            cleanup.callback(self.permanent.forget, container_id)
+            cleanup.callback(namespaces.remove_netns, self.get_sandbox_path(container_id))
             for endpoint in netns.endpoints.values() if netns else ():
-                steps.callback(self._release, self.sandbox_path(container_id), endpoint)
-            steps.callback(self._publisher.withdraw, container_id)
+                cleanup.callback(
+                    self._release_endpoint, self.get_sandbox_path(container_id), endpoint
+                )
+            cleanup.callback(self._publisher.withdraw, container_id)
 
-    def _release(self, path: Path, endpoint: SandboxEndpoint) -> None:
+    def _release_endpoint(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Remove the endpoint's DNS names and free its addresses, before its sandbox is removed."""
         self._names.remove(endpoint)
-        self._attachments.abandon(path, endpoint)
+        self._attachments.release_before_destroy(path, endpoint)
         self.permanent.refresh(endpoint.network_id)
 
     def open_name_server(
@@ -174,12 +178,12 @@ class SandboxController:
         path = self._sandboxes[container_id].path
         return dns_rules.open_name_server(path, visible=visible, restored=restored)
 
-    def sandbox_path(self, container_id: str) -> Path:
+    def get_sandbox_path(self, container_id: str) -> Path:
         return self._settings.netns_root / container_id
 
     # --- endpoints ---------------------------------------------------------------------------
 
-    def check(self, request: EndpointRequest) -> None:
+    def check_request(self, request: EndpointRequest) -> None:
         """Raise InvalidArgument or Denied for a request that its network can't satisfy."""
         endpoints.check_request(self._table.get(request.network_id), request)
 
@@ -189,20 +193,20 @@ class SandboxController:
         container_name: str,
         request: EndpointRequest,
         *,
-        is_noted: bool = False,
+        record_pending: bool = False,
     ) -> SandboxEndpoint:
         """Connect the container to a network; undo everything if one step fails.
 
         With `record_pending`, the next daemon reverts it unless `clear_pending` was called.
 
-        Raises Denied if the container is already connected, and NoPlace for an overlay request
-        without an address, which only the swarm can allocate.
+        Raises Denied if the container is already connected, and AddressPending for an overlay
+        request without an address, which only the swarm can allocate.
         """
         network = self._table.get(request.network_id)
         endpoints.check_request(network, request)
         if network.driver == OVERLAY and not request.ipv4:
-            raise NoPlace
-        path = self.sandbox_path(container_id)
+            raise AddressPending
+        path = self.get_sandbox_path(container_id)
         netns = self._sandboxes.setdefault(container_id, Sandbox(path))
         if network.id in netns.endpoints:
             raise Denied(
@@ -221,63 +225,73 @@ class SandboxController:
             container_name=container_name,
             driver=network.driver,
         )
-        present = list(netns.endpoints.values())
-        note = partial(self._unsettled.note, container_id) if is_noted else lambda _: None
+        attached = list(netns.endpoints.values())
+        on_planned = (
+            partial(self._pending.record, container_id) if record_pending else lambda _: None
+        )
         with ExitStack() as undo:
-            if network.addressed:
-                others = self.containers_on(network.id).values()
+            if network.has_interfaces:
+                others = self.list_endpoints(network.id).values()
                 endpoint = self._attachments.attach(
-                    netns.path, present, network, endpoint, request, others=others, announce=note
+                    netns.path,
+                    attached,
+                    network,
+                    endpoint,
+                    request,
+                    others=others,
+                    on_planned=on_planned,
                 )
-                undo.callback(self._attachments.withdraw, netns.path, present, endpoint)
-            undo.callback(self._forget, netns, endpoint)
+                undo.callback(self._attachments.undo_attach, netns.path, attached, endpoint)
+            undo.callback(self._unregister_endpoint, netns, endpoint)
             if network.driver == OVERLAY:
                 undo.callback(self._vips.leave, container_id, netns.path, network.id)
-                self._vips.enter(container_id, netns.path, network.id)
-                self._ways.enter(container_id, endpoint)
-            self._enter(container_id, netns, endpoint)
-            self._ensure_outlet(container_id, netns)
+                self._vips.join(container_id, netns.path, network.id)
+                self._return_routes.write_sandbox(container_id, endpoint)
+            self._register_endpoint(container_id, netns, endpoint)
+            self._sync_gwbridge_endpoint(container_id, netns)
             self.permanent.refresh(network.id)
             undo.pop_all()
         return endpoint
 
-    def _ensure_outlet(self, container_id: str, netns: Sandbox) -> None:
+    def _sync_gwbridge_endpoint(self, container_id: str, netns: Sandbox) -> None:
         """Connect the sandbox to docker_gwbridge or disconnect it, as its overlay networks need."""
-        present = list(netns.endpoints.values())
-        outlet = self._outlets.find(present)
-        wanted = self._outlets.is_needed(present)
-        if wanted and endpoints.find_gateway_endpoint(present) is None:
-            outlet = self._outlets.attach(container_id, netns.path, present)
-            self._enter(container_id, netns, outlet)
-        elif outlet and not wanted:
-            self._take_out(container_id, netns, outlet)
+        attached = list(netns.endpoints.values())
+        gw_endpoint = self._gwbridge.find(attached)
+        is_needed = self._gwbridge.is_needed(attached)
+        if is_needed and endpoints.find_gateway_endpoint(attached) is None:
+            gw_endpoint = self._gwbridge.attach(container_id, netns.path, attached)
+            self._register_endpoint(container_id, netns, gw_endpoint)
+        elif gw_endpoint and not is_needed:
+            self._remove_endpoint(container_id, netns, gw_endpoint)
 
-    def _forget(self, netns: Sandbox, endpoint: SandboxEndpoint) -> None:
+    def _unregister_endpoint(self, netns: Sandbox, endpoint: SandboxEndpoint) -> None:
         """Drop the endpoint from the sandbox's record and from the DNS names."""
         netns.endpoints.pop(endpoint.network_id, None)
         self._names.remove(endpoint)
         self._refresh_view(netns)
 
-    def _enter(self, container_id: str, netns: Sandbox, endpoint: SandboxEndpoint) -> None:
+    def _register_endpoint(
+        self, container_id: str, netns: Sandbox, endpoint: SandboxEndpoint
+    ) -> None:
         """Record an attached endpoint, register its names, and give ports a target if needed."""
         netns.endpoints[endpoint.network_id] = endpoint
         if endpoint.dns_names:
             self._names.add(endpoint)
         self._refresh_view(netns)
-        led = self._publisher.target(container_id)
-        wanted = self._choose_ports_target(netns)
-        target = PortTarget(led.ipv4 or wanted.ipv4, led.ipv6 or wanted.ipv6)
+        current = self._publisher.get_target(container_id)
+        preferred = self._choose_ports_target(netns)
+        target = PortTarget(current.ipv4 or preferred.ipv4, current.ipv6 or preferred.ipv6)
         self._publisher.redirect(container_id, target)
 
-    def announce_leave(self, container_id: str, network_id: str) -> None:
+    def record_pending_leave(self, container_id: str, network_id: str) -> None:
         """Record on disk that the endpoint is being removed, so that the next daemon can finish."""
         netns = self._sandboxes.get(container_id)
         if netns is not None and network_id in netns.endpoints:
-            self._unsettled.note(container_id, netns.endpoints[network_id])
+            self._pending.record(container_id, netns.endpoints[network_id])
 
-    def settle(self, container_id: str) -> None:
+    def clear_pending(self, container_id: str) -> None:
         """Delete the pending-endpoint record; call it once the container's record is up to date."""
-        self._unsettled.settle(container_id)
+        self._pending.clear(container_id)
 
     def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
         """Disconnect the container from a network; return the endpoint. Raises EndpointMissing."""
@@ -286,49 +300,56 @@ class SandboxController:
         if netns is None or network.id not in netns.endpoints:
             raise EndpointMissing(container_id, network)
         endpoint = netns.endpoints[network.id]
-        self._take_out(container_id, netns, endpoint)
+        self._remove_endpoint(container_id, netns, endpoint)
         if network.driver == OVERLAY:
             self._vips.leave(container_id, netns.path, network.id)
         self.permanent.leave(container_id, network.id)
-        self._ensure_outlet(container_id, netns)
-        self.settle(container_id)
+        self._sync_gwbridge_endpoint(container_id, netns)
+        self.clear_pending(container_id)
         return endpoint
 
-    def _take_out(self, container_id: str, netns: Sandbox, endpoint: SandboxEndpoint) -> None:
+    def _remove_endpoint(
+        self, container_id: str, netns: Sandbox, endpoint: SandboxEndpoint
+    ) -> None:
         """Remove an endpoint from its sandbox; move its ports and routes to the others."""
         before = endpoints.list_default_routes(netns.endpoints.values())
-        self._forget(netns, endpoint)
-        led = set(self._publisher.target(container_id)) - {""}
-        if led & {endpoint.ipv4, endpoint.ipv6}:
+        self._unregister_endpoint(netns, endpoint)
+        current = set(self._publisher.get_target(container_id)) - {""}
+        if current & {endpoint.ipv4, endpoint.ipv6}:
             self._publisher.redirect(container_id, self._choose_ports_target(netns))
         self._attachments.detach(netns.path, endpoint)
         self._attachments.repair_routes(netns.path, before, netns.endpoints.values())
 
     def _choose_ports_target(self, netns: Sandbox) -> PortTarget:
         """Return the container's addresses on the bridges that have its default routes."""
-        ways = endpoints.choose_gateways(netns.endpoints.values())
-        four, six = (way if way and way.host_interface else None for way in map(ways.get, (4, 6)))
-        return PortTarget(four.ipv4 if four else "", six.ipv6 if six else "")
+        gateways = endpoints.choose_gateways(netns.endpoints.values())
+        v4, v6 = (
+            gateway if gateway and gateway.host_interface else None
+            for gateway in map(gateways.get, (4, 6))
+        )
+        return PortTarget(v4.ipv4 if v4 else "", v6.ipv6 if v6 else "")
 
     def _refresh_view(self, netns: Sandbox) -> None:
         """Recompute the networks, links and host names that the sandbox's resolver sees."""
-        networks = {end.network_id: end.network_name for end in netns.endpoints.values()}
-        links = {
-            (end.network_id, alias.lower()): name.lower()
-            for end in netns.endpoints.values()
-            for name, alias in end.links
+        networks = {
+            endpoint.network_id: endpoint.network_name for endpoint in netns.endpoints.values()
         }
-        outward = endpoints.find_gateway_endpoint(netns.endpoints.values()) is not None
-        netns.view = View(networks, links, outward, self._list_host_names(netns))
+        links = {
+            (endpoint.network_id, alias.lower()): name.lower()
+            for endpoint in netns.endpoints.values()
+            for name, alias in endpoint.links
+        }
+        has_egress = endpoints.find_gateway_endpoint(netns.endpoints.values()) is not None
+        netns.view = DnsView(networks, links, has_egress, self._list_host_names(netns))
 
     def _list_host_names(self, netns: Sandbox) -> dict[str, tuple[str, ...]]:
         """Return the DNS names of the host, with its addresses on the container's first bridge."""
         for endpoint in netns.endpoints.values():
             network = self._table.get(endpoint.network_id)
             if network.driver == BRIDGE:
-                own = tuple(pool.gateway for pool in network.live_pools if pool.gateway)
-                outer = "" if network.internal else self._find_host_address()
-                return dict.fromkeys(HOST_NAMES, (outer,) if outer else own)
+                gateways = tuple(pool.gateway for pool in network.enabled_pools if pool.gateway)
+                host_address = "" if network.internal else self._find_host_address()
+                return dict.fromkeys(HOST_NAMES, (host_address,) if host_address else gateways)
         return {}
 
     def rename(self, container_id: str, name: str) -> None:
@@ -336,9 +357,9 @@ class SandboxController:
         netns = self._sandboxes.get(container_id)
         if netns is None:
             return
-        outlet = self._outlets.find(netns.endpoints.values())
+        gw_endpoint = self._gwbridge.find(netns.endpoints.values())
         for network_id, endpoint in netns.endpoints.items():
-            if endpoint is outlet:
+            if endpoint is gw_endpoint:
                 continue
             netns.endpoints[network_id] = renamed = endpoints.rename(endpoint, name)
             if renamed.dns_names:
@@ -357,14 +378,14 @@ class SandboxController:
 
     def _get_host_ip(self, netns: Sandbox) -> str:
         """Return the default host IP for published ports, from the gateway network or the daemon."""
-        outward = endpoints.find_gateway_endpoint(netns.endpoints.values())
-        options = self._table.get(outward.network_id).options if outward else {}
+        gateway_endpoint = endpoints.find_gateway_endpoint(netns.endpoints.values())
+        options = self._table.get(gateway_endpoint.network_id).options if gateway_endpoint else {}
         return options.get(OPTION_HOST_IP) or self._settings.host_ip
 
-    def hand_over(
+    def transfer(
         self,
         source: str,
-        heir: str,
+        successor: str,
         changed: Mapping[str, SandboxEndpoint],
         requests: Sequence[PortRequest],
     ) -> tuple[PublishedPort, ...]:
@@ -373,11 +394,11 @@ class SandboxController:
         Also replaces the endpoints of both containers with those in `changed` (by endpoint id),
         which updates their names and virtual addresses.
         """
-        netns = self._sandboxes[heir]
+        netns = self._sandboxes[successor]
         ports = tuple[PublishedPort, ...]()
         if any(target := self._choose_ports_target(netns)):
             host_ip = self._get_host_ip(netns)
-            ports = self._publisher.hand_over(source, heir, target, requests, host_ip)
+            ports = self._publisher.transfer(source, successor, target, requests, host_ip)
         for affected in filter(
             None, (netns, self._sandboxes.get(source))
         ):  # the new container first, so that names resolve throughout
@@ -387,7 +408,7 @@ class SandboxController:
                     self._names.add(endpoint)
         for network_id, endpoint in netns.endpoints.items():
             if endpoint.virtual or endpoint.virtual6:
-                self.permanent.open(network_id)
+                self.permanent.enable(network_id)
             self.permanent.refresh(network_id)
         return ports
 
@@ -400,7 +421,7 @@ class SandboxController:
 
         A network that is gone, or couldn't be set up, is skipped.
         """
-        path = self.sandbox_path(container_id)
+        path = self.get_sandbox_path(container_id)
         if any(end.interface for end in restored) and not namespaces.is_netns(path):
             raise NotFound(f"the network sandbox of container {container_id} no longer exists")
         netns = self._sandboxes[container_id] = Sandbox(path)
@@ -408,41 +429,41 @@ class SandboxController:
             with suppress(NotFound, Unavailable):
                 network = self._table.get(endpoint.network_id)
                 self._attachments.adopt_existing(network, endpoint)
-                self._enter(container_id, netns, endpoint)
+                self._register_endpoint(container_id, netns, endpoint)
                 if network.driver == OVERLAY:
                     self._vips.adopt_existing(container_id, path, network.id)
-        undone = self._undo_unsettled(container_id, netns)
-        if (undone and undone.driver == OVERLAY) or self._outlets.is_needed(
+        undone = self._undo_pending(container_id, netns)
+        if (undone and undone.driver == OVERLAY) or self._gwbridge.is_needed(
             netns.endpoints.values()
         ):
-            self._restore_outlet(container_id, netns)
+            self._restore_gwbridge_endpoint(container_id, netns)
         self._publisher.restore(container_id, self._choose_ports_target(netns), ports)
 
-    def _undo_unsettled(self, container_id: str, netns: Sandbox) -> SandboxEndpoint | None:
+    def _undo_pending(self, container_id: str, netns: Sandbox) -> SandboxEndpoint | None:
         """Remove and return an endpoint that a killed daemon left pending."""
-        endpoint = self._unsettled.find(container_id)
-        present = list(netns.endpoints.values())
+        endpoint = self._pending.find(container_id)
+        attached = list(netns.endpoints.values())
         if endpoint is None or any(
-            endpoint.id == other.id or endpoint.interface == other.interface for other in present
+            endpoint.id == other.id or endpoint.interface == other.interface for other in attached
         ):
             return None
         log.info(fields("endpoint.undone", container=container_id, network=endpoint.network_name))
-        self._attachments.unplug(netns.path, present, endpoint)
+        self._attachments.unplug(netns.path, attached, endpoint)
         return endpoint
 
-    def _restore_outlet(self, container_id: str, netns: Sandbox) -> None:
+    def _restore_gwbridge_endpoint(self, container_id: str, netns: Sandbox) -> None:
         """Adopt the sandbox's endpoint in docker_gwbridge, or create one if it is needed."""
-        outlet = self._outlets.adopt_existing(container_id, netns.path)
-        if outlet:
-            self._enter(container_id, netns, outlet)
-        self._ensure_outlet(container_id, netns)
+        gw_endpoint = self._gwbridge.adopt_existing(container_id, netns.path)
+        if gw_endpoint:
+            self._register_endpoint(container_id, netns, gw_endpoint)
+        self._sync_gwbridge_endpoint(container_id, netns)
 
-    def drop_strays(self) -> None:
+    def remove_orphans(self) -> None:
         """Remove the namespaces of containers that exited while the daemon was down.
 
         Also clears pending endpoints and corrects the rules for virtual addresses.
         """
-        self._unsettled.settle_all()
+        self._pending.clear_all()
         self.permanent.resume()
         for path in self._settings.netns_root.iterdir():
             if path.name not in self._sandboxes:

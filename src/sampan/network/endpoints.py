@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from sampan.errors import Conflict, Denied, InvalidArgument
 from sampan.lib.ids import shorten_id
-from sampan.network.bridge.interface_settings import parse_settings
+from sampan.network.bridge.interface_settings import parse_endpoint_sysctls
 from sampan.network.model import (
     BRIDGE,
     IPVLAN,
@@ -31,7 +31,7 @@ Route = tuple[str, str]  # interface, gateway
 def rename(endpoint: SandboxEndpoint, container_name: str) -> SandboxEndpoint:
     """Return the endpoint with the container's new name, also among its DNS names."""
     old = endpoint.container_name
-    names = tuple(container_name if known == old else known for known in endpoint.dns_names)
+    names = tuple(container_name if name == old else name for name in endpoint.dns_names)
     return replace(endpoint, dns_names=names, container_name=container_name)
 
 
@@ -57,7 +57,7 @@ def check_request(network: LocalNetwork, request: EndpointRequest) -> None:
         if not _is_link_local(text)
     ]
     try:
-        parse_settings(request.driver_opts)
+        parse_endpoint_sysctls(request.driver_opts)
     except InvalidArgument as error:
         reasons.append(error.message)
     if reasons:
@@ -116,30 +116,30 @@ def choose_interface_name(
 
     Raises Conflict if the requested name is in use.
     """
-    asked = request.driver_opts.get(OPTION_IFNAME)
-    taken = {endpoint.interface for endpoint in endpoints}
-    if asked in taken:
+    requested = request.driver_opts.get(OPTION_IFNAME)
+    used = {endpoint.interface for endpoint in endpoints}
+    if requested in used:
         raise Conflict(
-            f"error renaming interface to {asked}: the container already has an interface with "
+            f"error renaming interface to {requested}: the container already has an interface with "
             "that name"
         )
-    if asked:
-        return asked
+    if requested:
+        return requested
     prefix = network.options.get(OPTION_IFACE_PREFIX) or _INTERFACE_PREFIX
-    number = 0
-    while f"{prefix}{number}" in taken:
-        number += 1
-    return f"{prefix}{number}"
+    index = 0
+    while f"{prefix}{index}" in used:
+        index += 1
+    return f"{prefix}{index}"
 
 
 def find_gateway_endpoint(endpoints: Iterable[SandboxEndpoint]) -> SandboxEndpoint | None:
     """Return the highest-ranked endpoint with external connectivity, or None."""
-    return next(iter(_rank(endpoints)), None)
+    return next(iter(_rank_gateways(endpoints)), None)
 
 
 def choose_gateways(endpoints: Iterable[SandboxEndpoint]) -> dict[int, SandboxEndpoint]:
     """Return the endpoint that has the default route, by IP version."""
-    ranked = _rank(endpoints)
+    ranked = _rank_gateways(endpoints)
     return {
         version: next(endpoint for endpoint in ranked if _get_gateway(endpoint, version))
         for version in (4, 6)
@@ -155,26 +155,26 @@ def list_default_routes(endpoints: Iterable[SandboxEndpoint]) -> dict[int, Route
     }
 
 
-def _rank(endpoints: Iterable[SandboxEndpoint]) -> list[SandboxEndpoint]:
+def _rank_gateways(endpoints: Iterable[SandboxEndpoint]) -> list[SandboxEndpoint]:
     """Sort endpoints with egress as dockerd does: by priority, then dual-stack, then name.
 
     Within a priority, an endpoint without a gateway comes last: external names resolve, but packets
     have no route.
     """
-    ways = [
+    candidates = [
         (
             -endpoint.gw_priority,
             endpoint.outside,
             -len(versions),
             endpoint.network_name,
-            number,
+            index,
             endpoint,
         )
-        for number, endpoint in enumerate(endpoints)
+        for index, endpoint in enumerate(endpoints)
         if (versions := [version for version in (4, 6) if _get_gateway(endpoint, version)])
         or endpoint.outside
     ]
-    return [way[-1] for way in sorted(ways)]
+    return [candidate[-1] for candidate in sorted(candidates)]
 
 
 def _get_gateway(endpoint: SandboxEndpoint, version: int) -> str:

@@ -20,9 +20,9 @@ from sampan.network.model import LocalNetwork, Pool, parse_address
 Address = IPv4Address | IPv6Address
 Net = IPv4Network | IPv6Network
 
-REST_S = 2.0
+REUSE_DELAY_S = 2.0
 
-_MOST = 2**64 - 1  # the largest count that API clients can decode
+_MAX_COUNT = 2**64 - 1  # the largest count that API clients can decode
 
 
 class AddressInUse(Denied):
@@ -54,9 +54,11 @@ class SubnetAllocator:
     ) -> None:
         self.subnet = subnet
         self._clock = clock
-        self._never = _list_reserved(subnet)
-        chosen = ip_range or subnet
-        self._range = range(int(chosen.network_address), int(chosen.broadcast_address) + 1)
+        self._reserved = _list_reserved(subnet)
+        allocatable = ip_range or subnet
+        self._range = range(
+            int(allocatable.network_address), int(allocatable.broadcast_address) + 1
+        )
         self._used: set[int] = set()
         self._released: dict[int, _Release] = {}  # free addresses, the last released one last
 
@@ -64,22 +66,24 @@ class SubnetAllocator:
         """Allocate an address. Raises PoolExhausted.
 
         Prefers the address that `owner` released last, then the lowest one that has been free for
-        REST_S, then the least recently released one.
+        REUSE_DELAY_S, then the least recently released one.
         """
         free = [number for number in self._released if number in self._range]
         for number in reversed(free):
             if owner and self._released[number].owner == owner:
-                return self._take(number)
-        latest = self._clock() - REST_S
-        resting = {number for number in free if self._released[number].time_s > latest}
+                return self._mark_used(number)
+        cutoff = self._clock() - REUSE_DELAY_S
+        recently_released = {number for number in free if self._released[number].time_s > cutoff}
         for number in self._range:
-            if not (number in self._used or number in resting or number in self._never):
-                return self._take(number)
+            if not (
+                number in self._used or number in recently_released or number in self._reserved
+            ):
+                return self._mark_used(number)
         if free:
-            return self._take(free[0])
+            return self._mark_used(free[0])
         raise PoolExhausted(self.subnet)
 
-    def _take(self, number: int) -> Address:
+    def _mark_used(self, number: int) -> Address:
         """Mark the address with this integer value as used, and return it."""
         self._used.add(number)
         self._released.pop(number, None)
@@ -88,17 +92,17 @@ class SubnetAllocator:
 
     def count_addresses(self) -> tuple[int, int]:
         """Return how many addresses are taken, and how many can still be allocated."""
-        taken = self._used | self._never
+        used = self._used | self._reserved
         size = self._range.stop - self._range.start  # may be too much for len()
-        free = size - sum(number in self._range for number in taken)
-        return len(taken), min(free, _MOST)
+        free = size - sum(number in self._range for number in used)
+        return len(used), min(free, _MAX_COUNT)
 
-    def claim(self, address: Address) -> None:
+    def reserve(self, address: Address) -> None:
         """Reserve a specific address. Raises AddressInUse."""
         number = int(address)
-        if number in self._used or number in self._never:
+        if number in self._used or number in self._reserved:
             raise AddressInUse
-        self._take(number)
+        self._mark_used(number)
 
     def release(self, address: Address, owner: str = "") -> None:
         """Free the address, and prefer it for the next allocation by `owner`. Idempotent."""
@@ -126,20 +130,18 @@ def find_overlap(subnet: Net, others: Iterable[Net]) -> Net | None:
     return next(overlapping, None)
 
 
-def choose_subnet(
-    pools: Sequence[tuple[str, int]], taken: Sequence[Net], *, length: int = 0
-) -> Net:
+def choose_subnet(pools: Sequence[tuple[str, int]], used: Sequence[Net], *, length: int = 0) -> Net:
     """Return the first subnet of the pools (base, prefix length) that overlaps nothing taken.
 
     A nonzero `length` overrides the pools' prefix length. Raises NotFound if no subnet is free.
     """
-    spans = sorted(map(_measure_span, taken))
-    for base, usual in pools:
-        whole = ip_network(base)
-        if 0 < length < whole.prefixlen:
+    spans = sorted(map(_to_int_range, used))
+    for base, default_length in pools:
+        pool_subnet = ip_network(base)
+        if 0 < length < pool_subnet.prefixlen:
             continue
-        version = [span[1:] for span in spans if span[0] == whole.version]
-        subnet = _find_first_gap(whole, length or usual, version)
+        used_ranges = [span[1:] for span in spans if span[0] == pool_subnet.version]
+        subnet = _find_first_gap(pool_subnet, length or default_length, used_ranges)
         if subnet is not None:
             return subnet
     raise NotFound(
@@ -148,24 +150,24 @@ def choose_subnet(
     )
 
 
-def _measure_span(subnet: Net) -> tuple[int, int, int]:
+def _to_int_range(subnet: Net) -> tuple[int, int, int]:
     """Return a subnet's version, first and last address as numbers, which are quick to compare."""
     first = int(subnet.network_address)
     return subnet.version, first, first + (1 << (subnet.max_prefixlen - subnet.prefixlen)) - 1
 
 
-def _find_first_gap(whole: Net, length: int, taken: Sequence[tuple[int, int]]) -> Net | None:
+def _find_first_gap(pool_subnet: Net, length: int, used: Sequence[tuple[int, int]]) -> Net | None:
     """Return the first subnet of this length in the pool outside the sorted ranges `used`."""
-    size = 1 << (whole.max_prefixlen - length)
-    _, start, end = _measure_span(whole)
-    for first, last in taken:
+    size = 1 << (pool_subnet.max_prefixlen - length)
+    _, start, end = _to_int_range(pool_subnet)
+    for first, last in used:
         if first >= start + size:
             break
         if last >= start:
             start = (last // size + 1) * size
     if start > end:
         return None
-    return ip_network((start.to_bytes(whole.max_prefixlen // 8, "big"), length))
+    return ip_network((start.to_bytes(pool_subnet.max_prefixlen // 8, "big"), length))
 
 
 def find_first_address(subnet: Net, ip_range: Net | None) -> Address:
@@ -173,7 +175,7 @@ def find_first_address(subnet: Net, ip_range: Net | None) -> Address:
     return SubnetAllocator(subnet, ip_range=ip_range).allocate()
 
 
-def parse_block(text: str) -> Net:
+def parse_cidr(text: str) -> Net:
     """Parse a subnet in CIDR notation (`10.0.0.0/24`), not with a netmask. Raises ValueError."""
     address, _, length = text.partition("/")
     if not (length.isascii() and length.isdecimal()):
@@ -187,7 +189,7 @@ def check_pool(pool: Pool, *, ipv6: bool) -> list[str]:
     Without `ipv6`, an IPv6 pool is unused and not validated further.
     """
     try:
-        subnet = parse_block(pool.subnet)
+        subnet = parse_cidr(pool.subnet)
     except ValueError:
         return [f"invalid subnet {pool.subnet}: invalid CIDR block notation"]
     if subnet.version == 6 and not ipv6:
@@ -196,9 +198,9 @@ def check_pool(pool: Pool, *, ipv6: bool) -> list[str]:
     if ip_address(pool.subnet.partition("/")[0]) != subnet.network_address:
         reasons.append(f"invalid subnet {pool.subnet}: it should be {subnet}")
     reasons += _check_range(pool.ip_range, subnet)
-    reasons += _check_inside("gateway", pool.gateway, subnet)
+    reasons += _check_in_subnet("gateway", pool.gateway, subnet)
     for name, text in pool.aux.items():
-        reasons += _check_inside("auxiliary address", text, subnet, called=name)
+        reasons += _check_in_subnet("auxiliary address", text, subnet, name=name)
     return reasons
 
 
@@ -207,7 +209,7 @@ def _check_range(text: str, subnet: Net) -> list[str]:
     if not text:
         return []
     try:
-        block = parse_block(text)
+        block = parse_cidr(text)
     except ValueError:
         return [f"invalid ip-range {text}: invalid CIDR block notation"]
     if block.version != subnet.version:
@@ -221,19 +223,19 @@ def _check_range(text: str, subnet: Net) -> list[str]:
     return []
 
 
-def _check_inside(what: str, text: str, subnet: Net, *, called: str = "") -> list[str]:
+def _check_in_subnet(label: str, text: str, subnet: Net, *, name: str = "") -> list[str]:
     """Return the reasons why the address `text` isn't in the subnet, naming it `label`."""
     if not text:
         return []
-    what = f"{what} {called or text}"
+    label = f"{label} {name or text}"
     try:
         address = parse_address(text)
     except ValueError:
-        return [f"invalid {what}: invalid address"]
+        return [f"invalid {label}: invalid address"]
     if address.version != subnet.version:
-        return [f"invalid {what}: parent subnet is an IPv{subnet.version} block"]
+        return [f"invalid {label}: parent subnet is an IPv{subnet.version} block"]
     if address not in subnet:
-        return [f"invalid {what}: parent subnet {subnet} doesn't contain this address"]
+        return [f"invalid {label}: parent subnet {subnet} doesn't contain this address"]
     return []
 
 
@@ -241,25 +243,27 @@ class NetworkAddresses:
     def __init__(self) -> None:
         self._pools: dict[str, list[SubnetAllocator]] = {}
 
-    def open(self, network: LocalNetwork) -> None:
+    def add_network(self, network: LocalNetwork) -> None:
         """Create allocators for the network's new subnets; reserve gateway and aux addresses."""
         pools = self._pools.setdefault(network.id, [])
-        known = {pool.subnet for pool in pools}
-        for spec in network.live_pools:
+        existing = {pool.subnet for pool in pools}
+        for spec in network.enabled_pools:
             subnet = ip_network(spec.subnet)
-            if subnet in known:
+            if subnet in existing:
                 continue
             ip_range = ip_network(spec.ip_range) if spec.ip_range else None
             pool = SubnetAllocator(subnet, ip_range=ip_range)
             for text in {spec.gateway, *spec.aux.values()} - {""}:
-                pool.claim(ip_address(text))
+                pool.reserve(ip_address(text))
             pools.append(pool)
 
-    def close(self, network_id: str) -> None:
+    def remove_network(self, network_id: str) -> None:
         """Forget the network's address pools."""
         self._pools.pop(network_id, None)
 
-    def take(self, network_id: str, version: int, wanted: str = "", *, owner: str = "") -> str:
+    def allocate(
+        self, network_id: str, version: int, requested: str = "", *, owner: str = ""
+    ) -> str:
         """Allocate the `requested` or a free address, and return it as "10.0.0.2/24".
 
         Returns "" if the network has no matching pool. Prefers the address that the container
@@ -267,11 +271,11 @@ class NetworkAddresses:
         """
         pools = [pool for pool in self._pools[network_id] if pool.subnet.version == version]
         for pool in pools:
-            if wanted and ip_address(wanted) in pool.subnet:
-                address = ip_address(wanted)
-                pool.claim(address)
+            if requested and ip_address(requested) in pool.subnet:
+                address = ip_address(requested)
+                pool.reserve(address)
                 return f"{address}/{pool.subnet.prefixlen}"
-        if wanted or not pools:
+        if requested or not pools:
             return ""
         return f"{pools[0].allocate(owner)}/{pools[0].subnet.prefixlen}"
 

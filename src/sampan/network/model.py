@@ -69,7 +69,7 @@ OPTION_IPVLAN_MODE = "ipvlan_mode"
 OPTION_IPVLAN_FLAG = "ipvlan_flag"
 
 
-class NameSettings(Struct, frozen=True):
+class DnsDefaults(Struct, frozen=True):
     """The daemon's default DNS settings for containers; empty parts are taken from the host."""
 
     servers: tuple[str, ...] = ()
@@ -107,7 +107,7 @@ class NetworkSettings(Struct, frozen=True):
     rules6: bool = True  # write IPv6 firewall rules
     gated: bool = False  # the host's input rules decide on connections to published ports
     relay: bool = True  # proxy published ports where no rules are written
-    names: NameSettings = NameSettings()
+    names: DnsDefaults = DnsDefaults()
     own_netns: Path | None = None  # the namespace of a rootless engine's bridges
     # Written into each new sandbox, where that's allowed. In LXC, AppArmor blocks OCI runtimes from
     # doing it: it mistakes their access to /proc for /sys (runc#4968).
@@ -116,12 +116,12 @@ class NetworkSettings(Struct, frozen=True):
     default_options: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 
     @property
-    def encrypted_path(self) -> Path:
+    def encrypted_netns_path(self) -> Path:
         """The path of the namespace in which tunnels of encrypted overlay networks begin."""
         return self.netns_root.with_name(f"{self.netns_root.name}-encrypted")
 
     @property
-    def unsettled_root(self) -> Path:
+    def pending_root(self) -> Path:
         """The directory that records pending connects and disconnects of running containers."""
         return self.netns_root.with_name(f"{self.netns_root.name}-unsettled")
 
@@ -189,29 +189,29 @@ class LocalNetwork(Struct, frozen=True):
     @property
     def user_defined(self) -> bool:
         """True if the network has name resolution, aliases and static addresses."""
-        return self.addressed and not self.predefined
+        return self.has_interfaces and not self.predefined
 
     @property
-    def addressed(self) -> bool:
+    def has_interfaces(self) -> bool:
         """True if the network's endpoints have interfaces and addresses."""
-        return self.driver in {BRIDGE, OVERLAY} or self.on_parent
+        return self.driver in {BRIDGE, OVERLAY} or self.has_parent
 
     @property
-    def on_parent(self) -> bool:
+    def has_parent(self) -> bool:
         """True for macvlan and ipvlan, whose endpoints sit on an interface of the host."""
         return self.driver in {MACVLAN, IPVLAN}
 
     @property
-    def leads_outside(self) -> bool:
+    def has_egress(self) -> bool:
         """False for overlays, internal networks, and macvlan or ipvlan without a `parent`."""
         return (
             self.driver != OVERLAY
             and not self.internal
-            and (not self.on_parent or OPTION_PARENT in self.options)
+            and (not self.has_parent or OPTION_PARENT in self.options)
         )
 
     @property
-    def routed(self) -> bool:
+    def is_routed(self) -> bool:
         """True for ipvlan in mode l3, where the kernel routes and endpoints need no gateway."""
         return self.driver == IPVLAN and self.options.get(OPTION_IPVLAN_MODE) in {"l3", "l3s"}
 
@@ -221,7 +221,7 @@ class LocalNetwork(Struct, frozen=True):
         return self.driver == BRIDGE and self.options.get(option) == "isolated"
 
     @property
-    def is_sealed_copy(self) -> bool:
+    def is_isolated_copy(self) -> bool:
         """True for the restore test's copy of a network.
 
         The host has no address or route there, so the copy may reuse the original's subnet.
@@ -236,13 +236,13 @@ class LocalNetwork(Struct, frozen=True):
 
     def needs_gateway(self, version: int) -> bool:
         """Return whether an address is reserved for a gateway if the user specified none."""
-        if self.on_parent:  # the gateway is an external router that only the user knows
+        if self.has_parent:  # the gateway is an external router that only the user knows
             return False
         unused = self.internal and self.is_host_unaddressed(version)
         return not (unused or self.is_host_isolated(version))
 
     @property
-    def live_pools(self) -> tuple[Pool, ...]:
+    def enabled_pools(self) -> tuple[Pool, ...]:
         """The pools of the enabled IP versions; others are only kept to be shown."""
         enabled = {4: self.enable_ipv4, 6: self.enable_ipv6}
         return tuple(pool for pool in self.pools if enabled[6 if ":" in pool.subnet else 4])
@@ -317,8 +317,8 @@ class PublishedPort(Struct, frozen=True):
 
 
 class NoSuchNetwork(NotFound):
-    def __init__(self, text: str) -> None:
-        super().__init__(f"network {text} not found")
+    def __init__(self, identifier: str) -> None:
+        super().__init__(f"network {identifier} not found")
 
 
 class NetworkInUse(Denied):

@@ -21,7 +21,7 @@ class NetworkDocuments(Protocol):
 
     def put(self, key: str, body: bytes, /) -> None: ...
     def remove_many(self, keys: Iterable[str], /) -> None: ...
-    def all(self) -> list[tuple[str, bytes]]: ...
+    def list_all(self) -> list[tuple[str, bytes]]: ...
 
 
 class NetworkTable:
@@ -31,36 +31,36 @@ class NetworkTable:
 
     def load(self) -> None:
         decoder = msgspec.json.Decoder(LocalNetwork)
-        self._networks = {key: decoder.decode(body) for key, body in self._documents.all()}
+        self._networks = {key: decoder.decode(body) for key, body in self._documents.list_all()}
 
     def all(self) -> list[LocalNetwork]:
         return sorted(self._networks.values(), key=lambda network: network.created_ns)
 
     def list_with_devices(self) -> Iterable[LocalNetwork]:
         """Return the networks that have an interface in the kernel."""
-        return [network for network in self.all() if network.addressed]
+        return [network for network in self.all() if network.has_interfaces]
 
-    def find_name(self, name: str) -> LocalNetwork | None:
+    def find_by_name(self, name: str) -> LocalNetwork | None:
         return next((entry for entry in self._networks.values() if entry.name == name), None)
 
     def find(self, identifier: str) -> LocalNetwork | None:
         """Return the network with this full id, or None."""
         return self._networks.get(identifier)
 
-    def get(self, text: str) -> LocalNetwork:
+    def get(self, identifier: str) -> LocalNetwork:
         """Return the network with this id, name or unique id prefix, tried in this order.
 
         Raises NoSuchNetwork, or Conflict if the prefix is ambiguous.
         """
-        network = self._networks.get(text) or self.find_name(text)
+        network = self._networks.get(identifier) or self.find_by_name(identifier)
         if network:
             return network
-        matches = [entry for key, entry in self._networks.items() if key.startswith(text)]
-        if not text or not matches:
-            raise NoSuchNetwork(text)
+        matches = [entry for key, entry in self._networks.items() if key.startswith(identifier)]
+        if not identifier or not matches:
+            raise NoSuchNetwork(identifier)
         if len(matches) > 1:
             raise Conflict(
-                f"network {text} is ambiguous ({len(matches)} matches found on ID prefix)"
+                f"network {identifier} is ambiguous ({len(matches)} matches found on ID prefix)"
             )
         return matches[0]
 
@@ -73,17 +73,17 @@ class NetworkTable:
 
     def remove_many(self, networks: Iterable[LocalNetwork]) -> None:
         """Delete the networks' documents in one transaction."""
-        gone = {network.id for network in networks}
-        self._documents.remove_many(gone)
+        removed_ids = {network.id for network in networks}
+        self._documents.remove_many(removed_ids)
         self._networks = {
-            key: network for key, network in self._networks.items() if key not in gone
+            key: network for key, network in self._networks.items() if key not in removed_ids
         }
 
-    def subnets(self, *, without: str = "") -> list[Net]:
+    def list_subnets(self, *, exclude_id: str = "") -> list[Net]:
         """Return the subnets in use by all networks except `exclude_id`."""
         return [
             ip_network(pool.subnet)
             for network in self._networks.values()
-            if network.id != without and not (network.config_only or network.is_sealed_copy)
-            for pool in network.live_pools
+            if network.id != exclude_id and not (network.config_only or network.is_isolated_copy)
+            for pool in network.enabled_pools
         ]

@@ -35,9 +35,9 @@ from sampan.network.model import (
 
 # The name is quoted in firewall rules, where * (and + with iptables) is a wildcard
 _INTERFACE_NAME = re.compile(r"(?!\.{1,2}$)[!-~]{1,15}")
-_SPECIAL = frozenset('/:"\\*+')
+_FORBIDDEN_CHARACTERS = frozenset('/:"\\*+')
 _PREFIX = re.compile(r"[^\s/:%]{1,11}")  # leaves room for a number
-_LEAST_MTU, _MOST_MTU = 68, 65535  # Ethernet limits; 0 selects the default
+_MIN_MTU, _MAX_MTU = 68, 65535  # Ethernet limits; 0 selects the default
 
 
 def check_options(spec: NetworkSpec) -> None:
@@ -63,7 +63,7 @@ def _check_mtu(text: str | None) -> None:
             f"failed to parse {OPTION_MTU} value: {text} "
             f'(strconv.Atoi: parsing "{text}": invalid syntax)'
         )
-    if int(text) != 0 and not _LEAST_MTU <= int(text) <= _MOST_MTU:
+    if int(text) != 0 and not _MIN_MTU <= int(text) <= _MAX_MTU:
         raise InvalidArgument(f"invalid MTU number: {int(text)}")
 
 
@@ -74,20 +74,20 @@ def _check_advertising(options: Mapping[str, str]) -> None:
             raise InvalidArgument(
                 f'value for option {option} "{options[option]}" must be an integer'
             )
-    count, pause = OPTION_ADVERTISE
-    if options.get(count, "1") not in {"0", "1"}:
+    count_option, interval_option = OPTION_ADVERTISE
+    if options.get(count_option, "1") not in {"0", "1"}:
         raise Unsupported(
-            f"{count}={options[count]}: an address is announced once, or with 0 never"
+            f"{count_option}={options[count_option]}: an address is announced once, or with 0 never"
         )
-    if pause in options:
-        raise Unsupported(f"{pause} is not supported: an address is announced once")
+    if interval_option in options:
+        raise Unsupported(f"{interval_option} is not supported: an address is announced once")
 
 
 def is_interface_name(text: str) -> bool:
-    return _INTERFACE_NAME.fullmatch(text) is not None and not _SPECIAL & set(text)
+    return _INTERFACE_NAME.fullmatch(text) is not None and not _FORBIDDEN_CHARACTERS & set(text)
 
 
-def parse_truth(option: str, text: str) -> bool:
+def parse_bool_option(option: str, text: str) -> bool:
     """Parse the option's value as a Go boolean, or raise InvalidArgument."""
     if text not in BOOLEANS:
         raise InvalidArgument(
@@ -104,7 +104,7 @@ def _check_bridge(spec: NetworkSpec) -> None:
         raise InvalidArgument(f"invalid bridge name: {name}")
     for option in (OPTION_ICC, OPTION_MASQUERADE, OPTION_DEFAULT, OPTION_INHIBIT_IPV4):
         if option in options:
-            parse_truth(option, options[option])
+            parse_bool_option(option, options[option])
     if BOOLEANS.get(options.get(OPTION_DEFAULT, "")):
         raise InvalidArgument(
             f"label {OPTION_DEFAULT} is for internally created predefined networks"
@@ -131,10 +131,10 @@ def _check_address(options: Mapping[str, str], option: str, version: int) -> Non
     if option not in options:
         return
     try:
-        right = parse_address(options[option]).version == version
+        is_valid = parse_address(options[option]).version == version
     except ValueError:
-        right = False
-    if not right:
+        is_valid = False
+    if not is_valid:
         raise InvalidArgument(f"failed to parse {option} value: {options[option]} (nil ip)")
 
 

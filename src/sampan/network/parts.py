@@ -22,16 +22,16 @@ from sampan.network.model import NetworkSettings
 from sampan.network.networks import NetworkTable
 from sampan.network.overlay.mesh import Mesh
 from sampan.network.overlay.overlays import Overlays
-from sampan.network.overlay.return_routes import ReturnWays
+from sampan.network.overlay.return_routes import ReturnRoutes
 from sampan.network.overlay.vips import VirtualAddresses
-from sampan.network.ports.firewall import Firewall, Linking
+from sampan.network.ports.firewall import ContainerLinkRules, Firewall
 from sampan.network.ports.no_firewall import NoFirewall
 from sampan.network.ports.portmap import PortReservations
 from sampan.network.ports.publisher import PortPublisher
-from sampan.network.ports.rule_repairs import Call, RuleRepairs
+from sampan.network.ports.rule_repairs import RuleRepairer, ThreadCall
 
 if TYPE_CHECKING:
-    from sampan.network.rootless.boundary import Boundary
+    from sampan.network.rootless.boundary import RootlessNamespaces
 
 
 class NetworkParts(Struct, frozen=True, kw_only=True):
@@ -40,41 +40,41 @@ class NetworkParts(Struct, frozen=True, kw_only=True):
     nft: NftTwin
     watch: RulesetWatch
     firewall: Firewall
-    repairs: RuleRepairs
+    repairs: RuleRepairer
     publisher: PortPublisher
-    linking: Linking
+    linking: ContainerLinkRules
     addresses: NetworkAddresses
     provisioner: Provisioner
     controller: SandboxController
     mesh: Mesh
     overlays: Overlays
 
-    def bring_up(self) -> None:
+    def start(self) -> None:
         """Set up the firewall and the networks in the kernel, and load the stored overlays."""
         self.settings.netns_root.mkdir(parents=True, exist_ok=True)
         self.provisioner.start()
         self.overlays.load()
 
-    def shut(self, *, remove: bool) -> None:
+    def close(self, *, remove: bool) -> None:
         """Close all sockets; with `remove`, also remove networks and rules from the kernel."""
-        with ExitStack() as closing:
+        with ExitStack() as cleanup:
             for resource in (self.netlink, self.nft, self.watch):
-                closing.callback(resource.close)
-            closing.callback(self.overlays.close)
-            closing.callback(self.controller.permanent.close)
+                cleanup.callback(resource.close)
+            cleanup.callback(self.overlays.close)
+            cleanup.callback(self.controller.permanent.close)
             self.publisher.close()
             if remove:
-                self.overlays.withdraw()
+                self.overlays.remove_namespaces()
                 self.firewall.remove()
-                self.provisioner.remove_all()
+                self.provisioner.remove_all_devices()
 
 
 def open_parts(
     settings: NetworkSettings,
     table: NetworkTable,
     names: NameTable,
-    call: Call,
-    boundary: "Boundary | None" = None,
+    call: ThreadCall,
+    boundary: "RootlessNamespaces | None" = None,
 ) -> NetworkParts:
     """Create all parts without changing the host. `call` runs a function on this thread."""
     netlink, nft, watch = _open_sockets(table)
@@ -85,9 +85,9 @@ def open_parts(
     attachments = EndpointDevices(
         settings=settings, provisioner=provisioner, addresses=addresses, netlink=netlink
     )
-    outlets = GatewayBridge(table=table, provisioner=provisioner, attachments=attachments)
+    gwbridge = GatewayBridge(table=table, provisioner=provisioner, attachments=attachments)
     vips = VirtualAddresses()
-    ways = ReturnWays(settings.netns_root)
+    return_routes = ReturnRoutes(settings.netns_root)
     controller = SandboxController(
         settings=settings,
         table=table,
@@ -95,9 +95,9 @@ def open_parts(
         attachments=attachments,
         publisher=publisher,
         names=names,
-        outlets=outlets,
+        gwbridge=gwbridge,
         vips=vips,
-        ways=ways,
+        return_routes=return_routes,
         addresses=addresses,
         find_host_address=boundary.find_host_address if boundary else lambda: "",
     )
@@ -108,9 +108,9 @@ def open_parts(
         nft=nft,
         watch=watch,
         firewall=firewall,
-        repairs=RuleRepairs(table=settings.table_name, watch=watch, firewall=firewall, call=call),
+        repairs=RuleRepairer(table=settings.table_name, watch=watch, firewall=firewall, call=call),
         publisher=publisher,
-        linking=Linking(firewall),
+        linking=ContainerLinkRules(firewall),
         addresses=addresses,
         provisioner=provisioner,
         controller=controller,
@@ -122,19 +122,19 @@ def open_parts(
             netlink=netlink,
             names=names,
             vips=vips,
-            ways=ways,
+            return_routes=return_routes,
             controller=controller,
-            outlets=outlets,
+            gwbridge=gwbridge,
             mesh=mesh,
         ),
     )
 
 
 def _make_publisher(
-    settings: NetworkSettings, nft: NftTwin, boundary: "Boundary | None"
+    settings: NetworkSettings, nft: NftTwin, boundary: "RootlessNamespaces | None"
 ) -> tuple[Firewall, PortPublisher]:
-    kind = Firewall if settings.rules else NoFirewall
-    firewall = kind(settings.table_name, nft, six=settings.rules6, gated=settings.gated)
+    firewall_class = Firewall if settings.rules else NoFirewall
+    firewall = firewall_class(settings.table_name, nft, ipv6=settings.rules6, gated=settings.gated)
     tag = settings.table_name.partition("_")[2]  # the default data root has none
     reservations = boundary.ports if boundary else PortReservations(tag)
     return firewall, PortPublisher(firewall, relay=settings.relay, reservations=reservations)

@@ -16,11 +16,11 @@ import msgspec
 from sampan.network.model import SandboxEndpoint
 
 
-class UnsettledEndpoints:
+class PendingEndpoints:
     def __init__(self, root: Path) -> None:
         self._root = root
 
-    def note(self, container_id: str, endpoint: SandboxEndpoint) -> None:
+    def record(self, container_id: str, endpoint: SandboxEndpoint) -> None:
         """Store the endpoint on disk, before the kernel or the container's record changes."""
         self._root.mkdir(parents=True, exist_ok=True)
         (self._root / container_id).write_bytes(msgspec.json.encode(endpoint))
@@ -33,11 +33,11 @@ class UnsettledEndpoints:
             )
         return None
 
-    def settle(self, container_id: str) -> None:
+    def clear(self, container_id: str) -> None:
         """Delete the container's file, once kernel and record agree. Idempotent."""
         (self._root / container_id).unlink(missing_ok=True)
 
-    def settle_all(self) -> None:
+    def clear_all(self) -> None:
         """Delete the files of all pending endpoints."""
         for path in self._root.iterdir() if self._root.exists() else ():
             path.unlink(missing_ok=True)

@@ -16,9 +16,9 @@ from contextlib import suppress
 from sampan.network.ipam import AddressInUse, NetworkAddresses
 from sampan.network.model import NetworkSettings, SandboxEndpoint
 from sampan.network.overlay.model import OverlayService
-from sampan.network.overlay.vips import Served, VirtualAddresses
+from sampan.network.overlay.vips import NetworkVips, VirtualAddresses
 
-_NO_VNI = 1 << 24  # the tables' numbers begin above those of overlay networks
+_PSEUDO_VNI_BASE = 1 << 24  # the tables' numbers begin above those of overlay networks
 
 
 class PermanentAddresses:
@@ -31,69 +31,78 @@ class PermanentAddresses:
         list_endpoints: Callable[[str], Mapping[str, SandboxEndpoint]],
     ) -> None:
         self._root = settings.netns_root
-        self._marks = self._root.with_name(f"{self._root.name}-permanent")
+        self._marker_dir = self._root.with_name(f"{self._root.name}-permanent")
         self._addresses = addresses
         self._list_endpoints = list_endpoints
         self._rules = VirtualAddresses()
-        self._held: dict[str, dict[str, str]] = {}  # by network: address -> container's name
+        self._reserved: dict[str, dict[str, str]] = {}  # by network: address -> container's name
 
     def resume(self) -> None:
         """Correct an earlier daemon's rules, once all containers are restored."""
-        for mark in list(self._marks.glob("*")):
-            self.open(mark.name)
-            self.refresh(mark.name)
+        for marker in list(self._marker_dir.glob("*")):
+            self.enable(marker.name)
+            self.refresh(marker.name)
 
-    def open(self, network_id: str) -> None:
+    def enable(self, network_id: str) -> None:
         """Write the network's marker file and enable `refresh` until no virtual address is left."""
-        self._marks.mkdir(exist_ok=True)
-        (self._marks / network_id).touch()
-        self._held.setdefault(network_id, {})
+        self._marker_dir.mkdir(exist_ok=True)
+        (self._marker_dir / network_id).touch()
+        self._reserved.setdefault(network_id, {})
 
     def refresh(self, network_id: str) -> None:
         """Reconcile an enabled network's reservations and rules with its endpoints."""
-        if network_id not in self._held:
+        if network_id not in self._reserved:
             return
-        ends = self._list_endpoints(network_id)
-        held = self._reserve(network_id, ends)
+        endpoints = self._list_endpoints(network_id)
+        reserved = self._reserve(network_id, endpoints)
         services = tuple(
-            OverlayService(end.id, (), four, (end.ipv4,), six, (end.ipv6,))
-            for end in ends.values()
-            for four, six in ((end.virtual, end.virtual6), (end.former, end.former6))
-            if four or six
+            OverlayService(endpoint.id, (), ipv4, (endpoint.ipv4,), ipv6, (endpoint.ipv6,))
+            for endpoint in endpoints.values()
+            for ipv4, ipv6 in (
+                (endpoint.virtual, endpoint.virtual6),
+                (endpoint.former, endpoint.former6),
+            )
+            if ipv4 or ipv6
         )
         paths = {  # a predecessor that still has the address keeps its traffic
             container_id: self._root / container_id
-            for container_id, end in ends.items()
-            if end.ipv4 not in held and end.ipv6 not in held
+            for container_id, endpoint in endpoints.items()
+            if endpoint.ipv4 not in reserved and endpoint.ipv6 not in reserved
         }
-        six = any(end.ipv6 for end in ends.values())
-        served = Served(_NO_VNI + int(network_id[:12], 16), services, six, spares_open=True)
-        self._rules.set(network_id, served, paths)
-        if self._rules.late():
-            self._rules.catch_up(network_id, paths)
+        ipv6 = any(endpoint.ipv6 for endpoint in endpoints.values())
+        vips = NetworkVips(
+            _PSEUDO_VNI_BASE + int(network_id[:12], 16), services, ipv6, spares_open=True
+        )
+        self._rules.update(network_id, vips, paths)
+        if self._rules.list_deferred():
+            self._rules.apply_deferred(network_id, paths)
         if not services:
             for container_id, path in paths.items():
                 self._rules.leave(container_id, path, network_id)
-            self._rules.drop(network_id)
-            del self._held[network_id]
-            (self._marks / network_id).unlink(missing_ok=True)
+            self._rules.forget_network(network_id)
+            del self._reserved[network_id]
+            (self._marker_dir / network_id).unlink(missing_ok=True)
 
-    def _reserve(self, network_id: str, ends: Mapping[str, SandboxEndpoint]) -> dict[str, str]:
+    def _reserve(self, network_id: str, endpoints: Mapping[str, SandboxEndpoint]) -> dict[str, str]:
         """Reserve and return the endpoints' virtual addresses, and release unused ones."""
-        held = {
-            address: end.container_name
-            for end in ends.values()
-            for address in filter(None, (end.former, end.former6, end.virtual, end.virtual6))
+        reserved = {
+            address: endpoint.container_name
+            for endpoint in endpoints.values()
+            for address in filter(
+                None, (endpoint.former, endpoint.former6, endpoint.virtual, endpoint.virtual6)
+            )
         }
-        real = {address for end in ends.values() for address in (end.ipv4, end.ipv6)}
-        for address, owner in self._held[network_id].items():
-            if address not in held and address not in real:
+        real = {
+            address for endpoint in endpoints.values() for address in (endpoint.ipv4, endpoint.ipv6)
+        }
+        for address, owner in self._reserved[network_id].items():
+            if address not in reserved and address not in real:
                 self._addresses.release(network_id, address, owner=owner)
-        for address in held:
+        for address in reserved:
             with suppress(AddressInUse):  # already reserved, or still the predecessor's
-                self._addresses.take(network_id, 6 if ":" in address else 4, address)
-        self._held[network_id] = held
-        return held
+                self._addresses.allocate(network_id, 6 if ":" in address else 4, address)
+        self._reserved[network_id] = reserved
+        return reserved
 
     def leave(self, container_id: str, network_id: str) -> None:
         """Remove the network's rules from a sandbox that has left it."""
@@ -102,7 +111,7 @@ class PermanentAddresses:
 
     def forget(self, container_id: str) -> None:
         """Close the netfilter socket in a sandbox, before the sandbox is removed."""
-        self._rules.forget(container_id)
+        self._rules.forget_container(container_id)
 
     def close(self) -> None:
         self._rules.close()

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from sampan.errors import Denied, Internal, InvalidArgument, NotFound, Unavailable
 from sampan.lib.ids import random_id, shorten_id
-from sampan.network.bridge.parents import name_dummy_parent
+from sampan.network.bridge.parents import make_dummy_parent_name
 from sampan.network.ipam import (
     AddressInUse,
     Net,
@@ -36,8 +36,8 @@ from sampan.network.model import (
 )
 from sampan.network.options import check_options
 
-_LONGEST_NAME = 255
-_LOCAL_LENGTH = 48
+_MAX_NAME_LENGTH = 255
+_ULA_PREFIX_LENGTH = 48
 _LINK_LOCAL = ip_network("fe80::/64")
 
 
@@ -57,8 +57,8 @@ def check_name(name: str) -> None:
     """Refuse a new network's name if it is empty, too long or predefined."""
     if not name.strip():
         raise InvalidArgument("invalid network name: name is empty")
-    if len(name) > _LONGEST_NAME:
-        raise InvalidArgument(f"invalid network name: more than {_LONGEST_NAME} characters")
+    if len(name) > _MAX_NAME_LENGTH:
+        raise InvalidArgument(f"invalid network name: more than {_MAX_NAME_LENGTH} characters")
     if name.partition(":")[0] == "container":  # `--network` would mean a container's network
         raise InvalidArgument(f"invalid network name {name}: it is the name of a network mode")
     if name in {*PREDEFINED, "default"}:  # the mode "default" means one of them
@@ -113,8 +113,8 @@ def plan_network(
     spec: NetworkSpec,
     *,
     created_ns: int,
-    ours: Sequence[Net],
-    host: Sequence[Net],
+    network_subnets: Sequence[Net],
+    host_subnets: Sequence[Net],
     default_pools: Sequence[tuple[str, int]],
     bridges: Mapping[str, str],
 ) -> LocalNetwork:
@@ -143,52 +143,55 @@ def plan_network(
         bridge_name=_choose_device(spec, identifier, bridges),
         config_from=spec.config_from,
     )
-    taken = [*ours, *host]
-    pools = [_normalise(pool, default_pools, taken) for pool in spec.pools if pool.subnet]
-    asked = replace(network, pools=tuple(pools))
-    for pool in asked.live_pools:
-        if find_overlap(ip_network(pool.subnet), ours) and not network.is_sealed_copy:
+    used = [*network_subnets, *host_subnets]
+    pools = [_normalise(pool, default_pools, used) for pool in spec.pools if pool.subnet]
+    requested = replace(network, pools=tuple(pools))
+    for pool in requested.enabled_pools:
+        if find_overlap(ip_network(pool.subnet), network_subnets) and not network.is_isolated_copy:
             raise Denied("invalid pool request: Pool overlaps with other one on this address space")
-    versions = {ip_network(pool.subnet).version for pool in asked.live_pools}
+    versions = {ip_network(pool.subnet).version for pool in requested.enabled_pools}
     pools = [
-        _add_gateway(network, pool) if pool in asked.live_pools else pool for pool in asked.pools
+        _add_gateway(network, pool) if pool in requested.enabled_pools else pool
+        for pool in requested.pools
     ]
     if spec.enable_ipv4 and 4 not in versions:
-        chosen = choose_subnet(default_pools, taken)
-        pools.insert(0, _add_gateway(network, Pool(subnet=str(chosen))))
+        free_subnet = choose_subnet(default_pools, used)
+        pools.insert(0, _add_gateway(network, Pool(subnet=str(free_subnet))))
     if spec.enable_ipv6 and 6 not in versions:
         pools.append(_add_gateway(network, Pool(subnet=str(make_local_ipv6_subnet()))))
     return replace(network, pools=tuple(pools))
 
 
-def _normalise(pool: Pool, default_pools: Sequence[tuple[str, int]], taken: Sequence[Net]) -> Pool:
+def _normalise(pool: Pool, default_pools: Sequence[tuple[str, int]], used: Sequence[Net]) -> Pool:
     """Return the pool with its subnet in canonical form.
 
     An unspecified subnet such as 0.0.0.0/24 or ::/64 becomes a free subnet of that size.
     """
     subnet = ip_network(pool.subnet)
     if subnet.network_address.is_unspecified and subnet.version == 4:
-        subnet = choose_subnet(default_pools, taken, length=subnet.prefixlen)
+        subnet = choose_subnet(default_pools, used, length=subnet.prefixlen)
     elif subnet.network_address.is_unspecified:
         subnet = make_local_ipv6_subnet(subnet.prefixlen or 64)
     return replace(pool, subnet=str(subnet))
 
 
 def _add_gateway(network: LocalNetwork, pool: Pool) -> Pool:
-    return complete_pool(pool, choose=network.needs_gateway(ip_network(pool.subnet).version))
+    return complete_pool(
+        pool, choose_gateway=network.needs_gateway(ip_network(pool.subnet).version)
+    )
 
 
-def _choose_device(spec: NetworkSpec, identifier: str, taken: Mapping[str, str]) -> str:
+def _choose_device(spec: NetworkSpec, identifier: str, used: Mapping[str, str]) -> str:
     """Return the name of the network's bridge or parent. Raises Denied for a bridge in use."""
     if spec.driver in {MACVLAN, IPVLAN}:
-        return spec.options.get(OPTION_PARENT) or name_dummy_parent(
+        return spec.options.get(OPTION_PARENT) or make_dummy_parent_name(
             spec.driver, shorten_id(identifier)
         )
     name = spec.options.get(OPTION_BRIDGE_NAME) or f"br-{shorten_id(identifier)}"
-    if name in taken:
+    if name in used:
         raise Denied(
             f"cannot create network {identifier} ({name}): conflicts with network "
-            f"{taken[name]} ({name}): networks have same bridge name"
+            f"{used[name]} ({name}): networks have same bridge name"
         )
     return name
 
@@ -214,34 +217,34 @@ def can_share_parent(network: LocalNetwork, other: LocalNetwork) -> bool:
     return len(modes) == 1
 
 
-def complete_pool(pool: Pool, *, choose: bool = True) -> Pool:
+def complete_pool(pool: Pool, *, choose_gateway: bool = True) -> Pool:
     """Return the pool with its gateway: the requested one or, with `choose_gateway`, the first
     address.
     """
     subnet = ip_network(pool.subnet)
     ip_range = ip_network(pool.ip_range) if pool.ip_range else None
     gateway = pool.gateway and str(ip_address(pool.gateway))
-    if choose and not gateway:
+    if choose_gateway and not gateway:
         gateway = str(find_first_address(subnet, ip_range))
     addresses = SubnetAllocator(subnet)
     if gateway:
-        _claim(addresses, gateway, f"gateway ({gateway})")
-    for name, text in pool.aux.items():
-        _claim(addresses, text, f"secondary ip address ({name}:{text})")
+        _reserve(addresses, gateway, f"gateway ({gateway})")
+    for name, address in pool.aux.items():
+        _reserve(addresses, address, f"secondary ip address ({name}:{address})")
     return replace(pool, gateway=gateway)
 
 
-def _claim(addresses: SubnetAllocator, text: str, what: str) -> None:
+def _reserve(addresses: SubnetAllocator, address: str, label: str) -> None:
     """Reserve the IP address; if it is in use, raise Internal, naming it `label`."""
     try:
-        addresses.claim(ip_address(text))
+        addresses.reserve(ip_address(address))
     except AddressInUse as error:
-        raise Internal(f"failed to allocate {what}: {error.message}") from error
+        raise Internal(f"failed to allocate {label}: {error.message}") from error
 
 
 def make_local_ipv6_subnet(length: int = 64) -> Net:
     """Return the first subnet of a random unique local /48 (RFC 4193)."""
-    if length < _LOCAL_LENGTH:
+    if length < _ULA_PREFIX_LENGTH:
         raise NotFound(
             "could not find an available, non-overlapping IPv6 address pool among the defaults to"
             " assign to the network"

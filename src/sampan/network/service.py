@@ -28,7 +28,7 @@ from sampan.lib.go.gotime import now_ns
 from sampan.lib.log import fields
 from sampan.linux.namespaces import NetnsFactory
 from sampan.network.bridge.sandbox import open_socket
-from sampan.network.dns.resolvers import Resolvers, ResolverSettings, ShareAnswer, Sockets
+from sampan.network.dns.resolvers import DnsSockets, Resolvers, ResolverSettings, ShareAnswer
 from sampan.network.dns.table import NameTable
 from sampan.network.endpoints import list_container_names
 from sampan.network.model import (
@@ -47,12 +47,12 @@ from sampan.network.overlay.applier import Applier
 from sampan.network.overlay.attacher import OverlayAttacher
 from sampan.network.overlay.model import Topology
 from sampan.network.parts import NetworkParts, open_parts
-from sampan.network.ports.relays import Doors, Relays
+from sampan.network.ports.relays import RelayListeners, Relays
 from sampan.network.ports.ruleset import LinkRule
-from sampan.network.templates import check_unused, fill_in, plan_template
+from sampan.network.templates import apply_template, check_unused, plan_template
 
 if TYPE_CHECKING:
-    from sampan.network.rootless.boundary import Boundary
+    from sampan.network.rootless.boundary import RootlessNamespaces
 
 log = logging.getLogger(__name__)
 
@@ -71,10 +71,10 @@ class NewSandbox(Struct, frozen=True):
     make: NetnsFactory | None = None
 
 
-def _open_boundary(netns: Path) -> "Boundary":
-    from sampan.network.rootless.boundary import Boundary  # few engines need it
+def _open_rootless_namespaces(netns: Path) -> "RootlessNamespaces":
+    from sampan.network.rootless.boundary import RootlessNamespaces  # few engines need it
 
-    return Boundary(netns)
+    return RootlessNamespaces(netns)
 
 
 class NodeNetworking:
@@ -89,10 +89,12 @@ class NodeNetworking:
         self._table = NetworkTable(documents)
         self._names = NameTable()
         self._thread = Workers(1, "network")
-        self._boundary = _open_boundary(settings.own_netns) if settings.own_netns else None
-        open_in = self._boundary.open_socket if self._boundary else open_socket
-        self._resolvers = Resolvers(self._names, self._call, open_in, share)
-        self._relays = Relays(self._open_doors, everywhere=not settings.rules)
+        self._rootless = (
+            _open_rootless_namespaces(settings.own_netns) if settings.own_netns else None
+        )
+        open_sandbox_socket = self._rootless.open_socket if self._rootless else open_socket
+        self._resolvers = Resolvers(self._names, self._call, open_sandbox_socket, share)
+        self._relays = Relays(self._open_relay_listeners, relays_ipv4=not settings.rules)
         self._started = False
         self.warnings: tuple[str, ...] = ()  # for /info
         self.attacher: OverlayAttacher | None = None  # set while the node is in a swarm
@@ -113,32 +115,32 @@ class NodeNetworking:
         self._parts = parts = await self._call(self._open)
         self._controller = parts.controller
         self._overlays = parts.overlays
-        self._linking = parts.linking
+        self._link_rules = parts.linking
         self._applier = Applier(
             call=self._call, overlays=parts.overlays, mesh=parts.mesh, relays=self._relays
         )
         self._started = True
-        await self._call(parts.bring_up)
+        await self._call(parts.start)
         parts.repairs.start()
 
     def _open(self) -> NetworkParts:
-        if self._boundary:
-            self._boundary.enter()
-            if problem := self._boundary.ports.await_keeper():
+        if self._rootless:
+            self._rootless.enter()
+            if problem := self._rootless.ports.wait_for_keeper():
                 self.warnings = (f"WARNING: Containers can't reach other machines: {problem}",)
                 log.warning(fields("network.no_way_out", reason=problem))
-        return open_parts(self._settings, self._table, self._names, self._call, self._boundary)
+        return open_parts(self._settings, self._table, self._names, self._call, self._rootless)
 
     async def close(self, *, remove: bool = False) -> None:
         """Stop DNS, relays and the thread. Bridges and rules keep working unless `remove`."""
-        if self._boundary:
-            await self._call(self._boundary.close, end=remove)
+        if self._rootless:
+            await self._call(self._rootless.close, stop_keeper=remove)
         if self._started:
             self._started = False
             await self._parts.repairs.aclose()
             await self._relays.aclose()
             await self._resolvers.aclose()
-            await self._call(self._parts.shut, remove=remove)
+            await self._call(self._parts.close, remove=remove)
         self._thread.close()
 
     # --- networks ----------------------------------------------------------------------------
@@ -146,11 +148,11 @@ class NodeNetworking:
     async def list(self) -> list[LocalNetwork]:
         return self._table.all()
 
-    async def get(self, text: str) -> LocalNetwork:
+    async def get(self, identifier: str) -> LocalNetwork:
         """Return a network by id, name or id prefix. Raises NoSuchNetwork, or Conflict."""
-        return self._table.get(text)
+        return self._table.get(identifier)
 
-    def default_options(self, driver: str) -> Mapping[str, str]:
+    def get_default_options(self, driver: str) -> Mapping[str, str]:
         """Return the options that the daemon's settings give to a new network of this driver."""
         return self._settings.default_options.get(driver, {})
 
@@ -163,30 +165,30 @@ class NodeNetworking:
 
     def _create(self, spec: NetworkSpec) -> LocalNetwork:
         if spec.config_only:
-            if self._table.find_name(spec.name):
+            if self._table.find_by_name(spec.name):
                 raise AlreadyExists(f"network with name {spec.name} already exists")
             template = plan_template(spec, created_ns=now_ns())
             self._table.put(template)
             return template
         if spec.config_from:
-            spec = fill_in(spec, self._table.find_name(spec.config_from))
+            spec = apply_template(spec, self._table.find_by_name(spec.config_from))
         return self._parts.provisioner.create(spec)
 
     async def list_warnings(self, network: LocalNetwork) -> Sequence[str]:
         """Return a warning for each subnet of a bridge that another interface of the host has."""
         return await self._call(self._parts.provisioner.list_warnings, network)
 
-    async def remove(self, text: str) -> LocalNetwork:
+    async def remove(self, identifier: str) -> LocalNetwork:
         """Remove and return the network with this id, name or id prefix.
 
         Raises NoSuchNetwork, or Denied if the network is predefined or in use.
         """
-        return await self._call(self._remove, text)
+        return await self._call(self._remove, identifier)
 
-    def _remove(self, text: str) -> LocalNetwork:
-        network = self._table.get(text)
+    def _remove(self, identifier: str) -> LocalNetwork:
+        network = self._table.get(identifier)
         if not network.config_only:
-            return self._controller.remove_network(text)
+            return self._controller.remove_network(identifier)
         check_unused(network, self._table.all())
         self._table.remove(network)
         return network
@@ -195,22 +197,24 @@ class NodeNetworking:
         """Remove those of the networks in which no container runs, and return them."""
         return await self._call(self._controller.remove_unused, identifiers)
 
-    async def containers_on(self, network_id: str) -> dict[str, SandboxEndpoint]:
+    async def list_endpoints(self, network_id: str) -> dict[str, SandboxEndpoint]:
         """Return the endpoints in a network, by container id."""
-        return await self._call(self._controller.containers_on, network_id)
+        return await self._call(self._controller.list_endpoints, network_id)
 
     async def count_addresses(self, network_id: str) -> dict[str, tuple[int, int]]:
         """Return the numbers of used and of free addresses, by subnet."""
         return await self._call(self._parts.addresses.count_addresses, network_id)
 
-    def host_gateways(self) -> tuple[str, ...]:
+    def list_host_gateways(self) -> tuple[str, ...]:
         """Return the host's addresses for containers of the default network, IPv4 first."""
         if self._settings.host_gateway_ips:
             return self._settings.host_gateway_ips
-        if self._boundary and (address := self._boundary.find_host_address()):
+        if self._rootless and (address := self._rootless.find_host_address()):
             return (address,)  # the bridges aren't the host's
-        network = self._table.find_name(BRIDGE)
-        return tuple(pool.gateway for pool in network.live_pools if pool.gateway) if network else ()
+        network = self._table.find_by_name(BRIDGE)
+        return (
+            tuple(pool.gateway for pool in network.enabled_pools if pool.gateway) if network else ()
+        )
 
     # --- sandboxes ---------------------------------------------------------------------------
 
@@ -220,19 +224,21 @@ class NodeNetworking:
         *,
         dns: Sequence[str] = (),
         sees_rules: bool = False,
-        make: NetnsFactory | None = None,
+        factory: NetnsFactory | None = None,
     ) -> Path:
         """Create a network namespace with loopback (see NewSandbox), and return its path."""
-        await self._expect(container_id, NewSandbox(dns, sees_rules, make))
-        return await self._call(self._controller.create_sandbox, container_id, make)
+        await self._reset_resolver(container_id, NewSandbox(dns, sees_rules, factory))
+        return await self._call(self._controller.create_sandbox, container_id, factory)
 
-    async def _expect(self, container_id: str, sandbox: NewSandbox) -> None:
+    async def _reset_resolver(self, container_id: str, sandbox: NewSandbox) -> None:
         """Stop the container's old DNS server, and store the settings for its next one."""
         await self._resolvers.stop(container_id)
         servers = tuple(sandbox.dns) or self._settings.names.servers
-        self._resolvers.expect(container_id, ResolverSettings(servers, visible=sandbox.sees_rules))
+        self._resolvers.configure(
+            container_id, ResolverSettings(servers, visible=sandbox.sees_rules)
+        )
 
-    def sandbox_path(self, container_id: str) -> Path:
+    def get_sandbox_path(self, container_id: str) -> Path:
         """Return the path at which the container's network namespace is, or will be, mounted."""
         return self._settings.netns_root / container_id
 
@@ -249,7 +255,7 @@ class NodeNetworking:
 
     def _destroy_sandbox(self, container_id: str) -> None:
         try:
-            self._linking.forget(container_id)
+            self._link_rules.forget(container_id)
         finally:
             self._overlays.destroy_sandbox(container_id)
 
@@ -260,11 +266,11 @@ class NodeNetworking:
 
     async def allow_link(self, source: str, target: str, rules: Sequence[LinkRule]) -> None:
         """Open these ports until one of the two containers exits or leaves the bridge."""
-        await self._call(self._linking.allow, source, target, rules)
+        await self._call(self._link_rules.allow, source, target, rules)
 
-    async def check(self, request: EndpointRequest) -> None:
+    async def check_request(self, request: EndpointRequest) -> None:
         """Validate a request, raising the same validation errors as `join`."""
-        self._controller.check(request)
+        self._controller.check_request(request)
 
     async def join(
         self,
@@ -281,24 +287,24 @@ class NodeNetworking:
         For a running container, call `clear_pending` or `leave` afterwards.
         """
         if sandbox is not None:
-            await self._expect(container_id, sandbox)
-        request = await self._ask_swarm(container_id, container_name, request)
-        lacking = self._resolvers.find_pending_settings(container_id)
+            await self._reset_resolver(container_id, sandbox)
+        request = await self._assign_swarm_addresses(container_id, container_name, request)
+        dns_settings = self._resolvers.find_pending_settings(container_id)
 
-        def join() -> tuple[SandboxEndpoint, Sockets | None]:
+        def join() -> tuple[SandboxEndpoint, DnsSockets | None]:
             """Do all work of the networking thread in one call, since each thread switch takes
             time.
             """
             if sandbox is not None:
                 self._controller.create_sandbox(container_id, sandbox.make)
             endpoint = self._controller.join(
-                container_id, container_name, request, is_noted=is_running
+                container_id, container_name, request, record_pending=is_running
             )
-            if lacking is None or not endpoint.dns_names:
+            if dns_settings is None or not endpoint.dns_names:
                 return endpoint, None
             try:
                 return endpoint, self._controller.open_name_server(
-                    container_id, visible=lacking.visible, restored=lacking.restored
+                    container_id, visible=dns_settings.visible, restored=dns_settings.restored
                 )
             except BaseException:
                 self._controller.leave(container_id, endpoint.network_id)
@@ -307,19 +313,19 @@ class NodeNetworking:
         endpoint, sockets = await self._call(join)
         if sockets is not None:
             try:
-                await self._resolvers.begin(self._controller, container_id, sockets)
+                await self._resolvers.start(self._controller, container_id, sockets)
             except BaseException:
                 await self._call(self._controller.leave, container_id, endpoint.network_id)
                 raise
         return endpoint
 
-    async def settle(self, container_id: str) -> None:
+    async def clear_pending(self, container_id: str) -> None:
         """Confirm that the container's record has the result of its last `join`."""
-        await self._call(self._controller.settle, container_id)
+        await self._call(self._controller.clear_pending, container_id)
 
-    async def announce_leave(self, container_id: str, network_id: str) -> None:
+    async def record_pending_leave(self, container_id: str, network_id: str) -> None:
         """Record on disk that a `leave` follows, before the container's record changes."""
-        await self._call(self._controller.announce_leave, container_id, network_id)
+        await self._call(self._controller.record_pending_leave, container_id, network_id)
 
     async def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
         """Disconnect the container, notify the overlay attacher, and return the endpoint.
@@ -328,12 +334,12 @@ class NodeNetworking:
         """
         endpoint = await self._call(self._overlays.leave, container_id, network_id)
         if endpoint.network_name == BRIDGE:
-            await self._call(self._linking.forget, container_id)
+            await self._call(self._link_rules.forget, container_id)
         if self.attacher:
             self.attacher.notify_left(container_id)
         return endpoint
 
-    async def _ask_swarm(
+    async def _assign_swarm_addresses(
         self, container_id: str, name: str, request: EndpointRequest
     ) -> EndpointRequest:
         """Return the request with addresses from the swarm, if it names a swarm network.
@@ -347,30 +353,30 @@ class NodeNetworking:
         if request.ipv4 or request.ipv6:
             raise Unsupported("addresses in swarm networks are assigned by the swarm")
         names = list_container_names(container_id, name, request.aliases, request.hostname)
-        place = await self.attacher.attach(request.network_id, container_id, names)
+        assigned = await self.attacher.attach(request.network_id, container_id, names)
         return replace(
-            request, network_id=place.network_id, ipv4=place.address, ipv6=place.address6
+            request, network_id=assigned.network_id, ipv4=assigned.address, ipv6=assigned.address6
         )
 
-    async def has_place(self, network_id: str, address: str) -> bool:
+    async def is_address_assigned(self, network_id: str, address: str) -> bool:
         """Return whether the swarm has assigned this address of the network to this node."""
         request = EndpointRequest(network_id, ipv4=address)
         return not await self._call(self._overlays.needs_swarm_address, request)
 
-    async def summon(
-        self, text: str, container_id: str, name: str, aliases: Sequence[str] = ()
+    async def get_or_attach(
+        self, identifier: str, container_id: str, name: str, aliases: Sequence[str] = ()
     ) -> LocalNetwork:
         """Return a network for a container to join.
 
         If the network is unknown on this node, the container is attached to it through the swarm
-        first. Raises NoSuchNetwork, Denied or NoPlace.
+        first. Raises NoSuchNetwork, Denied or AddressPending.
         """
         try:
-            return await self.get(text)
+            return await self.get(identifier)
         except NoSuchNetwork:
-            request = EndpointRequest(text, aliases=tuple(aliases))
-            await self._ask_swarm(container_id, name, request)
-            return await self.get(text)
+            request = EndpointRequest(identifier, aliases=tuple(aliases))
+            await self._assign_swarm_addresses(container_id, name, request)
+            return await self.get(identifier)
 
     async def rename(self, container_id: str, name: str) -> None:
         await self._call(self._controller.rename, container_id, name)
@@ -387,10 +393,10 @@ class NodeNetworking:
             raise
         return ports
 
-    async def hand_over(
+    async def transfer(
         self,
         source: str,
-        heir: str,
+        successor: str,
         changed: Mapping[str, SandboxEndpoint],
         requests: Sequence[PortRequest],
     ) -> tuple[PublishedPort, ...]:
@@ -398,9 +404,9 @@ class NodeNetworking:
 
         Moves published ports and relays, and replaces the endpoints in `changed` (by id).
         """
-        ports = await self._call(self._controller.hand_over, source, heir, changed, requests)
-        await self._relays.retire(source)
-        await self._relays.ensure(heir, ports)
+        ports = await self._call(self._controller.transfer, source, successor, changed, requests)
+        await self._relays.stop_accepting(source)
+        await self._relays.ensure(successor, ports)
         return ports
 
     async def unpublish(self, container_id: str) -> None:
@@ -421,8 +427,8 @@ class NodeNetworking:
         """Re-register a running container. Raises NotFound if its namespace is gone."""
         await self._call(self._controller.restore, container_id, endpoints, ports)
         servers = tuple(dns) or self._settings.names.servers
-        expected = ResolverSettings(servers, visible=sees_rules, restored=True)
-        self._resolvers.expect(container_id, expected)
+        dns_settings = ResolverSettings(servers, visible=sees_rules, restored=True)
+        self._resolvers.configure(container_id, dns_settings)
         self._resolvers.postponed[container_id] = endpoints
         await self._relays.ensure(container_id, ports)
 
@@ -430,34 +436,34 @@ class NodeNetworking:
         """Apply the stored topology, start DNS, and remove orphaned namespaces, rules and ports."""
         await self._applier.resume()
         await self._resolvers.start_postponed(self._controller)
-        await self._call(self._controller.drop_strays)
-        await self._call(self._parts.firewall.release)
-        if self._boundary:
-            await self._call(self._boundary.ports.sweep)
+        await self._call(self._controller.remove_orphans)
+        await self._call(self._parts.firewall.finish_restore)
+        if self._rootless:
+            await self._call(self._rootless.ports.release_orphans)
 
     # --- the swarm's networks ----------------------------------------------------------------
 
-    async def apply(self, topology: Topology, *, thorough: bool = False) -> Sequence[str]:
+    async def apply(self, topology: Topology, *, force: bool = False) -> Sequence[str]:
         """Reconcile overlay networks, their names, addresses and the mesh with the topology.
 
         Returns the failures, which the next call retries; the other steps still run. With `force`,
         unchanged parts are also checked against the kernel.
         """
-        return await self._applier.apply(topology, thorough=thorough)
+        return await self._applier.apply(topology, force=force)
 
-    async def catch_up(self) -> None:
+    async def run_deferred(self) -> None:
         """Write large overlay networks' postponed rules when they are due, until cancelled."""
-        await self._applier.catch_up()
+        await self._applier.run_deferred()
 
-    async def encryption_key(self) -> str:
+    async def ensure_encryption_key(self) -> str:
         """Return this node's WireGuard public key, created if needed; "" without WireGuard."""
-        return await self._call(self._overlays.public_key)
+        return await self._call(self._overlays.ensure_public_key)
 
     async def watch_nodes(self) -> None:
         """Probe the swarm's other nodes and route around unreachable ones, until cancelled."""
         await self._applier.watch_nodes()
 
-    async def _open_doors(self, container_id: str) -> Doors:
+    async def _open_relay_listeners(self, container_id: str) -> RelayListeners:
         """Return the container's ports to be relayed, and a function that picks their target."""
         target = partial(self._parts.publisher.choose_relay_target, container_id)
-        return await self._call(self._parts.publisher.doors, container_id), target
+        return await self._call(self._parts.publisher.open_relay_listeners, container_id), target

@@ -17,19 +17,19 @@ class SocketSlots:
         self._free = count
         self._waiting: list[Callable[[], None]] = []
 
-    def take(self, held: int = 0) -> bool:
+    def try_acquire(self, in_use: int = 0) -> bool:
         """Acquire a slot for a user that already has `in_use`; return False at its limit."""
-        if self._free <= held:
+        if self._free <= in_use:
             return False
         self._free -= 1
         return True
 
-    def give(self) -> None:
+    def release(self) -> None:
         """Return one slot to the budget, and run all `call_when_free` callbacks."""
         self._free += 1
         waiting, self._waiting = self._waiting, []
-        for call in waiting:
-            call()
+        for callback in waiting:
+            callback()
 
-    def call_when_free(self, call: Callable[[], None]) -> None:
-        self._waiting.append(call)
+    def call_when_free(self, callback: Callable[[], None]) -> None:
+        self._waiting.append(callback)

@@ -42,15 +42,15 @@ def plan_template(spec: NetworkSpec, *, created_ns: int) -> LocalNetwork:
     )
 
 
-def fill_in(spec: NetworkSpec, template: LocalNetwork | None) -> NetworkSpec:
+def apply_template(spec: NetworkSpec, template: LocalNetwork | None) -> NetworkSpec:
     """Return the request with the template's settings.
 
     Raises NotFound without a template, and Denied if the request has settings of its own.
     """
     if template is None or not template.config_only:
         raise NotFound(f'configuration network "{spec.config_from}" does not exist')
-    own = (spec.pools, spec.labels, spec.ipam_options, spec.enable_ipv6, not spec.enable_ipv4)
-    if any(own) or spec.ipam_driver not in {"", "default"}:
+    explicit = (spec.pools, spec.labels, spec.ipam_options, spec.enable_ipv6, not spec.enable_ipv4)
+    if any(explicit) or spec.ipam_driver not in {"", "default"}:
         raise Denied(
             "user-specified configurations are not supported if the network depends on a "
             "configuration network"

@@ -49,7 +49,7 @@ def _check_firewall() -> list[Finding]:
     status = FindingStatus.OPTIONAL
     why = "blocks unauthorized access to containers"
     finding = Finding(
-        name="firewall", status=status, found=firewall, why=why, remedy=exposure.REMEDY
+        name="firewall", status=status, found=firewall, why=why, remedy=exposure.EXPOSURE_HINT
     )
     return [finding] if firewall else []
 

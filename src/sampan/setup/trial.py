@@ -37,7 +37,7 @@ from sampan.linux.privileges import read_privileges
 from sampan.linux.sysctl import write_sysctl
 from sampan.network.overlay.model import MeshPort, OverlayService
 from sampan.network.overlay.rules import render_mesh_table
-from sampan.network.overlay.vip_rules import make_whole_table
+from sampan.network.overlay.vip_rules import make_full_table
 from sampan.network.ports.ruleset import IPV4, IPV6, render_table
 from sampan.runtime import rootless
 from sampan.runtime.spec.supported_limits import find_unsupported
@@ -164,7 +164,7 @@ def try_balancing() -> None:
         OverlayService(name="unserved", vip="10.0.0.8"),
     ]
     port = MeshPort(proto="tcp", published=8080, target=80, backends=backends)
-    commit(make_whole_table(4097, services))
+    commit(make_full_table(4097, services))
     with Nft() as nft:
         nft.run(render_mesh_table("trial0", [port]))
 

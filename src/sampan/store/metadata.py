@@ -258,7 +258,7 @@ class Documents:
         )
         return [identifier for (identifier,) in rows]
 
-    def all(self) -> list[tuple[str, bytes]]:
+    def list_all(self) -> list[tuple[str, bytes]]:
         """Return all ids and bodies, sorted by id."""
         return self._database.query(
             "SELECT id, body FROM documents WHERE kind = ? ORDER BY id", (self._kind,)

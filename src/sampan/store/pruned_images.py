@@ -41,7 +41,7 @@ class PrunedImages:
 
     def read_all(self) -> dict[str, PrunedImage]:
         """Return the documents, by the id of the image that was listed."""
-        rows = self._documents.all()
+        rows = self._documents.list_all()
         return {key: msgspec.json.decode(body, type=PrunedImage) for key, body in rows}
 
     def keep(self, image: str, others: Collection[str]) -> None:

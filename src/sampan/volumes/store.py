@@ -357,7 +357,7 @@ class VolumeStore:
         )
 
     def _read_all(self) -> dict[str, _Document]:
-        rows = self._documents.all()
+        rows = self._documents.list_all()
         return {name: msgspec.json.decode(body, type=_Document) for name, body in rows}
 
     def _find_document(self, name: str) -> _Document | None:

@@ -251,7 +251,7 @@ class FakeDocuments:
         for key in keys:
             self.bodies.pop(key, None)
 
-    def all(self):
+    def list_all(self):
         return list(self.bodies.items())
 
 

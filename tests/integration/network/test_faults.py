@@ -138,7 +138,7 @@ async def test_connecting_a_running_container(arena, faults):
     look = partial(read_facts, arena, box)
     attempt = partial(box.join, "n", ipv4="10.213.77.9", gw_priority=1)
     assert await faults.fail_everywhere(attempt, undo, look) > 4
-    assert set(await arena.service.containers_on(box.network_id)) == {box.id}
+    assert set(await arena.service.list_endpoints(box.network_id)) == {box.id}
     await box.leave("bridge")  # ports that lead nowhere still do
     await faults.fail_everywhere(partial(box.join, "n"), undo, look)
 
@@ -159,7 +159,7 @@ async def test_starting_at_all(arena, faults):
         await arena.service.get("n")
 
     def look():
-        kept = [key for key, body in arena.documents.all() if b'"name":"n"' in bytes(body)]
+        kept = [key for key, body in arena.documents.list_all() if b'"name":"n"' in bytes(body)]
         descriptors = len(list(Path("/proc/self/fd").iterdir()))
         return {**read_facts(arena), "documents": kept, "descriptors": descriptors}
 

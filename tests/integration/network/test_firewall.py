@@ -97,7 +97,7 @@ def test_a_table_of_another_version_works_on_until_then(nft):
     firewall = make(nft)
     firewall.add_ports([port(1), port(2)])
     assert published()[1] == "172.30.0.2"
-    firewall.release()
+    firewall.finish_restore()
     assert set(published()) == {1, 2}
 
 

@@ -29,22 +29,22 @@ def list_verdicts(chain):
 
 def test_the_administrators_chain_is_there_and_decides_first():
     chains = ForeignChains("sampan_t")
-    chains.open_for([], six=False)
+    chains.allow_bridges([], with_ipv6=False)
     assert run_tool("-S", "FORWARD") == ["-P FORWARD ACCEPT", JUMPS[0]]
     assert run_tool("-S", "DOCKER-USER", name="ip6tables") == ["-N DOCKER-USER"]
     run_tool("-P", "FORWARD", "DROP")
     run_tool("-A", "DOCKER-USER", "-s", "192.0.2.9", "-j", "DROP")
     for bridges in (["br0"], ["br0", "br1"]):
-        chains.open_for(bridges, six=False)
+        chains.allow_bridges(bridges, with_ipv6=False)
         assert run_tool("-S", "FORWARD") == ["-P FORWARD DROP", *JUMPS]
     run_tool("-D", "FORWARD", "-j", "DOCKER-USER")
     run_tool("-A", "FORWARD", "-j", "DOCKER-USER")  # below ours
-    chains.open_for(["br0"], six=False)
+    chains.allow_bridges(["br0"], with_ipv6=False)
     assert run_tool("-S", "FORWARD") == ["-P FORWARD DROP", *JUMPS]
     assert run_tool("-S", "sampan_t")[1:] == [
         f"-A sampan_t {way} br0 -j ACCEPT" for way in ("-i", "-o")
     ]
-    chains.open_for([], six=False)
+    chains.allow_bridges([], with_ipv6=False)
     assert run_tool("-S") == [
         *("-P INPUT ACCEPT", "-P FORWARD DROP", "-P OUTPUT ACCEPT", "-N DOCKER-USER", JUMPS[0]),
         "-A DOCKER-USER -s 192.0.2.9/32 -j DROP",
@@ -53,17 +53,17 @@ def test_the_administrators_chain_is_there_and_decides_first():
 
 def test_a_chain_that_ends_with_reject_is_closed_too():
     run_tool("-A", "FORWARD", "-j", "REJECT")
-    ForeignChains("sampan_t").open_for(["br0"], six=False)
+    ForeignChains("sampan_t").allow_bridges(["br0"], with_ipv6=False)
     assert run_tool("-S", "FORWARD")[1:3] == JUMPS
 
 
 def test_nothing_is_taken_away_while_more_is_to_come():
     run_tool("-P", "FORWARD", "DROP")
-    ForeignChains("sampan_t").open_for(["br0", "br1"], six=False)
+    ForeignChains("sampan_t").allow_bridges(["br0", "br1"], with_ipv6=False)
     restarted = ForeignChains("sampan_t")
-    restarted.open_for(["br1"], six=False, keep=True)
+    restarted.allow_bridges(["br1"], with_ipv6=False, keep=True)
     assert len(run_tool("-S", "sampan_t")) == 5
-    restarted.open_for(["br1"], six=False)
+    restarted.allow_bridges(["br1"], with_ipv6=False)
     assert len(run_tool("-S", "sampan_t")) == 3
 
 
@@ -73,25 +73,25 @@ def test_what_an_earlier_version_left_in_the_administrators_chain_goes():
     for owner in ("sampan_t", "other"):
         comment = f'counter accept comment "sampan:{owner}"'
         change_rules(f'insert rule ip filter DOCKER-USER iifname "br0" {comment}')
-    ForeignChains("sampan_t").open_for(["br0"], six=False)
+    ForeignChains("sampan_t").allow_bridges(["br0"], with_ipv6=False)
     (left,) = [rule["rule"] for rule in list_rules("chain ip filter DOCKER-USER") if "rule" in rule]
     assert left["comment"] == "sampan:other"
 
 
 def test_what_was_closed_comes_back_closed_unless_the_administrator_opened_it():
     chains = ForeignChains("sampan_t")
-    chains.close("ip")
+    chains.set_policy_drop("ip")
     neighbour = ForeignChains("sampan_u")
     for table in (chains, neighbour):
-        table.open_for([], six=False)
+        table.allow_bridges([], with_ipv6=False)
     for table in (neighbour, chains):
         change_rules("flush ruleset")
-        table.open_for([], six=False)
+        table.allow_bridges([], with_ipv6=False)
         assert run_tool("-S", "FORWARD") == ["-P FORWARD DROP", JUMPS[0]]
     run_tool("-P", "FORWARD", "ACCEPT")
-    chains.open_for([], six=False)
+    chains.allow_bridges([], with_ipv6=False)
     change_rules("flush ruleset")
-    chains.open_for([], six=False)
+    chains.allow_bridges([], with_ipv6=False)
     assert run_tool("-S", "FORWARD") == ["-P FORWARD ACCEPT", JUMPS[0]]
 
 
@@ -107,15 +107,15 @@ def test_in_a_routers_own_chain_every_rule_but_the_last_word_holds():
     chains = ForeignChains("sampan_t", iptables=False)
     neighbour = ForeignChains("sampan_u", iptables=False)
     for table in (chains, neighbour, chains, neighbour):
-        table.open_for(["br0"], six=False)
+        table.allow_bridges(["br0"], with_ipv6=False)
     assert list_verdicts("inet router forward") == ["drop", "sampan_t", "sampan_u", "drop"]
     handle = list_rules("chain inet router forward")[-1]["rule"]["handle"]
     change_rules(f"insert rule inet router forward position {handle} ip saddr 192.0.2.8 drop")
     for table in (chains, neighbour, chains, neighbour):
-        table.open_for(["br0"], six=False)
+        table.allow_bridges(["br0"], with_ipv6=False)
     assert list_verdicts("inet router forward") == ["drop", "drop", "sampan_t", "sampan_u", "drop"]
     for table in (chains, neighbour):
-        table.open_for([], six=False)
+        table.allow_bridges([], with_ipv6=False)
     assert list_verdicts("inet router forward") == ["drop", "drop", "drop"]
 
 
@@ -127,7 +127,7 @@ def test_a_table_that_refuses_changes_keeps_no_other_from_ours():
             "  type filter hook forward priority 0; policy drop;\n }\n}\n"
         )
         run_tool("-P", "FORWARD", "DROP")
-        ForeignChains("sampan_t").open_for(["br0"], six=False)
+        ForeignChains("sampan_t").allow_bridges(["br0"], with_ipv6=False)
         assert run_tool("-S", "FORWARD") == ["-P FORWARD DROP", *JUMPS]
 
 
@@ -192,7 +192,7 @@ def test_rules_of_many_bridges_are_understood_once(monkeypatch):
     with NftTwin() as nft:
         firewall = Firewall("sampan_many", nft)
         firewall.start()
-        firewall.close_forwarding(4)
+        firewall.set_forward_policy_drop(4)
         for number in range(20):
             firewall.add_bridge(BridgeRules(f"many{number}", f"10.0.{number}.0/24"))
         read = []

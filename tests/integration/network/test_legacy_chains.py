@@ -23,7 +23,7 @@ def loaded():
 
 
 def chains(leads=False):
-    return LegacyChains("sampan_t", leads=leads)
+    return LegacyChains("sampan_t", is_default_backend=leads)
 
 
 def accepted(*bridges):
@@ -31,44 +31,44 @@ def accepted(*bridges):
 
 
 def test_a_filter_that_nobody_loaded_is_not_touched():
-    chains().open_for(["br0"], six=True)
+    chains().allow_bridges(["br0"], with_ipv6=True)
     assert not loaded()
 
 
 def test_rules_stand_while_the_policy_is_drop():
     ours = chains()
     tool("-S")
-    ours.open_for(["br0"], six=False)
+    ours.allow_bridges(["br0"], with_ipv6=False)
     assert tool("-S") == []
     tool("-P", "FORWARD", "DROP")
     for _ in range(2):
-        ours.open_for(["br0", "br1"], six=False)
+        ours.allow_bridges(["br0", "br1"], with_ipv6=False)
         assert tool("-S") == ["-A FORWARD -j sampan_t", *accepted("br0", "br1")]
-    ours.open_for(["br1", "br2"], six=False, keep=True)
+    ours.allow_bridges(["br1", "br2"], with_ipv6=False, keep=True)
     assert tool("-S", "sampan_t") == accepted("br0", "br1", "br2")
-    ours.open_for(["br1"], six=False)
+    ours.allow_bridges(["br1"], with_ipv6=False)
     assert tool("-S", "sampan_t") == accepted("br1")
-    ours.open_for([], six=False)
+    ours.allow_bridges([], with_ipv6=False)
     assert tool("-S") == []
 
 
 def test_a_name_that_means_many_interfaces_opens_none():
     tool("-P", "FORWARD", "DROP")
-    chains().open_for(["e+", "br0"], six=False)
+    chains().allow_bridges(["e+", "br0"], with_ipv6=False)
     assert tool("-S", "sampan_t") == accepted("br0")
 
 
 def test_the_administrators_chain_decides_first():
     tool("-P", "FORWARD", "DROP")
-    chains(leads=True).open_for(["br0"], six=False)
+    chains(leads=True).allow_bridges(["br0"], with_ipv6=False)
     assert tool("-S", "FORWARD") == ["-A FORWARD -j DOCKER-USER", "-A FORWARD -j sampan_t"]
     tool("-A", "DOCKER-USER", "-s", "192.0.2.9", "-j", "DROP")
     tool("-D", "FORWARD", "-j", "DOCKER-USER")
     tool("-A", "FORWARD", "-j", "DOCKER-USER")  # below ours
     for _ in range(2):
-        chains(leads=True).open_for(["br0", "br1"], six=False)
+        chains(leads=True).allow_bridges(["br0", "br1"], with_ipv6=False)
         assert tool("-S", "FORWARD") == ["-A FORWARD -j DOCKER-USER", "-A FORWARD -j sampan_t"]
-    chains(leads=True).open_for([], six=False)
+    chains(leads=True).allow_bridges([], with_ipv6=False)
     assert tool("-S") == [
         "-A FORWARD -j DOCKER-USER",
         "-A DOCKER-USER -s 192.0.2.9/32 -j DROP",
@@ -81,14 +81,14 @@ def test_what_an_earlier_version_left_in_the_administrators_chain_goes():
     for owner in ("sampan_t", "other"):
         mark = ("-m", "comment", "--comment", f"sampan:{owner}")
         tool("-A", "DOCKER-USER", "-i", "br0", *mark, "-j", "ACCEPT")
-    chains().open_for(["br0"], six=False)
+    chains().allow_bridges(["br0"], with_ipv6=False)
     (left,) = tool("-S", "DOCKER-USER")
     assert "sampan:other" in left
 
 
 def test_forwarding_is_closed_in_the_filter_that_leads():
     tool("-S")
-    chains(leads=True).close("ip")
+    chains(leads=True).set_policy_drop("ip")
     policies = subprocess.run(
         [program("iptables-legacy"), "-S", "FORWARD"], capture_output=True, text=True, check=True
     )
@@ -98,7 +98,7 @@ def test_forwarding_is_closed_in_the_filter_that_leads():
 def test_ipv6_only_when_it_is_wanted():
     six = "ip6tables-legacy"
     tool("-P", "FORWARD", "DROP", name=six)
-    chains().open_for(["br0"], six=False)
+    chains().allow_bridges(["br0"], with_ipv6=False)
     assert tool("-S", name=six) == []
-    chains().open_for(["br0"], six=True)
+    chains().allow_bridges(["br0"], with_ipv6=True)
     assert tool("-S", "sampan_t", name=six) == accepted("br0")

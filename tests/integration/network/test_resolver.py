@@ -44,7 +44,9 @@ async def resolve_through(box, *answers):
     for server, code in answers:
         data, peer = await asyncio.to_thread(server.recvfrom, 512)
         records = [] if code else [(dns.A, bytes([9, 9, 9, 9]))]
-        server.sendto(dns.reply(data, dns.parse_question(data), code=code, records=records), peer)
+        server.sendto(
+            dns.build_response(data, dns.parse_question(data), code=code, records=records), peer
+        )
     return await asking
 
 
@@ -90,7 +92,7 @@ async def test_unknown_names_are_asked_of_one_outside_server_after_the_other(are
     assert await resolve_through(web, (first, dns.REFUSED), (second, 0)) == {"9.9.9.9"}
     second.close()
     assert await resolve_through(web, (first, dns.REFUSED)) == dns.REFUSED
-    monkeypatch.setattr(dns_server, "TRY_S", 0.2)  # the first is silent from now on
+    monkeypatch.setattr(dns_server, "UPSTREAM_TIMEOUT_S", 0.2)  # the first is silent from now on
     assert await resolve_through(web) == dns.SERVFAIL
     assert await resolve_through(web, (arena.listen(53, addresses[1], UDP), 0)) == {"9.9.9.9"}
 
@@ -160,7 +162,7 @@ async def test_nodes_move_the_name_server_to_an_address_that_pods_reach(arena, w
 
 
 async def test_refused_connections_of_a_flood_take_few_descriptors(web, monkeypatch):
-    monkeypatch.setattr(dns_server, "MOST_CLIENTS", 0)
+    monkeypatch.setattr(dns_server, "MAX_TCP_CLIENTS", 0)
     clients = [web.connect(NAME_SERVER, 53) for _ in range(100)]
     before = count_descriptors(os.getpid())
     most = 0

@@ -17,7 +17,7 @@ from sampan.linux import mounts
 from sampan.linux.net import rtroutes
 from sampan.linux.sysctl import write_sysctl
 from sampan.network.model import PortRequest
-from sampan.network.ports.portmap import HostPortsExhausted, PortAllocated, PortTaken
+from sampan.network.ports.portmap import HostPortsExhausted, PortAllocated, PortBindFailed
 
 pytestmark = pytest.mark.anyio
 
@@ -45,7 +45,7 @@ async def test_a_container_reaches_its_neighbour_the_host_and_the_world(arena, o
     assert ip_address(first.ipv4) in ip_network(network.pools[0].subnet)
     assert (first.gateway, first.interface) == (network.pools[0].gateway, "eth0")
     assert first.mac == "02:42:" + ip_address(first.ipv4).packed.hex(":")
-    assert set(await arena.service.containers_on(network.id)) == {first.id, second.id}
+    assert set(await arena.service.list_endpoints(network.id)) == {first.id, second.id}
     assert first.reaches(second) == first.reaches(arena, first.gateway) == first.ipv4
     assert arena.reaches(first) == first.gateway
     assert first.reaches(outside) == outside.router  # masqueraded
@@ -107,7 +107,7 @@ async def test_a_port_is_held_against_containers_and_other_programs(arena, web):
 
 async def test_foreign_listener_is_named(arena):
     arena.listen(8080)
-    with pytest.raises(PortTaken, match="8080/tcp: address already in use") as failure:
+    with pytest.raises(PortBindFailed, match="8080/tcp: address already in use") as failure:
         await arena.run_published(PortRequest("tcp", 80, "", 8080))
     assert "pid" in failure.value.hint
 
@@ -146,7 +146,7 @@ async def test_host_and_none_have_members_without_addresses(arena):
     network = await arena.service.get("host")
     assert (await box.join(network)).ipv4 == ""
     assert await box.publish() == ()
-    assert set(await arena.service.containers_on(network.id)) == {box.id}
+    assert set(await arena.service.list_endpoints(network.id)) == {box.id}
 
 
 async def test_everything_works_while_the_daemon_is_away_and_after(arena, web):

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from sampan.errors import NotFound
 from sampan.network.ipam import (
-    REST_S,
+    REUSE_DELAY_S,
     AddressInUse,
     NetworkAddresses,
     PoolExhausted,
@@ -46,7 +46,7 @@ def test_released_address_rests_then_is_the_lowest_again():
     second = addresses.allocate()
     addresses.release(first)
     assert addresses.allocate() == second + 1
-    clock.now += REST_S
+    clock.now += REUSE_DELAY_S
     assert addresses.allocate() == first
 
 
@@ -60,8 +60,8 @@ def test_container_gets_its_last_address_again_whatever_others_did():
         assert addresses.allocate("app") == third
         addresses.release(third + 1, "other")
     addresses.release(third, "app")
-    clock.now += REST_S
-    addresses.claim(third)
+    clock.now += REUSE_DELAY_S
+    addresses.reserve(third)
     assert addresses.allocate("app") == third + 1
 
 
@@ -79,16 +79,16 @@ def test_claim_takes_a_resting_address_at_once_but_not_a_used_one():
     addresses = pool()
     address = addresses.allocate()
     with pytest.raises(AddressInUse, match="Address already in use"):
-        addresses.claim(address)
+        addresses.reserve(address)
     addresses.release(address)
-    addresses.claim(address)
+    addresses.reserve(address)
     with pytest.raises(AddressInUse):
-        addresses.claim(ip_address("10.0.0.7"))
+        addresses.reserve(ip_address("10.0.0.7"))
 
 
 def test_range_narrows_allocation_not_claims_and_what_lies_outside_is_not_given_again():
     addresses = pool("10.0.0.0/24", ip_range=ip_network("10.0.0.64/30"))
-    addresses.claim(ip_address("10.0.0.9"))
+    addresses.reserve(ip_address("10.0.0.9"))
     addresses.release(ip_address("10.0.0.9"), "app")
     assert allocate(addresses, 4, "app") == [f"10.0.0.{n}" for n in range(64, 68)]
     with pytest.raises(PoolExhausted):
@@ -103,7 +103,7 @@ def test_ipv6_has_no_broadcast_address():
     addresses = pool("fd00::/64", ip_range=ip_network("fd00::ffff:ffff:ffff:fffe/127"))
     assert allocate(addresses, 2) == ["fd00::ffff:ffff:ffff:fffe", "fd00::ffff:ffff:ffff:ffff"]
     with pytest.raises(AddressInUse):
-        pool("fd00::/64").claim(ip_address("fd00::"))
+        pool("fd00::/64").reserve(ip_address("fd00::"))
 
 
 def test_subnet_is_the_first_that_overlaps_nothing():
@@ -158,13 +158,13 @@ def test_ipv6_pools_are_not_looked_at_while_ipv6_is_off():
 def test_a_network_that_gets_another_subnet_keeps_what_is_in_use():
     network = LocalNetwork("n", "n", "overlay", 0, pools=(Pool("10.9.0.0/24"), Pool("fd00:9::/64")))
     addresses = NetworkAddresses()
-    addresses.open(network)
-    assert addresses.take("n", 4, "10.9.0.5") == "10.9.0.5/24"
-    assert addresses.take("n", 6, "fd00:9::5") == ""
-    addresses.open(replace(network, enable_ipv6=True))
-    assert addresses.take("n", 6, "fd00:9::5") == "fd00:9::5/64"
+    addresses.add_network(network)
+    assert addresses.allocate("n", 4, "10.9.0.5") == "10.9.0.5/24"
+    assert addresses.allocate("n", 6, "fd00:9::5") == ""
+    addresses.add_network(replace(network, enable_ipv6=True))
+    assert addresses.allocate("n", 6, "fd00:9::5") == "fd00:9::5/64"
     with pytest.raises(AddressInUse):
-        addresses.take("n", 4, "10.9.0.5")
+        addresses.allocate("n", 4, "10.9.0.5")
 
 
 def test_free_subnet_is_found_among_thousands_and_between_larger_ones():

@@ -35,8 +35,8 @@ def plan(ours=(), host=(), bridges=None, **asked):
     return plan_network(
         NetworkSpec("n", **asked),
         created_ns=5,
-        ours=[ip_network(text) for text in ours],
-        host=[ip_network(text) for text in host],
+        network_subnets=[ip_network(text) for text in ours],
+        host_subnets=[ip_network(text) for text in host],
         default_pools=POOLS,
         bridges=bridges or {},
     )
@@ -105,15 +105,15 @@ def test_two_networks_have_not_the_same_bridge():
 
 def test_macvlan_hangs_on_its_parent_or_on_a_device_of_its_own():
     lan = plan(driver="macvlan", options={OPTION_PARENT: "eth0.7"})
-    assert (lan.bridge_name, lan.leads_outside, lan.user_defined) == ("eth0.7", True, True)
+    assert (lan.bridge_name, lan.has_egress, lan.user_defined) == ("eth0.7", True, True)
     alone = plan(driver="macvlan", pools=(Pool("10.0.0.0/24"), Pool("10.0.1.0/24")))
-    assert (alone.bridge_name, alone.leads_outside) == (f"dm-{alone.id[:12]}", False)
+    assert (alone.bridge_name, alone.has_egress) == (f"dm-{alone.id[:12]}", False)
 
 
 def test_ipv6_subnet_without_ipv6_stays_unused():
     network = plan(ours=["fd00:9::/64"], pools=(Pool("fd00:9::/64"),))
     assert network.pools[1] == Pool("fd00:9::/64")
-    assert network.live_pools == network.pools[:1]
+    assert network.enabled_pools == network.pools[:1]
 
 
 def test_subnets_of_ours_must_not_overlap_those_of_the_host_may():

@@ -2,7 +2,7 @@ import pytest
 
 from sampan.errors import Denied, NotFound
 from sampan.network.model import OPTION_MTU, LocalNetwork, NetworkSpec, Pool
-from sampan.network.templates import check_unused, fill_in, plan_template
+from sampan.network.templates import apply_template, check_unused, plan_template
 
 SETTINGS = {
     "pools": (Pool("192.168.100.0/24"),),
@@ -19,7 +19,7 @@ def template(**asked):
 def test_a_network_takes_over_the_settings_of_its_template():
     made = template(**SETTINGS)
     assert (made.config_only, made.driver, made.scope) == (True, "null", "local")
-    spec = fill_in(NetworkSpec("n", internal=True, config_from="base"), made)
+    spec = apply_template(NetworkSpec("n", internal=True, config_from="base"), made)
     assert {name: getattr(spec, name) for name in SETTINGS} == SETTINGS
     assert (spec.name, spec.internal, spec.config_only) == ("n", True, False)
 
@@ -38,13 +38,13 @@ def test_templates_do_not_depend_on_templates():
 @pytest.mark.parametrize("field", list(SETTINGS))
 def test_settings_beside_a_template_are_refused(field):
     with pytest.raises(Denied, match="depends on a configuration network"):
-        fill_in(NetworkSpec("n", config_from="base", **{field: SETTINGS[field]}), template())
+        apply_template(NetworkSpec("n", config_from="base", **{field: SETTINGS[field]}), template())
 
 
 @pytest.mark.parametrize("expected", [None, LocalNetwork("id", "base", "bridge", 5)])
 def test_only_templates_can_be_taken(expected):
     with pytest.raises(NotFound, match='"base" does not exist'):
-        fill_in(NetworkSpec("n", config_from="base"), expected)
+        apply_template(NetworkSpec("n", config_from="base"), expected)
 
 
 def test_a_template_in_use_stays():

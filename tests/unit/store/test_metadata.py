@@ -15,7 +15,7 @@ def test_documents_are_kept_by_kind_and_id(tmp_path):
         Documents(database, "container").put("a", b"2")
         Documents(database, "network").put_many({"a": b"n", "b": b"m"})
     with closing(Database(tmp_path / "db")) as database:
-        assert Documents(database, "container").all() == [("a", b"2")]
+        assert Documents(database, "container").list_all() == [("a", b"2")]
         assert Documents(database, "network").get("b") == b"m"
 
 
@@ -33,18 +33,18 @@ def test_a_failing_transaction_changes_nothing(database):
     with pytest.raises(ZeroDivisionError), database.transaction() as cursor:
         cursor.execute("INSERT INTO documents VALUES ('k', 'a', x'00')")
         raise ZeroDivisionError
-    assert documents.all() == []
+    assert documents.list_all() == []
     documents.put("b", b"")  # and the next one works
     with pytest.raises(sqlite3.IntegrityError), database.transaction() as cursor:
         cursor.execute("INSERT INTO documents VALUES ('k', 'b', x'00')")
-    assert [key for key, _ in documents.all()] == ["b"]
+    assert [key for key, _ in documents.list_all()] == ["b"]
 
 
 def test_threads_may_write_at_the_same_time(database):
     documents = Documents(database, "k")
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(documents.put, map(str, range(60)), [b"x"] * 60))
-    assert len(documents.all()) == 60
+    assert len(documents.list_all()) == 60
 
 
 def test_commits_are_made_durable(database):

@@ -161,7 +161,7 @@ class BuildCache:
         self._flush()
         with self._lock:
             if self._entries is None:
-                self._entries = _summarize_entries(self._documents.all())
+                self._entries = _summarize_entries(self._documents.list_all())
             return dict(self._entries)
 
     def is_in_use(self, entry: CachedStep) -> bool:
@@ -208,7 +208,7 @@ class BuildCache:
     def remove_dangling(self) -> None:
         """Remove entries whose images no longer exist, and dangling lookup documents."""
         with self._lock:
-            documents = self._documents.all()
+            documents = self._documents.list_all()
             self._entries = _summarize_entries(documents)
             entries = dict(self._entries)
         # Read the images last, so that the set covers every entry read above.

@@ -10,7 +10,7 @@ def register_firewall_adviser(core: Core) -> None:
 
     async def advise() -> list[Advice]:
         description = await core.workers.run(exposure.describe_exposure, core.instance.table)
-        return [Advice(description, exposure.REMEDY)] if description else []
+        return [Advice(description, exposure.EXPOSURE_HINT)] if description else []
 
     if not core.config.rootless:
         core.events.advisers.append(advise)

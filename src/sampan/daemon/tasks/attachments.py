@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from sampan.errors import NotFound
 from sampan.network.model import NoSuchNetwork
-from sampan.network.overlay.attacher import NoPlace, OverlayAddress
+from sampan.network.overlay.attacher import AddressPending, OverlayAddress
 from sampan.network.service import NodeNetworking
 from sampan.swarm.agent.executor import ObservedTask, TaskUsage
 from sampan.swarm.attachments import AttachmentWanted
@@ -44,7 +44,7 @@ class SwarmNetworkAttacher:
     ) -> OverlayAddress:
         """Request an address in the network from a manager, and wait for it.
 
-        Raises NoSuchNetwork, or NoPlace on timeout or if no manager is reachable.
+        Raises NoSuchNetwork, or AddressPending on timeout or if no manager is reachable.
         """
         request = AttachmentWanted(network=network, container_id=container_id, names=names)
         try:
@@ -55,7 +55,7 @@ class SwarmNetworkAttacher:
         except NotFound as error:
             raise NoSuchNetwork(network) from error
         except (TimeoutError, NoManager) as error:
-            raise NoPlace from error
+            raise AddressPending from error
         return self._addresses[task_id]
 
     async def _request_task(self, request: AttachmentWanted) -> str:
@@ -96,7 +96,7 @@ class SwarmNetworkAttacher:
             self._set_join_deadline(task.id)  # the daemon has restarted
         while True:
             changed = self._changed
-            if container_id in await self._sandboxes.containers_on(network_id):
+            if container_id in await self._sandboxes.list_endpoints(network_id):
                 self._join_deadlines.pop(task.id, None)
             elif loop.time() > self._join_deadlines.get(task.id, 0.0):
                 self._completed.add(task.id)

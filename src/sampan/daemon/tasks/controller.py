@@ -197,7 +197,7 @@ class ContainerController(Collaborator):
             except NotFound as error:
                 raise NotYet(f"network {name} isn't on this node yet") from error
             address = next((text for text in attachment.addresses if ":" not in text), "")
-            if address and not await network.has_place(name, address.partition("/")[0]):
+            if address and not await network.is_address_assigned(name, address.partition("/")[0]):
                 raise NotYet(f"network {name} doesn't have the task's address on this node yet")
 
     # --- start, wait ------------------------------------------------------------------------------

@@ -214,7 +214,12 @@ class SwarmRoles:
         moving = self._engine.moving
         try:
             async with TaskGroup() as group:
-                for routine in (self._feed.run, network.watch_nodes, network.catch_up, moving.run):
+                for routine in (
+                    self._feed.run,
+                    network.watch_nodes,
+                    network.run_deferred,
+                    moving.run,
+                ):
                     group.create_task(routine())
                 with caused_by(SWARM):
                     await agent.run()

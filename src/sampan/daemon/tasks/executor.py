@@ -41,7 +41,7 @@ class EngineExecutor(Collaborator):
 
     async def describe(self) -> NodeDescription:
         """Describe this node to the managers, with its network encryption key."""
-        key = await self.engine.network.encryption_key()
+        key = await self.engine.network.ensure_encryption_key()
         return replace(describe_engine(self.system.info()), encryption_key=key)
 
     async def configure(self, node: Node) -> None:

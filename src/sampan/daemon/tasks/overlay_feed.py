@@ -50,7 +50,7 @@ class OverlayFeed:
 
     async def _apply_desired(self, *, thorough: bool) -> None:
         """Apply the latest network state from the swarm, and log each new problem."""
-        problems = await self._network.apply(make_topology(self._desired), thorough=thorough)
+        problems = await self._network.apply(make_topology(self._desired), force=thorough)
         for problem in problems:
             if problem not in self.problems:
                 log.warning(fields("overlay.problem", reason=problem))

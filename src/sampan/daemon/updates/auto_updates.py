@@ -81,7 +81,7 @@ class UpdateWiring:
         """Return the stored update history and webhook documents, by kind and key."""
         exported: dict[str, dict[str, str]] = {}
         for kind in _BACKED_UP_KINDS:
-            if rows := await self._core.workers.run(self._core.storage.documents(kind).all):
+            if rows := await self._core.workers.run(self._core.storage.documents(kind).list_all):
                 exported[kind] = {key: body.decode() for key, body in rows}
         return exported
 
@@ -101,7 +101,7 @@ class UpdateWiring:
     async def _serve_hook(self) -> None:
         """Start the webhook listener if it is configured. A failure is only logged."""
         try:
-            if await self._core.workers.run(self._hook_documents.all):
+            if await self._core.workers.run(self._hook_documents.list_all):
                 await self._hook.enable()
         except SampanError as error:
             log.warning(fields("update.hook_not_served", why=error.message))

@@ -99,7 +99,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
 
     async def load(self) -> None:
         """Load the stored histories that aren't in memory yet, and delete expired ones."""
-        for subject, body in await self.workers.run(self.documents.all):
+        for subject, body in await self.workers.run(self.documents.list_all):
             history = msgspec.json.decode(body, type=SubjectHistory)
             sighted_ns = [sighting.last_ns for sighting in history.sightings]
             last_ns = max([history.checked_ns, *sighted_ns])

@@ -96,7 +96,7 @@ class UpdateHook:
 
     async def _read_stored(self) -> HookSettings:
         """Return the stored settings, or else the default address with a new secret."""
-        for _, body in await self._workers.run(self._documents.all):
+        for _, body in await self._workers.run(self._documents.list_all):
             return msgspec.json.decode(body, type=HookSettings)
         return HookSettings(DEFAULT_ADDRESS, secrets.token_urlsafe(32))
 

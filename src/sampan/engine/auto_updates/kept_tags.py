@@ -36,7 +36,7 @@ class RetainedTags(ContainerFeature, kw_only=True):
     _write_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     async def load(self) -> None:
-        for key, body in await self.workers.run(self.documents.all):
+        for key, body in await self.workers.run(self.documents.list_all):
             self._retained[key] = msgspec.json.decode(body, type=_RetainedTag)
 
     def track_container(self, container: Container) -> None:

@@ -103,7 +103,7 @@ class BuildNetwork:
         self, step_network: StepNetwork, hostname: str, host: HostSettings
     ) -> dict[str, str]:
         """Return the texts of hostname, hosts and resolv.conf for a step, by name."""
-        extra = resolve_extra_hosts(host.ExtraHosts or (), self._networks.host_gateways)
+        extra = resolve_extra_hosts(host.ExtraHosts or (), self._networks.list_host_gateways)
         if step_network.namespace == HOST:
             hosts = (
                 _HOST_HOSTS_FILE.read_text(errors="replace") if _HOST_HOSTS_FILE.exists() else ""
@@ -140,7 +140,7 @@ class BuildNetwork:
                 raise
         # Set first, so that `close` also removes a partly created sandbox.
         self._has_sandbox = True
-        path = await self._networks.create_sandbox(self._sandbox_id, make=self._make_netns)
+        path = await self._networks.create_sandbox(self._sandbox_id, factory=self._make_netns)
         if network is None:
             return StepNetwork(str(path))
         name = f"build-{shorten_id(self._sandbox_id)}"

@@ -87,7 +87,7 @@ class ContainerRegistry:
 
     async def load(self) -> None:
         """Load all records from the database. Raises Unsupported for a newer record format."""
-        for _, body in await self._workers.run(self._documents.all):
+        for _, body in await self._workers.run(self._documents.list_all):
             container = record.decode(body)
             self._records[container.id] = container
             self._names[container.name] = container.id

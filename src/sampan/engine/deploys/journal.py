@@ -61,7 +61,7 @@ class ChangeJournal(ContainerOperation, kw_only=True):
 
         Raises Unsupported if a newer version of Sampan began one.
         """
-        bodies = dict(await self.workers.run(self.documents.all))
+        bodies = dict(await self.workers.run(self.documents.list_all))
         runs = []
         for name in filter(lambda name: name.startswith("intent/"), bodies):
             intent = msgspec.json.decode(bodies[name], type=ChangeIntent)

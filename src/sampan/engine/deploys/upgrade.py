@@ -25,7 +25,7 @@ async def upgrade_histories(journal: ChangeJournal, unfinished: Documents) -> No
     """Close interrupted history entries, then convert and delete the `unfinished` documents."""
     for key in journal.histories.list_keys():
         await journal.histories.close_interrupted(key)
-    for name, body in await journal.workers.run(unfinished.all):
+    for name, body in await journal.workers.run(unfinished.list_all):
         await _mark_update_failed(journal, msgspec.json.decode(body, type=_UnfinishedRelease))
         await journal.workers.run(unfinished.remove, name)
 

@@ -29,7 +29,7 @@ from sampan.lib import needs
 from sampan.lib.atomicfile import write_atomic
 from sampan.lib.log import fields
 from sampan.linux import libc
-from sampan.network.ports.portmap import PortTaken, bind_port, find_listener
+from sampan.network.ports.portmap import PortBindFailed, bind_port, find_listener
 
 log = logging.getLogger(__name__)
 
@@ -196,14 +196,14 @@ def _get_program(dependency: needs.HostDependency) -> str:
 
 
 def _check_port_free(port: int) -> None:
-    """Raise Unavailable if a listener has the port, and PortTaken if binding it fails."""
+    """Raise Unavailable if a listener has the port, and PortBindFailed if binding it fails."""
     if owner := find_listener("tcp", port):
         hint = "systemctl disable --now caddy" if owner.startswith("caddy ") else ""
         raise Unavailable(f"port {port} is taken by {owner}", hint=hint)
     try:
         bind_port("tcp", "0.0.0.0", port).close()
     except OSError as error:
-        raise PortTaken("tcp", "0.0.0.0", port, (error.strerror or "").lower()) from error
+        raise PortBindFailed("tcp", "0.0.0.0", port, (error.strerror or "").lower()) from error
 
 
 def _disable_welcome_page() -> None:

@@ -89,7 +89,7 @@ class Trash(Collaborator, kw_only=True):
         """
         entries = [
             msgspec.json.decode(document, type=_Document).entry
-            for _, document in self.documents.all()
+            for _, document in self.documents.list_all()
         ]
         directories = {
             entry.created_ns: self.locate(entry) for entry in entries if entry.kind == VOLUME

@@ -70,7 +70,7 @@ class ContainerCutover(ContainerOperation, kw_only=True):
     ) -> tuple[PublishedPort, ...]:
         """Move addresses and published ports from `source` to `target`; return the ports."""
         requests = list_all_port_requests(self.networking.features, target)
-        return await self.networking.service.hand_over(source.id, target.id, endpoints, requests)
+        return await self.networking.service.transfer(source.id, target.id, endpoints, requests)
 
     def _publish_withheld_events(self, successor: Container) -> None:
         """Publish the events that were withheld, as if the container had just been started."""

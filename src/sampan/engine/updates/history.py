@@ -67,7 +67,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         """Load the histories, prune orphaned ones, and subscribe to events. Idempotent."""
         if self._handle_event in self.events.observers:
             return
-        for key, body in await self.workers.run(self.documents.all):
+        for key, body in await self.workers.run(self.documents.list_all):
             self._changes[key] = msgspec.json.decode(body, type=list[ProjectChange])
             await self._adopt_legacy_history(key)
         self.prune_orphaned(list(self._changes))

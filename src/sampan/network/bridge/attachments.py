@@ -23,7 +23,10 @@ from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network import endpoints
 from sampan.network.bridge import device as bridge
 from sampan.network.bridge import sandbox
-from sampan.network.bridge.interface_settings import is_ipv6_off, list_interface_sysctls
+from sampan.network.bridge.interface_settings import (
+    is_ipv6_disabled_on_endpoint,
+    list_interface_sysctls,
+)
 from sampan.network.bridge.provision import Provisioner
 from sampan.network.ipam import AddressInUse, NetworkAddresses
 from sampan.network.model import (
@@ -55,18 +58,19 @@ class EndpointDevices:
         self._provisioner = provisioner
         self._addresses = addresses
         self._netlink = netlink
-        self._fading: dict[str, str] = {}  # address -> interface that may still answer for it
+        # Address -> interface that may still answer for it.
+        self._stale_interfaces: dict[str, str] = {}
 
     def attach(
         self,
         path: Path,
-        present: Sequence[SandboxEndpoint],
+        attached: Sequence[SandboxEndpoint],
         network: LocalNetwork,
         endpoint: SandboxEndpoint,
         request: EndpointRequest,
         *,
         others: Iterable[SandboxEndpoint] = (),
-        announce: Callable[[SandboxEndpoint], None] = lambda _: None,
+        on_planned: Callable[[SandboxEndpoint], None] = lambda _: None,
     ) -> SandboxEndpoint:
         """Give the endpoint addresses and an interface in the sandbox; return the result.
 
@@ -75,25 +79,27 @@ class EndpointDevices:
         endpoints. A failure undoes every step.
         """
         self._provisioner.get_uplink_index(network)  # a network that isn't set up has no addresses
-        before = endpoints.list_default_routes(present)
+        before = endpoints.list_default_routes(attached)
         with ExitStack() as undo:
             endpoint = self._assign_addresses(undo, network, endpoint, request)
             mac = _choose_mac(network, request, endpoint.ipv4, others)
             endpoint = replace(
                 endpoint,
-                interface=endpoints.choose_interface_name(present, network, request),
+                interface=endpoints.choose_interface_name(attached, network, request),
                 mac="" if network.driver == IPVLAN else mac,  # ipvlan uses its parent's MAC
-                direct=network.routed and network.leads_outside,
+                direct=network.is_routed and network.has_egress,
             )
-            knows_way = endpoint.direct or endpoint.gateway or endpoint.gateway6
-            if network.on_parent and network.leads_outside and not knows_way:
+            has_route = endpoint.direct or endpoint.gateway or endpoint.gateway6
+            if network.has_parent and network.has_egress and not has_route:
                 endpoint = replace(endpoint, outside=True)
-            if not network.on_parent:
+            if not network.has_parent:
                 name = bridge.make_port_name(self._settings.veth_prefix, endpoint.id)
                 endpoint = replace(endpoint, host_interface=name)
-            after = endpoints.list_default_routes([*present, endpoint])
-            own = {version: way for version, way in after.items() if way != before.get(version)}
-            replaced = [before[version] for version in own if version in before]
+            after = endpoints.list_default_routes([*attached, endpoint])
+            changed = {
+                version: route for version, route in after.items() if route != before.get(version)
+            }
+            replaced = [before[version] for version in changed if version in before]
             undo.callback(
                 call_logging_errors,
                 sandbox.set_default_routes,
@@ -101,34 +107,34 @@ class EndpointDevices:
                 replaced,
                 what="remove an egress route",
             )
-            gateways = [gateway for _, gateway in own.values()]
+            gateways = [gateway for _, gateway in changed.values()]
             attachment = self._plan_attachment(network, endpoint, request, gateways)
-            announce(endpoint)
+            on_planned(endpoint)
             sandbox.attach(self._netlink, path, attachment)
             undo.pop_all()
         log.debug(fields("endpoint.joined", network=network.name, address=endpoint.ipv4))
         return endpoint
 
-    def withdraw(
-        self, path: Path, present: Sequence[SandboxEndpoint], endpoint: SandboxEndpoint
+    def undo_attach(
+        self, path: Path, attached: Sequence[SandboxEndpoint], endpoint: SandboxEndpoint
     ) -> None:
         """Undo an `attach`; `attached` are the remaining endpoints. Failures are logged."""
-        self.unplug(path, present, endpoint)
-        self._release(endpoint)
+        self.unplug(path, attached, endpoint)
+        self._release_addresses(endpoint)
 
     def unplug(
-        self, path: Path, present: Sequence[SandboxEndpoint], endpoint: SandboxEndpoint
+        self, path: Path, attached: Sequence[SandboxEndpoint], endpoint: SandboxEndpoint
     ) -> None:
         """Remove an endpoint's interface and repair the routes, but keep its addresses."""
-        call_logging_errors(self._take_out, path, endpoint, what="undo an interface")
-        self.repair_routes(path, endpoints.list_default_routes([*present, endpoint]), present)
+        call_logging_errors(self._delete_interface, path, endpoint, what="undo an interface")
+        self.repair_routes(path, endpoints.list_default_routes([*attached, endpoint]), attached)
 
     def repair_routes(
-        self, path: Path, before: Mapping[int, endpoints.Route], present: Iterable[SandboxEndpoint]
+        self, path: Path, before: Mapping[int, endpoints.Route], attached: Iterable[SandboxEndpoint]
     ) -> None:
         """Move default routes that changed since `before` to `attached`; log failures."""
-        after = endpoints.list_default_routes(present)
-        routes = [way for version, way in after.items() if way != before.get(version)]
+        after = endpoints.list_default_routes(attached)
+        routes = [route for version, route in after.items() if route != before.get(version)]
         if routes:
             call_logging_errors(
                 sandbox.set_default_routes, path, routes, what="switch the egress route"
@@ -141,15 +147,19 @@ class EndpointDevices:
         request: EndpointRequest,
         gateways: Sequence[str],
     ) -> sandbox.InterfacePlan:
-        texts = [(endpoint.ipv4, endpoint.prefix), (endpoint.ipv6, endpoint.prefix6)]
-        texts += [(text, _LINK_LOCAL_PREFIXES[":" in text]) for text in request.link_local]
+        prefixed = [(endpoint.ipv4, endpoint.prefix), (endpoint.ipv6, endpoint.prefix6)]
+        prefixed += [
+            (address, _LINK_LOCAL_PREFIXES[":" in address]) for address in request.link_local
+        ]
         return sandbox.InterfacePlan(
             name=endpoint.interface,
             network=network,
             uplink=self._provisioner.get_uplink_index(network),
             host_name=endpoint.host_interface,
             mac=endpoint.mac,
-            addresses=[ip_interface(f"{text}/{length}") for text, length in texts if text],
+            addresses=[
+                ip_interface(f"{address}/{length}") for address, length in prefixed if address
+            ],
             gateways=gateways,
             settings=list_interface_sysctls(request.driver_opts, endpoint.interface),
         )
@@ -162,56 +172,56 @@ class EndpointDevices:
         request: EndpointRequest,
     ) -> SandboxEndpoint:
         """Fill in addresses and gateways; push the addresses' release on `undo`."""
-        with_ipv6 = request.with_ipv6 and not is_ipv6_off(request.driver_opts)
+        with_ipv6 = request.with_ipv6 and not is_ipv6_disabled_on_endpoint(request.driver_opts)
         owner = endpoint.container_name
-        for version, wanted in ((4, request.ipv4), (6, request.ipv6))[: 1 + with_ipv6]:
-            text = self._addresses.take(network.id, version, wanted, owner=owner)
-            if not text:
+        for version, requested in ((4, request.ipv4), (6, request.ipv6))[: 1 + with_ipv6]:
+            cidr = self._addresses.allocate(network.id, version, requested, owner=owner)
+            if not cidr:
                 continue
-            address, _, prefix = text.partition("/")
+            address, _, prefix = cidr.partition("/")
             undo.callback(self._addresses.release, network.id, address, owner=owner)
-            asks = network.leads_outside and not network.routed
-            gateway = _choose_gateway(network, version) if asks else ""
+            needs_gateway = network.has_egress and not network.is_routed
+            gateway = _choose_gateway(network, version) if needs_gateway else ""
             if version == 4:
                 endpoint = replace(endpoint, ipv4=address, prefix=int(prefix), gateway=gateway)
             else:
                 endpoint = replace(endpoint, ipv6=address, prefix6=int(prefix), gateway6=gateway)
-            self._evict(address)
+            self._delete_stale_interface(address)
         return endpoint
 
-    def _release(self, endpoint: SandboxEndpoint) -> None:
+    def _release_addresses(self, endpoint: SandboxEndpoint) -> None:
         """Release the endpoint's IP addresses to its network's pools."""
         self._addresses.release(
             endpoint.network_id, endpoint.ipv4, endpoint.ipv6, owner=endpoint.container_name
         )
 
-    def _evict(self, address: str) -> None:
+    def _delete_stale_interface(self, address: str) -> None:
         """Delete the interface that had `address` before, if the kernel hasn't removed it yet."""
-        interface = self._fading.pop(address, "")
+        interface = self._stale_interfaces.pop(address, "")
         if interface:
             with suppress(NetlinkError):
                 self._netlink.delete_link(interface)
 
     def detach(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Remove the endpoint's interface from a running sandbox and release its addresses."""
-        self._take_out(path, endpoint)
-        self._release(endpoint)
+        self._delete_interface(path, endpoint)
+        self._release_addresses(endpoint)
 
-    def _take_out(self, path: Path, endpoint: SandboxEndpoint) -> None:
+    def _delete_interface(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Delete the endpoint's interface from the sandbox at `path`."""
         sandbox.detach(self._netlink, path, endpoint.interface, endpoint.host_interface)
 
-    def abandon(self, path: Path, endpoint: SandboxEndpoint) -> None:
+    def release_before_destroy(self, path: Path, endpoint: SandboxEndpoint) -> None:
         """Release the endpoint's addresses, before its sandbox is destroyed.
 
         A veth is left for the kernel to remove; a macvlan or ipvlan interface is deleted now.
         """
         if endpoint.host_interface:
-            for text in filter(None, (endpoint.ipv4, endpoint.ipv6)):
-                self._fading[text] = endpoint.host_interface
+            for address in filter(None, (endpoint.ipv4, endpoint.ipv6)):
+                self._stale_interfaces[address] = endpoint.host_interface
         else:  # two subinterfaces of one parent can't share an address, even briefly
-            self._take_out(path, endpoint)
-        self._release(endpoint)
+            self._delete_interface(path, endpoint)
+        self._release_addresses(endpoint)
 
     def adopt_existing(self, network: LocalNetwork, endpoint: SandboxEndpoint) -> None:
         """Reserve the addresses of an endpoint that an earlier daemon attached.
@@ -219,15 +229,15 @@ class EndpointDevices:
         Reconnects it to a recreated bridge. An address conflict is only logged. Raises Unavailable
         if the network is not set up.
         """
-        if not network.addressed:
+        if not network.has_interfaces:
             return
         self._provisioner.get_uplink_index(network)
-        for version, text in ((4, endpoint.ipv4), (6, endpoint.ipv6)):
+        for version, address in ((4, endpoint.ipv4), (6, endpoint.ipv6)):
             try:
-                if text:
-                    self._addresses.take(network.id, version, text)
+                if address:
+                    self._addresses.allocate(network.id, version, address)
             except AddressInUse:
-                log.warning(fields("endpoint.address_in_use", address=text))
+                log.warning(fields("endpoint.address_in_use", address=address))
         self._reattach(network, endpoint)
 
     def _reattach(self, network: LocalNetwork, endpoint: SandboxEndpoint) -> None:
@@ -249,24 +259,24 @@ def _choose_mac(
     Raises Conflict if the requested MAC is in use and may not be shared. A duplicate with our 02:42
     prefix was probably copied from `inspect`, so it is replaced instead of rejected.
     """
-    asked = request.mac
-    is_ours = not asked or asked.startswith("02:42:")
-    if is_ours and network.driver == OVERLAY:  # other nodes derive it from the address
+    requested = request.mac
+    is_generated = not requested or requested.startswith("02:42:")
+    if is_generated and network.driver == OVERLAY:  # other nodes derive it from the address
         return bridge.derive_mac(ipv4)
-    holders = {other.mac: other.container_name for other in others}
-    mac = asked or bridge.derive_mac(ipv4)
-    if mac in holders and not (is_ours or request.may_share_mac):
-        raise Conflict(f"container {holders[mac]} has the MAC address {mac} in {network.name}")
-    if mac in holders and asked:
-        log.warning(fields("endpoint.mac_in_use", mac=mac, container=holders[mac]))
-    while is_ours and mac in holders:
+    users_by_mac = {other.mac: other.container_name for other in others}
+    mac = requested or bridge.derive_mac(ipv4)
+    if mac in users_by_mac and not (is_generated or request.may_share_mac):
+        raise Conflict(f"container {users_by_mac[mac]} has the MAC address {mac} in {network.name}")
+    if mac in users_by_mac and requested:
+        log.warning(fields("endpoint.mac_in_use", mac=mac, container=users_by_mac[mac]))
+    while is_generated and mac in users_by_mac:
         mac = bridge.derive_mac("")
     return mac
 
 
 def _choose_gateway(network: LocalNetwork, version: int) -> str:
-    for pool in network.live_pools:
+    for pool in network.enabled_pools:
         if ip_network(pool.subnet).version == version:
-            chosen = pool.aux.get(DEFAULT_GATEWAY_AUX[version == 6])
-            return (chosen if network.driver == BRIDGE else "") or pool.gateway
+            override = pool.aux.get(DEFAULT_GATEWAY_AUX[version == 6])
+            return (override if network.driver == BRIDGE else "") or pool.gateway
     return ""

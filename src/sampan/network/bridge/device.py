@@ -31,7 +31,7 @@ from sampan.network.ports.ruleset import BridgeRules
 
 log = logging.getLogger(__name__)
 
-DEVICE_SETTINGS = "net/ipv4/conf"
+INTERFACE_SYSCTL_DIR = "net/ipv4/conf"
 _IFNAMSIZ = 15  # without the NUL
 
 
@@ -52,7 +52,7 @@ def list_gateway_addresses(network: LocalNetwork) -> list[IPv4Interface | IPv6In
     """Return the addresses, with prefix length, that the network's bridge has on the host."""
     return [
         ip_interface(f"{pool.gateway}/{ip_network(pool.subnet).prefixlen}")
-        for pool in network.live_pools
+        for pool in network.enabled_pools
         if pool.gateway and not network.is_host_unaddressed(ip_network(pool.subnet).version)
     ]
 
@@ -62,8 +62,8 @@ def ensure_bridge(
     network: LocalNetwork,
     undo: ExitStack,
     *,
-    guarded: bool = True,
-    settings: str = DEVICE_SETTINGS,
+    has_firewall: bool = True,
+    sysctl_dir: str = INTERFACE_SYSCTL_DIR,
 ) -> int:
     """Create the network's bridge and addresses where missing; return the bridge's index.
 
@@ -71,42 +71,42 @@ def ensure_bridge(
     `sysctl_dir` is the directory of per-interface sysctls. Raises Denied if the name belongs to an
     interface that is not a bridge.
     """
-    wanted = list_gateway_addresses(network)
+    desired = list_gateway_addresses(network)
     link = netlink.find_link(network.bridge_name)
     if link is None:
-        own = next((str(entry.ip) for entry in wanted if entry.version == 4), None)
-        mac = derive_mac(own) if own else ""
+        ipv4 = next((str(entry.ip) for entry in desired if entry.version == 4), None)
+        mac = derive_mac(ipv4) if ipv4 else ""
         # neighbour discovery is multicast: while a new bridge learns, the first packets wait 1 s
-        made = rt.create_bridge(
+        request = rt.create_bridge(
             network.bridge_name, mac=mac, mtu=get_mtu(network), snooping=not network.enable_ipv6
         )
         undo.callback(call_logging_errors, remove_bridge, netlink, network, what="undo a bridge")
-        netlink.execute(made)
+        netlink.execute(request)
         if network.enable_ipv6:
             _disable_dad(network.bridge_name)
         link = netlink.get_link(network.bridge_name)
         log.info(fields("bridge.created", bridge=network.bridge_name, network=network.name))
     elif link.kind != "bridge":  # our address and rules would take over a host interface
         raise Denied(f"existing interface {network.bridge_name} is not a bridge")
-    if any(entry.version == 6 for entry in wanted):
+    if any(entry.version == 6 for entry in desired):
         ensure_sysctl(f"net/ipv6/conf/{network.bridge_name}/disable_ipv6", "0")
         # a container must not tell the host where to route
         ensure_sysctl(f"net/ipv6/conf/{network.bridge_name}/accept_ra", "0")
-    present = [entry for _, entry in netlink.list_addresses(link.index)]
-    lacking = [entry for entry in wanted if entry not in present]
-    undo.callback(_remove_addresses, netlink, link.index, lacking)
-    missing = [rtroutes.add_address(link.index, entry) for entry in lacking]
+    existing = [entry for _, entry in netlink.list_addresses(link.index)]
+    new_addresses = [entry for entry in desired if entry not in existing]
+    undo.callback(_remove_addresses, netlink, link.index, new_addresses)
+    requests = [rtroutes.add_address(link.index, entry) for entry in new_addresses]
     if not link.up:
-        missing.append(rt.set_up(link.index))
-    if missing:
-        netlink.execute(*missing)
+        requests.append(rt.set_up(link.index))
+    if requests:
+        netlink.execute(*requests)
     # published ports on 127.0.0.1 are rewritten to the container's address: without this the
     # kernel drops packets between loopback addresses and the bridge. The firewall's guard chain
     # keeps containers from using it in the other direction
-    local = "1" if guarded else "0"
-    ensure_sysctl(f"{settings}/{network.bridge_name}/route_localnet", local)
-    if network.is_sealed_copy:  # don't answer ARP there for the original network's gateway
-        ensure_sysctl(f"{settings}/{network.bridge_name}/arp_ignore", "8")
+    route_localnet = "1" if has_firewall else "0"
+    ensure_sysctl(f"{sysctl_dir}/{network.bridge_name}/route_localnet", route_localnet)
+    if network.is_isolated_copy:  # don't answer ARP there for the original network's gateway
+        ensure_sysctl(f"{sysctl_dir}/{network.bridge_name}/arp_ignore", "8")
     return link.index
 
 
@@ -141,24 +141,24 @@ def make_port_name(prefix: str, endpoint_id: str) -> str:
     return f"{prefix}{endpoint_id}"[:_IFNAMSIZ]
 
 
-def list_own_ports(netlink: Netlink, network: LocalNetwork, prefix: str) -> list[str]:
+def list_leftover_veths(netlink: Netlink, network: LocalNetwork, prefix: str) -> list[str]:
     """Return the names of our veth interfaces that removed sandboxes left on the bridge.
 
     A namespace exists until the kernel stops retransmitting on its closing connections. That takes
     minutes if the peers are gone too, so its interfaces would outlive the bridge.
     """
     bridge = netlink.find_link(network.bridge_name)
-    ours = re.compile(f"{re.escape(prefix)}[0-9a-f]{{{_IFNAMSIZ - len(prefix)}}}")
-    if bridge is None or network.on_parent:  # a parent may be the bridge of another network
+    pattern = re.compile(f"{re.escape(prefix)}[0-9a-f]{{{_IFNAMSIZ - len(prefix)}}}")
+    if bridge is None or network.has_parent:  # a parent may be the bridge of another network
         return []
     ports = [link.name for link in netlink.list_links(bridge.index) if link.master == bridge.index]
-    return list(filter(ours.fullmatch, ports))
+    return list(filter(pattern.fullmatch, ports))
 
 
 def describe_bridge_rules(network: LocalNetwork) -> BridgeRules:
     if network.driver == OVERLAY:  # frames pass unchanged: the host has no address in it
         return BridgeRules(name=network.bridge_name)
-    subnets = {ip_network(pool.subnet).version: pool.subnet for pool in network.live_pools}
+    subnets = {ip_network(pool.subnet).version: pool.subnet for pool in network.enabled_pools}
     return BridgeRules(
         name=network.bridge_name,
         subnet=subnets.get(4, ""),
@@ -168,6 +168,6 @@ def describe_bridge_rules(network: LocalNetwork) -> BridgeRules:
         masquerade=network.get_flag(OPTION_MASQUERADE, default=True),
         source=network.options.get(OPTION_SOURCES[0], ""),
         source6=network.options.get(OPTION_SOURCES[1], ""),
-        sealed=network.is_sealed_copy,
+        sealed=network.is_isolated_copy,
         trusted=list_trusted_interfaces(network.options),
     )

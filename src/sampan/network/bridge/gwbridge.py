@@ -32,7 +32,7 @@ from sampan.network.model import (
 )
 from sampan.network.networks import NetworkTable
 
-_LAST = -(1 << 31)  # any other network with egress takes precedence
+_LOWEST_GW_PRIORITY = -(1 << 31)  # any other network with egress takes precedence
 
 
 class GatewayBridge(Collaborator, kw_only=True):
@@ -44,48 +44,50 @@ class GatewayBridge(Collaborator, kw_only=True):
 
     def ensure(self) -> LocalNetwork:
         """Return the network docker_gwbridge, creating it if needed."""
-        network = self.table.find_name(GATEWAY_NETWORK)
+        network = self.table.find_by_name(GATEWAY_NETWORK)
         if network is not None:
             return network
         options = {OPTION_ICC: "false", OPTION_MASQUERADE: "true"}
         return self.provisioner.create(NetworkSpec(GATEWAY_NETWORK, options=options))
 
-    def is_needed(self, present: Iterable[SandboxEndpoint]) -> bool:
+    def is_needed(self, attached: Iterable[SandboxEndpoint]) -> bool:
         """Return whether one of the endpoints is in an overlay that isn't internal."""
-        overlays = (end.network_id for end in present if end.driver == OVERLAY)
+        overlays = (endpoint.network_id for endpoint in attached if endpoint.driver == OVERLAY)
         return any(not self.table.get(network_id).internal for network_id in overlays)
 
-    def find(self, present: Iterable[SandboxEndpoint]) -> SandboxEndpoint | None:
+    def find(self, attached: Iterable[SandboxEndpoint]) -> SandboxEndpoint | None:
         """Return the endpoint in docker_gwbridge among these, if there is one."""
-        return next((end for end in present if end.gw_priority == _LAST), None)
+        return next(
+            (endpoint for endpoint in attached if endpoint.gw_priority == _LOWEST_GW_PRIORITY), None
+        )
 
     def attach(
-        self, container_id: str, path: Path, present: list[SandboxEndpoint]
+        self, container_id: str, path: Path, attached: list[SandboxEndpoint]
     ) -> SandboxEndpoint:
         """Connect the sandbox at `path` to docker_gwbridge, as its last choice of gateway."""
         network = self.ensure()
-        bare = self._make_endpoint(container_id, network)
-        request = EndpointRequest(network.id, gw_priority=_LAST)
-        return self.attachments.attach(path, present, network, bare, request)
+        template = self._make_endpoint(container_id, network)
+        request = EndpointRequest(network.id, gw_priority=_LOWEST_GW_PRIORITY)
+        return self.attachments.attach(path, attached, network, template, request)
 
     def _make_endpoint(self, container_id: str, network: LocalNetwork) -> SandboxEndpoint:
         return SandboxEndpoint(
             id=random_id(),
             network_id=network.id,
             network_name=network.name,
-            gw_priority=_LAST,
+            gw_priority=_LOWEST_GW_PRIORITY,
             container_name=f"gateway_{container_id[:12]}",
         )
 
     def adopt_existing(self, container_id: str, path: Path) -> SandboxEndpoint | None:
         """Find an earlier daemon's endpoint in docker_gwbridge, and claim its address."""
-        network = self.table.find_name(GATEWAY_NETWORK)
+        network = self.table.find_by_name(GATEWAY_NETWORK)
         if network is None:
             return None
-        for pool in network.live_pools:
+        for pool in network.enabled_pools:
             gateway = "" if network.internal else pool.gateway
-            bare = replace(self._make_endpoint(container_id, network), gateway=gateway)
-            if endpoint := sandbox.read_endpoint(path, ip_network(pool.subnet), bare):
+            template = replace(self._make_endpoint(container_id, network), gateway=gateway)
+            if endpoint := sandbox.read_endpoint(path, ip_network(pool.subnet), template):
                 self.attachments.adopt_existing(network, endpoint)
                 return endpoint
         return None

@@ -11,18 +11,20 @@ from collections.abc import Mapping, Sequence
 from sampan.errors import InvalidArgument
 from sampan.network.model import OPTION_SYSCTLS
 
-_SETTING = re.compile(r"net\.(ipv4|ipv6|mpls)\.([a-z0-9_]+)\.(?:IFNAME|ifname)\.([a-z0-9_]+)=(.+)")
-_NO_IPV6 = "ipv6", "conf", "disable_ipv6"
+_SYSCTL_PATTERN = re.compile(
+    r"net\.(ipv4|ipv6|mpls)\.([a-z0-9_]+)\.(?:IFNAME|ifname)\.([a-z0-9_]+)=(.+)"
+)
+_DISABLE_IPV6 = "ipv6", "conf", "disable_ipv6"
 
-Setting = tuple[str, str, str, str]  # family, group, name, value
+InterfaceSysctl = tuple[str, str, str, str]  # family, group, name, value
 
 
-def parse_settings(options: Mapping[str, str]) -> list[Setting]:
+def parse_endpoint_sysctls(options: Mapping[str, str]) -> list[InterfaceSysctl]:
     """Parse the sysctls among an endpoint's driver options. Raises InvalidArgument."""
     settings = []
     reasons = []
     for text in options[OPTION_SYSCTLS].split(",") if OPTION_SYSCTLS in options else ():
-        match = _SETTING.fullmatch(text)
+        match = _SYSCTL_PATTERN.fullmatch(text)
         if match is None:
             reasons.append(
                 f"unrecognised network interface sysctl '{text}'; represent 'net.X.Y.ethN.Z=V' as "
@@ -40,19 +42,19 @@ def list_interface_sysctls(options: Mapping[str, str], interface: str) -> Sequen
     """Return the endpoint's sysctls for this interface as (path below /proc/sys, value)."""
     return [
         (f"net/{family}/{group}/{interface}/{name}", value)
-        for family, group, name, value in parse_settings(options)
+        for family, group, name, value in parse_endpoint_sysctls(options)
     ]
 
 
-def is_ipv6_off(options: Mapping[str, str]) -> bool:
+def is_ipv6_disabled_on_endpoint(options: Mapping[str, str]) -> bool:
     """Return whether the endpoint's sysctls disable IPv6 on its interface."""
-    chosen = {setting[:3]: setting[3] for setting in parse_settings(options)}
-    return chosen.get(_NO_IPV6, "0").strip() != "0"
+    values = {setting[:3]: setting[3] for setting in parse_endpoint_sysctls(options)}
+    return values.get(_DISABLE_IPV6, "0").strip() != "0"
 
 
 def is_ipv6_disabled(sysctls: Mapping[str, str]) -> bool:
     """Return whether a container's own sysctls disable IPv6."""
     return any(
-        sysctls.get(f"net.ipv6.conf.{whole}.disable_ipv6", "0").strip() != "0"
-        for whole in ("all", "default")
+        sysctls.get(f"net.ipv6.conf.{scope}.disable_ipv6", "0").strip() != "0"
+        for scope in ("all", "default")
     )

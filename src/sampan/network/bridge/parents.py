@@ -22,14 +22,14 @@ from sampan.network.model import IPVLAN, MACVLAN, LocalNetwork
 
 log = logging.getLogger(__name__)
 
-_LONE = {MACVLAN: "dm-", IPVLAN: "di-"}  # Docker's names
-_LONE_PEER = "dp-"
+_DUMMY_PREFIXES = {MACVLAN: "dm-", IPVLAN: "di-"}  # Docker's names
+_DUMMY_PEER_PREFIX = "dp-"
 _MAX_VLAN = 4094
 
 
-def name_dummy_parent(driver: str, short_id: str) -> str:
+def make_dummy_parent_name(driver: str, short_id: str) -> str:
     """Return the name of the interface that is made for a network without the option `parent`."""
-    return f"{_LONE[driver]}{short_id}"
+    return f"{_DUMMY_PREFIXES[driver]}{short_id}"
 
 
 def split_vlan(parent: str) -> tuple[str, int]:
@@ -57,8 +57,8 @@ def ensure_parent(netlink: Netlink, network: LocalNetwork) -> int:
     name = network.bridge_name
     link = netlink.find_link(name)
     if link is None:
-        if name == name_dummy_parent(network.driver, network.id[:12]):
-            netlink.execute(*rt.create_veth_pair(name, _LONE_PEER + network.id[:12]))
+        if name == make_dummy_parent_name(network.driver, network.id[:12]):
+            netlink.execute(*rt.create_veth_pair(name, _DUMMY_PEER_PREFIX + network.id[:12]))
         else:
             read_privileges().require(PrivilegedFeature.HOST_LINKS)
             _create_vlan(netlink, name)
@@ -68,12 +68,12 @@ def ensure_parent(netlink: Netlink, network: LocalNetwork) -> int:
 
 
 def _create_vlan(netlink: Netlink, name: str) -> None:
-    master, number = split_vlan(name)
+    master, vlan_id = split_vlan(name)
     link = netlink.find_link(master)
     if link is None:
         raise InvalidArgument(f"-o parent interface was not found on the host: {master}")
     try:
-        netlink.execute(rt.create_vlan(name, link.index, number))
+        netlink.execute(rt.create_vlan(name, link.index, vlan_id))
     except NetlinkError as error:
         if error.errno == errno.EOPNOTSUPP:
             raise Unsupported(

@@ -55,7 +55,7 @@ from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.forwarding import (
     ensure_ipv4_forwarding,
     ensure_ipv6_forwarding,
-    lead_between_ports,
+    route_between_isolated_ports,
 )
 
 log = logging.getLogger(__name__)
@@ -80,70 +80,70 @@ class Provisioner:
         self._firewall = firewall
         self._addresses = addresses
         self._indexes: dict[str, int] = {}  # network id -> bridge's interface index
-        self.underlay = overlay_device.Underlay(settings.encrypted_path)
+        self.underlay = overlay_device.Underlay(settings.encrypted_netns_path)
 
     def start(self) -> None:
         """Start the firewall, add the predefined networks, and set all up in the kernel."""
         if self._settings.ip_forward:
-            ensure_ipv4_forwarding(self._close_forwarding)
+            ensure_ipv4_forwarding(self._set_forward_policy_drop)
         self._firewall.start()
         for name, driver in ((HOST, HOST), (NONE, NULL_DRIVER)):
-            if self._table.find_name(name) is None:
+            if self._table.find_by_name(name) is None:
                 self._table.put(LocalNetwork(random_id(), name, driver, now_ns()))
         self._ensure_default_bridge()
         networks = self._table.list_with_devices()
-        bridges = [network for network in networks if not network.on_parent]
+        bridges = [network for network in networks if not network.has_parent]
         self._firewall.add_bridges([bridge.describe_bridge_rules(network) for network in bridges])
-        with open_sysctl_directory(bridge.DEVICE_SETTINGS) as settings:
+        with open_sysctl_directory(bridge.INTERFACE_SYSCTL_DIR) as sysctl_dir:
             for network in networks:
-                self._try_to_set_up(network, settings)
+                self._try_to_set_up(network, sysctl_dir)
 
-    def _try_to_set_up(self, network: LocalNetwork, settings: str) -> None:
+    def _try_to_set_up(self, network: LocalNetwork, sysctl_dir: str) -> None:
         """Set the network up in the kernel; on failure log it and remove its firewall rules."""
         try:
-            self._set_up(network, settings)
-        except Unavailable as reason:
-            log.info(fields("network.waits", network=network.name, reason=reason.message))
+            self._set_up(network, sysctl_dir)
+        except Unavailable as error:
+            log.info(fields("network.waits", network=network.name, reason=error.message))
         except (OSError, SampanError):  # one broken network must not keep the others down
             log.exception(fields("network.failed", network=network.name))
         else:
             return
-        if not network.on_parent:
+        if not network.has_parent:
             self._remove_rules(network)
 
-    def _close_forwarding(self, version: int) -> None:
+    def _set_forward_policy_drop(self, version: int) -> None:
         """Make the firewall drop forwarded packets of this IP version, unless configured not to."""
         if not self._settings.ip_forward_no_drop:
-            self._firewall.close_forwarding(version)
+            self._firewall.set_forward_policy_drop(version)
 
-    def _set_up(self, network: LocalNetwork, settings: str = bridge.DEVICE_SETTINGS) -> None:
+    def _set_up(self, network: LocalNetwork, sysctl_dir: str = bridge.INTERFACE_SYSCTL_DIR) -> None:
         """Set up the network's addresses, device and rules; undo all if one step fails."""
         with ExitStack() as undo:
-            undo.callback(self._addresses.close, network.id)
-            self._addresses.open(network)
+            undo.callback(self._addresses.remove_network, network.id)
+            self._addresses.add_network(network)
             undo.callback(self._indexes.pop, network.id, None)
-            self._indexes[network.id] = self._set_up_device(network, undo, settings)
-            if not network.on_parent:
+            self._indexes[network.id] = self._set_up_device(network, undo, sysctl_dir)
+            if not network.has_parent:
                 undo.callback(self._remove_rules, network)
                 self._firewall.add_bridge(bridge.describe_bridge_rules(network))
             undo.pop_all()
 
-    def _set_up_device(self, network: LocalNetwork, undo: ExitStack, settings: str) -> int:
+    def _set_up_device(self, network: LocalNetwork, undo: ExitStack, sysctl_dir: str) -> int:
         """Create the network's bridge or parent where it is missing, and return its index."""
-        if network.on_parent:
+        if network.has_parent:
             if self._netlink.find_link(network.bridge_name) is None:
-                parent = (bridge.remove_bridge, self._netlink, network)
-                undo.callback(call_logging_errors, *parent, what="undo a parent")
+                removal = (bridge.remove_bridge, self._netlink, network)
+                undo.callback(call_logging_errors, *removal, what="undo a parent")
             return parents.ensure_parent(self._netlink, network)
         if network.driver == OVERLAY:
             return overlay_device.ensure_overlay(self._netlink, network, self.underlay, undo)
         if network.enable_ipv6 and self._settings.ip_forward and not network.internal:
-            ensure_ipv6_forwarding(self._close_forwarding, self._list_uplinks())
+            ensure_ipv6_forwarding(self._set_forward_policy_drop, self._list_uplinks())
         index = bridge.ensure_bridge(
-            self._netlink, network, undo, guarded=self._settings.rules, settings=settings
+            self._netlink, network, undo, has_firewall=self._settings.rules, sysctl_dir=sysctl_dir
         )
         if self._settings.rules and not network.get_flag(OPTION_ICC, default=True):
-            lead_between_ports(network.bridge_name)
+            route_between_isolated_ports(network.bridge_name)
         return index
 
     def _remove_rules(self, network: LocalNetwork) -> None:
@@ -151,13 +151,13 @@ class Provisioner:
             self._firewall.remove_bridges, [network.bridge_name], what="undo a bridge's rules"
         )
 
-    def adopt(self, network: LocalNetwork) -> None:
+    def ensure_swarm_network(self, network: LocalNetwork) -> None:
         """Store a network of the swarm, and create or update its devices."""
-        known = self._table.find(network.id)
-        if known != network:
+        existing = self._table.find(network.id)
+        if existing != network:
             self._table.put(network)
         if network.id in self._indexes:
-            self._addresses.open(network)  # the network may have gained IPv6 since
+            self._addresses.add_network(network)  # the network may have gained IPv6 since
             with ExitStack() as undo:
                 overlay_device.ensure_overlay(self._netlink, network, self.underlay, undo)
                 undo.pop_all()
@@ -165,14 +165,18 @@ class Provisioner:
         try:
             self._set_up(network)
         except BaseException:
-            if known is None:
+            if existing is None:
                 call_logging_errors(self._table.remove, network, what="undo a network")
             raise
 
     def _list_uplinks(self) -> list[str]:
         """Return the names of the interfaces that have the host's IPv6 default routes."""
-        ways = {way.index for way in self._netlink.list_routes(6) if way.destination.prefixlen == 0}
-        return [link.name for link in map(self._netlink.find_link_by_index, ways) if link]
+        indexes = {
+            route.index
+            for route in self._netlink.list_routes(6)
+            if route.destination.prefixlen == 0
+        }
+        return [link.name for link in map(self._netlink.find_link_by_index, indexes) if link]
 
     def get_uplink_index(self, network: LocalNetwork) -> int:
         """Return the index of the network's bridge or parent. Raises Unavailable without one."""
@@ -185,18 +189,18 @@ class Provisioner:
 
         Raises AlreadyExists if the name is in use, and the errors of `plan_network`.
         """
-        if self._table.find_name(spec.name) and spec.name not in {BRIDGE, HOST, NONE}:
+        if self._table.find_by_name(spec.name) and spec.name not in {BRIDGE, HOST, NONE}:
             raise AlreadyExists(f"network with name {spec.name} already exists")
         network = plan_network(
             spec,
             created_ns=now_ns(),
-            ours=self._table.subnets(),
-            host=self._list_host_subnets(),
+            network_subnets=self._table.list_subnets(),
+            host_subnets=self._list_host_subnets(),
             default_pools=self._settings.default_address_pools,
             bridges={
-                known.bridge_name: known.id
-                for known in self._table.list_with_devices()
-                if known.driver == BRIDGE
+                existing.bridge_name: existing.id
+                for existing in self._table.list_with_devices()
+                if existing.driver == BRIDGE
             },
         )
         self._check_parent(network)
@@ -213,14 +217,14 @@ class Provisioner:
 
     def list_warnings(self, network: LocalNetwork) -> list[str]:
         """Return a warning for each subnet of a bridge that another interface of the host has."""
-        if network.driver != BRIDGE or network.is_sealed_copy:
+        if network.driver != BRIDGE or network.is_isolated_copy:
             return []
         return [
             f"subnet {pool.subnet} overlaps with {entry.network} of the host's interface "
             f"{link.name}: addresses in it may become unreachable"
             for index, entry in self._netlink.list_addresses()
             if index != self._indexes.get(network.id) and not entry.is_link_local
-            for pool in network.live_pools
+            for pool in network.enabled_pools
             if find_overlap(ip_network(pool.subnet), [entry.network])
             and (link := self._netlink.find_link_by_index(index))
         ]
@@ -230,8 +234,8 @@ class Provisioner:
         return [
             other
             for other in self._table.list_with_devices()
-            if network.on_parent
-            and other.on_parent
+            if network.has_parent
+            and other.has_parent
             and other.id != network.id
             and other.bridge_name == network.bridge_name
         ]
@@ -240,7 +244,7 @@ class Provisioner:
         """Raise Internal if another network uses the parent interface in an incompatible way."""
         for other in self._list_siblings(network):
             if not can_share_parent(network, other):
-                user = parents.name_dummy_parent(other.driver, other.id[:12])
+                user = parents.make_dummy_parent_name(other.driver, other.id[:12])
                 raise Internal(
                     f"network {user} is already using parent interface {network.bridge_name}"
                 )
@@ -249,7 +253,7 @@ class Provisioner:
         """Remove a network without endpoints. Raises Denied for a predefined network."""
         if network.predefined:
             raise Denied(f"{network.name} is a pre-defined network and cannot be removed")
-        self.take_down(network)
+        self.tear_down(network)
         log.info(fields("network.removed", network=network.name, id=network.id))
 
     def remove_many(self, networks: Sequence[LocalNetwork]) -> list[LocalNetwork]:
@@ -258,28 +262,28 @@ class Provisioner:
         A network that can't be removed is logged and keeps working.
         """
         bridges = [
-            network for network in networks if not network.on_parent and network.driver != OVERLAY
+            network for network in networks if not network.has_parent and network.driver != OVERLAY
         ]
         self._firewall.remove_bridges([network.bridge_name for network in bridges])
         with suppress(NetlinkError):  # the networks that failed are retried individually below
             self._remove_devices(bridges)
-        done = {network.id for network in bridges if self._is_down(network)}
-        self._forget([network for network in bridges if network.id in done])
-        done |= {
+        removed_ids = {network.id for network in bridges if self._is_device_released(network)}
+        self._commit_removal([network for network in bridges if network.id in removed_ids])
+        removed_ids |= {
             network.id
             for network in networks
-            if network.id not in done and self._try_to_remove(network)
+            if network.id not in removed_ids and self._try_to_remove(network)
         }
-        gone = [network for network in networks if network.id in done]
-        for network in gone:
+        removed = [network for network in networks if network.id in removed_ids]
+        for network in removed:
             log.info(fields("network.removed", network=network.name, id=network.id))
-        return gone
+        return removed
 
-    def _is_down(self, network: LocalNetwork) -> bool:
+    def _is_device_released(self, network: LocalNetwork) -> bool:
         """Return whether no device of ours is left for the network: it is gone or was adopted."""
         return network.adopted or self._netlink.find_link(network.bridge_name) is None
 
-    def _forget(self, networks: Sequence[LocalNetwork]) -> None:
+    def _commit_removal(self, networks: Sequence[LocalNetwork]) -> None:
         """Commit the removal by deleting the documents; on failure set the networks up again."""
         try:
             self._table.remove_many(networks)
@@ -288,45 +292,45 @@ class Provisioner:
                 call_logging_errors(self._set_up, network, what="undo the removal of a network")
             raise
         for network in networks:
-            self._addresses.close(network.id)
+            self._addresses.remove_network(network.id)
             self._indexes.pop(network.id, None)
 
     def _try_to_remove(self, network: LocalNetwork) -> bool:
         """Take the network down and return True; on failure set it up again and return False."""
         try:
-            self.take_down(network)
+            self.tear_down(network)
         except (OSError, SampanError) as failure:
             log.warning(fields("network.not_removed", network=network.name, reason=failure))
             call_logging_errors(self._set_up, network, what="undo the removal of a network")
             return False
         return True
 
-    def take_down(self, network: LocalNetwork) -> None:
+    def tear_down(self, network: LocalNetwork) -> None:
         """Remove the network's devices, firewall rules and stored document.
 
         A parent interface that another network shares is kept.
         """
-        heirs = self._list_siblings(network)
-        if not network.on_parent:
+        siblings = self._list_siblings(network)
+        if not network.has_parent:
             self._firewall.remove_bridges([network.bridge_name])
-        if not heirs:
+        if not siblings:
             self._remove_devices([network])
         elif not network.adopted:  # we created the parent, so a sibling takes over its removal
-            self._table.put(replace(heirs[0], adopted=False))
-        self._forget([network])
+            self._table.put(replace(siblings[0], adopted=False))
+        self._commit_removal([network])
 
     def _remove_devices(self, networks: Iterable[LocalNetwork]) -> None:
         """Delete our bridges, parents, tunnels and leftover ports at once. Raises NetlinkError."""
         names: list[str] = []
         for network in networks:
-            names += bridge.list_own_ports(self._netlink, network, self._settings.veth_prefix)
+            names += bridge.list_leftover_veths(self._netlink, network, self._settings.veth_prefix)
             if network.driver == OVERLAY:
                 names.append(overlay_device.make_vxlan_name(network))
             if not network.adopted:
                 names.append(network.bridge_name)
         self._netlink.delete_links(names)
 
-    def remove_all(self) -> None:
+    def remove_all_devices(self) -> None:
         """Delete the devices of all networks, and keep their documents."""
         try:
             self._remove_devices(self._table.list_with_devices())
@@ -337,34 +341,34 @@ class Provisioner:
 
     def _ensure_default_bridge(self) -> None:
         """Update the default bridge's record from the settings; remove the bridge if disabled."""
-        present = self._table.find_name(BRIDGE)
+        existing = self._table.find_by_name(BRIDGE)
         if self._settings.bridge_name == NONE:
-            if present:
-                self.take_down(present)
+            if existing:
+                self.tear_down(existing)
             return
-        pool, adopted = self._choose_default_subnet(present)
+        pool, adopted = self._choose_default_subnet(existing)
         pool = apply_bridge_settings(pool, self._settings, adopted=adopted)
-        wanted = LocalNetwork(
-            id=present.id if present else random_id(),
+        desired = LocalNetwork(
+            id=existing.id if existing else random_id(),
             name=BRIDGE,
             driver=BRIDGE,
-            created_ns=present.created_ns if present else now_ns(),
+            created_ns=existing.created_ns if existing else now_ns(),
             enable_ipv6=self._settings.ipv6,
-            pools=(pool, *self._choose_default_pools6(present)),
+            pools=(pool, *self._choose_default_pools6(existing)),
             options=self._make_default_options(),
             bridge_name=self._settings.bridge_name,
             adopted=adopted,
         )
-        if wanted != present:
-            self._table.put(wanted)
+        if desired != existing:
+            self._table.put(desired)
 
-    def _choose_default_pools6(self, present: LocalNetwork | None) -> list[Pool]:
+    def _choose_default_pools6(self, existing: LocalNetwork | None) -> list[Pool]:
         if not self._settings.ipv6:
             return []
         if self._settings.fixed_cidr_v6:
             return [complete_pool(Pool(subnet=self._settings.fixed_cidr_v6))]
-        known = [pool for pool in present.live_pools if ":" in pool.subnet] if present else []
-        return known or [complete_pool(Pool(subnet=str(make_local_ipv6_subnet())))]
+        stored = [pool for pool in existing.enabled_pools if ":" in pool.subnet] if existing else []
+        return stored or [complete_pool(Pool(subnet=str(make_local_ipv6_subnet())))]
 
     def _make_default_options(self) -> dict[str, str]:
         settings = self._settings
@@ -377,14 +381,16 @@ class Provisioner:
             OPTION_MTU: str(settings.mtu or 1500),
         }
 
-    def _choose_default_subnet(self, present: LocalNetwork | None) -> tuple[Pool, bool]:
+    def _choose_default_subnet(self, existing: LocalNetwork | None) -> tuple[Pool, bool]:
         """Return the default bridge's pool, and whether the bridge is adopted.
 
         Precedence: `bip`, the bridge's address, `fixed-cidr`, the stored pool, a free subnet.
         """
         link = self._netlink.find_link(self._settings.bridge_name)
-        ours = present is not None and present.bridge_name == self._settings.bridge_name
-        adopted = link is not None and not (ours and present is not None and not present.adopted)
+        has_same_name = existing is not None and existing.bridge_name == self._settings.bridge_name
+        adopted = link is not None and not (
+            has_same_name and existing is not None and not existing.adopted
+        )
         if self._settings.bip:
             return _parse_pool(self._settings.bip), adopted
         if link:
@@ -395,16 +401,16 @@ class Provisioner:
                     return _parse_pool(str(entry)), adopted
         if self._settings.fixed_cidr:
             return complete_pool(Pool(subnet=self._settings.fixed_cidr)), adopted
-        taken = [
-            *self._table.subnets(without=present.id if present else ""),
+        used_subnets = [
+            *self._table.list_subnets(exclude_id=existing.id if existing else ""),
             *self._list_host_subnets(),
         ]
-        if present and present.pools:
-            subnet = ip_network(present.pools[0].subnet)
-            if not find_overlap(subnet, taken):
-                return present.pools[0], adopted
-        chosen = choose_subnet(self._settings.default_address_pools, taken)
-        return complete_pool(Pool(subnet=str(chosen))), adopted
+        if existing and existing.pools:
+            subnet = ip_network(existing.pools[0].subnet)
+            if not find_overlap(subnet, used_subnets):
+                return existing.pools[0], adopted
+        free_subnet = choose_subnet(self._settings.default_address_pools, used_subnets)
+        return complete_pool(Pool(subnet=str(free_subnet))), adopted
 
     def _list_host_subnets(self) -> list[Net]:
         """Return the IPv4 subnets that the host uses: its routes, addresses and name servers."""

@@ -60,13 +60,15 @@ class InterfacePlan(Struct, frozen=True, kw_only=True):
 
 
 def create_sandbox(
-    path: Path, make: namespaces.NetnsFactory | None = None, sysctls: Iterable[tuple[str, str]] = ()
+    path: Path,
+    factory: namespaces.NetnsFactory | None = None,
+    sysctls: Iterable[tuple[str, str]] = (),
 ) -> None:
     """Create a network namespace with loopback at `path`, with IPv6 off by default."""
-    namespaces.create_netns(path, lambda: _prepare(sysctls), make)
+    namespaces.create_netns(path, lambda: _init_namespace(sysctls), factory)
 
 
-def _prepare(sysctls: Iterable[tuple[str, str]]) -> None:
+def _init_namespace(sysctls: Iterable[tuple[str, str]]) -> None:
     """Bring up loopback, disable IPv6 for new interfaces, and apply `sysctls` best-effort."""
     with Netlink() as netlink:
         netlink.execute(rtmessages.set_up(LOOPBACK_INDEX))
@@ -80,9 +82,9 @@ def attach(netlink: Netlink, path: Path, attachment: InterfacePlan) -> None:
     """Create the interface with its addresses and routes; remove it if a step fails."""
     netns = namespaces.open_netns(path)
     try:
-        _create(netlink, attachment, netns)
+        _create_interface(netlink, attachment, netns)
         with namespaces.enter_netns(netns):
-            _configure(attachment)
+            _configure_interface(attachment)
     except BaseException:
         detach(netlink, path, attachment.name, attachment.host_name)
         raise
@@ -90,7 +92,7 @@ def attach(netlink: Netlink, path: Path, attachment: InterfacePlan) -> None:
         os.close(netns)
 
 
-def _create(netlink: Netlink, plan: InterfacePlan, netns: int) -> None:
+def _create_interface(netlink: Netlink, plan: InterfacePlan, netns: int) -> None:
     """Create the planned veth, macvlan or ipvlan interface in the namespace `netns`."""
     network = plan.network
     mtu = get_mtu(plan.network)
@@ -122,22 +124,22 @@ def make_port_request(network: LocalNetwork, name: str) -> Request:
     return rtmessages.set_bridge_port(name, hairpin=True, isolated=isolated)
 
 
-def _configure(attachment: InterfacePlan) -> None:
+def _configure_interface(attachment: InterfacePlan) -> None:
     """Give the interface in this namespace its sysctls, addresses and routes, and bring it up."""
     if any(entry.version == 6 for entry in attachment.addresses):
-        settings = f"net/ipv6/conf/{attachment.name}"
-        ensure_sysctl(f"{settings}/accept_ra", "0")  # a neighbour must not become the router
-        ensure_sysctl(f"{settings}/ndisc_notify", "1")
-        ensure_sysctl(f"{settings}/disable_ipv6", "0")
-    announced = attachment.network.options.get(OPTION_ADVERTISE[0]) != "0"
-    if not announced:
+        sysctl_dir = f"net/ipv6/conf/{attachment.name}"
+        ensure_sysctl(f"{sysctl_dir}/accept_ra", "0")  # a neighbour must not become the router
+        ensure_sysctl(f"{sysctl_dir}/ndisc_notify", "1")
+        ensure_sysctl(f"{sysctl_dir}/disable_ipv6", "0")
+    advertise = attachment.network.options.get(OPTION_ADVERTISE[0]) != "0"
+    if not advertise:
         ensure_sysctl(f"net/ipv6/conf/{attachment.name}/ndisc_notify", "0")
     with Netlink() as inside:
         index = socket.if_nametoindex(attachment.name)
         # send a gratuitous ARP: another container may have had the address until now
-        inside.execute(rtmessages.set_ipv4_setting(index, rtmessages.ARP_NOTIFY, announced))
+        inside.execute(rtmessages.set_ipv4_setting(index, rtmessages.ARP_NOTIFY, advertise))
         for setting, value in attachment.settings:
-            _set(setting, value)
+            _write_user_sysctl(setting, value)
         inside.execute(
             *(rtroutes.add_address(index, entry) for entry in attachment.addresses),
             rtmessages.set_up(index),
@@ -148,14 +150,14 @@ def _configure(attachment: InterfacePlan) -> None:
         )
 
 
-def _set(path: str, value: str) -> None:
+def _write_user_sysctl(path: str, value: str) -> None:
     """Write a sysctl that the user chose. Raises InvalidArgument."""
     try:
-        known = ensure_sysctl(path, value)
+        exists = ensure_sysctl(path, value)
     except OSError as error:
         reason = os.strerror(error.errno or 0).lower()
         raise InvalidArgument(f"unable to write to '/proc/sys/{path}': {reason}") from error
-    if not known:
+    if not exists:
         raise InvalidArgument(f"/proc/sys/{path} is not a sysctl file")
 
 
@@ -169,19 +171,19 @@ def detach(netlink: Netlink, path: Path, name: str, host_name: str) -> None:
                 inside.delete_link(name)
 
 
-def read_endpoint(path: Path, subnet: Net, bare: SandboxEndpoint) -> SandboxEndpoint | None:
+def read_endpoint(path: Path, subnet: Net, template: SandboxEndpoint) -> SandboxEndpoint | None:
     """Complete `template` from the sandbox's interface that has an address in `subnet`, if any."""
     with Netlink() as host, namespaces.enter_netns_at(path), Netlink() as inside:
         for index, entry in inside.list_addresses():
             if entry.ip in subnet and (link := inside.find_link_by_index(index)):
-                far = host.find_link_by_index(link.far_index)
+                peer = host.find_link_by_index(link.far_index)
                 return replace(
-                    bare,
+                    template,
                     interface=link.name,
                     mac=link.mac,
                     ipv4=str(entry.ip),
                     prefix=entry.network.prefixlen,
-                    host_interface=far.name if far else "",
+                    host_interface=peer.name if peer else "",
                 )
     return None
 

@@ -13,7 +13,7 @@ from ipaddress import ip_address
 
 from msgspec import Struct
 
-from sampan.network.dns.table import NameTable, View
+from sampan.network.dns.table import DnsView, NameTable
 
 A = 1
 PTR = 12
@@ -76,14 +76,14 @@ def parse_question(packet: bytes) -> DnsQuestion | None:
     return DnsQuestion(".".join(labels), kind, end, edns_bytes) if class_ == _CLASS_IN else None
 
 
-def reply(
+def build_response(
     packet: bytes, question: DnsQuestion, *, code: int, records: Sequence[tuple[int, bytes]] = ()
 ) -> bytes:
     """Build the answer to `packet`, with `records` of (type, data) about the queried name."""
-    number, flags, *_ = _HEADER.unpack_from(packet)
+    query_id, flags, *_ = _HEADER.unpack_from(packet)
     flags = _RESPONSE | flags & _RECURSION_DESIRED | _RECURSION_AVAILABLE | code
-    head = _HEADER.pack(number, flags, 1, len(records), 0, bool(question.edns_bytes))
-    parts = [head, packet[_HEADER.size : question.end]]
+    header = _HEADER.pack(query_id, flags, 1, len(records), 0, bool(question.edns_bytes))
+    parts = [header, packet[_HEADER.size : question.end]]
     for kind, data in records:
         fixed = _RECORD.pack(_POINTER_TO_QUESTION, kind, _CLASS_IN, _TTL_S, len(data))
         parts += (fixed, data)
@@ -95,64 +95,73 @@ def _pack_edns(question: DnsQuestion) -> bytes:
     return _OPT.pack(0, OPT, _EDNS_LIMIT_BYTES, 0, 0) if question.edns_bytes else b""
 
 
-def truncate(answer: bytes, question: DnsQuestion) -> bytes:
+def truncate(response: bytes, question: DnsQuestion) -> bytes:
     """Truncate a local response to the records that fit the client's datagram, and set TC.
 
     Some resolvers (musl before 1.2.4) never retry over TCP, and use the records they received.
     """
     limit = question.edns_bytes or _UDP_LIMIT_BYTES
-    if len(answer) <= limit:
-        return answer
+    if len(response) <= limit:
+        return response
     edns = _pack_edns(question)
     end = question.end
     count = 0
-    while (more := _RECORD.size + _RECORD.unpack_from(answer, end)[-1]) + end + len(edns) <= limit:
-        end = end + more
+    while (record_bytes := _RECORD.size + _RECORD.unpack_from(response, end)[-1]) + end + len(
+        edns
+    ) <= limit:
+        end = end + record_bytes
         count = count + 1
-    number, flags, *_ = _HEADER.unpack_from(answer)
-    head = _HEADER.pack(number, flags | _TRUNCATED, 1, count, 0, bool(edns))
-    return head + answer[_HEADER.size : end] + edns
+    query_id, flags, *_ = _HEADER.unpack_from(response)
+    header = _HEADER.pack(query_id, flags | _TRUNCATED, 1, count, 0, bool(edns))
+    return header + response[_HEADER.size : end] + edns
 
 
-def make_failure(packet: bytes, question: DnsQuestion) -> bytes:
+def build_servfail(packet: bytes, question: DnsQuestion) -> bytes:
     """Build a SERVFAIL answer to the query."""
-    return reply(packet, question, code=SERVFAIL)
+    return build_response(packet, question, code=SERVFAIL)
 
 
-def answer(packet: bytes, question: DnsQuestion, names: NameTable, view: View) -> bytes | None:
+def resolve_locally(
+    packet: bytes, question: DnsQuestion, names: NameTable, view: DnsView
+) -> bytes | None:
     """Answer a query from the containers' names; return None if it must be forwarded upstream.
 
     A name that exists always gets an answer, an empty one if it has no address of the kind asked
     for: resolvers ask for A and AAAA together and treat a missing answer as a failure.
     """
     if question.kind == PTR:
-        resolved = names.reverse(view, _parse_reverse_name(question.name))
+        resolved = names.resolve_reverse(view, _parse_reverse_name(question.name))
         if resolved:
-            return reply(
+            return build_response(
                 packet, question, code=NOERROR, records=[(PTR, _encode_dns_name(resolved))]
             )
     else:
         endpoints = names.resolve(view, question.name)
-        pairs = [(end.virtual or end.ipv4, end.virtual6 or end.ipv6) for end in endpoints]
-        texts = [text for pair in pairs for text in pair] or view.hosts.get(question.name.lower())
-        if texts:
-            records = _make_records(texts, question.kind)
-            return reply(packet, question, code=NOERROR, records=records)
-    return None if view.forwards else reply(packet, question, code=NXDOMAIN)
+        pairs = [
+            (endpoint.virtual or endpoint.ipv4, endpoint.virtual6 or endpoint.ipv6)
+            for endpoint in endpoints
+        ]
+        addresses = [address for pair in pairs for address in pair] or view.hosts.get(
+            question.name.lower()
+        )
+        if addresses:
+            records = _make_records(addresses, question.kind)
+            return build_response(packet, question, code=NOERROR, records=records)
+    return None if view.forwards else build_response(packet, question, code=NXDOMAIN)
 
 
-def is_failure(answer: bytes) -> bool:
+def is_failure(response: bytes) -> bool:
     """Return whether an upstream server's answer is SERVFAIL, REFUSED or too short."""
-    return len(answer) < _HEADER.size or answer[3] & 0x0F in {SERVFAIL, REFUSED}
+    return len(response) < _HEADER.size or response[3] & 0x0F in {SERVFAIL, REFUSED}
 
 
-def _make_records(texts: Iterable[str], kind: int) -> list[tuple[int, bytes]]:
+def _make_records(addresses: Iterable[str], kind: int) -> list[tuple[int, bytes]]:
     """Return (type, packed address) for the addresses that fit the query type, shuffled."""
     records = []
-    for text in filter(None, texts):
-        record = AAAA if ":" in text else A
-        if kind in {record, ANY}:
-            records.append((record, ip_address(text).packed))
+    for address in filter(None, addresses):
+        record_type = AAAA if ":" in address else A
+        if kind in {record_type, ANY}:
+            records.append((record_type, ip_address(address).packed))
     random.shuffle(records)  # spreads clients that use only the first record
     return records
 

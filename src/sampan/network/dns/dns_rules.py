@@ -28,20 +28,20 @@ from sampan.network.dns.files import EMBEDDED_DNS
 
 log = logging.getLogger(__name__)
 
-Ports = tuple[int, int]  # UDP, TCP
+DnsPorts = tuple[int, int]  # UDP, TCP
 
 _PORT = 53
 _CHAIN = Chain("ip", "sampan_dns", "output")
-_BEFORE_DNAT, _AFTER_SNAT = -100, 100  # priorities of NAT
+_DNAT_PRIORITY, _SNAT_PRIORITY = -100, 100  # priorities of NAT
 _PROTOCOLS = (socket.IPPROTO_UDP, socket.IPPROTO_TCP)
 _SERVER = socket.inet_aton(EMBEDDED_DNS)
-_TO_SERVER = nf.load_payload(1, 16, 4), nf.compare_register(_SERVER)  # in the IPv4 header
-_TO_PORT = nf.load_payload(2, 2, 2), nf.compare_register(struct.pack(">H", _PORT))  # UDP and TCP
+_MATCH_SERVER = nf.load_payload(1, 16, 4), nf.compare_register(_SERVER)  # in the IPv4 header
+_MATCH_PORT = nf.load_payload(2, 2, 2), nf.compare_register(struct.pack(">H", _PORT))  # UDP and TCP
 _L4PROTO = 16  # NFT_META_L4PROTO
 _ADDRESS_REGISTER = 1
 _PORT_REGISTER = 2
 # type (DNAT), family, registers of address and port
-_TRANSLATE = nf.make_expression(
+_DNAT_EXPRESSION = nf.make_expression(
     "nat",
     nf.be32(1, 1),
     nf.be32(2, socket.AF_INET),
@@ -49,14 +49,14 @@ _TRANSLATE = nf.make_expression(
     nf.be32(5, _PORT_REGISTER),
 )
 
-_SHOWN = "nat"  # iptables' table
-_SHOWN_CHAINS = (
-    ("OUTPUT", nfchains.OUTPUT, _BEFORE_DNAT, "DOCKER_OUTPUT"),
-    ("POSTROUTING", nfchains.POSTROUTING, _AFTER_SNAT, "DOCKER_POSTROUTING"),
+_IPTABLES_TABLE = "nat"  # iptables' table
+_IPTABLES_CHAINS = (
+    ("OUTPUT", nfchains.OUTPUT, _DNAT_PRIORITY, "DOCKER_OUTPUT"),
+    ("POSTROUTING", nfchains.POSTROUTING, _SNAT_PRIORITY, "DOCKER_POSTROUTING"),
 )
 
 
-def find_ports() -> Ports | None:
+def find_ports() -> DnsPorts | None:
     """Return the UDP and TCP ports that the sandbox's rules redirect to; None without rules."""
     ports = [
         nfchains.read_value(data)
@@ -70,12 +70,12 @@ def find_ports() -> Ports | None:
     return udp, tcp
 
 
-def lead_to(ports: Ports) -> None:
+def redirect_to(ports: DnsPorts) -> None:
     """Replace the rules that redirect 127.0.0.11:53 to these ports. Raises OSError."""
     nf.commit(
         [
             nfchains.add_table(_CHAIN.family, _CHAIN.table),
-            nfchains.add_base_chain(_CHAIN, nfchains.OUTPUT, kind="nat", priority=_BEFORE_DNAT),
+            nfchains.add_base_chain(_CHAIN, nfchains.OUTPUT, kind="nat", priority=_DNAT_PRIORITY),
             # flush instead of replacing the table: the kernel blocks on an actual deletion
             nfchains.flush_chain(_CHAIN),
             *(_make_redirect(*pair) for pair in zip(_PROTOCOLS, ports, strict=True)),
@@ -87,38 +87,38 @@ def _make_redirect(proto: int, port: int) -> nf.NftMessage:
     """Build the nftables rule that redirects 127.0.0.11:53 to `port` for the IP protocol."""
     return nfchains.add_rule(
         _CHAIN,
-        *_TO_SERVER,
+        *_MATCH_SERVER,
         nf.load_meta(_L4PROTO),
         nf.compare_register(bytes([proto])),
-        *_TO_PORT,
+        *_MATCH_PORT,
         nf.load_value(_ADDRESS_REGISTER, _SERVER),
         nf.load_value(_PORT_REGISTER, struct.pack(">H", port)),
-        _TRANSLATE,
+        _DNAT_EXPRESSION,
     )
 
 
-def show(ports: Ports) -> None:
+def add_iptables_rules(ports: DnsPorts) -> None:
     """Add dockerd's rules for the same ports, for iptables-save to show; log a failure."""
-    (_, _, _, there), (_, _, _, back) = _SHOWN_CHAINS
+    (_, _, _, dnat_chain), (_, _, _, snat_chain) = _IPTABLES_CHAINS
     rules = [
         rule
         for proto, port in zip(("udp", "tcp"), ports, strict=True)
         for rule in (
-            NatRule(there, "DNAT", proto, EMBEDDED_DNS, _PORT, EMBEDDED_DNS, port),
-            NatRule(back, "SNAT", proto, EMBEDDED_DNS, port, "", _PORT),
+            NatRule(dnat_chain, "DNAT", proto, EMBEDDED_DNS, _PORT, EMBEDDED_DNS, port),
+            NatRule(snat_chain, "SNAT", proto, EMBEDDED_DNS, port, "", _PORT),
         )
     ]
-    changes = [nfchains.add_table("ip", _SHOWN)]
-    for name, hook, priority, target in _SHOWN_CHAINS:
-        chain = Chain("ip", _SHOWN, name)
+    changes = [nfchains.add_table("ip", _IPTABLES_TABLE)]
+    for name, hook, priority, target in _IPTABLES_CHAINS:
+        chain = Chain("ip", _IPTABLES_TABLE, name)
         changes += [
             nfchains.add_base_chain(chain, hook, kind="nat", priority=priority),
             nfchains.add_chain(chain.sibling(target)),
-            nfchains.jump(chain, target, *_TO_SERVER),
+            nfchains.jump(chain, target, *_MATCH_SERVER),
         ]
     try:
         nf.commit(changes)
-        add_nat_rules(_SHOWN, rules)
+        add_nat_rules(_IPTABLES_TABLE, rules)
     except OSError as error:
         log.info(fields("dns.rules_not_shown", reason=error))
 
@@ -132,14 +132,14 @@ def open_name_server(
     daemon's ports and rules where possible.
     """
     with namespaces.enter_netns_at(path), ExitStack() as undo:
-        before = find_ports() if restored else None
-        udp = undo.enter_context(_bind(socket.SOCK_DGRAM, before[0] if before else 0))
-        tcp = undo.enter_context(_bind(socket.SOCK_STREAM, before[1] if before else 0))
+        previous = find_ports() if restored else None
+        udp = undo.enter_context(_bind(socket.SOCK_DGRAM, previous[0] if previous else 0))
+        tcp = undo.enter_context(_bind(socket.SOCK_STREAM, previous[1] if previous else 0))
         ports = udp.getsockname()[1], tcp.getsockname()[1]
-        if ports != before:
-            lead_to(ports)
-        if visible and before is None:
-            show(ports)
+        if ports != previous:
+            redirect_to(ports)
+        if visible and previous is None:
+            add_iptables_rules(ports)
         undo.pop_all()
     return udp, tcp
 
@@ -149,14 +149,14 @@ def _bind(kind: socket.SocketKind, port: int) -> socket.socket:
 
     A monitor may hold the last daemon's UDP socket; the one that was bound last gets the packets.
     """
-    made = socket.socket(socket.AF_INET, kind | socket.SOCK_NONBLOCK)
+    sock = socket.socket(socket.AF_INET, kind | socket.SOCK_NONBLOCK)
     try:
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, bool(port))
-        made.bind((EMBEDDED_DNS, port))
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, True)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, bool(port))
+        sock.bind((EMBEDDED_DNS, port))
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, True)
     except OSError as error:
-        made.close()
+        sock.close()
         if not port or error.errno != errno.EADDRINUSE:
             raise
         return _bind(kind, 0)
-    return made
+    return sock

@@ -23,26 +23,26 @@ from ipaddress import ip_address
 
 from sampan.lib.log import fields
 from sampan.network.dns import dns
-from sampan.network.dns.table import NameTable, View
+from sampan.network.dns.table import DnsView, NameTable
 from sampan.network.slots import SocketSlots
 
 log = logging.getLogger(__name__)
 
 PORT = 53
-TRY_S = 2.0  # per server
-IDLE_S = 10.0  # timeout for a TCP client that neither sends nor reads
-MOST_CLIENTS = 64  # concurrent TCP clients: each costs the daemon a descriptor
-MOST_RELAYS = 1024  # concurrent upstream queries; more are refused
-SHARE_S = 5.0  # per interval, each answer is shared once, for up to MOST_SHARED questions
-MOST_SHARED = 64
-_BATCH = 64  # packets answered before yielding to the event loop
-_ACCEPTS = 4  # per loop iteration: a refused connection keeps its descriptor for a while
+UPSTREAM_TIMEOUT_S = 2.0  # per server
+IDLE_TIMEOUT_S = 10.0  # timeout for a TCP client that neither sends nor reads
+MAX_TCP_CLIENTS = 64  # concurrent TCP clients: each costs the daemon a descriptor
+MAX_FORWARDS = 1024  # concurrent upstream queries; more are refused
+SHARE_INTERVAL_S = 5.0  # per interval, each answer is shared once, for up to MAX_SHARED questions
+MAX_SHARED = 64
+_BATCH_SIZE = 64  # packets answered before yielding to the event loop
+_ACCEPT_BATCH_SIZE = 4  # per loop iteration: a refused connection keeps its descriptor for a while
 _PACKET_BYTES = 65535
 
 OpenSocket = Callable[[socket.AddressFamily, socket.SocketKind], socket.socket]
 
 
-def open_here(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
+def open_host_socket(family: socket.AddressFamily, kind: socket.SocketKind) -> socket.socket:
     """Return a non-blocking socket in the daemon's own namespace."""
     return socket.socket(family, kind | socket.SOCK_NONBLOCK)
 
@@ -59,7 +59,7 @@ class SandboxResolver:
         udp: socket.socket,
         tcp: socket.socket,
         names: NameTable,
-        view: Callable[[], View],
+        view: Callable[[], DnsView],
         servers: Callable[[], Sequence[str]],
         open_socket: OpenSocket,
         slots: SocketSlots,
@@ -67,7 +67,7 @@ class SandboxResolver:
     ) -> None:
         self._share = share
         self._shared: set[dns.DnsQuestion] = set()
-        self._shared_s = 0.0
+        self._interval_start_s = 0.0
         self._slots = slots
         self._udp = udp
         self._tcp = tcp
@@ -77,11 +77,13 @@ class SandboxResolver:
         self._open_socket = open_socket
         self._tasks: set[asyncio.Task[None]] = set()
         self._server: asyncio.Server | None = None
-        self._clients = 0
+        self._client_count = 0
 
     async def start(self) -> None:
         asyncio.get_running_loop().add_reader(self._udp.fileno(), self._on_readable)
-        self._server = await asyncio.start_server(self._serve_tcp, sock=self._tcp, backlog=_ACCEPTS)
+        self._server = await asyncio.start_server(
+            self._serve_tcp, sock=self._tcp, backlog=_ACCEPT_BATCH_SIZE
+        )
         self._tcp.listen()  # restore the kernel's backlog, which asyncio also reduced
 
     async def aclose(self) -> None:
@@ -98,13 +100,13 @@ class SandboxResolver:
         """Track a task that holds a socket slot, and release the slot when it finishes."""
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
-        task.add_done_callback(lambda _: self._slots.give())
+        task.add_done_callback(lambda _: self._slots.release())
 
     # --- UDP ----------------------------------------------------------------------------
 
     def _on_readable(self) -> None:
         """Answer a batch of waiting UDP queries, relaying unknown names upstream."""
-        for _ in range(_BATCH):
+        for _ in range(_BATCH_SIZE):
             try:
                 packet, client = self._udp.recvfrom(_PACKET_BYTES)
             except OSError:  # no more packets, or an ICMP error for an earlier response
@@ -112,32 +114,32 @@ class SandboxResolver:
             question = dns.parse_question(packet)
             if question is None:
                 continue
-            response = dns.answer(packet, question, self._names, self._view())
+            response = dns.resolve_locally(packet, question, self._names, self._view())
             if response is not None:
                 self._send(response := dns.truncate(response, question), client)
-                self._share_at_times(question, response)
-            elif len(self._tasks) < MOST_RELAYS and self._slots.take(len(self._tasks)):
-                self._track(asyncio.create_task(self._relay_udp(packet, question, client)))
+                self._share_throttled(question, response)
+            elif len(self._tasks) < MAX_FORWARDS and self._slots.try_acquire(len(self._tasks)):
+                self._track(asyncio.create_task(self._forward_udp(packet, question, client)))
             else:
-                self._send(dns.make_failure(packet, question), client)
+                self._send(dns.build_servfail(packet, question), client)
 
-    def _share_at_times(self, question: dns.DnsQuestion, answer: bytes) -> None:
-        """Pass the answer to `share`, rate-limited by SHARE_S and MOST_SHARED."""
-        if time.monotonic() - self._shared_s > SHARE_S:
-            self._shared, self._shared_s = set(), time.monotonic()
-        if question not in self._shared and len(self._shared) < MOST_SHARED:
+    def _share_throttled(self, question: dns.DnsQuestion, response: bytes) -> None:
+        """Pass the answer to `share`, rate-limited by SHARE_INTERVAL_S and MAX_SHARED."""
+        if time.monotonic() - self._interval_start_s > SHARE_INTERVAL_S:
+            self._shared, self._interval_start_s = set(), time.monotonic()
+        if question not in self._shared and len(self._shared) < MAX_SHARED:
             self._shared.add(question)
-            self._share(self._udp, answer)
+            self._share(self._udp, response)
 
     def _send(self, packet: bytes, client: tuple[str, int]) -> None:
         with suppress(OSError):  # the client retries if it still exists
             self._udp.sendto(packet, client)
 
-    async def _relay_udp(
+    async def _forward_udp(
         self, packet: bytes, question: dns.DnsQuestion, client: tuple[str, int]
     ) -> None:
-        response = await self._ask(packet, socket.SOCK_DGRAM, _exchange_udp)
-        self._send(response or dns.make_failure(packet, question), client)
+        response = await self._query_upstream(packet, socket.SOCK_DGRAM, _exchange_udp)
+        self._send(response or dns.build_servfail(packet, question), client)
 
     # --- TCP ----------------------------------------------------------------------------
 
@@ -145,39 +147,39 @@ class SandboxResolver:
         """Answer a TCP client until it disconnects or idles; close it at once if over a limit."""
         task = asyncio.current_task()
         assert task is not None
-        if self._clients >= MOST_CLIENTS or not self._slots.take(len(self._tasks)):
+        if self._client_count >= MAX_TCP_CLIENTS or not self._slots.try_acquire(len(self._tasks)):
             writer.close()
             return
         self._track(task)
-        self._clients += 1
+        self._client_count += 1
         try:
             while True:
-                async with asyncio.timeout(IDLE_S):
+                async with asyncio.timeout(IDLE_TIMEOUT_S):
                     packet = await _read_message(reader)
                 response = await self._answer_tcp(packet)
                 if response is None:
                     return
                 writer.write(struct.pack(">H", len(response)) + response)
-                async with asyncio.timeout(IDLE_S):
+                async with asyncio.timeout(IDLE_TIMEOUT_S):
                     await writer.drain()
         except (OSError, EOFError, TimeoutError):  # the client disconnected or timed out
             return
         finally:
             writer.close()
-            self._clients -= 1
+            self._client_count -= 1
 
     async def _answer_tcp(self, packet: bytes) -> bytes | None:
         question = dns.parse_question(packet)
         if question is None:
             return None
-        response = dns.answer(packet, question, self._names, self._view())
+        response = dns.resolve_locally(packet, question, self._names, self._view())
         if response is None:
-            response = await self._ask(packet, socket.SOCK_STREAM, _exchange_tcp)
-        return response or dns.make_failure(packet, question)
+            response = await self._query_upstream(packet, socket.SOCK_STREAM, _exchange_tcp)
+        return response or dns.build_servfail(packet, question)
 
     # --- outside ------------------------------------------------------------------------
 
-    async def _ask(
+    async def _query_upstream(
         self,
         packet: bytes,
         kind: socket.SocketKind,
@@ -191,9 +193,9 @@ class SandboxResolver:
         for server in self._servers():
             try:
                 family = socket.AF_INET6 if ip_address(server).version == 6 else socket.AF_INET
-                with self._open_socket(family, kind) as channel:
-                    async with asyncio.timeout(TRY_S):
-                        response = await exchange(channel, (server, PORT), packet)
+                with self._open_socket(family, kind) as sock:
+                    async with asyncio.timeout(UPSTREAM_TIMEOUT_S):
+                        response = await exchange(sock, (server, PORT), packet)
                 if not dns.is_failure(response):
                     return response
             except (OSError, EOFError, TimeoutError, ValueError) as error:
@@ -202,22 +204,22 @@ class SandboxResolver:
         return response
 
 
-async def _exchange_udp(channel: socket.socket, server: tuple[str, int], packet: bytes) -> bytes:
+async def _exchange_udp(sock: socket.socket, server: tuple[str, int], packet: bytes) -> bytes:
     """Send a query and return the first response with the same id. Has no timeout."""
     loop = asyncio.get_running_loop()
-    await loop.sock_connect(channel, server)
-    await loop.sock_sendall(channel, packet)
+    await loop.sock_connect(sock, server)
+    await loop.sock_sendall(sock, packet)
     while True:
-        response = await loop.sock_recv(channel, _PACKET_BYTES)
+        response = await loop.sock_recv(sock, _PACKET_BYTES)
         if response[:2] == packet[:2]:  # else a late or forged answer: the right one may follow
             return response
 
 
-async def _exchange_tcp(channel: socket.socket, server: tuple[str, int], packet: bytes) -> bytes:
-    """Send a query over TCP and return the response. Closes `channel` once connected."""
+async def _exchange_tcp(sock: socket.socket, server: tuple[str, int], packet: bytes) -> bytes:
+    """Send a query over TCP and return the response. Closes `sock` once connected."""
     loop = asyncio.get_running_loop()
-    await loop.sock_connect(channel, server)
-    reader, writer = await asyncio.open_connection(sock=channel)
+    await loop.sock_connect(sock, server)
+    reader, writer = await asyncio.open_connection(sock=sock)
     try:
         writer.write(struct.pack(">H", len(packet)) + packet)
         await writer.drain()

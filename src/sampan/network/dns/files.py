@@ -48,11 +48,11 @@ def render_own_hosts(hostname: str, domainname: str, addresses: Sequence[str]) -
     """Return the container's own lines of /etc/hosts, each with its full and its short name."""
     full = f"{hostname}.{domainname}" if domainname else hostname
     short, dot, _ = full.partition(".")
-    own = f"{full} {short}" if dot else full
-    return [f"{address}\t{own}\n" for address in addresses]
+    names = f"{full} {short}" if dot else full
+    return [f"{address}\t{names}\n" for address in addresses]
 
 
-def change_lines(text: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()) -> str:
+def edit_lines(text: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()) -> str:
     """Return `text` without the lines `remove` and with the lines `add` at its end."""
     lines = [line for line in text.splitlines(keepends=True) if line not in remove]
     if lines and not lines[-1].endswith("\n"):
@@ -63,7 +63,7 @@ def change_lines(text: str, *, add: Sequence[str] = (), remove: Sequence[str] = 
 def _read_lines(text: str, keyword: str) -> list[list[str]]:
     """Return the words after `keyword` of each line that starts with it."""
     lines = (line.split("#")[0].split(";")[0].split() for line in text.splitlines())
-    return [words[1:] for words in lines if words[:1] == [keyword]]
+    return [tokens[1:] for tokens in lines if tokens[:1] == [keyword]]
 
 
 def _read_last_values(text: str, keyword: str) -> list[str]:
@@ -80,13 +80,13 @@ def _is_loopback(server: str) -> bool:
 
 def list_nameservers(text: str) -> list[str]:
     """Return the servers that a resolv.conf names, in order."""
-    return [server for words in _read_lines(text, "nameserver") for server in words]
+    return [server for tokens in _read_lines(text, "nameserver") for server in tokens]
 
 
 def list_reachable_nameservers(text: str) -> list[str]:
     """Return a resolv.conf's servers that aren't loopback, or else Docker's public ones."""
-    kept = [server for server in list_nameservers(text) if not _is_loopback(server)]
-    return kept or list(FALLBACK_SERVERS)
+    reachable = [server for server in list_nameservers(text) if not _is_loopback(server)]
+    return reachable or list(FALLBACK_SERVERS)
 
 
 def render_resolv_conf(
@@ -103,15 +103,15 @@ def render_resolv_conf(
     search list of just "." means none.
     """
     domains = list(search) or _read_last_values(host_text, "search")
-    chosen_options = list(options) or _read_last_values(host_text, "options")
-    chosen = list(servers) or list_reachable_nameservers(host_text)
+    resolver_options = list(options) or _read_last_values(host_text, "options")
+    nameservers = list(servers) or list_reachable_nameservers(host_text)
     if embedded:
-        chosen = [EMBEDDED_DNS]
-        if not any(option.startswith("ndots:") for option in chosen_options):
-            chosen_options = [*chosen_options, "ndots:0"]
-    lines = [f"nameserver {server}" for server in chosen]
+        nameservers = [EMBEDDED_DNS]
+        if not any(option.startswith("ndots:") for option in resolver_options):
+            resolver_options = [*resolver_options, "ndots:0"]
+    lines = [f"nameserver {server}" for server in nameservers]
     if domains and domains != ["."]:
         lines.append("search " + " ".join(domains))
-    if chosen_options:
-        lines.append("options " + " ".join(chosen_options))
+    if resolver_options:
+        lines.append("options " + " ".join(resolver_options))
     return "".join(f"{line}\n" for line in lines)

@@ -6,17 +6,17 @@ from pathlib import Path
 from sampan.network.dns.files import FALLBACK_SERVERS, list_nameservers
 
 HOST_RESOLV_CONF = Path("/etc/resolv.conf")
-_STUB = ["127.0.0.53"]  # systemd-resolved: its real servers are listed in another file
+_STUB_SERVERS = ["127.0.0.53"]  # systemd-resolved: its real servers are listed in another file
 _STUB_UPSTREAM = Path("/run/systemd/resolve/resolv.conf")
 
-_FRESH_S = 5.0
+_CACHE_TTL_S = 5.0
 
 
 def read_host_resolv_conf(path: Path = HOST_RESOLV_CONF) -> str:
     """Return the host's resolv.conf (systemd-resolved's real one); "" if there is none."""
     try:
         text = path.read_text(errors="replace")
-        if list_nameservers(text) == _STUB and _STUB_UPSTREAM.exists():
+        if list_nameservers(text) == _STUB_SERVERS and _STUB_UPSTREAM.exists():
             text = _STUB_UPSTREAM.read_text(errors="replace")
     except OSError:
         return ""
@@ -36,7 +36,7 @@ class UpstreamServers:
     def get(self) -> tuple[str, ...]:
         """Return the servers of the host's resolv.conf, or the public fallback servers."""
         now = time.monotonic()
-        if self._read_at is None or now - self._read_at > _FRESH_S:
+        if self._read_at is None or now - self._read_at > _CACHE_TTL_S:
             text = read_host_resolv_conf()
             self._servers = tuple(list_nameservers(text)) or FALLBACK_SERVERS
             self._read_at = now

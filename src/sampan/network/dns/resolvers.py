@@ -17,18 +17,18 @@ from msgspec.structs import replace
 from sampan.errors import SampanError
 from sampan.lib.log import fields
 from sampan.network.controller import SandboxController
-from sampan.network.dns.dns_server import SandboxResolver, open_here
+from sampan.network.dns.dns_server import SandboxResolver, open_host_socket
 from sampan.network.dns.host_resolver import UpstreamServers
-from sampan.network.dns.table import NameTable, View
+from sampan.network.dns.table import DnsView, NameTable
 from sampan.network.model import SandboxEndpoint
 from sampan.network.slots import SocketSlots, count_slots
 
 log = logging.getLogger(__name__)
 
-Call = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
-OpenIn = Callable[[Path, socket.AddressFamily, socket.SocketKind], socket.socket]
+ThreadCall = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
+OpenSandboxSocket = Callable[[Path, socket.AddressFamily, socket.SocketKind], socket.socket]
 ShareAnswer = Callable[[str, socket.socket, bytes], None]  # the first argument is the container id
-Sockets = tuple[socket.socket, socket.socket]  # UDP, TCP
+DnsSockets = tuple[socket.socket, socket.socket]  # UDP, TCP
 
 
 class ResolverSettings(Struct, frozen=True):
@@ -41,41 +41,45 @@ class ResolverSettings(Struct, frozen=True):
 
 class Resolvers:
     def __init__(
-        self, names: NameTable, call: Call, open_in: OpenIn, share: ShareAnswer | None
+        self,
+        names: NameTable,
+        call: ThreadCall,
+        open_socket: OpenSandboxSocket,
+        share: ShareAnswer | None,
     ) -> None:
         self._share = share or (lambda *_: None)
         self._names = names
         self._call = call
-        self._open_in = open_in
+        self._open_socket = open_socket
         self._slots = SocketSlots(count_slots(8))
         self._upstream = UpstreamServers()
-        self._expected: dict[str, ResolverSettings] = {}
+        self._settings: dict[str, ResolverSettings] = {}
         self._resolvers: dict[str, SandboxResolver] = {}
         self.postponed: dict[str, Sequence[SandboxEndpoint]] = {}  # until all names are known again
 
-    def expect(self, container_id: str, expected: ResolverSettings) -> None:
+    def configure(self, container_id: str, settings: ResolverSettings) -> None:
         """Store the settings for the container's resolver, which starts later."""
-        self._expected[container_id] = expected
+        self._settings[container_id] = settings
 
     def find_pending_settings(self, container_id: str) -> ResolverSettings | None:
         """Return the settings for the container's resolver; None if it runs already."""
         if container_id in self._resolvers:
             return None
-        return self._expected.get(container_id, ResolverSettings())
+        return self._settings.get(container_id, ResolverSettings())
 
     async def ensure(
         self, controller: SandboxController, container_id: str, endpoints: Sequence[SandboxEndpoint]
     ) -> None:
         """Start the container's DNS server if it is still pending and an endpoint has names."""
-        expected = self.find_pending_settings(container_id)
-        if expected is not None and any(end.dns_names for end in endpoints):
+        settings = self.find_pending_settings(container_id)
+        if settings is not None and any(endpoint.dns_names for endpoint in endpoints):
             sockets = await self._call(
                 controller.open_name_server,
                 container_id,
-                visible=expected.visible,
-                restored=expected.restored,
+                visible=settings.visible,
+                restored=settings.restored,
             )
-            await self.begin(controller, container_id, sockets)
+            await self.start(controller, container_id, sockets)
 
     async def start_postponed(self, controller: SandboxController) -> None:
         """Start the resolvers of restored containers, once all names are known; log failures."""
@@ -86,27 +90,28 @@ class Resolvers:
             except (OSError, SampanError) as error:  # one failure must not block the others
                 log.warning(fields("dns.not_restored", id=container_id, why=error))
 
-    async def begin(
-        self, controller: SandboxController, container_id: str, sockets: Sockets
+    async def start(
+        self, controller: SandboxController, container_id: str, sockets: DnsSockets
     ) -> None:
         """Start the container's resolver on the sockets that the controller opened."""
         udp, tcp = sockets
-        expected = self._expected.get(container_id, ResolverSettings())
-        explicit = expected.servers
+        settings = self._settings.get(container_id, ResolverSettings())
+        explicit = settings.servers
 
-        def view() -> View:
+        def view() -> DnsView:
             """Return the container's view; with its own servers it always forwards."""
-            seen = controller.view(container_id)
-            return replace(seen, forwards=True) if explicit else seen
+            current = controller.get_dns_view(container_id)
+            return replace(current, forwards=True) if explicit else current
 
-        opener = partial(self._open_in, controller.sandbox_path(container_id))  # takes microseconds
+        # Takes microseconds.
+        opener = partial(self._open_socket, controller.get_sandbox_path(container_id))
         resolver = SandboxResolver(
             udp=udp,
             tcp=tcp,
             names=self._names,
             view=view,
             servers=(lambda: explicit) if explicit else self._upstream.get,
-            open_socket=opener if explicit else open_here,
+            open_socket=opener if explicit else open_host_socket,
             slots=self._slots,
             share=partial(self._share, container_id),
         )
@@ -125,7 +130,7 @@ class Resolvers:
     async def forget(self, container_id: str) -> None:
         """Stop the container's resolver and drop its settings."""
         await self.stop(container_id)
-        self._expected.pop(container_id, None)
+        self._settings.pop(container_id, None)
         self.postponed.pop(container_id, None)
 
     async def aclose(self) -> None:

@@ -19,7 +19,7 @@ _EMPTY: _Table = MappingProxyType({})
 HOST_NAMES = ("host.docker.internal", "gateway.docker.internal")
 
 
-class View(Struct, frozen=True):
+class DnsView(Struct, frozen=True):
     """One sandbox's view of names: its networks (id -> name) in order, its links, and the host."""
 
     networks: Mapping[str, str] = field(default_factory=dict)
@@ -34,21 +34,21 @@ class NameTable:
     def __init__(self) -> None:
         self._names: dict[str, _Table] = {}
         self._addresses: dict[str, Mapping[str, SandboxEndpoint]] = {}
-        self._known: dict[str, SandboxEndpoint] = {}  # by id, as they were added
-        self._far: dict[str, tuple[_Table, Mapping[str, SandboxEndpoint]]] = {}
+        self._endpoints: dict[str, SandboxEndpoint] = {}  # by id, as they were added
+        self._swarm: dict[str, tuple[_Table, Mapping[str, SandboxEndpoint]]] = {}
 
     def add(self, endpoint: SandboxEndpoint) -> None:
         """Register all names of `endpoint`; what an endpoint of that id had before is replaced."""
         names, addresses = self._copy_without(endpoint)
         for name in _list_names(endpoint):
             names[name] = (*names.get(name, ()), endpoint)
-        addresses |= {text: endpoint for text in (endpoint.ipv4, endpoint.ipv6) if text}
-        self._known[endpoint.id] = endpoint
+        addresses |= {address: endpoint for address in (endpoint.ipv4, endpoint.ipv6) if address}
+        self._endpoints[endpoint.id] = endpoint
         self._publish(endpoint.network_id, names, addresses)
 
     def remove(self, endpoint: SandboxEndpoint) -> None:
         names, addresses = self._copy_without(endpoint)
-        self._known.pop(endpoint.id, None)
+        self._endpoints.pop(endpoint.id, None)
         self._publish(endpoint.network_id, names, addresses)
 
     def _copy_without(
@@ -57,15 +57,15 @@ class NameTable:
         """Return copies of the network's names and addresses, without those of this endpoint."""
         names = dict(self._names.get(endpoint.network_id, _EMPTY))
         addresses = dict(self._addresses.get(endpoint.network_id, {}))
-        before = self._known.get(endpoint.id)
-        if before is not None:
-            for name in _list_names(before):
+        previous = self._endpoints.get(endpoint.id)
+        if previous is not None:
+            for name in _list_names(previous):
                 names[name] = tuple(entry for entry in names[name] if entry.id != endpoint.id)
                 if not names[name]:
                     del names[name]
-            for text in (before.ipv4, before.ipv6):
-                if addresses.get(text) is before:  # otherwise another endpoint has it by now
-                    del addresses[text]
+            for address in (previous.ipv4, previous.ipv6):
+                if addresses.get(address) is previous:  # otherwise another endpoint has it by now
+                    del addresses[address]
         return names, addresses
 
     def _publish(
@@ -83,32 +83,32 @@ class NameTable:
         self, network: str, names: _Table, addresses: Mapping[str, SandboxEndpoint]
     ) -> None:
         """Set a network's swarm names and addresses, which take precedence over local ones."""
-        self._far[network] = names, addresses
+        self._swarm[network] = names, addresses
 
     def drop_swarm_names(self, network: str) -> None:
-        self._far.pop(network, None)
+        self._swarm.pop(network, None)
 
     def _find(self, network: str, name: str) -> tuple[SandboxEndpoint, ...] | None:
-        far, _ = self._far.get(network, (_EMPTY, {}))
-        return far.get(name) or self._names.get(network, _EMPTY).get(name)
+        swarm_names, _ = self._swarm.get(network, (_EMPTY, {}))
+        return swarm_names.get(name) or self._names.get(network, _EMPTY).get(name)
 
-    def resolve(self, view: View, name: str) -> tuple[SandboxEndpoint, ...]:
+    def resolve(self, view: DnsView, name: str) -> tuple[SandboxEndpoint, ...]:
         """Return the endpoints that a sandbox knows as `name` or `name.network`."""
-        asked = name.rstrip(".").lower()
+        query = name.rstrip(".").lower()
         for network, network_name in view.networks.items():
-            wanted = view.links.get((network, asked), asked)
-            matches = self._find(network, wanted)
+            target = view.links.get((network, query), query)
+            matches = self._find(network, target)
             if matches is None:
-                matches = self._find(network, wanted.removesuffix(f".{network_name.lower()}"))
+                matches = self._find(network, target.removesuffix(f".{network_name.lower()}"))
             if matches:
                 return matches
         return ()
 
-    def reverse(self, view: View, address: str) -> str:
+    def resolve_reverse(self, view: DnsView, address: str) -> str:
         """Return `name.network` of the endpoint that has `address`, or ""."""
         for network, network_name in view.networks.items():
-            _, far = self._far.get(network, (_EMPTY, {}))
-            entry = far.get(address) or self._addresses.get(network, {}).get(address)
+            _, swarm_addresses = self._swarm.get(network, (_EMPTY, {}))
+            entry = swarm_addresses.get(address) or self._addresses.get(network, {}).get(address)
             if entry and entry.dns_names:
                 return f"{entry.dns_names[0]}.{network_name}"
         return ""

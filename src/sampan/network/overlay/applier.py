@@ -14,7 +14,7 @@ from typing import Any
 from sampan.network.overlay.mesh import Mesh
 from sampan.network.overlay.model import INGRESS_SANDBOX, Topology
 from sampan.network.overlay.overlays import Overlays
-from sampan.network.overlay.probes import NodeWatch
+from sampan.network.overlay.probes import NodeProber
 from sampan.network.ports.relays import Relays
 
 
@@ -31,60 +31,60 @@ class Applier:
         self._overlays = overlays
         self._mesh = mesh
         self._relays = relays
-        self._late = asyncio.Event()
-        self._carried = 0  # the value of `Mesh.doors` at the last relay update
+        self._has_deferred = asyncio.Event()
+        self._relayed_version = 0  # the value of `Mesh.doors` at the last relay update
 
     async def resume(self) -> None:
         """Apply the stored topology; call it when all running containers are restored."""
         await self._call(self._overlays.resume)
         await self._update_relays()
-        self._look_for_late()
+        self._wake_if_deferred()
 
-    async def apply(self, topology: Topology, *, thorough: bool) -> Sequence[str]:
+    async def apply(self, topology: Topology, *, force: bool) -> Sequence[str]:
         """Reconcile overlay networks and relays with the topology; return the problems.
 
         With `force`, unchanged parts are rewritten too.
         """
-        problems: list[str] = [*await self._call(self._overlays.apply, topology, thorough=thorough)]
+        problems: list[str] = [*await self._call(self._overlays.apply, topology, force=force)]
         await self._update_relays()
         if await self._call(self._mesh.release_withdrawn):
             problems = [*await self._call(self._overlays.apply, topology)]
             await self._update_relays()
-        self._look_for_late()
+        self._wake_if_deferred()
         return problems
 
     async def _update_relays(self) -> None:
         """Start and stop relays for the mesh's ports that rules can't translate."""
-        doors = self._mesh.doors
-        if doors != self._carried:
-            self._carried = doors
-            await self._relays.follow(INGRESS_SANDBOX, self._mesh.relayed)
+        version = self._mesh.relay_version
+        if version != self._relayed_version:
+            self._relayed_version = version
+            await self._relays.sync(INGRESS_SANDBOX, self._mesh.proxy_protocols)
 
-    def _look_for_late(self) -> None:
+    def _wake_if_deferred(self) -> None:
         """Wake the task that writes postponed rules of virtual addresses, if there are any."""
-        if self._overlays.late_s is not None:
-            self._late.set()
+        if self._overlays.deferred_delay_s is not None:
+            self._has_deferred.set()
 
-    async def catch_up(self) -> None:
+    async def run_deferred(self) -> None:
         """Write postponed and failed rules whenever they are due, until cancelled."""
         while True:
-            await self._late.wait()
-            self._late.clear()
-            while (pause_s := self._overlays.late_s) is not None:
-                await asyncio.sleep(pause_s)
-                await self._call(self._overlays.catch_up)
+            await self._has_deferred.wait()
+            self._has_deferred.clear()
+            while (delay_s := self._overlays.deferred_delay_s) is not None:
+                await asyncio.sleep(delay_s)
+                await self._call(self._overlays.apply_deferred)
                 await self._update_relays()
 
     async def watch_nodes(self) -> None:
         """Probe the other nodes and route around unreachable ones, until cancelled."""
-        watch = NodeWatch(
-            nodes=self._overlays.other_nodes,
-            inside=partial(self._call, self._mesh.enter),
-            tell=self._avoid,
+        watch = NodeProber(
+            nodes=self._overlays.list_other_nodes_by_vtep,
+            run_in_sandbox=partial(self._call, self._mesh.run_in_sandbox),
+            on_change=self._avoid_nodes,
         )
         await watch.run()
 
-    async def _avoid(self, silent: frozenset[str]) -> None:
+    async def _avoid_nodes(self, unreachable: frozenset[str]) -> None:
         """Stop routing traffic to the `unreachable` nodes (VTEPs that miss their probes)."""
-        await self._call(self._overlays.avoid, silent)
-        self._look_for_late()
+        await self._call(self._overlays.avoid_nodes, unreachable)
+        self._wake_if_deferred()

@@ -20,7 +20,7 @@ class OverlayAddress(Struct, frozen=True):
     address6: str = ""
 
 
-class NoPlace(Unavailable):
+class AddressPending(Unavailable):
     """The swarm has not assigned an address yet."""
 
     def __init__(self) -> None:
@@ -33,7 +33,7 @@ class OverlayAttacher(Protocol):
     ) -> OverlayAddress:
         """Request addresses from the swarm in the network with this id or name.
 
-        Idempotent. Raises NoSuchNetwork, Denied or NoPlace.
+        Idempotent. Raises NoSuchNetwork, Denied or AddressPending.
         """
         ...
 

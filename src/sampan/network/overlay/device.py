@@ -85,8 +85,10 @@ def ensure_overlay(
     if link is None:
         undo.callback(call_logging_errors, remove_bridge, netlink, network, what="undo a bridge")
         mac = derive_mac("")
-        made = rt.create_bridge(network.bridge_name, mac=mac, mtu=get_mtu(network), snooping=False)
-        netlink.execute(made)
+        request = rt.create_bridge(
+            network.bridge_name, mac=mac, mtu=get_mtu(network), snooping=False
+        )
+        netlink.execute(request)
         ensure_sysctl(f"net/ipv6/conf/{network.bridge_name}/disable_ipv6", "1")
         link = netlink.get_link(network.bridge_name)
         log.info(fields("overlay.created", bridge=network.bridge_name, network=network.name))
@@ -100,11 +102,11 @@ def _ensure_vxlan(
 ) -> None:
     """Create the VXLAN device, replacing one that differs. Raises Unavailable for a used VNI."""
     name = make_vxlan_name(network)
-    wanted = rtneigh.Vxlan(
+    desired = rtneigh.Vxlan(
         name, get_vni(network), underlay.vtep, underlay.port, bridge, get_mtu(network)
     )
     vxlan = rtneigh.find_vxlan(netlink, name)
-    if vxlan and vxlan[1] == wanted:
+    if vxlan and vxlan[1] == desired:
         if network.enable_ipv6:
             _enable_ipv6(name)
         return
@@ -112,14 +114,14 @@ def _ensure_vxlan(
     undo.callback(call_logging_errors, netlink.delete_link, name, what="undo a tunnel")
     try:
         if OPTION_ENCRYPTED in network.options:
-            _create_encrypted(wanted, underlay.encrypted)
+            _create_encrypted(desired, underlay.encrypted)
         else:
-            netlink.execute(rtneigh.create_vxlan(wanted))
+            netlink.execute(rtneigh.create_vxlan(desired))
     except NetlinkError as error:
         if error.errno != errno.EEXIST:
             raise
         raise Unavailable(
-            f"network {network.name}: VXLAN {wanted.vni} on port {wanted.port} is in use on this"
+            f"network {network.name}: VXLAN {desired.vni} on port {desired.port} is in use on this"
             " machine",
             hint="two swarm nodes on one machine need a network namespace each",
         ) from error
@@ -135,19 +137,19 @@ def _enable_ipv6(name: str) -> None:
     ensure_sysctl(f"net/ipv6/conf/{name}/disable_ipv6", "0")
 
 
-def _create_encrypted(wanted: rtneigh.Vxlan, path: Path) -> None:
+def _create_encrypted(desired: rtneigh.Vxlan, path: Path) -> None:
     """Create a VXLAN device that sends through WireGuard. Raises Unavailable without it."""
     if not namespaces.is_netns(path):
         raise Unavailable("there is no encrypted connection to other nodes")
     with (
-        namespaces.CURRENT_NETNS.open() as home,
+        namespaces.CURRENT_NETNS.open() as host_netns,
         namespaces.enter_netns_at(path),
         Netlink() as inside,
     ):
-        inside.execute(rtneigh.create_vxlan(wanted, home.fileno()))
+        inside.execute(rtneigh.create_vxlan(desired, host_netns.fileno()))
 
 
-class Entries(Struct, frozen=True):
+class VxlanEntries(Struct, frozen=True):
     """The entries that were written to a VXLAN device: MACs by address, VTEPs by MAC."""
 
     index: int
@@ -160,8 +162,8 @@ def sync_peers(
     network: LocalNetwork,
     vtep: str,
     peers: Iterable[OverlayPeer],
-    known: Entries | None = None,
-) -> Entries | None:
+    previous: VxlanEntries | None = None,
+) -> VxlanEntries | None:
     """Sync the VXLAN device's neighbour and FDB entries with the remote `peers`.
 
     Returns the entries, or None if the device is missing. Pass the last result as `previous` to
@@ -171,31 +173,35 @@ def sync_peers(
     if vxlan is None:
         return None
     index, _ = vxlan
-    far = [peer for peer in peers if peer.vtep != vtep]
+    remote_peers = [peer for peer in peers if peer.vtep != vtep]
     macs = {
         address: derive_mac(peer.address)
-        for peer in far
+        for peer in remote_peers
         for address in filter(None, (peer.address, peer.address6))
     }
-    ends = {macs[peer.address]: peer.vtep for peer in far}
-    if known is None or known.index != index:
-        told = rtneigh.list_neighbours(netlink, index, with_ipv6=network.enable_ipv6)
-        known = Entries(index, told, rtneigh.list_fdb_entries(netlink, index))
-    drops = [
-        *(rtneigh.delete_neighbour(index, address) for address in known.macs.keys() - macs),
+    vteps = {macs[peer.address]: peer.vtep for peer in remote_peers}
+    if previous is None or previous.index != index:
+        neighbours = rtneigh.list_neighbours(netlink, index, with_ipv6=network.enable_ipv6)
+        previous = VxlanEntries(index, neighbours, rtneigh.list_fdb_entries(netlink, index))
+    deletions = [
+        *(rtneigh.delete_neighbour(index, address) for address in previous.macs.keys() - macs),
         *(
-            rtneigh.delete_fdb_entry(index, mac, known.ends[mac])
-            for mac in known.ends.keys() - ends
+            rtneigh.delete_fdb_entry(index, mac, previous.ends[mac])
+            for mac in previous.ends.keys() - vteps
         ),
         # otherwise, if the address moves to this node, the bridge would drop its frames for five
         # minutes
-        *(rtneigh.delete_learned_mac(index, mac) for mac in known.ends.keys() - ends),
+        *(rtneigh.delete_learned_mac(index, mac) for mac in previous.ends.keys() - vteps),
     ]
     # FDB entries first: a container may use a MAC as soon as it resolves
-    sets = [rtneigh.set_fdb_entry(index, *new) for new in ends.items() - known.ends.items()]
-    sets += [rtneigh.set_neighbour(index, *new) for new in macs.items() - known.macs.items()]
-    for request in drops:
+    additions = [
+        rtneigh.set_fdb_entry(index, *entry) for entry in vteps.items() - previous.ends.items()
+    ]
+    additions += [
+        rtneigh.set_neighbour(index, *entry) for entry in macs.items() - previous.macs.items()
+    ]
+    for request in deletions:
         with suppress(NetlinkError):  # already removed
             netlink.execute(request)
-    netlink.execute(*sets)
-    return Entries(index, macs, ends)
+    netlink.execute(*additions)
+    return VxlanEntries(index, macs, vteps)

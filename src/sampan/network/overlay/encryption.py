@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 DEVICE = "wg0"
 
 
-class NoWireGuard(Unsupported):
+class WireGuardUnavailable(Unsupported):
     def __init__(self, name: str) -> None:
         super().__init__(
             f"network {name} is encrypted, and this machine's kernel has no WireGuard",
@@ -44,38 +44,38 @@ class NoWireGuard(Unsupported):
         )
 
 
-class EncryptedPath:
+class WireGuardUnderlay:
     """The WireGuard device in the namespace at `path`; this node's key is kept at `key_path`."""
 
     def __init__(self, path: Path, key_path: Path | None) -> None:
         self.path = path
         self._key_path = key_path
-        self._able: bool | None = None
-        self._known: dict[str, str] | None = None  # as last written; None if unknown
-        self._end = ("", 0)
+        self._supported: bool | None = None
+        self._peer_keys: dict[str, str] | None = None  # as last written; None if unknown
+        self._local_endpoint = ("", 0)
 
-    def public_key(self) -> str:
+    def ensure_public_key(self) -> str:
         """Return this node's public key, created if needed; "" if it can't encrypt."""
-        if self._key_path is None or not self._is_able():
+        if self._key_path is None or not self._is_supported():
             return ""
         return base64.b64encode(self._ensure_key().public_key().public_bytes_raw()).decode()
 
     def ensure(self, name: str, vtep: str, port: int, mtu: int) -> None:
-        """Create the WireGuard device for the network `name`. Raises NoWireGuard."""
-        if not self._is_able():
-            raise NoWireGuard(name)
-        if self._end == (vtep, port):
+        """Create the WireGuard device for the network `name`. Raises WireGuardUnavailable."""
+        if not self._is_supported():
+            raise WireGuardUnavailable(name)
+        if self._local_endpoint == (vtep, port):
             return
-        if self._end[0] not in {"", vtep}:
+        if self._local_endpoint[0] not in {"", vtep}:
             self.remove()
         if not namespaces.is_netns(self.path):
             self.path.parent.mkdir(parents=True, exist_ok=True)
             namespaces.remove_netns(self.path)  # a stale file from before a reboot
             namespaces.create_netns(self.path, lambda: None)
-        self._make_device(vtep, mtu)
-        self._end = (vtep, port)
+        self._create_device(vtep, mtu)
+        self._local_endpoint = (vtep, port)
 
-    def _make_device(self, vtep: str, mtu: int) -> None:
+    def _create_device(self, vtep: str, mtu: int) -> None:
         try:
             with self.path.open() as inside, Netlink() as netlink:
                 netlink.execute(wireguard.create(DEVICE, netns=inside.fileno(), mtu=mtu))
@@ -89,51 +89,55 @@ class EncryptedPath:
             )
             netlink.execute(rtroutes.replace_default_route(IPv4Address("0.0.0.0"), index))
 
-    def sync(self, keys: Mapping[str, str]) -> None:
+    def sync_peers(self, keys: Mapping[str, str]) -> None:
         """Set WireGuard's peers to `keys`: public keys by VTEP, our own included."""
-        own, port = self._end
-        wanted = {end: key for end, key in keys.items() if end != own}
-        if not own or wanted == self._known:
+        local_vtep, port = self._local_endpoint
+        desired = {vtep: key for vtep, key in keys.items() if vtep != local_vtep}
+        if not local_vtep or desired == self._peer_keys:
             return
         # If the update fails part-way, the next one replaces all peers.
-        known, self._known = self._known, None
+        previous, self._peer_keys = self._peer_keys, None
         private = self._ensure_key().private_bytes_raw()
-        news = [
-            wireguard.WireGuardPeer(base64.b64decode(key), end, port + 1)
-            for end, key in wanted.items()
-            if known is None or known.get(end) != key
+        changed_peers = [
+            wireguard.WireGuardPeer(base64.b64decode(key), vtep, port + 1)
+            for vtep, key in desired.items()
+            if previous is None or previous.get(vtep) != key
         ]
-        gone = {known[end] for end in known if wanted.get(end) != known[end]} if known else set()
+        removed_keys = (
+            {previous[vtep] for vtep in previous if desired.get(vtep) != previous[vtep]}
+            if previous
+            else set()
+        )
         with namespaces.enter_netns_at(self.path):
             wireguard.configure(
                 DEVICE,
                 key=private,
                 port=port + 1,
-                peers=news,
-                removed_keys=[base64.b64decode(key) for key in gone],
-                replace_peers=known is None,
+                peers=changed_peers,
+                removed_keys=[base64.b64decode(key) for key in removed_keys],
+                replace_peers=previous is None,
             )
-        self._known = wanted
+        self._peer_keys = desired
 
     def remove(self) -> None:
         """Remove the namespace with its device, if it exists."""
         namespaces.remove_netns(self.path)
-        self._end = ("", 0)
-        self._known = None
+        self._local_endpoint = ("", 0)
+        self._peer_keys = None
 
-    def forget(self) -> None:
+    def remove_with_key(self) -> None:
         """Remove the namespace and this node's key, after the node has left its swarm."""
         self.remove()
         if self._key_path is not None:
             with suppress(OSError):
                 self._key_path.unlink(missing_ok=True)
 
-    def _is_able(self) -> bool:
+    def _is_supported(self) -> bool:
         """Return whether the kernel supports WireGuard; the result is cached."""
-        if self._able is None:
-            self._able = wireguard.is_supported()
-            log.info(fields("overlay.encryption", wireguard=self._able))
-        return self._able
+        if self._supported is None:
+            self._supported = wireguard.is_supported()
+            log.info(fields("overlay.encryption", wireguard=self._supported))
+        return self._supported
 
     def _ensure_key(self) -> "X25519PrivateKey":
         """Load the private key; generate and store a new one if it is missing or invalid."""
@@ -143,7 +147,7 @@ class EncryptedPath:
         try:
             return X25519PrivateKey.from_private_bytes(self._key_path.read_bytes())
         except (FileNotFoundError, ValueError):
-            made = X25519PrivateKey.generate()
+            key = X25519PrivateKey.generate()
             self._key_path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            write_atomic(self._key_path, made.private_bytes_raw(), mode=0o600)
-            return made
+            write_atomic(self._key_path, key.private_bytes_raw(), mode=0o600)
+            return key

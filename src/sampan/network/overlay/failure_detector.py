@@ -14,29 +14,33 @@ from msgspec.structs import replace
 
 from sampan.network.overlay.model import OverlayPeer, OverlayState, Topology
 
-MISSED = 5  # consecutive unanswered probes
-MORE = 15  # additional probes for a node that has never replied
+MAX_MISSED_PROBES = 5  # consecutive unanswered probes
+INITIAL_GRACE_PROBES = 15  # additional probes for a node that has never replied
 
 
-class Silence:
+class FailureDetector:
     """The counts of unanswered probes, by VTEP."""
 
     def __init__(self) -> None:
         self._missed: dict[str, int] = {}
 
     @property
-    def silent(self) -> frozenset[str]:
+    def unreachable(self) -> frozenset[str]:
         """The VTEPs of the nodes that missed too many probes."""
-        return frozenset(peer for peer, missed in self._missed.items() if missed >= MISSED)
+        return frozenset(
+            peer for peer, missed in self._missed.items() if missed >= MAX_MISSED_PROBES
+        )
 
-    def note(self, asked: Iterable[str], answered: Container[str]) -> None:
+    def record_round(self, probed: Iterable[str], answered: Container[str]) -> None:
         """Count a missed probe for each probed node, and reset the count of those that answered."""
-        for peer in asked:
-            self._missed[peer] = 0 if peer in answered else self._missed.get(peer, -MORE) + 1
+        for peer in probed:
+            self._missed[peer] = (
+                0 if peer in answered else self._missed.get(peer, -INITIAL_GRACE_PROBES) + 1
+            )
 
-    def keep(self, known: Collection[str]) -> None:
+    def retain(self, vteps: Collection[str]) -> None:
         """Forget all nodes except those with these VTEPs."""
-        for peer in self._missed.keys() - set(known):
+        for peer in self._missed.keys() - set(vteps):
             del self._missed[peer]
 
 
@@ -47,23 +51,27 @@ def list_other_nodes(topology: Topology) -> Iterator[OverlayPeer]:
             yield from (peer for peer in state.peers if peer.node and peer.vtep != topology.vtep)
 
 
-def exclude_nodes(topology: Topology, silent: Collection[str]) -> Topology:
+def exclude_nodes(topology: Topology, unreachable: Collection[str]) -> Topology:
     """Return the topology without the tasks behind these VTEPs; peers are retained."""
-    if not silent:
+    if not unreachable:
         return topology
-    behind = {
+    lost_by_network = {
         state.id: {
             address
             for peer in state.peers
-            if peer.vtep in silent
+            if peer.vtep in unreachable
             for address in (peer.address, peer.address6)
         }
         for state in topology.networks
     }
-    ingress = next((behind[state.id] for state in topology.networks if state.ingress), set())
+    ingress = next(
+        (lost_by_network[state.id] for state in topology.networks if state.ingress), set()
+    )
     return replace(
         topology,
-        networks=tuple(_drop_tasks(state, behind[state.id]) for state in topology.networks),
+        networks=tuple(
+            _drop_tasks(state, lost_by_network[state.id]) for state in topology.networks
+        ),
         mesh=tuple(
             replace(port, backends=_drop_addresses(port.backends, ingress))
             for port in topology.mesh

@@ -39,7 +39,7 @@ from sampan.network.model import (
     SandboxEndpoint,
 )
 from sampan.network.overlay.model import INGRESS_SANDBOX, MeshPort, OverlayState
-from sampan.network.overlay.rules import IngressFacts, render_mesh_table
+from sampan.network.overlay.rules import IngressInfo, render_mesh_table
 from sampan.network.overlay.vips import choose_first_backend
 from sampan.network.ports.publisher import PortPublisher
 
@@ -57,61 +57,61 @@ class Mesh:
         self._publisher = publisher
         self._path: Path = settings.netns_root / INGRESS_SANDBOX
         self._controller = controller
-        self._rules = settings.rules
+        self._has_firewall = settings.rules
         self._endpoint: SandboxEndpoint | None = None
         self._ports: tuple[MeshPort, ...] | None = None  # as last written to the rules
         self._published: dict[tuple[str, int], bool] = {}  # (protocol, number): whether relayed
-        self._tried6: set[tuple[str, int]] = set()
+        self._attempted_ipv6: set[tuple[str, int]] = set()
         self._withdrawn: set[tuple[str, int]] = set()  # relays may still hold them
-        self.doors = 0  # incremented whenever the relays' listening sockets change
-        self._round = 0
+        self.relay_version = 0  # incremented whenever the relays' listening sockets change
+        self._generation = 0
 
     def apply(
-        self, state: OverlayState | None, ports: tuple[MeshPort, ...], *, thorough: bool = False
+        self, state: OverlayState | None, ports: tuple[MeshPort, ...], *, force: bool = False
     ) -> list[str]:
         """Set up the ingress sandbox and its ports, or remove them; return the failures."""
         if state is None or not state.node_address:
             self.remove()
             return []
         endpoint = self._ensure_sandbox(state, ports)
-        if ports != self._ports or thorough:
-            self._write(endpoint, ports)
+        if ports != self._ports or force:
+            self._write_rules(endpoint, ports)
         return self._publish(ports)
 
     def remove(self) -> None:
         """Destroy the ingress sandbox, and record all its published ports as withdrawn."""
         if self._endpoint is not None or namespaces.is_netns(self._path):
             self._controller.destroy(INGRESS_SANDBOX)
-        self._note_withdrawn(self._published.keys())
+        self._record_withdrawn(self._published.keys())
         self._endpoint = self._ports = None
         self._published.clear()
-        self._tried6.clear()
+        self._attempted_ipv6.clear()
 
-    def _note_withdrawn(self, keys: Collection[tuple[str, int]]) -> None:
+    def _record_withdrawn(self, keys: Collection[tuple[str, int]]) -> None:
         """Remember the (protocol, port) pairs as withdrawn, so that their relays are updated."""
         if keys:
             self._withdrawn.update(keys)
-            self.doors += 1
+            self.relay_version += 1
 
     def release_withdrawn(self) -> bool:
         """Allow withdrawn ports to be published again; return whether there were any.
 
         Call it once the relays have closed those ports.
         """
-        held = bool(self._withdrawn)
+        had_any = bool(self._withdrawn)
         self._withdrawn.clear()
-        return held
+        return had_any
 
     @property
-    def relayed(self) -> dict[int, int]:
+    def proxy_protocols(self) -> dict[int, int]:
         """The versions of the PROXY protocol, by published port."""
         return {port.published: port.proxy_protocol for port in self._ports or ()}
 
-    def enter(self, act: Callable[[], None]) -> None:
+    def run_in_sandbox(self, action: Callable[[], None]) -> None:
         """Call `action` in the ingress sandbox's network namespace, if there is a sandbox."""
         if self._endpoint is not None:
             with namespaces.enter_netns_at(self._path):
-                act()
+                action()
 
     # --- the sandbox ---------------------------------------------------------------------
 
@@ -119,91 +119,95 @@ class Mesh:
         """Return the ingress endpoint; recreate the sandbox if its address or network changed."""
         address = str(ip_interface(state.node_address).ip)
         if self._endpoint is None:
-            self._endpoint = self._take_up(state, ports)
-        known = self._endpoint
-        if known and (known.ipv4, known.network_id) == (address, state.id):
-            return known
+            self._endpoint = self._adopt_sandbox(state, ports)
+        current = self._endpoint
+        if current and (current.ipv4, current.network_id) == (address, state.id):
+            return current
         self.remove()
         self._controller.create_sandbox(INGRESS_SANDBOX)
         try:
             with namespaces.enter_netns_at(self._path):
                 ensure_sysctl("net/ipv4/ip_forward", "1")
             request = EndpointRequest(state.id, ipv4=address)
-            made = self._controller.join(INGRESS_SANDBOX, INGRESS_ENDPOINT, request)
+            endpoint = self._controller.join(INGRESS_SANDBOX, INGRESS_ENDPOINT, request)
         except BaseException:
             self._controller.destroy(INGRESS_SANDBOX)
             raise
-        self._endpoint = made
+        self._endpoint = endpoint
         log.info(fields("mesh.joined", network=state.name, address=address))
-        return made
+        return endpoint
 
-    def _take_up(self, state: OverlayState, ports: Iterable[MeshPort]) -> SandboxEndpoint | None:
+    def _adopt_sandbox(
+        self, state: OverlayState, ports: Iterable[MeshPort]
+    ) -> SandboxEndpoint | None:
         """Adopt a previous daemon's ingress sandbox; return its endpoint, or None if unusable."""
         if not namespaces.is_netns(self._path):
             return None
-        bare = SandboxEndpoint(
+        template = SandboxEndpoint(
             random_id(), state.id, state.name, container_name=INGRESS_ENDPOINT, driver=OVERLAY
         )
-        endpoint = sandbox.read_endpoint(self._path, ip_interface(state.node_address).network, bare)
+        endpoint = sandbox.read_endpoint(
+            self._path, ip_interface(state.node_address).network, template
+        )
         if endpoint is None:
             return None
-        held = [
+        published = [
             PublishedPort(port.proto, port.published, _ANY, port.published)
             for port in ports
             if not port.proxy_protocol  # those use a relay, which stops with the daemon
         ]
         try:
-            self._controller.restore(INGRESS_SANDBOX, [endpoint], held)
+            self._controller.restore(INGRESS_SANDBOX, [endpoint], published)
         except SampanError as error:
             log.warning(fields("mesh.not_restored", reason=error.message))
             return None
-        self._published = {(port.proto, port.host_port): False for port in held}
+        self._published = {(port.proto, port.host_port): False for port in published}
         return endpoint
 
     # --- rules ---------------------------------------------------------------------------
 
-    def _write(self, endpoint: SandboxEndpoint, ports: tuple[MeshPort, ...]) -> None:
+    def _write_rules(self, endpoint: SandboxEndpoint, ports: tuple[MeshPort, ...]) -> None:
         """Write the rules that route the ports to their backends, and delete stale UDP flows."""
         before = {(port.proto, port.published): set(port.backends) for port in self._ports or ()}
-        now = {(port.proto, port.published): set(port.backends) for port in ports}
-        self._round += 1
-        turn = choose_first_backend(endpoint.ipv4, self._round)
+        after = {(port.proto, port.published): set(port.backends) for port in ports}
+        self._generation += 1
+        start = choose_first_backend(endpoint.ipv4, self._generation)
         with namespaces.enter_netns_at(self._path), Nft() as nft:
             text = render_mesh_table(
-                endpoint.interface, ports, turn, _read_surroundings(endpoint.interface)
+                endpoint.interface, ports, start, _read_ingress_info(endpoint.interface)
             )
             nft.run(text)
             delete_udp_flows_to_ports(
                 {
-                    number
-                    for (proto, number), backends in before.items()
-                    if proto == "udp" and backends - now.get((proto, number), set())
+                    published_port
+                    for (proto, published_port), backends in before.items()
+                    if proto == "udp" and backends - after.get((proto, published_port), set())
                 }
             )
         self._ports = ports
 
     def _publish(self, ports: tuple[MeshPort, ...]) -> list[str]:
         """Publish the mesh's ports on the host and withdraw the others; return the problems."""
-        if ports and not self._rules:
+        if ports and not self._has_firewall:
             return ["published service ports need kernel firewall rules, but iptables is off"]
-        wanted = {(port.proto, port.published): port.proxy_protocol > 0 for port in ports}
-        gone = {key for key, relayed in self._published.items() if wanted.get(key) != relayed}
-        if gone:
-            self._publisher.withdraw_ports(INGRESS_SANDBOX, gone)
-            for key in gone:
+        desired = {(port.proto, port.published): port.proxy_protocol > 0 for port in ports}
+        removed = {key for key, relayed in self._published.items() if desired.get(key) != relayed}
+        if removed:
+            self._publisher.withdraw_ports(INGRESS_SANDBOX, removed)
+            for key in removed:
                 del self._published[key]
-            self._tried6 -= gone
-            self._note_withdrawn(gone)
+            self._attempted_ipv6 -= removed
+            self._record_withdrawn(removed)
         problems = []
-        for key in sorted(wanted.keys() - self._published.keys() - self._withdrawn):
+        for key in sorted(desired.keys() - self._published.keys() - self._withdrawn):
             try:
-                self._publish_one(key, _ANY, relayed=wanted[key])
+                self._publish_one(key, _ANY, relayed=desired[key])
             except SampanError as error:
                 problems.append(error.message)
             else:
-                self._published[key] = wanted[key]
-        for key in sorted(self._published.keys() - self._tried6):
-            self._tried6.add(key)
+                self._published[key] = desired[key]
+        for key in sorted(self._published.keys() - self._attempted_ipv6):
+            self._attempted_ipv6.add(key)
             try:
                 self._publish_one(key, _ANY6, relayed=True)
             except SampanError as error:  # no IPv6, or the IPv6 port is in use
@@ -212,14 +216,16 @@ class Mesh:
 
     def _publish_one(self, key: tuple[str, int], host_ip: str, *, relayed: bool) -> None:
         """Publish the (protocol, port) `key` at `host_ip`; `relayed` uses a proxy, not rules."""
-        proto, number = key
-        request = PortRequest(proto, number, host_ip=host_ip, host_port=number, relayed=relayed)
+        proto, published_port = key
+        request = PortRequest(
+            proto, published_port, host_ip=host_ip, host_port=published_port, relayed=relayed
+        )
         self._controller.publish(INGRESS_SANDBOX, [request])
-        self.doors += relayed
+        self.relay_version += relayed
 
 
-def _read_surroundings(interface: str) -> IngressFacts:
+def _read_ingress_info(interface: str) -> IngressInfo:
     """Return the subnets and the MTU of the ingress sandbox, in which the thread must be."""
     with Netlink() as netlink:
         subnets = {str(address.network) for _, address in netlink.list_addresses(version=4)}
-        return IngressFacts(tuple(sorted(subnets)), netlink.get_link(interface).mtu)
+        return IngressInfo(tuple(sorted(subnets)), netlink.get_link(interface).mtu)

@@ -75,7 +75,7 @@ class OverlayState(msgspec.Struct, frozen=True, omit_defaults=True):
     keys: dict[str, str] = {}
     ipv6: bool = False
 
-    def network(self, bridge_name: str, mtu: int) -> LocalNetwork:
+    def to_local_network(self, bridge_name: str, mtu: int) -> LocalNetwork:
         """Return this network as a record for the local table of networks."""
         gateways = (*self.gateways, *[""] * len(self.subnets))
         pairs = zip(self.subnets, gateways, strict=False)

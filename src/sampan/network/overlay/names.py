@@ -15,10 +15,10 @@ from functools import lru_cache
 from sampan.network.model import OVERLAY, SandboxEndpoint
 from sampan.network.overlay.model import OverlayState
 
-Meanings = tuple[Mapping[str, tuple[SandboxEndpoint, ...]], Mapping[str, SandboxEndpoint]]
+SwarmNames = tuple[Mapping[str, tuple[SandboxEndpoint, ...]], Mapping[str, SandboxEndpoint]]
 
 
-def build_names(state: OverlayState) -> Meanings:
+def build_names(state: OverlayState) -> SwarmNames:
     """Return the network's placeholder endpoints by lower-case name, and by address."""
     names: dict[str, tuple[SandboxEndpoint, ...]] = {}
     addresses: dict[str, SandboxEndpoint] = {}
@@ -43,10 +43,10 @@ def _list_names(state: OverlayState) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Yield each DNS name of the network's services and tasks with its addresses."""
     for service in state.services:
         backends = (*service.backends, *service.backends6)
-        lacks_ipv6 = service.backends and not service.backends6  # no task has IPv6
-        meant = (service.vip, "" if lacks_ipv6 else service.vip6) if service.vip else backends
+        is_ipv4_only = service.backends and not service.backends6  # no task has IPv6
+        addresses = (service.vip, "" if is_ipv4_only else service.vip6) if service.vip else backends
         for name in dict.fromkeys((service.name, *service.aliases)):
-            yield name, meant
+            yield name, addresses
             yield f"tasks.{name}", backends
     for task in state.tasks:
         for name in task.names:
@@ -58,13 +58,13 @@ def _make_placeholder(
     network_id: str, network_name: str, name: str, address: str
 ) -> SandboxEndpoint:
     """Build a stand-in endpoint that only maps a DNS name to an address in the swarm."""
-    six = ":" in address
+    is_ipv6 = ":" in address
     return SandboxEndpoint(
         id=address,
         network_id=network_id,
         network_name=network_name,
-        ipv4="" if six else address,
-        ipv6=address if six else "",
+        ipv4="" if is_ipv6 else address,
+        ipv6=address if is_ipv6 else "",
         dns_names=(name,),
         driver=OVERLAY,
     )

@@ -3,7 +3,8 @@
 `apply` takes a complete `Topology` and applies the difference: it sets up new networks (bridge and
 VXLAN device), writes their peers, replaces names and virtual addresses, updates the mesh, and
 removes dropped networks once their last container has left. It is idempotent. A step that fails is
-reported and retried, by the caller of `apply` or else by `catch_up`; the other steps continue.
+reported and retried, by the caller of `apply` or else by `apply_deferred`; the other steps
+continue.
 
 The last topology is stored on disk, so that a restarted daemon serves names and ports before it
 reaches a manager (`load`, `resume`).
@@ -36,13 +37,13 @@ from sampan.network.model import (
 )
 from sampan.network.networks import NetworkTable
 from sampan.network.overlay import device as overlay_device
-from sampan.network.overlay.encryption import EncryptedPath
+from sampan.network.overlay.encryption import WireGuardUnderlay
 from sampan.network.overlay.failure_detector import exclude_nodes, list_other_nodes
 from sampan.network.overlay.mesh import Mesh
 from sampan.network.overlay.model import OPTION_ENCRYPTED, OverlayState, Topology
 from sampan.network.overlay.names import build_names
-from sampan.network.overlay.return_routes import ReturnWays
-from sampan.network.overlay.vips import LONGEST_REST_S, Served, VirtualAddresses
+from sampan.network.overlay.return_routes import ReturnRoutes
+from sampan.network.overlay.vips import MAX_COOLDOWN_S, NetworkVips, VirtualAddresses
 
 log = logging.getLogger(__name__)
 
@@ -57,9 +58,9 @@ class Overlays:
         netlink: Netlink,
         names: NameTable,
         vips: VirtualAddresses,
-        ways: ReturnWays,
+        return_routes: ReturnRoutes,
         controller: SandboxController,
-        outlets: GatewayBridge,
+        gwbridge: GatewayBridge,
         mesh: Mesh,
     ) -> None:
         self._settings = settings
@@ -68,17 +69,17 @@ class Overlays:
         self._netlink = netlink
         self._names = names
         self._vips = vips
-        self._ways = ways
+        self._return_routes = return_routes
         self._controller = controller
-        self._outlets = outlets
+        self._gwbridge = gwbridge
         self._mesh = mesh
         key_path = settings.topology_path and settings.topology_path.with_name("encryption.key")
-        self._encryption = EncryptedPath(settings.encrypted_path, key_path)
+        self._encryption = WireGuardUnderlay(settings.encrypted_netns_path, key_path)
         self._topology = Topology()
-        self._silent: frozenset[str] = frozenset()  # VTEPs of nodes that miss their probes
-        self._known: dict[str, OverlayState] = {}  # as applied, by network id
-        self._entries: dict[str, overlay_device.Entries | None] = {}  # by network id
-        self._kept: Topology | None = None  # on disk
+        self._unreachable: frozenset[str] = frozenset()  # VTEPs of nodes that miss their probes
+        self._applied: dict[str, OverlayState] = {}  # as applied, by network id
+        self._entries: dict[str, overlay_device.VxlanEntries | None] = {}  # by network id
+        self._stored: Topology | None = None  # on disk
         self._failures: list[str] = []  # from the last change, if no caller retries it
         self._underlay_mtu = 0  # 0: not looked up yet; the lookup is slow with many links
 
@@ -94,108 +95,110 @@ class Overlays:
         except (OSError, msgspec.DecodeError) as error:
             log.warning(fields("overlay.topology_lost", reason=error))
             return
-        self._kept = self._topology
+        self._stored = self._topology
         self._set_underlay(self._topology)
         for state in self._topology.networks:
             self._names.set_swarm_names(state.id, *build_names(state))
-            self._vips.set(state.id, Served(state.vni, state.services, state.ipv6), {})
+            self._vips.update(state.id, NetworkVips(state.vni, state.services, state.ipv6), {})
 
     def resume(self) -> None:
         """Apply the stored topology to the kernel, after all containers are restored."""
-        self._apply_again(thorough=True)
+        self._reapply(force=True)
 
     # --- changes -------------------------------------------------------------------------
 
-    def apply(self, topology: Topology, *, thorough: bool = False) -> list[str]:
+    def apply(self, topology: Topology, *, force: bool = False) -> list[str]:
         """Store and apply a topology; return the failures.
 
         With `force`, unchanged parts are rewritten too. An empty topology also deletes this node's
         WireGuard key.
         """
-        if thorough:
-            self._known.clear()
+        if force:
+            self._applied.clear()
             self._entries.clear()
             self._underlay_mtu = 0
         problems: list[str] = []
-        self._try(problems, self._store, topology)  # a full disk must not stop networking
+        self._run_step(problems, self._store, topology)  # a full disk must not stop networking
         self._topology = topology
         self._set_underlay(topology)
         if topology.networks:
-            self._try(problems, self._outlets.ensure)
-        self._try(problems, self._encrypt, topology.networks)
-        led = exclude_nodes(topology, self._silent)
-        for state in led.networks:
-            if self._known.get(state.id) != state:
-                self._try(problems, self._apply_one, state)
-        self._try(problems, lambda: problems.extend(self._apply_mesh(led, thorough=thorough)))
-        problems += self._retire_unused()
+            self._run_step(problems, self._gwbridge.ensure)
+        self._run_step(problems, self._ensure_encryption, topology.networks)
+        effective = exclude_nodes(topology, self._unreachable)
+        for state in effective.networks:
+            if self._applied.get(state.id) != state:
+                self._run_step(problems, self._apply_network, state)
+        self._run_step(problems, lambda: problems.extend(self._apply_mesh(effective, force=force)))
+        problems += self._remove_unused()
         if topology == Topology():
-            self._encryption.forget()
+            self._encryption.remove_with_key()
         return problems
 
-    def avoid(self, silent: frozenset[str]) -> None:
+    def avoid_nodes(self, unreachable: frozenset[str]) -> None:
         """Stop routing traffic to the nodes with these VTEPs, and resume it to all others."""
-        if silent == self._silent:
+        if unreachable == self._unreachable:
             return
-        log.warning(fields("overlay.silent_nodes", ends=",".join(sorted(silent)) or "none"))
-        self._silent = silent
-        self._apply_again()
+        log.warning(fields("overlay.silent_nodes", ends=",".join(sorted(unreachable)) or "none"))
+        self._unreachable = unreachable
+        self._reapply()
 
-    def _apply_again(self, *, thorough: bool = False) -> None:
-        """Apply the last topology, log new failures, and leave all of them to `catch_up`."""
-        known, self._failures = self._failures, self.apply(self._topology, thorough=thorough)
-        _report(problem for problem in self._failures if problem not in known)
+    def _reapply(self, *, force: bool = False) -> None:
+        """Apply the last topology, log new failures, and leave all of them to `apply_deferred`."""
+        previous, self._failures = self._failures, self.apply(self._topology, force=force)
+        _log_problems(problem for problem in self._failures if problem not in previous)
 
     @property
-    def late_s(self) -> float | None:
-        """The seconds until `catch_up` is due; None if no rules are postponed or failed."""
-        late_s = self._vips.late_s
-        return LONGEST_REST_S if late_s is None and self._failures else late_s
+    def deferred_delay_s(self) -> float | None:
+        """The seconds until `apply_deferred` is due; None if no rules are postponed or failed."""
+        delay_s = self._vips.deferred_delay_s
+        return MAX_COOLDOWN_S if delay_s is None and self._failures else delay_s
 
-    def catch_up(self) -> None:
+    def apply_deferred(self) -> None:
         """Write the rules that were postponed or that failed."""
         if self._failures:
-            self._apply_again()
-        for network_id in self._vips.late():
-            self._vips.catch_up(network_id, self._list_sandboxes(network_id))
+            self._reapply()
+        for network_id in self._vips.list_deferred():
+            self._vips.apply_deferred(network_id, self._list_sandboxes(network_id))
 
-    def other_nodes(self) -> dict[str, str]:
+    def list_other_nodes_by_vtep(self) -> dict[str, str]:
         """Return the other nodes' addresses in the ingress network, by VTEP."""
         return {peer.vtep: peer.address for peer in list_other_nodes(self._topology)}
 
-    def _try(self, problems: list[str], step: Callable[..., object], *args: object) -> None:
+    def _run_step(self, problems: list[str], step: Callable[..., object], *args: object) -> None:
         """Call `step`, and append its failure to `problems`."""
         try:
             step(*args)
         except (SampanError, OSError) as error:
             problems.append(error.message if isinstance(error, SampanError) else str(error))
 
-    def _apply_one(self, state: OverlayState) -> None:
+    def _apply_network(self, state: OverlayState) -> None:
         """Bring one network's devices, peers, names and virtual addresses to `state`."""
         underlay = self._provisioner.underlay
         bridge = overlay_device.make_bridge_name(self._settings.overlay_prefix, state.vni)
-        network = state.network(bridge, state.mtu or self._compute_mtu(state))
-        self._provisioner.adopt(network)
+        network = state.to_local_network(bridge, state.mtu or self._compute_mtu(state))
+        self._provisioner.ensure_swarm_network(network)
         entries = self._entries.pop(state.id, None)
         self._entries[state.id] = overlay_device.sync_peers(
             self._netlink, network, underlay.vtep, state.peers, entries
         )
         self._names.set_swarm_names(state.id, *build_names(state))
-        self._vips.set(
-            state.id, Served(state.vni, state.services, state.ipv6), self._list_sandboxes(state.id)
+        self._vips.update(
+            state.id,
+            NetworkVips(state.vni, state.services, state.ipv6),
+            self._list_sandboxes(state.id),
         )
-        self._known[state.id] = state
+        self._applied[state.id] = state
 
-    def _apply_mesh(self, led: Topology, *, thorough: bool) -> list[str]:
+    def _apply_mesh(self, effective: Topology, *, force: bool) -> list[str]:
         """Apply the topology's published ports to the routing mesh; return the problems."""
-        ingress = next((state for state in led.networks if state.ingress), None)
-        there = self._controller.containers_on(ingress.id) if ingress else {}
-        problems = self._ways.set(ingress, led.mesh, there)
-        return problems + self._mesh.apply(ingress, led.mesh, thorough=thorough)
+        ingress = next((state for state in effective.networks if state.ingress), None)
+        endpoints = self._controller.list_endpoints(ingress.id) if ingress else {}
+        problems = self._return_routes.sync(ingress, effective.mesh, endpoints)
+        return problems + self._mesh.apply(ingress, effective.mesh, force=force)
 
     def _compute_mtu(self, state: OverlayState) -> int:
-        below = OVERHEAD_BYTES if OPTION_ENCRYPTED in state.options else 0
-        return self._get_underlay_mtu() - below - overlay_device.OVERHEAD_BYTES
+        encryption_overhead = OVERHEAD_BYTES if OPTION_ENCRYPTED in state.options else 0
+        return self._get_underlay_mtu() - encryption_overhead - overlay_device.OVERHEAD_BYTES
 
     def _get_underlay_mtu(self) -> int:
         """Return the MTU of the interface below the tunnels."""
@@ -204,40 +207,40 @@ class Overlays:
             self._underlay_mtu = overlay_device.read_underlay_mtu(self._netlink, vtep)
         return self._underlay_mtu
 
-    def _encrypt(self, networks: Iterable[OverlayState]) -> None:
+    def _ensure_encryption(self, networks: Iterable[OverlayState]) -> None:
         """Set up WireGuard and its peers, if one of the networks is encrypted."""
         encrypted = [state for state in networks if OPTION_ENCRYPTED in state.options]
         if encrypted:
             underlay = self._provisioner.underlay
             mtu = self._get_underlay_mtu() - OVERHEAD_BYTES
             self._encryption.ensure(encrypted[0].name, underlay.vtep, underlay.port, mtu)
-            keys = {end: key for state in encrypted for end, key in state.keys.items()}
-            self._encryption.sync(keys)
+            keys = {vtep: key for state in encrypted for vtep, key in state.keys.items()}
+            self._encryption.sync_peers(keys)
 
-    def public_key(self) -> str:
+    def ensure_public_key(self) -> str:
         """Return this node's public key, created if needed; "" if WireGuard is unavailable."""
-        return self._encryption.public_key()
+        return self._encryption.ensure_public_key()
 
     def _list_sandboxes(self, network_id: str) -> dict[str, Path]:
         root = self._settings.netns_root
         return {
             container_id: root / container_id
-            for container_id in self._controller.containers_on(network_id)
+            for container_id in self._controller.list_endpoints(network_id)
         }
 
-    def _retire_unused(self) -> list[str]:
+    def _remove_unused(self) -> list[str]:
         """Remove the dropped swarm networks that have no containers left; return the failures."""
-        wanted = {state.id for state in self._topology.networks}
+        desired_ids = {state.id for state in self._topology.networks}
         problems = list[str]()
         for network in self._table.list_with_devices():
-            if network.driver != OVERLAY or network.id in wanted:
+            if network.driver != OVERLAY or network.id in desired_ids:
                 continue
-            if self._controller.containers_on(network.id):  # a container is still connected
+            if self._controller.list_endpoints(network.id):  # a container is still connected
                 continue
-            self._try(problems, self._provisioner.take_down, network)
+            self._run_step(problems, self._provisioner.tear_down, network)
             self._names.drop_swarm_names(network.id)
-            self._vips.drop(network.id)
-            self._known.pop(network.id, None)
+            self._vips.forget_network(network.id)
+            self._applied.pop(network.id, None)
             self._entries.pop(network.id, None)
         return problems
 
@@ -245,7 +248,7 @@ class Overlays:
         """Close sockets and threads; devices and rules keep working."""
         self._vips.close()
 
-    def withdraw(self) -> None:
+    def remove_namespaces(self) -> None:
         """Remove the ingress sandbox and WireGuard's namespace, but not the bridges."""
         self._mesh.remove()
         self._encryption.remove()
@@ -274,12 +277,12 @@ class Overlays:
     def destroy_sandbox(self, container_id: str) -> None:
         """Destroy the sandbox, then remove unused overlays that the swarm has dropped."""
         self._controller.destroy(container_id)
-        _report(self._retire_unused())
+        _log_problems(self._remove_unused())
 
     def leave(self, container_id: str, network_id: str) -> SandboxEndpoint:
         """Disconnect the container, then remove unused overlays that the swarm has dropped."""
         endpoint = self._controller.leave(container_id, network_id)
-        _report(self._retire_unused())
+        _log_problems(self._remove_unused())
         return endpoint
 
     # --- stored state --------------------------------------------------------------------
@@ -295,16 +298,16 @@ class Overlays:
     def _store(self, topology: Topology) -> None:
         """Save the topology to its file if it changed; an empty one removes the file."""
         path = self._settings.topology_path
-        if path is None or topology == self._kept:
+        if path is None or topology == self._stored:
             return
         if topology == Topology():
             path.unlink(missing_ok=True)
         else:
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             write_atomic(path, msgspec.json.encode(topology), durable=False)
-        self._kept = topology
+        self._stored = topology
 
 
-def _report(problems: Iterable[str]) -> None:
+def _log_problems(problems: Iterable[str]) -> None:
     for problem in problems:
         log.warning(fields("overlay.problem", reason=problem))

@@ -50,56 +50,56 @@ def render_return_rules(interface: str, nodes: Iterable[str]) -> str:
     ]
     if marks:
         marked = f"ct mark & {_MASK:#x} == {_MARK:#x} meta mark set ct mark"
-        come = f'add rule ip {TABLE} come iifname "{interface}"'
+        inbound_rule = f'add rule ip {TABLE} come iifname "{interface}"'
         lines += [
-            f"{come} ct direction original ct mark set ether saddr map {{ {marks} }}",
-            f"{come} {marked}",
+            f"{inbound_rule} ct direction original ct mark set ether saddr map {{ {marks} }}",
+            f"{inbound_rule} {marked}",
             f"add rule ip {TABLE} go ct direction reply {marked}",
         ]
     return "\n".join(lines) + "\n"
 
 
-class ReturnWays:
+class ReturnRoutes:
     def __init__(self, root: Path) -> None:
         self._root = root  # the directory of the sandboxes
-        self._network = ""
+        self._network_id = ""
         self._nodes: tuple[str, ...] = ()
         self._written: dict[str, tuple[str, ...]] = {}  # by container
 
-    def set(
+    def sync(
         self,
         state: OverlayState | None,
         ports: Iterable[MeshPort],
         endpoints: Mapping[str, SandboxEndpoint],
     ) -> list[str]:
         """Write the return routes of the ingress network's `endpoints`; return the failures."""
-        wanted = state is not None and any(port.keeps_source for port in ports)
-        peers = state.peers if state is not None and wanted else ()
-        self._network = state.id if state is not None and wanted else ""
+        is_needed = state is not None and any(port.keeps_source for port in ports)
+        peers = state.peers if state is not None and is_needed else ()
+        self._network_id = state.id if state is not None and is_needed else ""
         self._nodes = tuple(sorted(peer.address for peer in peers if peer.node))
         self._written = {key: nodes for key, nodes in self._written.items() if key in endpoints}
         problems = []
         for container_id, endpoint in endpoints.items():
             try:
-                self.enter(container_id, endpoint)
+                self.write_sandbox(container_id, endpoint)
             except (OSError, SampanError) as error:  # must not block other containers or the mesh
                 problems.append(f"return routes of container {container_id}: {error}")
         return problems
 
-    def enter(self, container_id: str, endpoint: SandboxEndpoint) -> None:
+    def write_sandbox(self, container_id: str, endpoint: SandboxEndpoint) -> None:
         """Write the return routes into a sandbox, if the endpoint is in the ingress network."""
-        known = self._written.get(container_id) == self._nodes
-        if endpoint.network_id != self._network or known or container_id == INGRESS_SANDBOX:
+        is_current = self._written.get(container_id) == self._nodes
+        if endpoint.network_id != self._network_id or is_current or container_id == INGRESS_SANDBOX:
             return
         path = self._root / container_id
         with namespaces.enter_netns_at(path), Nft() as nft, Netlink() as netlink:
             ensure_sysctl("net/ipv4/conf/all/src_valid_mark", "1")
             index = netlink.get_link(endpoint.interface).index
             for node in self._nodes:
-                number = derive_mark(node)
-                netlink.execute(replace_default_route(IPv4Address(node), index, table=number))
+                mark = derive_mark(node)
+                netlink.execute(replace_default_route(IPv4Address(node), index, table=mark))
                 try:
-                    netlink.execute(add_mark_rule(number, number))
+                    netlink.execute(add_mark_rule(mark, mark))
                 except NetlinkError as error:
                     if error.errno != errno.EEXIST:
                         raise

@@ -20,7 +20,7 @@ from sampan.network.overlay.model import MeshPort
 
 MESH_TABLE = "sampan_mesh"
 
-_MESH_FRAME = """
+_MESH_TEMPLATE = """
 add table ip {table}
 add chain ip {table} ports {{ type nat hook prerouting priority -100; policy accept; }}
 add chain ip {table} leave {{ type nat hook postrouting priority 100; policy accept; }}
@@ -33,13 +33,13 @@ add rule ip {table} unserved iifname != "lo" meta l4proto tcp ct state new rejec
 """
 
 
-_FIT = """
+_MSS_CLAMP_TEMPLATE = """
 add chain ip {table} fit {{ type filter hook forward priority -150; policy accept; }}
 flush chain ip {table} fit
 """
 
 
-class IngressFacts(Struct, frozen=True):
+class IngressInfo(Struct, frozen=True):
     """The ingress sandbox's own subnets, and the MTU of the ingress network."""
 
     subnets: tuple[str, ...] = ()
@@ -47,11 +47,11 @@ class IngressFacts(Struct, frozen=True):
 
 
 def render_mesh_table(
-    interface: str, ports: Sequence[MeshPort], start: int = 0, around: IngressFacts | None = None
+    interface: str, ports: Sequence[MeshPort], start: int = 0, ingress: IngressInfo | None = None
 ) -> str:
     """Return the commands for the mesh's table; `interface` is in the ingress network."""
-    kept = _render_kept_sources(interface, ports, around or IngressFacts())
-    lines = [_MESH_FRAME.format(table=MESH_TABLE, interface=interface, kept=kept)]
+    source_rules = _render_source_preserving_rules(interface, ports, ingress or IngressInfo())
+    lines = [_MESH_TEMPLATE.format(table=MESH_TABLE, interface=interface, kept=source_rules)]
     lines += (
         f"add rule ip {MESH_TABLE} ports {port.proto} dport {port.published}"
         f" dnat to {_render_round_robin(port.backends, start)} : {port.target}\n"
@@ -61,21 +61,23 @@ def render_mesh_table(
     return "".join(lines)
 
 
-def _render_kept_sources(interface: str, ports: Iterable[MeshPort], around: IngressFacts) -> str:
+def _render_source_preserving_rules(
+    interface: str, ports: Iterable[MeshPort], ingress: IngressInfo
+) -> str:
     """Render the nftables rules for the ports that keep their clients' source addresses."""
-    kept = [port for port in ports if port.keeps_source]
-    lines = [_FIT.format(table=MESH_TABLE)] if kept else []
-    if any(port.proto == "tcp" for port in kept):
-        size = around.mtu - 40  # less the headers of IP and TCP
+    preserving = [port for port in ports if port.keeps_source]
+    lines = [_MSS_CLAMP_TEMPLATE.format(table=MESH_TABLE)] if preserving else []
+    if any(port.proto == "tcp" for port in preserving):
+        mss = ingress.mtu - 40  # less the headers of IP and TCP
         lines.append(
             f"add rule ip {MESH_TABLE} fit tcp flags & syn == syn"
-            f" tcp option maxseg size set {size}\n"
+            f" tcp option maxseg size set {mss}\n"
         )
-    own = f" ip saddr != {{ {', '.join(around.subnets)} }}" if around.subnets else ""
+    exclude_local = f" ip saddr != {{ {', '.join(ingress.subnets)} }}" if ingress.subnets else ""
     lines += (
-        f'add rule ip {MESH_TABLE} leave oifname "{interface}"{own} meta l4proto {port.proto}'
+        f'add rule ip {MESH_TABLE} leave oifname "{interface}"{exclude_local} meta l4proto {port.proto}'
         f" ct original proto-dst {port.published} accept\n"
-        for port in kept
+        for port in preserving
     )
     return "".join(lines)
 
@@ -85,6 +87,6 @@ def _render_round_robin(backends: Sequence[str], start: int) -> str:
     if len(backends) == 1:
         return backends[0]
     first = start % len(backends)
-    turned = (*backends[first:], *backends[:first])
-    entries = ", ".join(f"{number} : {address}" for number, address in enumerate(turned))
-    return f"numgen inc mod {len(turned)} map {{ {entries} }}"
+    rotated = (*backends[first:], *backends[:first])
+    entries = ", ".join(f"{index} : {address}" for index, address in enumerate(rotated))
+    return f"numgen inc mod {len(rotated)} map {{ {entries} }}"

@@ -30,7 +30,7 @@ _REFUSED = "refused"
 _L4PROTO = 16  # NFT_META_L4PROTO
 _NAT_PRIORITY = -100
 _RESET = nf.make_expression("reject", nf.be32(1, 1))
-_LACKS_SYN = (  # tcp flags & syn == 0
+_MATCH_NO_SYN = (  # tcp flags & syn == 0
     nf.load_payload(2, 13, 1),
     nf.make_expression(
         "bitwise",
@@ -56,7 +56,7 @@ class _Family(Struct, frozen=True):
     unreachable: bytes
     numbers: int
 
-    def services(self, services: Iterable[OverlayService]) -> dict[str, tuple[str, ...]]:
+    def map_backends(self, services: Iterable[OverlayService]) -> dict[str, tuple[str, ...]]:
         """Return the backends by virtual address of this IP version."""
         if self.family == socket.AF_INET:
             return {service.vip: service.backends for service in services if service.vip}
@@ -66,37 +66,37 @@ class _Family(Struct, frozen=True):
         return socket.inet_pton(self.family, address)
 
     @property
-    def translate(self) -> bytes:
+    def dnat_expression(self) -> bytes:
         """Return the nftables expression for destination NAT to the address in register 1."""
         return nf.make_expression("nat", nf.be32(1, 1), nf.be32(2, self.family), nf.be32(3, 1))
 
 
-_FOUR = _Family("ip", socket.AF_INET, nfsets.IPV4, (16, 4), b"\x01", 1)
-_SIX = _Family("ip6", socket.AF_INET6, nfsets.IPV6, (24, 16), b"\x03", 1 << 20)
+_IPV4 = _Family("ip", socket.AF_INET, nfsets.IPV4, (16, 4), b"\x01", 1)
+_IPV6 = _Family("ip6", socket.AF_INET6, nfsets.IPV6, (24, 16), b"\x03", 1 << 20)
 
 
-def make_whole_table(
+def make_full_table(
     vni: int,
     services: Sequence[OverlayService],
     start: int = 0,
     *,
-    six: bool = False,
-    spares_open: bool = False,
+    with_ipv6: bool = False,
+    keep_established: bool = False,
 ) -> list[NftMessage]:
     """Return the messages that replace one network's tables.
 
     `keep_established` exempts TCP connections that are older than the sandbox's connection
     tracking, which would otherwise treat them as new.
     """
-    commands = make_removal(vni, six=six)
-    for family in _list_families(six=six):
-        commands += _make_frame(family, vni, spares_open=spares_open)
-    return commands + make_changes(vni, (), services, start, six=six)
+    commands = make_removal(vni, with_ipv6=with_ipv6)
+    for family in _list_families(with_ipv6=with_ipv6):
+        commands += _make_empty_table(family, vni, keep_established=keep_established)
+    return commands + make_changes(vni, (), services, start, with_ipv6=with_ipv6)
 
 
-def _make_frame(family: _Family, vni: int, *, spares_open: bool) -> list[NftMessage]:
+def _make_empty_table(family: _Family, vni: int, *, keep_established: bool) -> list[NftMessage]:
     """Build the messages that create a network's table for virtual addresses, still empty."""
-    table = _name_table(vni)
+    table = _make_table_name(vni)
     kind = family.kind
     services_chain, unserved, output, prerouting = (
         Chain(family.ip, table, name) for name in ("services", "unserved", "output", "prerouting")
@@ -105,7 +105,9 @@ def _make_frame(family: _Family, vni: int, *, spares_open: bool) -> list[NftMess
     refused = destination, nfsets.look_up(_REFUSED)
     tcp = nf.load_meta(_L4PROTO), nf.compare_register(bytes([socket.IPPROTO_TCP]))
     unreachable = nf.make_expression("reject", nf.be32(1, 0), attr(2, family.unreachable))
-    spare = nfchains.add_rule(services_chain, *tcp, *_LACKS_SYN, nf.make_verdict(nfchains.ACCEPT))
+    accept_established = nfchains.add_rule(
+        services_chain, *tcp, *_MATCH_NO_SYN, nf.make_verdict(nfchains.ACCEPT)
+    )
     return [
         nfchains.add_table(family.ip, table),
         nfsets.add_verdict_map(kind, table, _SERVED, family.numbers),
@@ -116,7 +118,7 @@ def _make_frame(family: _Family, vni: int, *, spares_open: bool) -> list[NftMess
         nfchains.add_base_chain(
             prerouting, nfchains.PREROUTING, kind="nat", priority=_NAT_PRIORITY
         ),
-        *([spare] if spares_open else []),
+        *([accept_established] if keep_established else []),
         nfchains.add_rule(services_chain, destination, nfsets.look_up(_SERVED, verdict=True)),
         nfchains.jump(output, services_chain.name),
         nfchains.jump(prerouting, services_chain.name),
@@ -131,13 +133,13 @@ def make_changes(
     new: Sequence[OverlayService],
     start: int = 0,
     *,
-    six: bool = False,
+    with_ipv6: bool = False,
 ) -> list[NftMessage]:
     """Return the messages that turn the tables for the services `old` into those for `new`."""
     commands = []
-    for family in _list_families(six=six):
-        before = family.services(old)
-        after = family.services(new)
+    for family in _list_families(with_ipv6=with_ipv6):
+        before = family.map_backends(old)
+        after = family.map_backends(new)
         if before != after:
             commands += _list_family_changes(family, vni, before, after, start)
     return commands
@@ -151,7 +153,7 @@ def _list_family_changes(
     start: int,
 ) -> list[NftMessage]:
     """Build the messages that change the virtual addresses' backends from `before` to `after`."""
-    table = _name_table(vni)
+    table = _make_table_name(vni)
     kind = family.kind
     pack = family.pack
     commands = []
@@ -159,56 +161,56 @@ def _list_family_changes(
         if backends and not after.get(vip):
             commands.append(nfsets.delete_element(kind, table, _SERVED, pack(vip)))
             commands += [
-                nfchains.flush_chain(_name_chain(family, vni, vip)),
-                nfchains.delete_chain(_name_chain(family, vni, vip)),
+                nfchains.flush_chain(_make_chain(family, vni, vip)),
+                nfchains.delete_chain(_make_chain(family, vni, vip)),
             ]
         elif not backends and after.get(vip) != ():
             commands.append(nfsets.delete_element(kind, table, _REFUSED, pack(vip)))
-    for number, (vip, backends) in enumerate(after.items(), start=family.numbers + 2):
-        known = before.get(vip)
-        if backends == known:
+    for set_id, (vip, backends) in enumerate(after.items(), start=family.numbers + 2):
+        old_backends = before.get(vip)
+        if backends == old_backends:
             continue
         if not backends:
             commands.append(nfsets.add_element(kind, table, _REFUSED, pack(vip)))
             continue
-        chain = _name_chain(family, vni, vip)
-        commands.append(nfchains.flush_chain(chain) if known else nfchains.add_chain(chain))
-        commands += _make_balancer(family, chain, backends, start, number)
-        if not known:
+        chain = _make_chain(family, vni, vip)
+        commands.append(nfchains.flush_chain(chain) if old_backends else nfchains.add_chain(chain))
+        commands += _make_balancer(family, chain, backends, start, set_id)
+        if not old_backends:
             commands.append(nfsets.add_element(kind, table, _SERVED, pack(vip), chain.name))
     return commands
 
 
-def make_removal(vni: int, *, six: bool = False) -> list[NftMessage]:
+def make_removal(vni: int, *, with_ipv6: bool = False) -> list[NftMessage]:
     """Return the messages that delete one network's tables, whether they exist or not."""
     return [
-        change(family.ip, _name_table(vni))
-        for family in _list_families(six=six)
+        change(family.ip, _make_table_name(vni))
+        for family in _list_families(with_ipv6=with_ipv6)
         for change in (nfchains.add_table, nfchains.delete_table)
     ]
 
 
-def _list_families(*, six: bool) -> tuple[_Family, ...]:
+def _list_families(*, with_ipv6: bool) -> tuple[_Family, ...]:
     """Return the IPv4 family, and optionally the IPv6 one."""
-    return (_FOUR, _SIX) if six else (_FOUR,)
+    return (_IPV4, _IPV6) if with_ipv6 else (_IPV4,)
 
 
-def _name_table(vni: int) -> str:
+def _make_table_name(vni: int) -> str:
     """Return the name of the nftables table for the overlay network's virtual addresses."""
     return f"sampan_vip_{vni:x}"
 
 
-def _name_chain(family: _Family, vni: int, vip: str) -> Chain:
-    return Chain(family.ip, _name_table(vni), f"to_{vip.replace('.', '_').replace(':', '_')}")
+def _make_chain(family: _Family, vni: int, vip: str) -> Chain:
+    return Chain(family.ip, _make_table_name(vni), f"to_{vip.replace('.', '_').replace(':', '_')}")
 
 
 def _make_balancer(
-    family: _Family, chain: Chain, backends: Sequence[str], start: int, number: int
+    family: _Family, chain: Chain, backends: Sequence[str], start: int, set_id: int
 ) -> list[NftMessage]:
     """Return the messages for a service's balancing rule, whose map has the id `set_id`."""
     first = start % len(backends)
     addresses = [family.pack(backend) for backend in (*backends[first:], *backends[:first])]
     if len(addresses) == 1:
-        return [nfchains.add_rule(chain, nf.load_value(1, addresses[0]), family.translate)]
-    before, choice = nfsets.make_round_robin(family.kind, chain.table, addresses, number)
-    return [*before, nfchains.add_rule(chain, choice, family.translate)]
+        return [nfchains.add_rule(chain, nf.load_value(1, addresses[0]), family.dnat_expression)]
+    map_messages, choice = nfsets.make_round_robin(family.kind, chain.table, addresses, set_id)
+    return [*map_messages, nfchains.add_rule(chain, choice, family.dnat_expression)]

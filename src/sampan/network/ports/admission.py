@@ -44,18 +44,18 @@ table {ip} {table} {{
 }}
 """
 ADMIT_CHAIN = "admit"
-EXEMPT = "iif != lo iifname != @bridges accept"  # the first rule of the DNAT chain
-SETS = {"ports": "gated", "addrports": "addrgated"}  # by the map whose keys they repeat
+EXEMPT_RULE = "iif != lo iifname != @bridges accept"  # the first rule of the DNAT chain
+GATED_SETS = {"ports": "gated", "addrports": "addrgated"}  # by the map whose keys they repeat
 
 
 class AdmissionUnsupported(Unsupported):
-    def __init__(self, refusal: RulesetRejected) -> None:
+    def __init__(self, error: RulesetRejected) -> None:
         super().__init__(
-            f"this kernel refuses the rules of publish-mode firewall: {refusal.message}",
+            f"this kernel refuses the rules of publish-mode firewall: {error.message}",
             hint="it needs the modules nft_dup_ipv4 and nft_dup_ipv6, and zones in conntrack",
         )
 
 
-def loosen_loopback() -> None:
+def loosen_loopback_rp_filter() -> None:
     """Let copies with a client's address come from lo, also where reverse paths are checked."""
     ensure_sysctl("net/ipv4/conf/lo/rp_filter", "2")

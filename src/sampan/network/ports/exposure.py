@@ -14,17 +14,19 @@ from sampan.linux.net import nfchains
 from sampan.linux.net import nfmessages as nf
 from sampan.linux.net.nfchains import Chain
 from sampan.linux.net.rtmessages import attributes, pack_text
-from sampan.network.ports.admission import ADMIT_CHAIN, SETS
-from sampan.network.ports.foreign_chains import Chains, closes
+from sampan.network.ports.admission import ADMIT_CHAIN, GATED_SETS
+from sampan.network.ports.foreign_chains import Chains, is_default_drop
 from sampan.network.ports.forward_order import OUR_PREFIX, USER_CHAIN
 
-REMEDY = 'publish on 127.0.0.1, or put "publish-mode": "firewall" into daemon.json and restart'
+EXPOSURE_HINT = (
+    'publish on 127.0.0.1, or put "publish-mode": "firewall" into daemon.json and restart'
+)
 
 _INPUT = 1  # NF_INET_LOCAL_IN
 _GET_ELEMENTS = 13  # NFT_MSG_GETSETELEM
 _PROTOCOLS = {socket.IPPROTO_TCP: "tcp", socket.IPPROTO_UDP: "udp", socket.IPPROTO_SCTP: "sctp"}
 _UFW_SETTINGS = Path("/etc/ufw/ufw.conf")
-_MOST_NAMED = 10
+_MAX_LISTED_PORTS = 10
 
 
 def describe_exposure(table: str = "") -> str:
@@ -40,16 +42,16 @@ def describe_exposure(table: str = "") -> str:
         if (chain.table == table if table else chain.table.startswith(OUR_PREFIX))
     ]
     ports = sorted({port for chain in ungated for port in _list_public_ports(chain)})
-    if not ports or not (firewall := _name_firewall(chains)):
+    if not ports or not (firewall := _detect_firewall(chains)):
         return ""
-    names = ", ".join(f"{number}/{proto}" for number, proto in ports[:_MOST_NAMED])
-    more = f" and {len(ports) - _MOST_NAMED} more" if len(ports) > _MOST_NAMED else ""
+    names = ", ".join(f"{number}/{proto}" for number, proto in ports[:_MAX_LISTED_PORTS])
+    more = f" and {len(ports) - _MAX_LISTED_PORTS} more" if len(ports) > _MAX_LISTED_PORTS else ""
     has_rules = len(nfchains.list_rules(Chain("ip", "filter", USER_CHAIN))) > 0
     unless = f", unless your rules in {USER_CHAIN} close them" if has_rules else ""
     return f"Published ports are open in spite of {firewall}{unless}: {names}{more}"
 
 
-def _name_firewall(chains: Chains) -> str:
+def _detect_firewall(chains: Chains) -> str:
     """Return the name of the firewall that filters the host's own ports; "" if none does."""
     if Chain("ip", "filter", "ufw-user-input") in chains:
         return "ufw"
@@ -59,16 +61,16 @@ def _name_firewall(chains: Chains) -> str:
         if b"ENABLED=yes" in _UFW_SETTINGS.read_bytes().splitlines():
             return "ufw"
     for chain, hook in chains.items():
-        if hook and hook.number == _INPUT and closes(nfchains.list_rules(chain), hook):
+        if hook and hook.number == _INPUT and is_default_drop(nfchains.list_rules(chain), hook):
             return f"the firewall's chain {chain.name}"
     return ""
 
 
 def _list_public_ports(chain: Chain) -> Iterator[tuple[int, str]]:
     """Yield number and protocol of the ports in the chain's table that aren't on loopback."""
-    for name in SETS:
-        which = pack_text(1, chain.table) + pack_text(2, name)
-        for _, data in nf.dump(_GET_ELEMENTS, nf.FAMILIES[chain.family], which):
+    for name in GATED_SETS:
+        selector = pack_text(1, chain.table) + pack_text(2, name)
+        for _, data in nf.dump(_GET_ELEMENTS, nf.FAMILIES[chain.family], selector):
             for _, element in attributes(dict(attributes(data)).get(3, b"")):
                 key = dict(attributes(dict(attributes(element))[1]))[1]
                 address, proto, port = key[:-8], key[-8], key[-4:-2]  # each padded to four bytes

@@ -13,8 +13,8 @@ Third-party forward chains are opened for our bridges by `foreign_chains` (nftab
 
 With `gated`, the host's input rules decide on new connections to published ports (`admission`).
 
-`Linking` opens ports between linked containers on a bridge with `icc` off, only while both run: the
-next owner of a released address must not inherit its permissions.
+`ContainerLinkRules` opens ports between linked containers on a bridge with `icc` off, only while
+both run: the next owner of a released address must not inherit its permissions.
 """
 
 import logging
@@ -49,33 +49,33 @@ log = logging.getLogger(__name__)
 
 
 class Firewall:
-    def __init__(self, table: str, nft: NftTwin, *, six: bool = True, gated: bool = False) -> None:
+    def __init__(self, table: str, nft: NftTwin, *, ipv6: bool = True, gated: bool = False) -> None:
         self._table = table
         self._gated = gated
-        self._six = six
+        self._ipv6_enabled = ipv6
         self._nft = nft
         self._bridges: dict[str, BridgeRules] = {}
         self._ports: dict[tuple[str, str, int], PortRule] = {}
         self._firewalld = Firewalld()
         self._links: set[LinkRule] = set()
-        self._held = False
+        self._keeps_old_tables = False
         self._has_ipv6_table = False  # the IPv6 table is there
-        self._failed = False  # the last rewrite failed
+        self._needs_rewrite = False  # the last rewrite failed
         self._legacy = LegacyChains(table)
-        self._foreign = ForeignChains(table, iptables=not self._legacy.leads)
+        self._foreign = ForeignChains(table, iptables=not self._legacy.is_default_backend)
 
     def start(self) -> None:
         """Write the tables, or keep a previous daemon's tables until `finish_restore`."""
         if self._gated:
             self._prepare_admission()
-        present = {family for family, name in list_tables() if name == self._table}
-        self._has_ipv6_table = IPV6.ip in present
-        self._held = IPV4.ip in present
-        if not self._held:
+        families = {family for family, name in list_tables() if name == self._table}
+        self._has_ipv6_table = IPV6.ip in families
+        self._keeps_old_tables = IPV4.ip in families
+        if not self._keeps_old_tables:
             self._write_all()
             return
         for family in (IPV4, IPV6) if self._has_ipv6_table else (IPV4,):
-            self._nft.translate(self._render_frame(family))  # twin only: the real table stays
+            self._nft.translate(self._render_empty_table(family))  # twin only: the real table stays
 
     def _prepare_admission(self) -> None:
         """Test the `admission` rules in the twin, and loosen lo's reverse path filter.
@@ -83,55 +83,55 @@ class Firewall:
         Raises AdmissionUnsupported if the kernel rejects the rules.
         """
         try:
-            self._nft.translate(self._render_frame(IPV4))
-        except RulesetRejected as refusal:
-            raise admission.AdmissionUnsupported(refusal) from refusal
-        admission.loosen_loopback()
+            self._nft.translate(self._render_empty_table(IPV4))
+        except RulesetRejected as error:
+            raise admission.AdmissionUnsupported(error) from error
+        admission.loosen_loopback_rp_filter()
 
     def has_rules_for(self, host_ip: str) -> bool:
         """Return whether rules translate the ports that are published on this host address."""
-        return self._six or ":" not in host_ip
+        return self._ipv6_enabled or ":" not in host_ip
 
-    def release(self) -> None:
+    def finish_restore(self) -> None:
         """Replace an earlier daemon's tables, once all containers are restored."""
-        if self._held:
-            self._held = False
+        if self._keeps_old_tables:
+            self._keeps_old_tables = False
             self._write_all()
 
-    def close_forwarding(self, version: int) -> None:
+    def set_forward_policy_drop(self, version: int) -> None:
         """Make the host forward only packets that a rule accepts (forward policy drop)."""
-        if version == IPV6.version and not self._six:
+        if version == IPV6.version and not self._ipv6_enabled:
             return
         family = IPV6.ip if version == IPV6.version else IPV4.ip
-        (self._legacy if self._legacy.leads else self._foreign).close(family)
+        (self._legacy if self._legacy.is_default_backend else self._foreign).set_policy_drop(family)
         if self._bridges:  # added before forwarding was enabled, as at daemon start
-            self._open_others()
+            self._open_foreign_firewalls()
 
     def add_bridge(self, bridge: BridgeRules) -> None:
         """Add the bridge's rules and open third-party firewalls for it. Idempotent."""
         if self._bridges.get(bridge.name) == bridge:
             return
         self._commit(self._record_bridges([bridge]))
-        self._open_others()
+        self._open_foreign_firewalls()
 
     def add_bridges(self, bridges: Iterable[BridgeRules]) -> None:
         """Add the rules of many bridges in one transaction.
 
         A failure is only logged: no bridge is added, and `add_bridge` adds them individually.
         """
-        fresh = [bridge for bridge in bridges if self._bridges.get(bridge.name) != bridge]
-        if not fresh:
+        added = [bridge for bridge in bridges if self._bridges.get(bridge.name) != bridge]
+        if not added:
             return
-        known = dict(self._bridges)
-        twin = self._has_ipv6_table
+        previous = dict(self._bridges)
+        had_ipv6_table = self._has_ipv6_table
         try:
-            self._nft.run(self._record_bridges(fresh))
+            self._nft.run(self._record_bridges(added))
         except RulesetRejected as failure:
-            self._bridges = known
-            self._has_ipv6_table = twin
+            self._bridges = previous
+            self._has_ipv6_table = had_ipv6_table
             log.info(fields("firewall.bridges_apart", table=self._table, reason=failure.message))
             return
-        self._open_others()
+        self._open_foreign_firewalls()
 
     def _record_bridges(self, bridges: Sequence[BridgeRules]) -> str:
         """Add the bridges to the desired state, and return the commands that write their rules."""
@@ -146,27 +146,29 @@ class Firewall:
 
     def remove_bridges(self, names: Iterable[str]) -> None:
         """Remove the bridges' rules in one transaction."""
-        gone = [self._bridges.pop(name) for name in names if name in self._bridges]
-        if not gone:
+        removed = [self._bridges.pop(name) for name in names if name in self._bridges]
+        if not removed:
             return
-        commands = self._render_bridges(IPV4, "delete", gone)
-        twin_goes = self._has_ipv6_table and not self._is_ipv6_needed() and not self._held
-        if twin_goes:
+        commands = self._render_bridges(IPV4, "delete", removed)
+        removes_ipv6_table = (
+            self._has_ipv6_table and not self._is_ipv6_needed() and not self._keeps_old_tables
+        )
+        if removes_ipv6_table:
             commands.append(render_removal(IPV6, self._table))
         elif self._has_ipv6_table:
-            commands += self._render_bridges(IPV6, "delete", gone)
+            commands += self._render_bridges(IPV6, "delete", removed)
         self._commit("".join(commands))
-        self._has_ipv6_table = self._has_ipv6_table and not twin_goes
-        self._open_others()
+        self._has_ipv6_table = self._has_ipv6_table and not removes_ipv6_table
+        self._open_foreign_firewalls()
 
     def _render_bridges(
-        self, family: Family, verb: str, bridges: Iterable[BridgeRules]
+        self, family: Family, action: str, bridges: Iterable[BridgeRules]
     ) -> list[str]:
-        lines = (render_bridge_elements(family, self._table, verb, bridge) for bridge in bridges)
+        lines = (render_bridge_elements(family, self._table, action, bridge) for bridge in bridges)
         return list(chain.from_iterable(lines))
 
     def _is_ipv6_needed(self) -> bool:
-        return self._six and any(bridge.subnet6 for bridge in self._bridges.values())
+        return self._ipv6_enabled and any(bridge.subnet6 for bridge in self._bridges.values())
 
     def add_ports(self, rules: Iterable[PortRule]) -> None:
         """Add rules for published ports; a rule for the same host port replaces the one before."""
@@ -184,7 +186,7 @@ class Firewall:
 
     def restore_ports(self, rules: Iterable[PortRule]) -> None:
         """Record an earlier daemon's ports; while its table is kept, nothing is written."""
-        if self._held:
+        if self._keeps_old_tables:
             self._ports.update(
                 (rule.key, rule) for rule in rules if self.has_rules_for(rule.host_ip)
             )
@@ -194,15 +196,15 @@ class Firewall:
     def remove_ports(self, rules: Iterable[PortRule]) -> None:
         """Remove the port rules, skipping any that another rule has replaced."""
         direct = self._list_direct_targets()
-        gone = [rule for rule in rules if self._ports.get(rule.key) == rule]
-        for rule in gone:
+        removed = [rule for rule in rules if self._ports.get(rule.key) == rule]
+        for rule in removed:
             del self._ports[rule.key]
-        commands = [self._render_port("delete", rule) for rule in gone]
+        commands = [self._render_port("delete", rule) for rule in removed]
         self._commit("".join(commands + self._render_target_changes(direct)))
 
     def _list_direct_targets(self) -> set[tuple[str, str, int]]:
         """Return the ports that trusted interfaces may reach at the container's address."""
-        trusting = [
+        subnets = [
             ip_network(subnet)
             for bridge in self._bridges.values()
             for subnet in (bridge.subnet, bridge.subnet6)
@@ -210,68 +212,76 @@ class Firewall:
         ]
         return {
             rule.target
-            for rule in (self._ports.values() if trusting else ())
-            if any(ip_address(rule.target_ip) in subnet for subnet in trusting)
+            for rule in (self._ports.values() if subnets else ())
+            if any(ip_address(rule.target_ip) in subnet for subnet in subnets)
             and not ip_address(rule.host_ip).is_loopback
         }
 
     def _render_target_changes(self, before: set[tuple[str, str, int]]) -> list[str]:
         """Render the changes since `before` to the ports that trusted interfaces may reach."""
-        now = self._list_direct_targets()
-        gone = [render_direct_element(self._table, "delete", target) for target in before - now]
-        return gone + [render_direct_element(self._table, "add", target) for target in now - before]
+        after = self._list_direct_targets()
+        removed = [
+            render_direct_element(self._table, "delete", target) for target in before - after
+        ]
+        return removed + [
+            render_direct_element(self._table, "add", target) for target in after - before
+        ]
 
     def allow_links(self, links: Iterable[LinkRule]) -> None:
         """Open ports between linked containers on a bridge with `icc` off."""
-        fresh = {link for link in links if self.has_rules_for(link.source_ip)} - self._links
-        self._links |= fresh
-        self._commit("".join(render_link_element(self._table, "add", link) for link in fresh))
+        added = {link for link in links if self.has_rules_for(link.source_ip)} - self._links
+        self._links |= added
+        self._commit("".join(render_link_element(self._table, "add", link) for link in added))
 
-    def forget_links(self, links: Iterable[LinkRule]) -> None:
+    def remove_links(self, links: Iterable[LinkRule]) -> None:
         """Delete the rules that let these linked containers reach each other."""
-        gone = self._links.intersection(links)
-        self._links -= gone
-        self._commit("".join(render_link_element(self._table, "delete", link) for link in gone))
+        removed = self._links.intersection(links)
+        self._links -= removed
+        self._commit("".join(render_link_element(self._table, "delete", link) for link in removed))
 
-    def repair(self, *, own: bool) -> None:
+    def repair(self, *, rewrite_tables: bool) -> None:
         """Repair our rules after an external change. Optionally rewrite our tables too."""
-        if own and not self._held:
+        if rewrite_tables and not self._keeps_old_tables:
             log.warning(fields("firewall.restored", table=self._table))
             self._write_all()
         else:
-            self._open_others()
+            self._open_foreign_firewalls()
 
     def repair_unwatched(self) -> None:
         """Repair the rules whose changes cause no notification.
 
         Those are iptables-legacy's, firewalld's, and our tables after a failed write.
         """
-        if self._failed and not self._held:
+        if self._needs_rewrite and not self._keeps_old_tables:
             self._write_all()
         if self._gated:
-            admission.loosen_loopback()  # `sysctl --system` may have reverted it
-        self._legacy.open_for(self._bridges, six=self._has_ipv6_table, keep=self._held)
+            admission.loosen_loopback_rp_filter()  # `sysctl --system` may have reverted it
+        self._legacy.allow_bridges(
+            self._bridges, with_ipv6=self._has_ipv6_table, keep=self._keeps_old_tables
+        )
         if self._foreign.has_firewalld and self._firewalld.failed:
-            self._firewalld.trust(self._bridges, keep=self._held)
+            self._firewalld.trust(self._bridges, keep=self._keeps_old_tables)
 
     def remove(self) -> None:
         """Remove our tables, and our rules in third-party firewalls."""
         self._bridges.clear()
         self._ports.clear()
         self._links.clear()
-        twin = render_removal(IPV6, self._table) if self._has_ipv6_table else ""
-        self._nft.run(render_removal(IPV4, self._table) + twin)
-        self._open_others()
+        ipv6_removal = render_removal(IPV6, self._table) if self._has_ipv6_table else ""
+        self._nft.run(render_removal(IPV4, self._table) + ipv6_removal)
+        self._open_foreign_firewalls()
         self._has_ipv6_table = False
 
     # --- writing ------------------------------------------------------------------------
 
-    def _open_others(self) -> None:
+    def _open_foreign_firewalls(self) -> None:
         """Open other programs' forward chains and firewalld for our bridges."""
         for chains in (self._foreign, self._legacy):
-            chains.open_for(self._bridges, six=self._has_ipv6_table, keep=self._held)
+            chains.allow_bridges(
+                self._bridges, with_ipv6=self._has_ipv6_table, keep=self._keeps_old_tables
+            )
         if self._foreign.has_firewalld:
-            self._firewalld.trust(self._bridges, keep=self._held)
+            self._firewalld.trust(self._bridges, keep=self._keeps_old_tables)
 
     def _commit(self, commands: str) -> None:
         """Apply commands to our tables; if they are refused, rewrite the tables.
@@ -280,13 +290,13 @@ class Firewall:
         """
         if not commands:
             return
-        if self._failed and not self._held:
+        if self._needs_rewrite and not self._keeps_old_tables:
             self._write_all()
             return
         try:
             self._nft.run(commands)
         except RulesetRejected as failure:
-            if self._held:  # the old tables differ; `finish_restore` replaces them
+            if self._keeps_old_tables:  # the old tables differ; `finish_restore` replaces them
                 log.info(fields("firewall.held", table=self._table, reason=failure.message))
                 return
             log.warning(fields("firewall.rewritten", table=self._table, reason=failure.message))
@@ -295,52 +305,52 @@ class Firewall:
     def _write_all(self) -> None:
         """Rewrite our whole nftables tables, and open other firewalls for our bridges."""
         parts = self._render_table(IPV4)
-        wanted = self._is_ipv6_needed()
-        if wanted:
+        needs_ipv6 = self._is_ipv6_needed()
+        if needs_ipv6:
             parts += self._render_table(IPV6)
         elif self._has_ipv6_table:
             parts.append(render_removal(IPV6, self._table))
-        self._failed = True
+        self._needs_rewrite = True
         self._nft.run("".join(parts))
-        self._failed = False
-        self._has_ipv6_table = wanted
-        self._open_others()
+        self._needs_rewrite = False
+        self._has_ipv6_table = needs_ipv6
+        self._open_foreign_firewalls()
 
-    def _render_frame(self, family: Family) -> str:
+    def _render_empty_table(self, family: Family) -> str:
         return render_table(family, self._table, gated=self._gated)
 
-    def _render_port(self, verb: str, rule: PortRule) -> str:
-        return render_port_element(self._table, verb, rule, gated=self._gated)
+    def _render_port(self, action: str, rule: PortRule) -> str:
+        return render_port_element(self._table, action, rule, gated=self._gated)
 
     def _render_table(self, family: Family) -> list[str]:
-        parts = [self._render_frame(family)]
+        parts = [self._render_empty_table(family)]
         parts += self._render_bridges(family, "add", self._bridges.values())
-        six = family is IPV6
-        rules = [rule for rule in self._ports.values() if (":" in rule.host_ip) == six]
+        is_ipv6 = family is IPV6
+        rules = [rule for rule in self._ports.values() if (":" in rule.host_ip) == is_ipv6]
         parts += [self._render_port("add", rule) for rule in rules]
-        direct = [target for target in self._list_direct_targets() if (":" in target[0]) == six]
+        direct = [target for target in self._list_direct_targets() if (":" in target[0]) == is_ipv6]
         parts += [render_direct_element(self._table, "add", target) for target in direct]
-        links = [link for link in self._links if (":" in link.source_ip) == six]
+        links = [link for link in self._links if (":" in link.source_ip) == is_ipv6]
         return parts + [render_link_element(self._table, "add", link) for link in links]
 
 
-class Linking:
+class ContainerLinkRules:
     def __init__(self, firewall: Firewall) -> None:
         self._firewall = firewall
         self._rules: dict[tuple[str, str], frozenset[LinkRule]] = {}  # by both containers' ids
 
     def allow(self, source: str, target: str, rules: Iterable[LinkRule]) -> None:
         """Replace the rules that let the container `source` reach `target`."""
-        self._forget([(source, target)])
+        self._remove_pairs([(source, target)])
         self._rules[source, target] = frozenset(rules)
         self._firewall.allow_links(self._rules[source, target])
 
     def forget(self, container_id: str) -> None:
         """Remove all rules from and to the container."""
-        self._forget([pair for pair in self._rules if container_id in pair])
+        self._remove_pairs([pair for pair in self._rules if container_id in pair])
 
-    def _forget(self, pairs: Iterable[tuple[str, str]]) -> None:
+    def _remove_pairs(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Delete the firewall rules of the links between these pairs of containers."""
-        gone = [rule for pair in pairs for rule in self._rules.pop(pair, ())]
-        if gone:
-            self._firewall.forget_links(gone)
+        removed = [rule for pair in pairs for rule in self._rules.pop(pair, ())]
+        if removed:
+            self._firewall.remove_links(removed)

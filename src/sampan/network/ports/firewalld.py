@@ -16,8 +16,8 @@ log = logging.getLogger(__name__)
 
 ZONE = "trusted"
 _SERVICE = "org.fedoraproject.FirewallD1"
-_ANSWER_S = 5
-_LIMIT_S = 10.0
+_CALL_TIMEOUT_S = 5
+_PROCESS_TIMEOUT_S = 10.0
 
 
 def call_zones(method: str, *arguments: str) -> str:
@@ -28,17 +28,25 @@ def call_zones(method: str, *arguments: str) -> str:
     busctl = shutil.which("busctl")
     if busctl is None:
         raise FileNotFoundError("busctl (of systemd) is missing")
-    place = (_SERVICE, f"/{_SERVICE.replace('.', '/')}", f"{_SERVICE}.zone", method)
+    target = (_SERVICE, f"/{_SERVICE.replace('.', '/')}", f"{_SERVICE}.zone", method)
     signature = ("s" * len(arguments),) if arguments else ()
-    done = subprocess.run(
-        [busctl, "--system", f"--timeout={_ANSWER_S}", "call", *place, *signature, *arguments],
+    result = subprocess.run(
+        [
+            busctl,
+            "--system",
+            f"--timeout={_CALL_TIMEOUT_S}",
+            "call",
+            *target,
+            *signature,
+            *arguments,
+        ],
         check=True,
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=_LIMIT_S,
+        timeout=_PROCESS_TIMEOUT_S,
     )
-    return done.stdout
+    return result.stdout
 
 
 class Firewalld:
@@ -54,20 +62,20 @@ class Firewalld:
 
         A failure is logged and sets `failed`.
         """
-        wanted = set(bridges)
+        desired = set(bridges)
         try:
             zones = self._call("getActiveZones")
-            for name in sorted(wanted):
+            for name in sorted(desired):
                 if f'"{name}"' not in zones:
                     self._call("addInterface", ZONE, name)
                     log.info(fields("firewalld.trusts", bridge=name))
-            for name in () if keep else self._trusted - wanted:
+            for name in () if keep else self._trusted - desired:
                 if f'"{name}"' in zones:
                     self._call("removeInterface", ZONE, name)
         except (OSError, subprocess.SubprocessError) as error:
-            said = getattr(error, "stderr", "") or str(error)
-            log.warning(fields("firewalld.refused", reason=said.strip()))
+            message = getattr(error, "stderr", "") or str(error)
+            log.warning(fields("firewalld.refused", reason=message.strip()))
             self.failed = True
             return
         self.failed = False
-        self._trusted = wanted | self._trusted if keep else wanted
+        self._trusted = desired | self._trusted if keep else desired

@@ -24,10 +24,10 @@ from sampan.network.ports.forward_order import (
     OUR_PREFIX,
     USER_CHAIN,
     ForwardRule,
+    drops_by_default,
+    find_iptables_position,
     find_jump,
-    is_closing,
-    place_in_iptables,
-    place_in_other,
+    find_native_position,
 )
 
 log = logging.getLogger(__name__)
@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 CLOSED_CHAIN = "sampan-closed"
 _TABLE, _FORWARD = "filter", "FORWARD"  # iptables' names
 _FIREWALLD = "firewalld"
-_LEFT_ALONE = (OUR_PREFIX, _FIREWALLD)
+_SKIPPED_TABLE_PREFIXES = (OUR_PREFIX, _FIREWALLD)
 _HOST_IPV6 = Path("/proc/thread-self/net/if_inet6")  # missing if the kernel has no IPv6
 
 
@@ -51,82 +51,86 @@ class ForeignChains:
     def __init__(self, table: str, *, iptables: bool = True) -> None:
         self._table = table
         self._iptables = iptables
-        self._closed: set[str] = set()  # families whose FORWARD drops because of us
+        self._drop_families: set[str] = set()  # families whose FORWARD drops because of us
         self.has_firewalld = False  # at the last check; our rules have no effect in its tables
         self._cleaned = False  # the rules of earlier versions were deleted
 
-    def close(self, family: str) -> None:
+    def set_policy_drop(self, family: str) -> None:
         """Set the policy of iptables' FORWARD chain to drop. Raises OSError."""
-        commit(_make_forward(family, closed=True))
-        self._closed.add(family)
+        commit(_make_forward(family, drops=True))
+        self._drop_families.add(family)
 
-    def open_for(self, bridges: Iterable[str], *, six: bool, keep: bool = False) -> None:
+    def allow_bridges(self, bridges: Iterable[str], *, with_ipv6: bool, keep: bool = False) -> None:
         """Make default-drop chains accept exactly these bridges; log rejected changes. Idempotent.
 
         Set `with_ipv6` only if our IPv6 table exists, or nothing would block unpublished ports.
         `keep` removes no rules, because more bridges will follow.
         """
-        matches = [(way, name) for name in bridges for way in ("iifname", "oifname")]
-        families = {"ip", "inet", "ip6"} if six else {"ip", "inet"}
+        matches = [(direction, name) for name in bridges for direction in ("iifname", "oifname")]
+        families = {"ip", "inet", "ip6"} if with_ipv6 else {"ip", "inet"}
         chains = nfchains.list_chains()
         if self._iptables and (missing := self._plan_user_chains(chains)):
-            _run(missing)
+            _try_commit(missing)
             chains = nfchains.list_chains()
         self.has_firewalld = any(chain.table == _FIREWALLD for chain in chains)
         for chain, hook in chains.items():
             if hook is None or hook.number != nfchains.FORWARD:
                 continue
-            if chain.table.startswith(_LEFT_ALONE):
+            if chain.table.startswith(_SKIPPED_TABLE_PREFIXES):
                 continue
             rules = nfchains.list_rules(chain)
-            own = chain.sibling(self._table)
-            present = nfchains.list_rules(own) if own in chains else None
+            own_chain = chain.sibling(self._table)
+            existing = nfchains.list_rules(own_chain) if own_chain in chains else None
             changes: list[NftMessage] = []
-            if closes(rules, hook) and matches and chain.family in families:
-                changes = self._admit(chain, rules, present, matches, keep=keep)
-            elif present is not None and not keep:
-                changes = self._delete_own_jumps(chain, rules)
-                changes += [nfchains.flush_chain(own), nfchains.delete_chain(own)]
-            _run(changes)  # one transaction per chain: a table may reject changes by others
+            if is_default_drop(rules, hook) and matches and chain.family in families:
+                changes = self._plan_accept_chain(chain, rules, existing, matches, keep=keep)
+            elif existing is not None and not keep:
+                changes = self._plan_jump_removal(chain, rules)
+                changes += [nfchains.flush_chain(own_chain), nfchains.delete_chain(own_chain)]
+            _try_commit(changes)  # one transaction per chain: a table may reject changes by others
         if not keep:
-            _run(self._clean_former(chains))
+            _try_commit(self._plan_obsolete_removal(chains))
 
-    def _admit(
+    def _plan_accept_chain(
         self,
         chain: Chain,
         rules: Sequence[NftRule],
-        present: Sequence[NftRule] | None,
+        existing: Sequence[NftRule] | None,
         matches: Sequence[tuple[str, str]],
         *,
         keep: bool,
     ) -> list[NftMessage]:
         """Return the messages that fill our accepting chain and place the jump to it."""
-        own = chain.sibling(self._table)
-        changes = [nfchains.add_chain(own)] if present is None else []
-        there = {rule.interface: rule for rule in present or ()}
+        own_chain = chain.sibling(self._table)
+        changes = [nfchains.add_chain(own_chain)] if existing is None else []
+        rules_by_match = {rule.interface: rule for rule in existing or ()}
         changes += [
-            nfchains.accept_interface(own, *match) for match in matches if match not in there
+            nfchains.accept_interface(own_chain, *match)
+            for match in matches
+            if match not in rules_by_match
         ]
         if not keep:
-            wanted = frozenset(matches)
+            desired = frozenset(matches)
             changes += [
-                nfchains.delete_rule(own, rule.handle)
-                for match, rule in there.items()
-                if match not in wanted
+                nfchains.delete_rule(own_chain, rule.handle)
+                for match, rule in rules_by_match.items()
+                if match not in desired
             ]
         rows = [_classify(rule) for rule in rules]
-        place = place_in_iptables if chain[1:] == (_TABLE, _FORWARD) else place_in_other
-        index = place(rows, self._table)
+        find_position = (
+            find_iptables_position if chain[1:] == (_TABLE, _FORWARD) else find_native_position
+        )
+        index = find_position(rows, self._table)
         if index is None:
             return changes
         before = rules[index].handle if index < len(rules) else 0
         changes.append(nfchains.jump(chain, self._table, before=before))
-        return changes + self._delete_own_jumps(chain, rules)
+        return changes + self._plan_jump_removal(chain, rules)
 
-    def _delete_own_jumps(self, chain: Chain, rules: Sequence[NftRule]) -> list[NftMessage]:
+    def _plan_jump_removal(self, chain: Chain, rules: Sequence[NftRule]) -> list[NftMessage]:
         """Return the messages that delete the chain's jumps to our own chain."""
-        ours = [rule for rule in rules if _classify(rule).jumps == self._table]
-        return [nfchains.delete_rule(chain, rule.handle) for rule in ours]
+        jumps = [rule for rule in rules if _classify(rule).jumps == self._table]
+        return [nfchains.delete_rule(chain, rule.handle) for rule in jumps]
 
     def _plan_user_chains(self, chains: Chains) -> list[NftMessage]:
         """Return the messages that restore FORWARD and DOCKER-USER where they are missing."""
@@ -135,12 +139,14 @@ class ForeignChains:
             forward = Chain(family, _TABLE, _FORWARD)
             rules: list[NftRule] = []
             if forward not in chains:
-                changes += _make_forward(family, closed=family in self._closed)
+                changes += _make_forward(family, drops=family in self._drop_families)
             else:
                 rules = nfchains.list_rules(forward)
                 hook = chains[forward]
-                ours = forward.sibling(CLOSED_CHAIN) in chains and hook is not None and hook.drops
-                (self._closed.add if ours else self._closed.discard)(family)
+                is_our_policy = (
+                    forward.sibling(CLOSED_CHAIN) in chains and hook is not None and hook.drops
+                )
+                (self._drop_families.add if is_our_policy else self._drop_families.discard)(family)
             if forward.sibling(USER_CHAIN) not in chains:
                 changes.append(nfchains.add_chain(forward.sibling(USER_CHAIN)))
             if find_jump([_classify(rule) for rule in rules]) is None:
@@ -148,7 +154,7 @@ class ForeignChains:
                 changes.append(nfchains.jump(forward, USER_CHAIN, before=first))
         return changes
 
-    def _clean_former(self, chains: Chains) -> list[NftMessage]:
+    def _plan_obsolete_removal(self, chains: Chains) -> list[NftMessage]:
         """Return, only once, the messages that delete the rules of earlier versions."""
         if self._cleaned:
             return []
@@ -163,12 +169,12 @@ class ForeignChains:
         ]
 
 
-def closes(rules: Sequence[NftRule], hook: ChainHook) -> bool:
+def is_default_drop(rules: Sequence[NftRule], hook: ChainHook) -> bool:
     """Return whether a base chain drops the packets that none of its rules accepts."""
-    return is_closing([_classify(rule) for rule in rules], "drop" if hook.drops else "")
+    return drops_by_default([_classify(rule) for rule in rules], "drop" if hook.drops else "")
 
 
-def _run(changes: Sequence[NftMessage]) -> None:
+def _try_commit(changes: Sequence[NftMessage]) -> None:
     """Commit the nftables changes as one transaction; only log a failure."""
     try:
         commit(changes)
@@ -176,26 +182,28 @@ def _run(changes: Sequence[NftMessage]) -> None:
         log.warning(fields("firewall.foreign_chain", reason=failure.strerror))
 
 
-def _make_forward(family: str, *, closed: bool) -> list[NftMessage]:
+def _make_forward(family: str, *, drops: bool) -> list[NftMessage]:
     """Return the messages that add iptables' FORWARD chain; `drops` sets and marks the policy."""
     forward = Chain(family, _TABLE, _FORWARD)
-    policy = nfchains.DROP if closed else None
+    policy = nfchains.DROP if drops else None
     return [
         nfchains.add_table(family, _TABLE),
         nfchains.add_base_chain(forward, nfchains.FORWARD, policy=policy),
-        *([nfchains.add_chain(forward.sibling(CLOSED_CHAIN))] if closed else []),
+        *([nfchains.add_chain(forward.sibling(CLOSED_CHAIN))] if drops else []),
     ]
 
 
 def _classify(rule: NftRule) -> ForwardRule:
     """Return whether the rule jumps, drops or rejects unconditionally, or only counts and logs."""
-    deciding = [part for part in rule.parts if part[0] not in {"counter", "log"}]
-    if len(deciding) != 1:
-        return ForwardRule(idle=not deciding)
-    (part,) = deciding
-    if part[0] == "reject" or nfchains.is_target(part, "REJECT"):
+    expressions = [
+        expression for expression in rule.parts if expression[0] not in {"counter", "log"}
+    ]
+    if len(expressions) != 1:
+        return ForwardRule(idle=not expressions)
+    (expression,) = expressions
+    if expression[0] == "reject" or nfchains.is_target(expression, "REJECT"):
         return ForwardRule(ends=True)
-    verdict, target = nfchains.read_verdict(part) or (nfchains.ACCEPT, "")
+    verdict, target = nfchains.read_verdict(expression) or (nfchains.ACCEPT, "")
     return ForwardRule(
         jumps=target if verdict == nfchains.JUMP else "", ends=verdict == nfchains.DROP
     )

@@ -25,33 +25,35 @@ class ForwardRule(NamedTuple):
     idle: bool = False  # counts or logs, decides nothing
 
 
-def is_closing(rows: Sequence[ForwardRule], policy: str) -> bool:
+def drops_by_default(rules: Sequence[ForwardRule], policy: str) -> bool:
     """Return whether the chain drops the packets that none of its rules accepts."""
-    return policy.lower() == "drop" or any(row.ends for row in rows)
+    return policy.lower() == "drop" or any(rule.ends for rule in rules)
 
 
-def find_jump(rows: Sequence[ForwardRule], chain: str = USER_CHAIN) -> int | None:
+def find_jump(rules: Sequence[ForwardRule], chain: str = USER_CHAIN) -> int | None:
     """Return the index of the rule that jumps to the chain, or None."""
-    return next((index for index, row in enumerate(rows) if row.jumps == chain), None)
+    return next((index for index, rule in enumerate(rules) if rule.jumps == chain), None)
 
 
-def place_in_iptables(rows: Sequence[ForwardRule], own: str) -> int | None:
+def find_iptables_position(rules: Sequence[ForwardRule], own_chain: str) -> int | None:
     """Return where to insert our jump in iptables' FORWARD; None if it is already there.
 
     If nothing jumps to DOCKER-USER yet, the caller must insert that jump at the top.
     """
-    user = find_jump(rows)
-    after = -1 if user is None else user
-    ours = find_jump(rows, own)
-    return None if ours is not None and ours > after else after + 1
+    user_jump = find_jump(rules)
+    after = -1 if user_jump is None else user_jump
+    own_jump = find_jump(rules, own_chain)
+    return None if own_jump is not None and own_jump > after else after + 1
 
 
-def place_in_other(rows: Sequence[ForwardRule], own: str) -> int | None:
+def find_native_position(rules: Sequence[ForwardRule], own_chain: str) -> int | None:
     """Return where to insert our jump in a native chain; None if it is already there."""
-    end = next((index for index, row in enumerate(rows) if row.ends), len(rows))
-    while end and rows[end - 1].idle:
+    end = next((index for index, rule in enumerate(rules) if rule.ends), len(rules))
+    while end and rules[end - 1].idle:
         end -= 1
-    ours = find_jump(rows[:end], own)
-    if ours is not None and all(row.jumps.startswith(OUR_PREFIX) for row in rows[ours:end]):
+    own_jump = find_jump(rules[:end], own_chain)
+    if own_jump is not None and all(
+        rule.jumps.startswith(OUR_PREFIX) for rule in rules[own_jump:end]
+    ):
         return None
     return end

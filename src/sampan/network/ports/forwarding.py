@@ -13,14 +13,14 @@ _FORWARD = "net/ipv4/ip_forward"
 _FORWARD6 = "net/ipv6/conf/all/forwarding"
 
 
-def ensure_ipv4_forwarding(close: Callable[[int], None]) -> None:
+def ensure_ipv4_forwarding(set_policy_drop: Callable[[int], None]) -> None:
     """Switch IPv4 forwarding on if it is off, calling `set_policy_drop(4)` first."""
     if read_sysctl(_FORWARD) != "1":
-        close(4)
+        set_policy_drop(4)
         write_sysctl(_FORWARD, "1")
 
 
-def ensure_ipv6_forwarding(close: Callable[[int], None], uplinks: Iterable[str]) -> None:
+def ensure_ipv6_forwarding(set_policy_drop: Callable[[int], None], uplinks: Iterable[str]) -> None:
     """Switch IPv6 forwarding on if it is off, calling `set_policy_drop(6)` first.
 
     The `uplinks` keep accepting router advertisements. A forwarding kernel accepts them only where
@@ -28,7 +28,7 @@ def ensure_ipv6_forwarding(close: Callable[[int], None], uplinks: Iterable[str])
     """
     if read_sysctl(_FORWARD6) == "1":
         return
-    close(6)
+    set_policy_drop(6)
     for name in uplinks:
         path = f"net/ipv6/conf/{name}/accept_ra"
         if read_sysctl(path) == "1":
@@ -36,7 +36,7 @@ def ensure_ipv6_forwarding(close: Callable[[int], None], uplinks: Iterable[str])
     write_sysctl(_FORWARD6, "1")
 
 
-def lead_between_ports(bridge: str) -> None:
+def route_between_isolated_ports(bridge: str) -> None:
     """Route traffic between isolated bridge ports through the host, whose rules then apply.
 
     Enables private VLAN proxy ARP without delay, and disables ICMP redirects, which would point to

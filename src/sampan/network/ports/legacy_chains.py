@@ -17,9 +17,9 @@ from sampan.lib.log import fields
 from sampan.network.ports.forward_order import (
     USER_CHAIN,
     ForwardRule,
+    drops_by_default,
+    find_iptables_position,
     find_jump,
-    is_closing,
-    place_in_iptables,
 )
 
 log = logging.getLogger(__name__)
@@ -31,24 +31,26 @@ _TOOLS = {
 }
 _TABLE = "filter"
 _CHAIN = "FORWARD"
-_WAIT_S = "2"  # while another process holds the xtables lock
-_LIMIT_S = 10.0
-_IDLE_TARGETS = frozenset({"LOG", "NFLOG"})
+_LOCK_WAIT_S = "2"  # while another process holds the xtables lock
+_PROCESS_TIMEOUT_S = 10.0
+_LOG_TARGETS = frozenset({"LOG", "NFLOG"})
 
 
 class LegacyChains:
     """Our rules in iptables-legacy's FORWARD chain. Owned by the networking thread."""
 
-    def __init__(self, table: str, *, leads: bool | None = None) -> None:
-        self._own = table
+    def __init__(self, table: str, *, is_default_backend: bool | None = None) -> None:
+        self._own_chain = table
         self._tools = {
             family: (path, names)
             for family, (tool, names) in _TOOLS.items()
             if (path := shutil.which(tool))
         }
-        self.leads = self._is_default() if leads is None else leads
+        self.is_default_backend = (
+            self._detect_default_backend() if is_default_backend is None else is_default_backend
+        )
 
-    def _is_default(self) -> bool:
+    def _detect_default_backend(self) -> bool:
         """Return whether `iptables` means iptables-legacy, and the kernel supports it."""
         if "ip" not in self._tools or not (default := shutil.which("iptables")):
             return False
@@ -60,79 +62,81 @@ class LegacyChains:
             return False
         return True
 
-    def close(self, family: str) -> None:
+    def set_policy_drop(self, family: str) -> None:
         """Set the policy of the FORWARD chain to drop."""
         if family in self._tools:
             _run(self._tools[family][0], "-P", _CHAIN, "DROP")
 
-    def open_for(self, bridges: Iterable[str], *, six: bool, keep: bool = False) -> None:
+    def allow_bridges(self, bridges: Iterable[str], *, with_ipv6: bool, keep: bool = False) -> None:
         """Make a default-drop FORWARD accept exactly these bridges; log failures. Idempotent.
 
         `keep` removes no rules, because more bridges will follow.
         """
         # a trailing "+" is a wildcard in iptables
         names = [name for name in bridges if not name.endswith("+")]
-        for family, (tool, loaded) in self._tools.items():
-            if not self.leads and _TABLE not in _read(loaded).split():
+        for family, (tool, names_file) in self._tools.items():
+            if not self.is_default_backend and _TABLE not in _read(names_file).split():
                 continue
             try:
-                self._adjust(tool, names if six or family == "ip" else [], keep=keep)
+                self._reconcile(tool, names if with_ipv6 or family == "ip" else [], keep=keep)
             except (OSError, subprocess.SubprocessError) as error:
                 log.warning(fields("firewall.legacy", tool=tool, reason=error))
 
-    def _adjust(self, tool: str, bridges: Sequence[str], *, keep: bool) -> None:
+    def _reconcile(self, tool: str, bridges: Sequence[str], *, keep: bool) -> None:
         """Add, move or remove our accepting chain in one IP version's filter table."""
         listed = [shlex.split(line) for line in _run(tool, "-S").splitlines()]
         rules = [row[2:] for row in listed if row[:2] == ["-A", _CHAIN]]
         chains = {row[1] for row in listed if row[0] == "-N"}
         policy = next((row[2] for row in listed if row[:2] == ["-P", _CHAIN]), "")
-        if self.leads:
+        if self.is_default_backend:
             if USER_CHAIN not in chains:
                 _run(tool, "-N", USER_CHAIN)
             if find_jump([_classify(rule) for rule in rules]) is None:
                 _run(tool, "-I", _CHAIN, "-j", USER_CHAIN)
                 rules.insert(0, ["-j", USER_CHAIN])
-        present = [row[2:] for row in listed if row[:2] == ["-A", self._own]]
-        if bridges and is_closing([_classify(rule) for rule in rules], policy):
-            if self._own not in chains:
-                _run(tool, "-N", self._own)
-            self._fill(tool, bridges, present, keep=keep)
-            self._place(tool, [_classify(rule) for rule in rules])
-        elif self._own in chains and not keep:
-            for _ in range(rules.count(["-j", self._own])):
-                _run(tool, "-D", _CHAIN, "-j", self._own)
-            _run(tool, "-F", self._own)
-            _run(tool, "-X", self._own)
+        existing = [row[2:] for row in listed if row[:2] == ["-A", self._own_chain]]
+        if bridges and drops_by_default([_classify(rule) for rule in rules], policy):
+            if self._own_chain not in chains:
+                _run(tool, "-N", self._own_chain)
+            self._sync_accept_rules(tool, bridges, existing, keep=keep)
+            self._ensure_jump(tool, [_classify(rule) for rule in rules])
+        elif self._own_chain in chains and not keep:
+            for _ in range(rules.count(["-j", self._own_chain])):
+                _run(tool, "-D", _CHAIN, "-j", self._own_chain)
+            _run(tool, "-F", self._own_chain)
+            _run(tool, "-X", self._own_chain)
         if not keep:
-            self._clean_former(tool, listed)
+            self._delete_obsolete_rules(tool, listed)
 
-    def _fill(
-        self, tool: str, bridges: Sequence[str], present: Sequence[list[str]], *, keep: bool
+    def _sync_accept_rules(
+        self, tool: str, bridges: Sequence[str], existing: Sequence[list[str]], *, keep: bool
     ) -> None:
         """Add missing ACCEPT rules for the bridges to our chain; delete others unless `keep`."""
-        wanted = [[way, name, "-j", "ACCEPT"] for name in bridges for way in ("-i", "-o")]
-        for rule in wanted:
-            if rule not in present:
-                _run(tool, "-A", self._own, *rule)
-        for rule in () if keep else present:
-            if rule not in wanted:
-                _run(tool, "-D", self._own, *rule)
+        desired = [
+            [direction, name, "-j", "ACCEPT"] for name in bridges for direction in ("-i", "-o")
+        ]
+        for rule in desired:
+            if rule not in existing:
+                _run(tool, "-A", self._own_chain, *rule)
+        for rule in () if keep else existing:
+            if rule not in desired:
+                _run(tool, "-D", self._own_chain, *rule)
 
-    def _place(self, tool: str, rows: Sequence[ForwardRule]) -> None:
+    def _ensure_jump(self, tool: str, rows: Sequence[ForwardRule]) -> None:
         """Insert the jump to our chain after the DOCKER-USER jump, and delete misplaced ones."""
-        index = place_in_iptables(rows, self._own)
+        index = find_iptables_position(rows, self._own_chain)
         if index is None:
             return
-        misplaced = [number for number, row in enumerate(rows, 1) if row.jumps == self._own]
-        _run(tool, "-I", _CHAIN, str(index + 1), "-j", self._own)
+        misplaced = [number for number, row in enumerate(rows, 1) if row.jumps == self._own_chain]
+        _run(tool, "-I", _CHAIN, str(index + 1), "-j", self._own_chain)
         for _ in misplaced:  # they precede the new jump, and -D deletes the first match
-            _run(tool, "-D", _CHAIN, "-j", self._own)
+            _run(tool, "-D", _CHAIN, "-j", self._own_chain)
         log.info(fields("firewall.legacy_opened", tool=Path(tool).name))
 
-    def _clean_former(self, tool: str, listed: Iterable[list[str]]) -> None:
+    def _delete_obsolete_rules(self, tool: str, listed: Iterable[list[str]]) -> None:
         """Delete the rules that earlier versions put into other programs' chains."""
         for row in listed:
-            if row[0] == "-A" and f"sampan:{self._own}" in row:
+            if row[0] == "-A" and f"sampan:{self._own_chain}" in row:
                 _run(tool, "-D", *row[1:])
 
 
@@ -141,9 +145,7 @@ def _classify(rule: Sequence[str]) -> ForwardRule:
     if not rule or rule[0] != "-j":
         return ForwardRule(idle=not rule)
     target = rule[1]
-    return ForwardRule(
-        jumps=target, ends=target in {"DROP", "REJECT"}, idle=target in _IDLE_TARGETS
-    )
+    return ForwardRule(jumps=target, ends=target in {"DROP", "REJECT"}, idle=target in _LOG_TARGETS)
 
 
 def _read(path: Path) -> str:
@@ -156,12 +158,12 @@ def _read(path: Path) -> str:
 
 def _run(tool: str, *arguments: str) -> str:
     """Run an iptables program and return its output. Raises OSError or SubprocessError."""
-    done = subprocess.run(
-        [tool, *(() if arguments == ("--version",) else ("-w", _WAIT_S)), *arguments],
+    result = subprocess.run(
+        [tool, *(() if arguments == ("--version",) else ("-w", _LOCK_WAIT_S)), *arguments],
         check=True,
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
-        timeout=_LIMIT_S,
+        timeout=_PROCESS_TIMEOUT_S,
     )
-    return done.stdout
+    return result.stdout

@@ -22,25 +22,25 @@ class NoFirewall(Firewall):
         DOCKER-USER remains, as it belongs to the administrator. So does a FORWARD drop policy,
         which protects the host.
         """
-        there = {family for family, name in list_tables() if name == self._table}
-        here = [
-            render_removal(family, self._table) for family in (IPV4, IPV6) if family.ip in there
+        families = {family for family, name in list_tables() if name == self._table}
+        commands = [
+            render_removal(family, self._table) for family in (IPV4, IPV6) if family.ip in families
         ]
-        if here:
-            self._nft.run("".join(here))
-        ForeignChains(self._table, iptables=False).open_for([], six=True)
-        LegacyChains(self._table, leads=False).open_for([], six=False)
+        if commands:
+            self._nft.run("".join(commands))
+        ForeignChains(self._table, iptables=False).allow_bridges([], with_ipv6=True)
+        LegacyChains(self._table, is_default_backend=False).allow_bridges([], with_ipv6=False)
 
     def has_rules_for(self, _host_ip: str) -> bool:
         return False
 
-    def close_forwarding(self, version: int) -> None: ...
+    def set_forward_policy_drop(self, version: int) -> None: ...
 
     def add_bridge(self, bridge: BridgeRules) -> None: ...
 
     def add_bridges(self, bridges: Iterable[BridgeRules]) -> None: ...
 
-    def repair(self, *, own: bool) -> None: ...
+    def repair(self, *, rewrite_tables: bool) -> None: ...
 
     def repair_unwatched(self) -> None: ...
 

@@ -26,7 +26,7 @@ from sampan.linux.sysctl import read_sysctl
 from sampan.network.model import PortRequest
 from sampan.network.ports.ruleset import ANY_ADDRESSES
 
-_KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
+_SOCKET_TYPES = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 _BACKLOG = 128
 _FIRST_UNPRIVILEGED = 1024
 _LISTEN, _BOUND = "0A", "07"  # TCP_LISTEN; an unconnected UDP socket shows TCP_CLOSE
@@ -55,7 +55,7 @@ class PortAllocated(Internal):
         return overlaps and (proto, port) == (self.proto, self.port)
 
 
-class PortTaken(Internal):
+class PortBindFailed(Internal):
     """Another program uses the port, or the address doesn't belong to this host."""
 
     def __init__(
@@ -99,20 +99,20 @@ class PortReservations:
         While another engine's daemon is down, no socket reserves the ports that its rules use.
         """
         self._offset = zlib.crc32(engine_tag.encode())  # 0 without a tag
-        self._held: dict[tuple[str, int], list[str]] = {}  # (proto, port) -> host addresses
+        self._reserved: dict[tuple[str, int], list[str]] = {}  # (proto, port) -> host addresses
         self._next = 0
 
     def reserve(self, request: PortRequest, host_ips: Sequence[str]) -> list[Reservation]:
         """Reserve the requested port, the first free port of a range, or an ephemeral port.
 
-        The port is the same on all addresses. Raises PortAllocated or PortTaken for a specific
+        The port is the same on all addresses. Raises PortAllocated or PortBindFailed for a specific
         port, and HostPortsExhausted otherwise.
         """
         if request.host_port and not request.host_port_end:
-            return self._hold_named(request.proto, host_ips, request.host_port)
+            return self._reserve_exact(request.proto, host_ips, request.host_port)
         for port in self._list_candidates(request):
-            with suppress(PortAllocated, PortTaken):
-                return self._hold(request.proto, host_ips, port)
+            with suppress(PortAllocated, PortBindFailed):
+                return self._reserve_all(request.proto, host_ips, port)
         raise HostPortsExhausted
 
     def _list_candidates(self, request: PortRequest) -> Iterator[int]:
@@ -131,54 +131,58 @@ class PortReservations:
             if not any(port in span for span in reserved):
                 yield port
 
-    def _hold_named(self, proto: str, host_ips: Sequence[str], port: int) -> list[Reservation]:
+    def _reserve_exact(self, proto: str, host_ips: Sequence[str], port: int) -> list[Reservation]:
         """Reserve the port on all addresses; if it is taken, name its listener in the error."""
         try:
-            return self._hold(proto, host_ips, port)
-        except PortTaken as failure:
+            return self._reserve_all(proto, host_ips, port)
+        except PortBindFailed as failure:
             owner = find_listener(proto, port)
-            raise PortTaken(proto, failure.host_ip, port, failure.reason, owner=owner) from failure
+            raise PortBindFailed(
+                proto, failure.host_ip, port, failure.reason, owner=owner
+            ) from failure
 
-    def _hold(self, proto: str, host_ips: Sequence[str], port: int) -> list[Reservation]:
+    def _reserve_all(self, proto: str, host_ips: Sequence[str], port: int) -> list[Reservation]:
         """Reserve the port on all of the host addresses, or on none."""
-        held: list[Reservation] = []
+        reservations: list[Reservation] = []
         with ExitStack() as undo:
             for host_ip in host_ips:
-                held.append(self._hold_one(proto, host_ip, port))
-                undo.callback(self.release, held[-1])
+                reservations.append(self._reserve_one(proto, host_ip, port))
+                undo.callback(self.release, reservations[-1])
             undo.pop_all()
-        return held
+        return reservations
 
-    def _hold_one(self, proto: str, host_ip: str, port: int) -> Reservation:
+    def _reserve_one(self, proto: str, host_ip: str, port: int) -> Reservation:
         """Reserve the port on one host address by binding a socket; raise if it is taken."""
-        six = ":" in host_ip
-        others = [other for other in self._held.get((proto, port), ()) if (":" in other) == six]
+        is_ipv6 = ":" in host_ip
+        others = [
+            other for other in self._reserved.get((proto, port), ()) if (":" in other) == is_ipv6
+        ]
         if others and (host_ip in others or ANY_ADDRESSES & {host_ip, *others}):
             raise PortAllocated(proto, host_ip, port)
         try:
-            holder = self._bind(proto, host_ip, port)
+            sock = self._bind(proto, host_ip, port)
         except OSError as error:
             reason = (error.strerror or str(error)).lower()
-            raise PortTaken(proto, host_ip, port, reason) from error
-        self._held.setdefault((proto, port), []).append(host_ip)
-        return Reservation(proto, host_ip, port, holder)
+            raise PortBindFailed(proto, host_ip, port, reason) from error
+        self._reserved.setdefault((proto, port), []).append(host_ip)
+        return Reservation(proto, host_ip, port, sock)
 
     def _bind(self, proto: str, host_ip: str, port: int) -> socket.socket | None:
         """Bind the port and return the socket; None except for TCP and UDP. Raises OSError."""
-        return bind_port(proto, host_ip, port) if proto in _KINDS else None
+        return bind_port(proto, host_ip, port) if proto in _SOCKET_TYPES else None
 
-    def lead(self, held: Reservation, address: str, port: int) -> None:
+    def set_target(self, reservation: Reservation, address: str, port: int) -> None:
         """Set the port's forwarding target. Does nothing except in a rootless engine."""
 
     def release(self, reservation: Reservation) -> None:
         if reservation.holder:
             reservation.holder.close()
         key = (reservation.proto, reservation.port)
-        addresses = self._held.get(key, [])
+        addresses = self._reserved.get(key, [])
         with suppress(ValueError):
             addresses.remove(reservation.host_ip)
         if not addresses:
-            self._held.pop(key, None)
+            self._reserved.pop(key, None)
 
 
 def bind_port(proto: str, host_ip: str, port: int) -> socket.socket:
@@ -186,37 +190,37 @@ def bind_port(proto: str, host_ip: str, port: int) -> socket.socket:
 
     The socket listens only if TIME_WAIT connections made SO_REUSEADDR necessary.
     """
-    kind = _KINDS[proto]
-    six = ":" in host_ip
-    family = socket.AF_INET6 if six else socket.AF_INET
-    holder = socket.socket(family, kind | socket.SOCK_CLOEXEC)
+    kind = _SOCKET_TYPES[proto]
+    is_ipv6 = ":" in host_ip
+    family = socket.AF_INET6 if is_ipv6 else socket.AF_INET
+    sock = socket.socket(family, kind | socket.SOCK_CLOEXEC)
     try:
-        if six:
-            holder.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        if is_ipv6:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         if kind == socket.SOCK_DGRAM:
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)  # nobody reads it
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)  # nobody reads it
         try:
-            holder.bind((host_ip, port))
+            sock.bind((host_ip, port))
         except OSError as error:
             if error.errno != errno.EADDRINUSE or kind != socket.SOCK_STREAM:
                 raise
             # SO_REUSEADDR allows binding despite TIME_WAIT connections, but then only listening
             # excludes other programs
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            holder.bind((host_ip, port))
-            holder.listen(0)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            sock.bind((host_ip, port))
+            sock.listen(0)
     except BaseException:
-        holder.close()
+        sock.close()
         raise
-    return holder
+    return sock
 
 
-def start_listening(holder: socket.socket) -> None:
+def start_listening(sock: socket.socket) -> None:
     """Let TCP clients connect to a bound port; for UDP there is nothing to do."""
-    if holder.type == socket.SOCK_STREAM:
+    if sock.type == socket.SOCK_STREAM:
         # connections that linger must not keep the next daemon from the port
-        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        holder.listen(_BACKLOG)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.listen(_BACKLOG)
 
 
 def find_listener(proto: str, port: int) -> str:

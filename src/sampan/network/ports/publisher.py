@@ -32,8 +32,8 @@ from sampan.linux.net.conntrack import delete_udp_flows_to_ports
 from sampan.network.model import PortRequest, PublishedPort
 from sampan.network.ports.firewall import Firewall
 from sampan.network.ports.portmap import (
+    PortBindFailed,
     PortReservations,
-    PortTaken,
     Reservation,
     format_host_ip,
     start_listening,
@@ -44,8 +44,8 @@ log = logging.getLogger(__name__)
 
 _HOST_IPV6 = Path("/proc/thread-self/net/if_inet6")  # missing if the kernel has no IPv6
 _LOOPBACK6 = "0" * 31 + "1 "
-_RELAYED = frozenset({"tcp", "udp"})
-_ANY_PORT = 1 << 16  # larger than any requested range
+_RELAYED_PROTOCOLS = frozenset({"tcp", "udp"})
+_EPHEMERAL_CHOICES = 1 << 16  # larger than any requested range
 
 
 class PortTarget(NamedTuple):
@@ -67,18 +67,27 @@ class Publication(Struct):
     ports: list[tuple[Reservation, int]] = field(default_factory=list)  # with container port
     target: PortTarget = field(default_factory=PortTarget)
 
-    def rules(self) -> list[PortRule]:
+    def build_rules(self) -> list[PortRule]:
         """Return the firewall rules for the ports that no relay has to carry."""
         rules = []
-        for held, container_port in self.ports:
-            address = self.target.get_address_for(held.host_ip)
-            if address and not held.relayed:
-                rules.append(PortRule(held.proto, held.host_ip, held.port, address, container_port))
+        for reservation, container_port in self.ports:
+            address = self.target.get_address_for(reservation.host_ip)
+            if address and not reservation.relayed:
+                rules.append(
+                    PortRule(
+                        reservation.proto,
+                        reservation.host_ip,
+                        reservation.port,
+                        address,
+                        container_port,
+                    )
+                )
         return rules
 
     def describe(self) -> tuple[PublishedPort, ...]:
         return tuple(
-            PublishedPort(held.proto, port, held.host_ip, held.port) for held, port in self.ports
+            PublishedPort(reservation.proto, port, reservation.host_ip, reservation.port)
+            for reservation, port in self.ports
         )
 
 
@@ -97,7 +106,7 @@ class PortPublisher:
         self._reservations = reservations or PortReservations()
         self._publications: dict[str, Publication] = {}
 
-    def target(self, container_id: str) -> PortTarget:
+    def get_target(self, container_id: str) -> PortTarget:
         """Return the addresses that the container's ports forward to. Thread-safe."""
         publication = self._publications.get(container_id)
         return publication.target if publication else PortTarget()
@@ -107,7 +116,7 @@ class PortPublisher:
 
         May be called from any thread.
         """
-        target = self.target(container_id)
+        target = self.get_target(container_id)
         return target.ipv4 if family == socket.AF_INET else target.ipv6 or target.ipv4
 
     def publish(
@@ -119,42 +128,46 @@ class PortPublisher:
     ) -> tuple[PublishedPort, ...]:
         """Reserve host ports and write rules for all `requests`, or for none.
 
-        Raises PortAllocated, PortTaken, HostPortsExhausted or Unsupported.
+        Raises PortAllocated, PortBindFailed, HostPortsExhausted or Unsupported.
         """
-        six = has_host_ipv6()
-        taken: dict[int, list[Reservation]] = {}  # by request index
+        has_ipv6 = has_host_ipv6()
+        reserved: dict[int, list[Reservation]] = {}  # by request index
         with ExitStack() as undo:
             for index in sorted(
                 range(len(requests)), key=lambda index: _count_choices(requests[index])
             ):
-                addresses = choose_host_addresses(requests[index], target, default_host_ip, six=six)
+                addresses = choose_host_addresses(
+                    requests[index], target, default_host_ip, has_ipv6=has_ipv6
+                )
                 addresses = self._select_reachable(requests[index].proto, addresses)
-                taken[index] = self._reservations.reserve(requests[index], addresses)
+                reserved[index] = self._reservations.reserve(requests[index], addresses)
                 if requests[index].relayed:
-                    taken[index] = [replace(entry, relayed=True) for entry in taken[index]]
-                for entry in taken[index]:
+                    reserved[index] = [replace(entry, relayed=True) for entry in reserved[index]]
+                for entry in reserved[index]:
                     undo.callback(self._reservations.release, entry)
-            held = [
+            bindings = [
                 (entry, request.container_port)
                 for index, request in enumerate(requests)
-                for entry in taken[index]
+                for entry in reserved[index]
             ]
-            fresh = Publication(held, target)
-            if held:
-                rules = fresh.rules()
+            publication = Publication(bindings, target)
+            if bindings:
+                rules = publication.build_rules()
                 undo.callback(
                     call_logging_errors, self._firewall.remove_ports, rules, what="undo ports"
                 )
                 self._firewall.add_ports(rules)
-                self._turn_flows(fresh)
-                self._publications.setdefault(container_id, Publication([], target)).ports += held
+                self._switch_traffic(publication)
+                self._publications.setdefault(
+                    container_id, Publication([], target)
+                ).ports += bindings
             undo.pop_all()
-        return fresh.describe()
+        return publication.describe()
 
-    def hand_over(
+    def transfer(
         self,
         source: str,
-        heir: str,
+        successor: str,
         target: PortTarget,
         requests: Sequence[PortRequest],
         default_host_ip: str,
@@ -164,29 +177,35 @@ class PortPublisher:
         Those ports switch in one transaction, and open connections keep their target. The other
         ports of `source` are withdrawn. Raises the errors of `publish`.
         """
-        before = self._publications.get(source, Publication())
-        left = list(before.ports)
+        old = self._publications.get(source, Publication())
+        remaining = list(old.ports)
         moved = Publication(target=target)
         missing = []
         for request in sorted(requests, key=_count_choices):
-            addresses = choose_host_addresses(request, target, default_host_ip, six=has_host_ipv6())
-            fits = [
+            addresses = choose_host_addresses(
+                request, target, default_host_ip, has_ipv6=has_host_ipv6()
+            )
+            matches = [
                 binding
-                for binding in left
-                if binding[0].host_ip in addresses and _serves(*binding, request)
+                for binding in remaining
+                if binding[0].host_ip in addresses and _matches_request(*binding, request)
             ]
-            fits = [fit for fit in fits if fit[0].port == fits[0][0].port]
-            left = [binding for binding in left if binding not in fits]
-            moved.ports += [(held, request.container_port) for held, _ in fits]
-            if not fits:
+            matches = [
+                candidate for candidate in matches if candidate[0].port == matches[0][0].port
+            ]
+            remaining = [binding for binding in remaining if binding not in matches]
+            moved.ports += [(reservation, request.container_port) for reservation, _ in matches]
+            if not matches:
                 missing.append(request)
-        self.publish(heir, target, missing, default_host_ip)
-        before.ports = left
-        publication = self._publications.setdefault(heir, Publication(target=target))
+        self.publish(successor, target, missing, default_host_ip)
+        old.ports = remaining
+        publication = self._publications.setdefault(successor, Publication(target=target))
         publication.ports += moved.ports
-        self._firewall.add_ports(moved.rules())
-        self._turn_flows(moved)
-        self.withdraw_ports(source, {(held.proto, held.port) for held, _ in left})
+        self._firewall.add_ports(moved.build_rules())
+        self._switch_traffic(moved)
+        self.withdraw_ports(
+            source, {(reservation.proto, reservation.port) for reservation, _ in remaining}
+        )
         return publication.describe()
 
     def _select_reachable(self, proto: str, addresses: list[str]) -> list[str]:
@@ -197,7 +216,7 @@ class PortPublisher:
         reachable = [
             address
             for address in addresses
-            if proto in _RELAYED or self._firewall.has_rules_for(address)
+            if proto in _RELAYED_PROTOCOLS or self._firewall.has_rules_for(address)
         ]
         if not reachable:
             raise Unsupported(
@@ -209,95 +228,105 @@ class PortPublisher:
         self, container_id: str, target: PortTarget, ports: Sequence[PublishedPort]
     ) -> None:
         """Adopt the ports published by a previous daemon, whose rules still work."""
-        held: list[tuple[Reservation, int]] = []
+        bindings: list[tuple[Reservation, int]] = []
         for port in ports:
             request = PortRequest(port.proto, port.container_port, port.host_ip, port.host_port)
             try:
                 entry = self._reservations.reserve(request, (port.host_ip,))[0]
-            except PortTaken as failure:  # bound while the daemon was down; our rule wins
+            except PortBindFailed as failure:  # bound while the daemon was down; our rule wins
                 log.warning(fields("port.not_reserved", reason=failure.message))
                 entry = Reservation(port.proto, port.host_ip, port.host_port, None)
-            held.append((entry, port.container_port))
-        if held:
-            self._publications[container_id] = Publication(held, target)
-            self._firewall.restore_ports(self._publications[container_id].rules())
-            self._tell_targets(self._publications[container_id])
+            bindings.append((entry, port.container_port))
+        if bindings:
+            self._publications[container_id] = Publication(bindings, target)
+            self._firewall.restore_ports(self._publications[container_id].build_rules())
+            self._set_reservation_targets(self._publications[container_id])
 
     def redirect(self, container_id: str, target: PortTarget) -> None:
         """Point the container's ports at `target`, which may be empty; revert on failure."""
         publication = self._publications.get(container_id)
         if publication is None or publication.target == target:
             return
-        former = publication.target
+        previous = publication.target
         with ExitStack() as undo:
             undo.callback(
-                call_logging_errors, self._lead, publication, former, what="undo a redirection"
+                call_logging_errors,
+                self._retarget,
+                publication,
+                previous,
+                what="undo a redirection",
             )
-            self._lead(publication, target)
+            self._retarget(publication, target)
             undo.pop_all()
 
-    def _lead(self, publication: Publication, target: PortTarget) -> None:
+    def _retarget(self, publication: Publication, target: PortTarget) -> None:
         """Redirect the published ports to a new target, and delete their tracked UDP flows."""
-        old = publication.rules()
+        old_rules = publication.build_rules()
         publication.target = target
-        fresh = publication.rules()
-        replaced = {rule.key for rule in fresh}
-        self._firewall.add_ports(fresh)
-        self._firewall.remove_ports([rule for rule in old if rule.key not in replaced])
-        self._turn_flows(publication)
+        new_rules = publication.build_rules()
+        replaced = {rule.key for rule in new_rules}
+        self._firewall.add_ports(new_rules)
+        self._firewall.remove_ports([rule for rule in old_rules if rule.key not in replaced])
+        self._switch_traffic(publication)
 
-    def _turn_flows(self, publication: Publication) -> None:
+    def _switch_traffic(self, publication: Publication) -> None:
         """Send what arrives from now on to the publication's target, after its rules changed."""
-        self._tell_targets(publication)
-        self._forget_flows(publication)
+        self._set_reservation_targets(publication)
+        self._delete_udp_flows(publication)
 
-    def _tell_targets(self, publication: Publication) -> None:
+    def _set_reservation_targets(self, publication: Publication) -> None:
         """Set each reservation's forwarding target, which only a rootless engine uses."""
         ipv4, ipv6 = publication.target
-        for held, port in publication.ports:
-            self._reservations.lead(held, (ipv6 or ipv4) if ":" in held.host_ip else ipv4, port)
+        for reservation, port in publication.ports:
+            self._reservations.set_target(
+                reservation, (ipv6 or ipv4) if ":" in reservation.host_ip else ipv4, port
+            )
 
     def withdraw_ports(self, container_id: str, ports: Collection[tuple[str, int]]) -> None:
         """Withdraw only these (protocol, host port) pairs of the container."""
         publication = self._publications.get(container_id)
         if publication is None:
             return
-        going = [port for port in publication.ports if (port[0].proto, port[0].port) in ports]
-        publication.ports = [port for port in publication.ports if port not in going]
-        self._take_down(Publication(going, publication.target))
+        removed = [port for port in publication.ports if (port[0].proto, port[0].port) in ports]
+        publication.ports = [port for port in publication.ports if port not in removed]
+        self._unpublish(Publication(removed, publication.target))
 
     def withdraw(self, container_id: str) -> None:
         """Withdraw all of the container's published ports."""
         if publication := self._publications.pop(container_id, None):
-            self._take_down(publication)
+            self._unpublish(publication)
 
-    def _take_down(self, publication: Publication) -> None:
+    def _unpublish(self, publication: Publication) -> None:
         """Remove the rules of the ports, and free them on the host."""
         try:
-            self._firewall.remove_ports(publication.rules())
-            self._forget_flows(publication)
+            self._firewall.remove_ports(publication.build_rules())
+            self._delete_udp_flows(publication)
         finally:
             for reservation, _ in publication.ports:
                 self._reservations.release(reservation)
 
-    def _forget_flows(self, publication: Publication) -> None:
+    def _delete_udp_flows(self, publication: Publication) -> None:
         """Drop the tracked UDP flows to the ports, so that the current rules apply."""
-        ports = [(held.port, ":" in held.host_ip) for held, _ in publication.ports if held.is_udp]
-        delete_udp_flows_to_ports({port for port, six in ports if not six}, socket.AF_INET)
-        delete_udp_flows_to_ports({port for port, six in ports if six}, socket.AF_INET6)
+        ports = [
+            (reservation.port, ":" in reservation.host_ip)
+            for reservation, _ in publication.ports
+            if reservation.is_udp
+        ]
+        delete_udp_flows_to_ports({port for port, is_ipv6 in ports if not is_ipv6}, socket.AF_INET)
+        delete_udp_flows_to_ports({port for port, is_ipv6 in ports if is_ipv6}, socket.AF_INET6)
 
-    def doors(self, container_id: str) -> list[tuple[socket.socket, int]]:
+    def open_relay_listeners(self, container_id: str) -> list[tuple[socket.socket, int]]:
         """Listen on the ports that need a relay; return (socket duplicate, container port)."""
         publication = self._publications.get(container_id)
-        opened: list[tuple[socket.socket, int]] = []
-        for held, container_port in publication.ports if publication else ():
-            has_door = held.relayed or self._is_relayed(held.host_ip)
-            if held.proto in _RELAYED and held.holder and has_door:
-                start_listening(held.holder)
-                door = held.holder.dup()
-                door.setblocking(False)
-                opened.append((door, container_port))
-        return opened
+        listeners: list[tuple[socket.socket, int]] = []
+        for reservation, container_port in publication.ports if publication else ():
+            needs_relay = reservation.relayed or self._is_relayed(reservation.host_ip)
+            if reservation.proto in _RELAYED_PROTOCOLS and reservation.holder and needs_relay:
+                start_listening(reservation.holder)
+                listener = reservation.holder.dup()
+                listener.setblocking(False)
+                listeners.append((listener, container_port))
+        return listeners
 
     def _is_relayed(self, host_ip: str) -> bool:
         """Return whether ports at this host address need a proxy rather than firewall rules."""
@@ -311,20 +340,22 @@ class PortPublisher:
         self._publications.clear()
 
 
-def _serves(held: Reservation, container_port: int, request: PortRequest) -> bool:
+def _matches_request(reservation: Reservation, container_port: int, request: PortRequest) -> bool:
     """Return whether a published port is the requested one, or was chosen for such a request."""
-    if held.proto != request.proto:
+    if reservation.proto != request.proto:
         return False
     if request.host_port and not request.host_port_end > request.host_port:
-        return held.port == request.host_port
-    in_range = not request.host_port or request.host_port <= held.port <= request.host_port_end
+        return reservation.port == request.host_port
+    in_range = (
+        not request.host_port or request.host_port <= reservation.port <= request.host_port_end
+    )
     return in_range and (request.is_slot or container_port == request.container_port)
 
 
 def _count_choices(request: PortRequest) -> int:
     """Return how many ports would satisfy the request, to serve narrow requests first."""
     if not request.host_port:
-        return _ANY_PORT
+        return _EPHEMERAL_CHOICES
     return max(request.host_port_end - request.host_port, 0)
 
 
@@ -337,7 +368,7 @@ def has_host_ipv6() -> bool:
 
 
 def choose_host_addresses(
-    request: PortRequest, target: PortTarget, default: str, *, six: bool = True
+    request: PortRequest, target: PortTarget, default: str, *, has_ipv6: bool = True
 ) -> list[str]:
     """Return the host addresses on which to publish a port.
 
@@ -345,17 +376,17 @@ def choose_host_addresses(
     address.
     """
     address = ip_address(request.host_ip or default)
-    chosen = str((address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address)
-    relayed = request.proto in _RELAYED
-    if not request.host_ip and chosen == IPV4.any and six and (target.ipv6 or relayed):
-        return [chosen, IPV6.any] if target.ipv4 else [IPV6.any]
-    if not target.get_address_for(chosen):
-        if ":" not in chosen:
-            raise Unsupported(f"publishing on {chosen}: the container has no IPv4 address")
+    host_ip = str((address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address)
+    relayed = request.proto in _RELAYED_PROTOCOLS
+    if not request.host_ip and host_ip == IPV4.any and has_ipv6 and (target.ipv6 or relayed):
+        return [host_ip, IPV6.any] if target.ipv4 else [IPV6.any]
+    if not target.get_address_for(host_ip):
+        if ":" not in host_ip:
+            raise Unsupported(f"publishing on {host_ip}: the container has no IPv4 address")
         if not relayed:
             raise Unsupported(
-                f"publishing {request.proto} on {format_host_ip(chosen)}:"
+                f"publishing {request.proto} on {format_host_ip(host_ip)}:"
                 " only TCP and UDP are relayed from there",
                 hint="publish on 127.0.0.1, or on another address of the host",
             )
-    return [chosen]
+    return [host_ip]

@@ -6,12 +6,13 @@ from functools import partial
 
 from sampan.network.model import PublishedPort
 from sampan.network.ports.relay_udp import UdpRelay
-from sampan.network.ports.userland_proxy import Relay
+from sampan.network.ports.userland_proxy import TcpRelay
 from sampan.network.slots import SocketSlots, count_slots
 
-# `Doors`: the listening sockets with their container ports, and a getter for the target address.
+# `RelayListeners`: the listening sockets with their container ports, and a getter for the target
+# address.
 ListenerKey = tuple[int, tuple[str, int], int]  # socket type, address, PROXY protocol version
-Doors = tuple[Iterable[tuple[socket.socket, int]], Callable[[socket.AddressFamily], str]]
+RelayListeners = tuple[Iterable[tuple[socket.socket, int]], Callable[[socket.AddressFamily], str]]
 
 
 class Relays:
@@ -21,49 +22,55 @@ class Relays:
     relays too.
     """
 
-    def __init__(self, doors: Callable[[str], Awaitable[Doors]], *, everywhere: bool) -> None:
-        self._doors = doors
-        self._everywhere = everywhere
+    def __init__(
+        self, open_listeners: Callable[[str], Awaitable[RelayListeners]], *, relays_ipv4: bool
+    ) -> None:
+        self._open_listeners = open_listeners
+        self._relays_ipv4 = relays_ipv4
         self._slots = SocketSlots(count_slots(4))  # a TCP client takes two descriptors
-        self._relays: dict[str, dict[ListenerKey, Relay | UdpRelay]] = {}
+        self._relays: dict[str, dict[ListenerKey, TcpRelay | UdpRelay]] = {}
 
     async def ensure(self, container_id: str, ports: Sequence[PublishedPort]) -> None:
         """Restart the container's relays, unless NAT rules serve all its ports."""
-        if any(self._everywhere or ":" in port.host_ip for port in ports):
+        if any(self._relays_ipv4 or ":" in port.host_ip for port in ports):
             await self.stop(container_id)
-            await self.follow(container_id, {})
+            await self.sync(container_id, {})
 
-    async def follow(self, container_id: str, told: Mapping[int, int]) -> None:
+    async def sync(self, container_id: str, proxy_protocols: Mapping[int, int]) -> None:
         """Start and stop relays to match the container's ports; unchanged relays keep running.
 
         `proxy_protocols` maps ports to PROXY protocol versions.
         """
-        doors, target = await self._doors(container_id)
-        known = self._relays.get(container_id, {})
-        relays = dict[ListenerKey, Relay | UdpRelay]()
-        for door, port in doors:
-            tells = told.get(port, 0) if door.type == socket.SOCK_STREAM else 0
-            key = (door.type, door.getsockname()[:2], tells)
-            if key in known:
-                relays[key] = known.pop(key)
-                door.close()
+        listeners, target = await self._open_listeners(container_id)
+        previous = self._relays.get(container_id, {})
+        relays = dict[ListenerKey, TcpRelay | UdpRelay]()
+        for listener, port in listeners:
+            proxy_protocol = (
+                proxy_protocols.get(port, 0) if listener.type == socket.SOCK_STREAM else 0
+            )
+            key = (listener.type, listener.getsockname()[:2], proxy_protocol)
+            if key in previous:
+                relays[key] = previous.pop(key)
+                listener.close()
                 continue
-            where = partial(target, door.family)
-            if door.type == socket.SOCK_STREAM:
-                relays[key] = Relay(door, port, where, self._slots, tells=tells)
+            get_target = partial(target, listener.family)
+            if listener.type == socket.SOCK_STREAM:
+                relays[key] = TcpRelay(
+                    listener, port, get_target, self._slots, proxy_protocol=proxy_protocol
+                )
             else:
-                relays[key] = UdpRelay(door, port, where, self._slots)
+                relays[key] = UdpRelay(listener, port, get_target, self._slots)
             relays[key].start()
         self._relays[container_id] = relays
-        for relay in known.values():
+        for relay in previous.values():
             await relay.aclose()
 
-    async def retire(self, container_id: str) -> None:
+    async def stop_accepting(self, container_id: str) -> None:
         """Stop accepting clients and close the UDP relays; TCP connections last until `stop`."""
         relays = self._relays.get(container_id, {})
         for key, relay in list(relays.items()):
-            if isinstance(relay, Relay):
-                relay.close_door()
+            if isinstance(relay, TcpRelay):
+                relay.close_listener()
             else:
                 await relays.pop(key).aclose()
 

@@ -17,60 +17,66 @@ from sampan.network.ports.firewall import Firewall
 
 log = logging.getLogger(__name__)
 
-_SETTLE_S = 0.2  # wait for the rest of a foreign change
-_SILENT_CHECK_S = 30.0
+_DEBOUNCE_S = 0.2  # wait for the rest of a foreign change
+_POLL_INTERVAL_S = 30.0
 
-Call = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
+ThreadCall = Callable[..., Awaitable[Any]]  # runs a function on the networking thread
 
 
-class RuleRepairs:
-    def __init__(self, *, table: str, watch: RulesetWatch, firewall: Firewall, call: Call) -> None:
+class RuleRepairer:
+    def __init__(
+        self, *, table: str, watch: RulesetWatch, firewall: Firewall, call: ThreadCall
+    ) -> None:
         self._table = table
         self._watch = watch
         self._firewall = firewall
         self._call = call
-        self._repair: asyncio.Task[None] | None = None
-        self._silent: asyncio.Task[None] | None = None
-        self._damaged = False  # others changed our table
-        self._rearranged = False  # others changed chains or rules of theirs
+        self._repair_task: asyncio.Task[None] | None = None
+        self._poll_task: asyncio.Task[None] | None = None
+        self._own_table_changed = False  # others changed our table
+        self._foreign_rules_changed = False  # others changed chains or rules of theirs
 
     def start(self) -> None:
         loop = asyncio.get_running_loop()
         loop.add_reader(self._watch.fileno(), self._on_change)
-        self._silent = loop.create_task(self._repair_unwatched())
+        self._poll_task = loop.create_task(self._repair_unwatched())
 
     async def aclose(self) -> None:
         """Stop watching, and wait for a running repair. The watch's socket stays open."""
         asyncio.get_running_loop().remove_reader(self._watch.fileno())
-        if self._silent:
-            self._silent.cancel()
-        tasks = [task for task in (self._repair, self._silent) if task]
+        if self._poll_task:
+            self._poll_task.cancel()
+        tasks = [task for task in (self._repair_task, self._poll_task) if task]
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _on_change(self) -> None:
         """Read the ruleset's change notifications, and start a repair if our rules may be affected."""
         change = self._watch.drain()
-        self._damaged |= change.lost_notices or self._table in change.tables
-        self._rearranged |= bool(change.structure)
-        if (self._damaged or self._rearranged) and self._repair is None:
-            self._repair = asyncio.get_running_loop().create_task(self._put_right())
+        self._own_table_changed |= change.lost_notices or self._table in change.tables
+        self._foreign_rules_changed |= bool(change.structure)
+        if (self._own_table_changed or self._foreign_rules_changed) and self._repair_task is None:
+            self._repair_task = asyncio.get_running_loop().create_task(self._run_repairs())
 
-    async def _put_right(self) -> None:
+    async def _run_repairs(self) -> None:
         """Repair the firewall after a debounce delay, until no change is pending; log failures."""
         try:
-            while self._damaged or self._rearranged:
-                await asyncio.sleep(_SETTLE_S)
-                own, self._damaged, self._rearranged = self._damaged, False, False
-                await self._call(self._firewall.repair, own=own)
+            while self._own_table_changed or self._foreign_rules_changed:
+                await asyncio.sleep(_DEBOUNCE_S)
+                rewrite_tables, self._own_table_changed, self._foreign_rules_changed = (
+                    self._own_table_changed,
+                    False,
+                    False,
+                )
+                await self._call(self._firewall.repair, rewrite_tables=rewrite_tables)
         except (OSError, SampanError):  # `_repair_unwatched` tries again
             log.exception(fields("firewall.repair_failed", table=self._table))
         finally:
-            self._repair = None
+            self._repair_task = None
 
     async def _repair_unwatched(self) -> None:
         """Periodically repair the firewall rules whose changes send no notifications."""
         while True:
-            await asyncio.sleep(_SILENT_CHECK_S)
+            await asyncio.sleep(_POLL_INTERVAL_S)
             try:
                 await self._call(self._firewall.repair_unwatched)
             except (OSError, SampanError):

@@ -34,7 +34,7 @@ from msgspec import Struct
 
 from sampan.network.ports import admission
 
-_TABLE = """
+_TABLE_TEMPLATE = """
 add table {ip} {table}
 delete table {ip} {table}
 table {ip} {table} {{
@@ -106,11 +106,11 @@ class Family(Struct, frozen=True):
     untranslated: str = ""
 
 
-_RELAYED = "".join(
+_RELAYED_IPV6_RULES = "".join(
     f"\n    ip6 {match} return" for match in ("daddr ::1", "daddr fe80::/10", "saddr fe80::/10")
 )
 IPV4 = Family("ip", "ipv4_addr", "0.0.0.0", "127.0.0.0/8", "127.0.0.1", 4)
-IPV6 = Family("ip6", "ipv6_addr", "::", "::1", "::1", 6, untranslated=_RELAYED)
+IPV6 = Family("ip6", "ipv6_addr", "::", "::1", "::1", 6, untranslated=_RELAYED_IPV6_RULES)
 ANY_ADDRESSES = frozenset({IPV4.any, IPV6.any})
 
 
@@ -160,14 +160,14 @@ class LinkRule(Struct, frozen=True):
 
 def render_table(family: Family, table: str, *, gated: bool = False) -> str:
     """Return the commands that replace the table by one with all chains and empty sets."""
-    return (_TABLE + admission.RULES if gated else _TABLE).format(
+    return (_TABLE_TEMPLATE + admission.RULES if gated else _TABLE_TEMPLATE).format(
         table=table,
         ip=family.ip,
         address=family.address,
         loopback=family.loopback,
         host=family.host,
         untranslated=family.untranslated,
-        exempt=admission.EXEMPT if gated else "",
+        exempt=admission.EXEMPT_RULE if gated else "",
     )
 
 
@@ -176,11 +176,13 @@ def render_removal(family: Family, table: str) -> str:
     return f"add table {family.ip} {table}\ndelete table {family.ip} {table}\n"
 
 
-def render_bridge_elements(family: Family, table: str, verb: str, bridge: BridgeRules) -> list[str]:
+def render_bridge_elements(
+    family: Family, table: str, action: str, bridge: BridgeRules
+) -> list[str]:
     name = f'"{bridge.name}"'
-    four = family is IPV4
-    subnet = bridge.subnet if four else bridge.subnet6
-    source = bridge.source if four else bridge.source6
+    is_ipv4 = family is IPV4
+    subnet = bridge.subnet if is_ipv4 else bridge.subnet6
+    source = bridge.source if is_ipv4 else bridge.source6
     elements = [("bridges", name)]
     if bridge.internal:
         elements.append(("internal", name))
@@ -191,36 +193,38 @@ def render_bridge_elements(family: Family, table: str, verb: str, bridge: Bridge
     if bridge.masquerade and subnet and not bridge.internal:
         elements.append(("subnets", subnet))
         if source:
-            elements.append(("sources", f"{subnet} : {source}" if verb == "add" else subnet))
+            elements.append(("sources", f"{subnet} : {source}" if action == "add" else subnet))
     if not bridge.internal:
         elements += [("trusted", f'"{interface}" . {name}') for interface in bridge.trusted]
-    return [_render_element(family, table, verb, where, what) for where, what in elements]
+    return [
+        _render_element(family, table, action, set_name, element) for set_name, element in elements
+    ]
 
 
-def render_link_element(table: str, verb: str, link: LinkRule) -> str:
+def render_link_element(table: str, action: str, link: LinkRule) -> str:
     element = f"{link.source_ip} . {link.target_ip} . {link.proto} . {link.target_port}"
-    return _render_element(get_family(link.source_ip), table, verb, "links", element)
+    return _render_element(get_family(link.source_ip), table, action, "links", element)
 
 
-def render_direct_element(table: str, verb: str, target: tuple[str, str, int]) -> str:
+def render_direct_element(table: str, action: str, target: tuple[str, str, int]) -> str:
     """Render the nft command that adds or deletes a port that trusted interfaces may reach."""
     address, proto, port = target
     return _render_element(
-        get_family(address), table, verb, "direct", f"{address} . {proto} . {port}"
+        get_family(address), table, action, "direct", f"{address} . {proto} . {port}"
     )
 
 
-def render_port_element(table: str, verb: str, rule: PortRule, *, gated: bool = False) -> str:
+def render_port_element(table: str, action: str, rule: PortRule, *, gated: bool = False) -> str:
     family = get_family(rule.host_ip)
     key = f"{rule.proto} . {rule.host_port}"
     name = "ports"
     if rule.host_ip != family.any:
         name = "addrports"
         key = f"{rule.host_ip} . {key}"
-    value = f" : {rule.target_ip} . {rule.target_port}" if verb == "add" else ""
-    gate = _render_element(family, table, verb, admission.SETS[name], key) if gated else ""
-    return _render_element(family, table, verb, name, key + value) + gate
+    value = f" : {rule.target_ip} . {rule.target_port}" if action == "add" else ""
+    gate = _render_element(family, table, action, admission.GATED_SETS[name], key) if gated else ""
+    return _render_element(family, table, action, name, key + value) + gate
 
 
-def _render_element(family: Family, table: str, verb: str, name: str, element: str) -> str:
-    return f"{verb} element {family.ip} {table} {name} {{ {element} }}\n"
+def _render_element(family: Family, table: str, action: str, name: str, element: str) -> str:
+    return f"{action} element {family.ip} {table} {name} {{ {element} }}\n"

@@ -22,15 +22,15 @@ from sampan.network.slots import SocketSlots
 
 log = logging.getLogger(__name__)
 
-CONNECT_S = 10.0
-RETRY_S = 1.0
-REFUSED_S = 5.0  # a container that has just started may not be listening yet
+CONNECT_TIMEOUT_S = 10.0
+ACCEPT_RETRY_DELAY_S = 1.0
+REFUSED_RETRY_TIMEOUT_S = 5.0  # a container that has just started may not be listening yet
 _SIGNATURE = b"\r\n\r\n\0\r\nQUIT\n"
 _VERSION_AND_COMMAND = 0x21  # 2, PROXY
 _STREAM = {4: 0x11, 6: 0x21}  # TCP over IPv4, IPv6
 
 
-class Relay:
+class TcpRelay:
     """A TCP proxy that owns the listening socket `listener`.
 
     `target` returns the container's address, or "". `proxy_protocol` is the PROXY protocol version,
@@ -39,15 +39,15 @@ class Relay:
 
     def __init__(
         self,
-        door: socket.socket,
+        listener: socket.socket,
         port: int,
         target: Callable[[], str],
         slots: SocketSlots,
         *,
-        tells: int = 0,
+        proxy_protocol: int = 0,
     ) -> None:
-        self._tells = tells
-        self._door = door
+        self._proxy_protocol = proxy_protocol
+        self._listener = listener
         self.port = port
         self._target = target
         self._slots = slots
@@ -55,33 +55,33 @@ class Relay:
         self._clients: set[asyncio.Task[None]] = set()
 
     def start(self) -> None:
-        self._loop.add_reader(self._door, self._let_in)
+        self._loop.add_reader(self._listener, self._accept)
 
-    def close_door(self) -> None:
+    def close_listener(self) -> None:
         """Close the listening socket; established connections continue."""
-        if self._door.fileno() >= 0:
-            self._loop.remove_reader(self._door)
-            self._door.close()
+        if self._listener.fileno() >= 0:
+            self._loop.remove_reader(self._listener)
+            self._listener.close()
 
     async def aclose(self) -> None:
-        self.close_door()
+        self.close_listener()
         for task in self._clients:
             task.cancel()
         await asyncio.gather(*self._clients, return_exceptions=True)
 
-    def _let_in(self) -> None:
+    def _accept(self) -> None:
         """Accept and serve one client, or pause accepting while no descriptor is free."""
-        if not self._slots.take(len(self._clients)):
-            self._loop.remove_reader(self._door)  # clients wait in the kernel's queue
-            self._slots.call_when_free(self._reopen)
+        if not self._slots.try_acquire(len(self._clients)):
+            self._loop.remove_reader(self._listener)  # clients wait in the kernel's queue
+            self._slots.call_when_free(self._resume_accepting)
             return
         try:
-            client, _ = self._door.accept()
+            client, _ = self._listener.accept()
         except OSError as error:
-            self._slots.give()
+            self._slots.release()
             if error.errno in {errno.EMFILE, errno.ENFILE}:  # the client is still waiting
-                self._loop.remove_reader(self._door)
-                self._loop.call_later(RETRY_S, self._reopen)
+                self._loop.remove_reader(self._listener)
+                self._loop.call_later(ACCEPT_RETRY_DELAY_S, self._resume_accepting)
             return
         client.setblocking(False)
         task = self._loop.create_task(self._serve(client))
@@ -91,57 +91,59 @@ class Relay:
     def _release(self, task: "asyncio.Task[None]") -> None:
         """Forget a finished client's task, and release its slot."""
         self._clients.discard(task)
-        self._slots.give()
+        self._slots.release()
 
-    def _reopen(self) -> None:
+    def _resume_accepting(self) -> None:
         """Resume accepting clients, unless the listening socket is closed."""
-        if self._door.fileno() >= 0:
+        if self._listener.fileno() >= 0:
             self.start()
 
     async def _serve(self, client: socket.socket) -> None:
         """Proxy one client to the container, then close both connections; log failures."""
-        near = End()
-        far = End()
-        near.other = far
-        far.other = near
+        downstream = RelayPeer()
+        upstream = RelayPeer()
+        downstream.other = upstream
+        upstream.other = downstream
         try:
-            async with asyncio.timeout(CONNECT_S):
-                await self._connect(far)
-            if self._tells and far.transport:
-                far.transport.write(render_header(self._tells, client))
-            await self._loop.connect_accepted_socket(lambda: near, client)
-            await near.closed
-            await far.closed
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                await self._connect(upstream)
+            if self._proxy_protocol and upstream.transport:
+                upstream.transport.write(render_proxy_header(self._proxy_protocol, client))
+            await self._loop.connect_accepted_socket(lambda: downstream, client)
+            await downstream.closed
+            await upstream.closed
         except (OSError, TimeoutError) as error:
             log.debug(fields("relay.failed", port=self.port, reason=error or "timeout"))
         finally:
-            for end in (near, far):
-                end.abort()
+            for peer in (downstream, upstream):
+                peer.abort()
             client.close()
 
-    async def _connect(self, far: "End") -> None:
-        """Connect to the container, retrying for REFUSED_S: the client is already accepted."""
-        end = self._loop.time() + REFUSED_S
+    async def _connect(self, upstream: "RelayPeer") -> None:
+        """Connect to the container, retrying for REFUSED_RETRY_TIMEOUT_S: the client is already
+        accepted.
+        """
+        deadline = self._loop.time() + REFUSED_RETRY_TIMEOUT_S
         while True:
             try:
-                await self._loop.create_connection(lambda: far, self._target(), self.port)
+                await self._loop.create_connection(lambda: upstream, self._target(), self.port)
             except ConnectionRefusedError:
-                if self._loop.time() > end:
+                if self._loop.time() > deadline:
                     raise
                 await asyncio.sleep(0.1)
             else:
                 return
 
 
-class End(asyncio.Protocol):
+class RelayPeer(asyncio.Protocol):
     """One side of a proxied connection; forwards data to the other side with backpressure."""
 
-    other: "End"
+    other: "RelayPeer"
 
     def __init__(self) -> None:
         self.closed = asyncio.get_running_loop().create_future()
         self.transport: asyncio.Transport | None = None
-        self.finished = False  # EOF was received
+        self.got_eof = False  # EOF was received
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
@@ -157,10 +159,10 @@ class End(asyncio.Protocol):
 
     def eof_received(self) -> bool:
         """Pass the end of input on, and stay open while the other side may still answer."""
-        self.finished = True
+        self.got_eof = True
         if self.other.transport:
             self.other.transport.write_eof()
-        return not self.other.finished
+        return not self.other.got_eof
 
     def pause_writing(self) -> None:
         if self.other.transport:
@@ -181,14 +183,14 @@ class End(asyncio.Protocol):
             self.transport.abort()
 
 
-def render_header(version: int, client: socket.socket) -> bytes:
+def render_proxy_header(version: int, client: socket.socket) -> bytes:
     """Return the PROXY protocol's header, of version 1 or 2, for an accepted connection."""
     source, source_port, *_ = client.getpeername()
     target, target_port, *_ = client.getsockname()
-    source_ip, other = (ip_address(text.partition("%")[0]) for text in (source, target))
+    source_ip, target_ip = (ip_address(text.partition("%")[0]) for text in (source, target))
     if version == 1:
         kind = f"TCP{source_ip.version}"
-        return f"PROXY {kind} {source_ip} {other} {source_port} {target_port}\r\n".encode()
-    body = source_ip.packed + other.packed + struct.pack(">HH", source_port, target_port)
-    head = struct.pack(">BBH", _VERSION_AND_COMMAND, _STREAM[source_ip.version], len(body))
-    return _SIGNATURE + head + body
+        return f"PROXY {kind} {source_ip} {target_ip} {source_port} {target_port}\r\n".encode()
+    body = source_ip.packed + target_ip.packed + struct.pack(">HH", source_port, target_port)
+    header = struct.pack(">BBH", _VERSION_AND_COMMAND, _STREAM[source_ip.version], len(body))
+    return _SIGNATURE + header + body

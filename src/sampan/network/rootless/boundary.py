@@ -14,19 +14,19 @@ from sampan.linux.namespaces import open_netns, switch_netns
 from sampan.linux.net.netlink import Netlink
 from sampan.linux.net.rtmessages import set_up
 from sampan.network.bridge import sandbox
-from sampan.network.rootless.keeper_link import KeptPorts
+from sampan.network.rootless.keeper_link import RootlessPortReservations
 
 
-class Boundary:
+class RootlessNamespaces:
     """Access to both namespaces. Create it in the host's; `host` is for the networking thread."""
 
     def __init__(self, netns: Path) -> None:
         self._netns = netns
-        self._inside = ThreadPoolExecutor(1, "sandboxes", initializer=self.enter)
+        self._sandbox_thread = ThreadPoolExecutor(1, "sandboxes", initializer=self.enter)
         self.host = Netlink()
         self._routes = Netlink()
-        self._asking = threading.Lock()
-        self.ports = KeptPorts(netns)
+        self._routes_lock = threading.Lock()
+        self.ports = RootlessPortReservations(netns)
 
     def enter(self) -> None:
         """Move the calling thread into the engine's namespace permanently."""
@@ -38,20 +38,22 @@ class Boundary:
         self, path: Path, family: socket.AddressFamily, kind: socket.SocketKind
     ) -> socket.socket:
         """Return a non-blocking socket in a sandbox, to a thread in the host's namespace."""
-        return self._inside.submit(sandbox.open_socket, path, family, kind).result()
+        return self._sandbox_thread.submit(sandbox.open_socket, path, family, kind).result()
 
-    def close(self, *, end: bool) -> None:
+    def close(self, *, stop_keeper: bool) -> None:
         """Disconnect from the keeper; `stop_keeper` also closes all ports and egress."""
-        self.ports.close(end=end)
-        self._inside.shutdown()
+        self.ports.close(stop_keeper=stop_keeper)
+        self._sandbox_thread.shutdown()
         self.host.close()
         self._routes.close()
 
     def find_host_address(self) -> str:
         """Return the host's IPv4 address on its default route, or "". Thread-safe."""
-        with self._asking:
-            ways = [
-                way.index for way in self._routes.list_routes() if way.destination.prefixlen == 0
+        with self._routes_lock:
+            indexes = [
+                route.index
+                for route in self._routes.list_routes()
+                if route.destination.prefixlen == 0
             ]
-            addresses = self._routes.list_addresses(ways[0], version=4) if ways else []
+            addresses = self._routes.list_addresses(indexes[0], version=4) if indexes else []
         return str(addresses[0][1].ip) if addresses else ""

@@ -33,7 +33,7 @@ from sampan.linux import libc
 from sampan.linux.namespaces import open_netns
 from sampan.network.ports.portmap import bind_port, start_listening
 from sampan.network.ports.relay_udp import UdpRelay
-from sampan.network.ports.userland_proxy import Relay
+from sampan.network.ports.userland_proxy import TcpRelay
 from sampan.network.rootless.uplink import Uplink
 from sampan.network.slots import SocketSlots, count_slots
 
@@ -45,26 +45,26 @@ PortKey = tuple[str, str, int]  # protocol, host address, host port
 class _Port:
     """A bound port of the host; it accepts clients once it has a target."""
 
-    def __init__(self, door: socket.socket) -> None:
-        self._door = door
+    def __init__(self, listener: socket.socket) -> None:
+        self._listener = listener
         self._address = ""
-        self._relay: Relay | UdpRelay | None = None
+        self._relay: TcpRelay | UdpRelay | None = None
 
-    def lead(self, address: str, port: int, slots: SocketSlots) -> None:
+    def set_target(self, address: str, port: int, slots: SocketSlots) -> None:
         """Forward new clients to this address and port; the first call starts listening."""
         self._address = address
         if self._relay is None:
-            start_listening(self._door)
-            self._door.setblocking(False)
-            kind = Relay if self._door.type == socket.SOCK_STREAM else UdpRelay
-            self._relay = kind(self._door, port, lambda: self._address, slots)
+            start_listening(self._listener)
+            self._listener.setblocking(False)
+            relay_class = TcpRelay if self._listener.type == socket.SOCK_STREAM else UdpRelay
+            self._relay = relay_class(self._listener, port, lambda: self._address, slots)
             self._relay.start()
         self._relay.port = port
 
     async def aclose(self) -> None:
         if self._relay is not None:
             await self._relay.aclose()
-        self._door.close()
+        self._listener.close()
 
 
 class Keeper:
@@ -78,44 +78,46 @@ class Keeper:
     async def serve(self, listener: socket.socket) -> None:
         """Keep the uplink running and answer one daemon after the other, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._uplink.keep())
+            tasks.create_task(self._uplink.supervise())
             while True:
                 daemon, _ = await self._loop.sock_accept(listener)
-                held: set[PortKey] = set()
+                requested_ports: set[PortKey] = set()
                 with daemon, suppress(ConnectionError):
                     while message := await self._loop.sock_recv(daemon, MESSAGE_BYTES):
-                        answer = await self._answer(json.loads(message), held)
-                        await self._loop.sock_sendall(daemon, json.dumps(answer).encode())
+                        response = await self._handle_request(json.loads(message), requested_ports)
+                        await self._loop.sock_sendall(daemon, json.dumps(response).encode())
 
-    async def _answer(self, request: list[object], held: set[PortKey]) -> list[object]:
+    async def _handle_request(
+        self, request: list[object], requested_ports: set[PortKey]
+    ) -> list[object]:
         """Handle one request, and update the connection's `requested_ports`."""
         match request:
             case ["hello"]:
-                await self._uplink.settled.wait()
+                await self._uplink.status_known.wait()
                 return [os.getpid(), self._uplink.problem]
             case ["hold", str(proto), str(host_ip), int(port)]:
-                held.add((proto, host_ip, port))
-                return [await self._hold((proto, host_ip, port))]
+                requested_ports.add((proto, host_ip, port))
+                return [await self._bind((proto, host_ip, port))]
             case ["lead", str(proto), str(host_ip), int(port), str(address), int(target_port)]:
                 if forwarded := self._ports.get((proto, host_ip, port)):
-                    forwarded.lead(address, target_port, self._slots)
+                    forwarded.set_target(address, target_port, self._slots)
             case ["release", str(proto), str(host_ip), int(port)]:
-                held.discard((proto, host_ip, port))
+                requested_ports.discard((proto, host_ip, port))
                 if forwarded := self._ports.pop((proto, host_ip, port), None):
                     await forwarded.aclose()
             case ["sweep"]:
-                for key in self._ports.keys() - held:
+                for key in self._ports.keys() - requested_ports:
                     await self._ports.pop(key).aclose()
         return []
 
-    async def _hold(self, key: PortKey) -> int:
+    async def _bind(self, key: PortKey) -> int:
         """Bind the port on the host, unless it is held; return the errno of a failure, or 0."""
         if key not in self._ports:
             try:
-                door = await self._loop.run_in_executor(self._host_thread, bind_port, *key)
+                listener = await self._loop.run_in_executor(self._host_thread, bind_port, *key)
             except OSError as error:
                 return error.errno or 1
-            self._ports[key] = _Port(door)
+            self._ports[key] = _Port(listener)
         return 0
 
 

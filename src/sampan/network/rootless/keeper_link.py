@@ -25,19 +25,19 @@ from sampan.network.rootless.keeper import MESSAGE_BYTES, PortKey
 
 log = logging.getLogger(__name__)
 
-START_S = 30.0  # the first answer waits for the uplink
-ANSWER_S = 10.0
-RETRY_S = 1.0
-END_S = 5.0
+START_TIMEOUT_S = 30.0  # the first answer waits for the uplink
+RESPONSE_TIMEOUT_S = 10.0
+RETRY_DELAY_S = 1.0
+STOP_TIMEOUT_S = 5.0
 
 
-class KeptPorts(PortReservations):
+class RootlessPortReservations(PortReservations):
     """Host ports that the keeper binds and proxies. Create it in the host's network namespace."""
 
     def __init__(self, netns: Path) -> None:
         super().__init__()
         self._netns = netns
-        self._socket = netns.with_name("keeper.sock")
+        self._socket_path = netns.with_name("keeper.sock")
         self._targets: dict[PortKey, tuple[str, int] | None] = {}
         self._lock = threading.Lock()
         self._connected = threading.Event()
@@ -48,9 +48,9 @@ class KeptPorts(PortReservations):
         self._problem = ""
         threading.Thread(target=self._keep_connected, name="keeper", daemon=True).start()
 
-    def await_keeper(self) -> str:
+    def wait_for_keeper(self) -> str:
         """Wait for the keeper; return why containers have no egress, or "". Raises Unavailable."""
-        if not self._connected.wait(START_S):
+        if not self._connected.wait(START_TIMEOUT_S):
             log_file = self._netns.with_name("keeper.log")
             raise Unavailable("the port keeper process doesn't respond", hint=f"see {log_file}")
         return self._problem
@@ -58,31 +58,31 @@ class KeptPorts(PortReservations):
     def _bind(self, proto: str, host_ip: str, port: int) -> None:
         if proto not in {"tcp", "udp"}:
             raise Unsupported(f"a rootless engine publishes TCP and UDP, not {proto}")
-        self.await_keeper()
+        self.wait_for_keeper()
         with self._lock:
-            if number := self._ask("hold", proto, host_ip, port)[0]:
-                raise OSError(number, os.strerror(number))
+            if code := self._request("hold", proto, host_ip, port)[0]:
+                raise OSError(code, os.strerror(code))
             self._targets[proto, host_ip, port] = None
 
-    def lead(self, held: Reservation, address: str, port: int) -> None:
-        key = (held.proto, held.host_ip, held.port)
+    def set_target(self, reservation: Reservation, address: str, port: int) -> None:
+        key = (reservation.proto, reservation.host_ip, reservation.port)
         with self._lock, suppress(OSError):  # `_connect` replays it to the next keeper
             self._targets[key] = (address, port)
-            self._ask("lead", *key, address, port)
+            self._request("lead", *key, address, port)
 
     def release(self, reservation: Reservation) -> None:
         super().release(reservation)
         key = (reservation.proto, reservation.host_ip, reservation.port)
         with self._lock, suppress(OSError):
             self._targets.pop(key, None)
-            self._ask("release", *key)
+            self._request("release", *key)
 
-    def sweep(self) -> None:
+    def release_orphans(self) -> None:
         """Release the ports that an earlier daemon had and this one hasn't asked for."""
         with self._lock, suppress(OSError):
-            self._ask("sweep")
+            self._request("sweep")
 
-    def close(self, *, end: bool) -> None:
+    def close(self, *, stop_keeper: bool) -> None:
         """Disconnect, so that later releases change nothing; optionally stop the keeper."""
         self._closed.set()
         with self._lock:
@@ -90,28 +90,28 @@ class KeptPorts(PortReservations):
                 return
             self._channel.close()
             self._channel = None
-            if end:
+            if stop_keeper:
                 self._signal(signal.SIGTERM)
-                select.select([self._pidfd], [], [], END_S)
-                self._socket.unlink(missing_ok=True)
+                select.select([self._pidfd], [], [], STOP_TIMEOUT_S)
+                self._socket_path.unlink(missing_ok=True)
 
-    def _ask(self, *request: object) -> list[Any]:  # Any: JSON
+    def _request(self, *request: object) -> list[Any]:  # Any: JSON
         """Send a request and return its response; kill a keeper that fails. Raises OSError."""
         if self._channel is None:
             raise ConnectionResetError("the port keeper process is being replaced")
         try:
             self._channel.send(json.dumps(request).encode())
-            answer: list[Any] = json.loads(self._channel.recv(MESSAGE_BYTES))
+            response: list[Any] = json.loads(self._channel.recv(MESSAGE_BYTES))
         except (OSError, ValueError) as error:
             self._channel.close()
             self._channel = None
             self._signal(signal.SIGKILL)
             raise ConnectionResetError("the port keeper process doesn't respond") from error
-        return answer
+        return response
 
-    def _signal(self, number: int) -> None:
+    def _signal(self, signum: int) -> None:
         with suppress(OSError):
-            libc.pidfd_send_signal(self._pidfd, number)
+            libc.pidfd_send_signal(self._pidfd, signum)
 
     # --- the thread --------------------------------------------------------------------------
 
@@ -124,13 +124,13 @@ class KeptPorts(PortReservations):
                         return
                     self._connect()
                 self._connected.set()
-                ending = select.poll()
-                ending.register(self._pidfd, select.POLLIN)
-                ending.poll()
+                exit_poll = select.poll()
+                exit_poll.register(self._pidfd, select.POLLIN)
+                exit_poll.poll()
             self._connected.clear()
             if self._child is not None:
                 self._child.poll()
-            if not self._closed.wait(RETRY_S):
+            if not self._closed.wait(RETRY_DELAY_S):
                 log.warning(fields("keeper ended, starting another"))
 
     def _connect(self) -> None:
@@ -141,28 +141,28 @@ class KeptPorts(PortReservations):
             os.close(self._pidfd)
             self._pidfd = -1
         self._channel = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self._channel.settimeout(START_S)
-        if self._channel.connect_ex(str(self._socket)):
-            self._start()
-            self._channel.connect(str(self._socket))
-        pid, self._problem = self._ask("hello")
+        self._channel.settimeout(START_TIMEOUT_S)
+        if self._channel.connect_ex(str(self._socket_path)):
+            self._spawn()
+            self._channel.connect(str(self._socket_path))
+        pid, self._problem = self._request("hello")
         self._pidfd = libc.pidfd_open(pid)
-        self._channel.settimeout(ANSWER_S)
+        self._channel.settimeout(RESPONSE_TIMEOUT_S)
         for key, target in self._targets.items():
-            if number := self._ask("hold", *key)[0]:
-                log.warning(fields("port.not_reserved", port=key[2], reason=os.strerror(number)))
+            if code := self._request("hold", *key)[0]:
+                log.warning(fields("port.not_reserved", port=key[2], reason=os.strerror(code)))
             elif target:
-                self._ask("lead", *key, *target)
+                self._request("lead", *key, *target)
 
-    def _start(self) -> None:
+    def _spawn(self) -> None:
         """Create the keeper's socket and spawn the keeper in a new session; truncates its log."""
-        self._socket.unlink(missing_ok=True)
+        self._socket_path.unlink(missing_ok=True)
         with (
             socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener,
             self._netns.with_name("keeper.log").open("wb") as output,
         ):
-            listener.bind(str(self._socket))
-            self._socket.chmod(0o600)
+            listener.bind(str(self._socket_path))
+            self._socket_path.chmod(0o600)
             listener.listen()
             module = f"{__package__}.keeper"
             self._child = subprocess.Popen(

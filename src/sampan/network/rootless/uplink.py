@@ -16,9 +16,9 @@ from sampan.lib import needs
 from sampan.linux import libc
 from sampan.linux.net.netlink import Netlink
 
-RETRY_S = 1.0
-LONGEST_RETRY_S = 30.0
-START_S = 10.0
+RETRY_DELAY_S = 1.0
+MAX_RETRY_DELAY_S = 30.0
+START_TIMEOUT_S = 10.0
 TUN = Path("/dev/net/tun")
 # The addresses are from 192.0.0.0/24, which is for single links (RFC 6890): the usual 10.0.2.0/24
 # would hide the network of many virtual machines.
@@ -31,7 +31,7 @@ _ARGUMENTS = {
 }
 
 Process = subprocess.Popen[bytes]
-OnHost = Callable[[Callable[[], Process]], Awaitable[Process]]  # calls in the host's namespace
+RunOnHost = Callable[[Callable[[], Process]], Awaitable[Process]]  # calls in the host's namespace
 
 
 class Uplink:
@@ -40,47 +40,47 @@ class Uplink:
     Once `status_known` is set, `problem` is the failure, or "".
     """
 
-    def __init__(self, netns: Path, on_host: OnHost) -> None:
+    def __init__(self, netns: Path, on_host: RunOnHost) -> None:
         self._netns = netns
         self._on_host = on_host
-        self.settled = asyncio.Event()
+        self.status_known = asyncio.Event()
         self.problem = ""
 
-    async def keep(self) -> None:
+    async def supervise(self) -> None:
         """Run the first program that works, and restart it when it exits, until cancelled."""
-        delay_s = RETRY_S
+        delay_s = RETRY_DELAY_S
         while True:
             failed = []
             for name in filter(shutil.which, _ARGUMENTS):
                 failed.append(f"{name} failed")
                 if await self._run(name):
-                    delay_s = RETRY_S
+                    delay_s = RETRY_DELAY_S
                     break
             else:
-                self.problem = _explain(failed)
-                self.settled.set()
+                self.problem = _explain_failure(failed)
+                self.status_known.set()
             await asyncio.sleep(delay_s)
-            delay_s = min(delay_s * 2, LONGEST_RETRY_S)
+            delay_s = min(delay_s * 2, MAX_RETRY_DELAY_S)
 
     async def _run(self, name: str) -> bool:
         """Run a program until it exits; return False, killing it, if no default route appears."""
-        words = [
+        args = [
             str(self._netns) if argument == "NETNS" else argument
             for argument in _ARGUMENTS[name].split()
         ]
         setpriv = needs.SETPRIV.find()
-        tied = [setpriv, "--pdeathsig", "KILL"] if setpriv else []
-        process = await self._on_host(lambda: subprocess.Popen([*tied, name, *words]))
+        wrapper = [setpriv, "--pdeathsig", "KILL"] if setpriv else []
+        process = await self._on_host(lambda: subprocess.Popen([*wrapper, name, *args]))
         loop = asyncio.get_running_loop()
-        ended = asyncio.Event()
+        exited = asyncio.Event()
         pidfd = libc.pidfd_open(process.pid)
-        loop.add_reader(pidfd, ended.set)
+        loop.add_reader(pidfd, exited.set)
         try:
-            if not await _await_route(ended):
+            if not await _wait_for_route(exited):
                 return False
             self.problem = ""
-            self.settled.set()
-            await ended.wait()
+            self.status_known.set()
+            await exited.wait()
             return True
         finally:
             loop.remove_reader(pidfd)
@@ -89,18 +89,18 @@ class Uplink:
             process.wait()
 
 
-async def _await_route(ended: asyncio.Event) -> bool:
+async def _wait_for_route(exited: asyncio.Event) -> bool:
     """Wait for a default route in this namespace; return False if the program exits or hangs."""
     with suppress(TimeoutError), Netlink() as netlink:
-        async with asyncio.timeout(START_S):
-            while not ended.is_set():
+        async with asyncio.timeout(START_TIMEOUT_S):
+            while not exited.is_set():
                 if any(route.destination.prefixlen == 0 for route in netlink.list_routes()):
                     return True
                 await asyncio.sleep(0.01)
     return False
 
 
-def _explain(failed: list[str]) -> str:
+def _explain_failure(failed: list[str]) -> str:
     """Return why there is no egress, given these failures."""
     if not failed:
         return f"neither pasta nor slirp4netns is installed; {needs.UPLINK.hint()}"

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from sampan.errors import AlreadyExists, InvalidArgument, Unsupported
 from sampan.lib.go import gotime
 from sampan.network.model import OPTION_ENABLE_IPV6
-from sampan.network.options import parse_truth
+from sampan.network.options import parse_bool_option
 from sampan.swarm.allocator.addresses import count_addresses, warn_of_crowded
 from sampan.swarm.allocator.subnets import allocate_network
 from sampan.swarm.control import network_details, views
@@ -164,7 +164,7 @@ def _refuse_unsupported(request: NetworkCreate) -> None:
 def _wants_ipv6(request: NetworkCreate) -> bool:
     """Return whether IPv6 is asked for, by the flag or by the option that stack files use."""
     said = (request.Options or {}).get(OPTION_ENABLE_IPV6, "")
-    return bool(request.EnableIPv6) or bool(said and parse_truth(OPTION_ENABLE_IPV6, said))
+    return bool(request.EnableIPv6) or bool(said and parse_bool_option(OPTION_ENABLE_IPV6, said))
 
 
 def view_network(

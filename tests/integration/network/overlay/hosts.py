@@ -79,7 +79,7 @@ class Swarm:
         own = {"node_address": f"{host.ingress}/24"}
         states = tuple(replace(state, **own) if state.ingress else state for state in networks)
         topology = Topology(host.vtep, 4789, states, self.mesh)
-        return await host.service.apply(topology, thorough=thorough)
+        return await host.service.apply(topology, force=thorough)
 
     async def tell(self, *networks, thorough=False):
         for host in self.hosts:

@@ -50,7 +50,7 @@ async def test_the_mesh_answers_on_every_host(swarm, backends):
 
 async def test_a_host_that_falls_silent_is_avoided_until_it_answers(swarm, backends, monkeypatch):
     """Nobody tells the others: they find out by themselves."""
-    monkeypatch.setattr(probes, "PERIOD_S", 0.03)
+    monkeypatch.setattr(probes, "PROBE_INTERVAL_S", 0.03)
     idle = swarm.hosts[2]
     lost = swarm.hosts[1].vtep
     parts = idle.service._parts
@@ -60,9 +60,11 @@ async def test_a_host_that_falls_silent_is_avoided_until_it_answers(swarm, backe
         await idle.service._call(parts.overlays.avoid, silent)
         await told.put(silent)
 
-    inside = partial(idle.service._call, parts.mesh.enter)
-    watch = probes.NodeWatch(nodes=parts.overlays.other_nodes, inside=inside, tell=tell)
-    watch._silence.note([lost], {lost})  # it has been heard
+    inside = partial(idle.service._call, parts.mesh.run_in_sandbox)
+    watch = probes.NodeProber(
+        nodes=parts.overlays.list_other_nodes_by_vtep, run_in_sandbox=inside, on_change=tell
+    )
+    watch._detector.record_round([lost], {lost})  # it has been heard
     watching = asyncio.ensure_future(watch.run())
     try:
         assert await told.get() == frozenset()
@@ -101,7 +103,7 @@ async def test_a_restart_of_the_daemon_interrupts_nothing(swarm, backends):
     assert ask_four_times(idle, backends) == EVENLY
     await near.restart(backends[0])
     outlets = await near.service.get("docker_gwbridge")
-    assert set(await near.service.containers_on(outlets.id)) == {backends[0].id, INGRESS_SANDBOX}
+    assert set(await near.service.list_endpoints(outlets.id)) == {backends[0].id, INGRESS_SANDBOX}
     assert ask_four_times(near, backends) == EVENLY
 
 

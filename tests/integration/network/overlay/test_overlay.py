@@ -160,7 +160,7 @@ async def test_networks_go_with_their_last_user(swarm, front):
 async def test_encrypted_networks_are_encrypted_or_none(swarm):
     """`scripts/stock-debian` runs it on a kernel that has WireGuard."""
     near, far, _ = swarm.hosts
-    keys = {host.vtep: await host.service.encryption_key() for host in swarm.hosts}
+    keys = {host.vtep: await host.service.ensure_encryption_key() for host in swarm.hosts}
     six = {SHELL: "fd00:77::13", FAR: "fd00:77::12"}
     peers = tuple(replace(peer, address6=six.get(peer.address, "")) for peer in swarm.front.peers)
     state = replace(swarm.front, options={"encrypted": ""}, keys=keys, peers=peers)
@@ -199,7 +199,7 @@ async def test_what_others_took_from_the_tunnel_is_put_back(swarm, front):
             [rtmessages.delete_link(index)],
         ):
             netlink.execute(*damage)
-            assert await swarm.apply(near, swarm.front, thorough=True) == []
+            assert await swarm.apply(near, swarm.front, force=True) == []
             known = rtneigh.list_neighbours(netlink, netlink.get_link("ox1001").index)
             assert known == {FAR: "02:42:0a:4d:01:0c"}
     shell.reaches(far)

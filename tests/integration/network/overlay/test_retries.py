@@ -47,6 +47,6 @@ async def test_the_mesh_around_a_silent_node(swarm, near, monkeypatch):
         return apply(*arguments, **options)
 
     monkeypatch.setattr(Mesh, "apply", fail_twice)
-    await near.service._applier._avoid(frozenset({swarm.hosts[1].vtep}))
-    await wait_until(lambda: near.service._overlays.late_s is None)
+    await near.service._applier._avoid_nodes(frozenset({swarm.hosts[1].vtep}))
+    await wait_until(lambda: near.service._overlays.deferred_delay_s is None)
     assert tries == [True, True, False]

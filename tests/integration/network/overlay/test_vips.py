@@ -11,8 +11,8 @@ from sampan.linux.net.nfmessages import commit
 from sampan.linux.net.rtmessages import NetlinkError
 from sampan.network.overlay import vips
 from sampan.network.overlay.model import OverlayService
-from sampan.network.overlay.vip_rules import make_changes, make_removal, make_whole_table
-from sampan.network.overlay.vips import Served, VirtualAddresses
+from sampan.network.overlay.vip_rules import make_changes, make_full_table, make_removal
+from sampan.network.overlay.vips import NetworkVips, VirtualAddresses
 
 VNI = 4097
 WEB = OverlayService("web", ("www",), "10.0.1.2", ("10.0.1.3", "10.0.1.4"))
@@ -52,7 +52,7 @@ def listed():
 
 
 def test_connections_take_turns(reached):
-    commit(make_whole_table(VNI, [WEB, OverlayService("idle", (), "10.0.1.9")], start=1))
+    commit(make_full_table(VNI, [WEB, OverlayService("idle", (), "10.0.1.9")], start=1))
     assert [reached("10.0.1.2") for _ in range(3)] == ["10.0.1.4", "10.0.1.3", "10.0.1.4"]
     with pytest.raises(ConnectionRefusedError):
         reached("10.0.1.9")
@@ -66,43 +66,43 @@ def test_ipv6_addresses_take_turns_beside_ipv4(host, reached):
     six = OverlayService("web", (), "10.0.1.2", ("10.0.1.3",), "fd00::2", ("fd00::3", "fd00::4"))
     idle = OverlayService("idle", (), "10.0.1.9", (), "fd00::9")
     host.add_addresses("lo", "fd00::1/64", "fd00::3/64", "fd00::4/64")
-    commit(make_whole_table(VNI, [six, idle], six=True))
+    commit(make_full_table(VNI, [six, idle], with_ipv6=True))
     assert [reached("fd00::2") for _ in range(3)] == ["fd00::3", "fd00::4", "fd00::3"]
     with pytest.raises(ConnectionRefusedError):
         reached("fd00::9")
     fewer = replace(six, backends6=("fd00::4",))
-    commit(make_changes(VNI, [six, idle], [fewer, idle], six=True))
+    commit(make_changes(VNI, [six, idle], [fewer, idle], with_ipv6=True))
     assert reached("fd00::2") == "fd00::4"
     delete_udp_flows_to_address("fd00::2")
-    commit(make_removal(VNI, six=True))
+    commit(make_removal(VNI, with_ipv6=True))
     assert list_tables() == set()
 
 
 @pytest.mark.parametrize("new", [[], [WEB], [LONE], [NONE], [ROUND_ROBIN]])
 @pytest.mark.parametrize("old", [[], [WEB], [LONE], [NONE], [ROUND_ROBIN]])
 def test_a_change_leads_to_the_same_table_and_costs_what_has_changed(sandbox, old, new):
-    commit(make_whole_table(VNI, [*OTHERS, *old]))
+    commit(make_full_table(VNI, [*OTHERS, *old]))
     change = make_changes(VNI, [*OTHERS, *old], [*new, *OTHERS])
     assert len(change) == len(make_changes(VNI, old, new))
     commit(change)
     changed = listed()
-    commit(make_whole_table(VNI, [*OTHERS, *new]))
+    commit(make_full_table(VNI, [*OTHERS, *new]))
     assert changed == listed()
 
 
 def test_more_backends_than_a_message_holds(reached):
     many = tuple(f"10.0.{high}.{low}" for high in range(1, 12) for low in range(2, 252))
-    commit(make_whole_table(VNI, [OverlayService("web", (), "10.0.1.1", many)]))
+    commit(make_full_table(VNI, [OverlayService("web", (), "10.0.1.1", many)]))
     assert [reached("10.0.1.1") for _ in range(2)] == ["10.0.1.2", "10.0.1.3"]
 
 
 def test_a_container_has_tables_that_the_library_cant_read(sandbox, reached):
     add_unreadable_set()
     addresses = VirtualAddresses()
-    addresses.set("n", Served(VNI, (WEB,)), {})
-    addresses.enter("c", sandbox, "n")
+    addresses.update("n", NetworkVips(VNI, (WEB,)), {})
+    addresses.join("c", sandbox, "n")
     assert reached("10.0.1.2") in WEB.backends
-    addresses.set("n", Served(VNI, (LONE,)), {"c": sandbox})
+    addresses.update("n", NetworkVips(VNI, (LONE,)), {"c": sandbox})
     assert reached("10.0.1.2") == "10.0.1.3"
     addresses.leave("c", sandbox, "n")
     assert reached("10.0.1.2") == "10.0.1.2"
@@ -114,13 +114,13 @@ def test_what_couldnt_be_written_is_written_the_next_time(sandbox, reached, monk
         raise NetlinkError(12, "no memory")
 
     addresses = VirtualAddresses()
-    served = Served(VNI, (LONE,))
+    served = NetworkVips(VNI, (LONE,))
     with monkeypatch.context() as patched:
         patched.setattr(vips, "commit", refuse)
-        addresses.set("n", served, {"c": sandbox})
+        addresses.update("n", served, {"c": sandbox})
         addresses.adopt_existing("c", sandbox, "n")  # nor does it keep a daemon from starting
     assert reached("10.0.1.2") == "10.0.1.2"
-    addresses.set("n", served, {"c": sandbox})
+    addresses.update("n", served, {"c": sandbox})
     assert reached("10.0.1.2") == "10.0.1.3"
     addresses.close()
 
@@ -129,32 +129,32 @@ def test_many_sandboxes_have_a_rest_in_which_backends_come_but_dont_go(tmp_path,
     """Not the kernel's part: what is written, and when."""
     written = []
     monkeypatch.setattr(
-        vips.Channels, "commit", lambda _, channel, path, changes: written.append(channel)
+        vips.NetfilterSockets, "commit", lambda _, channel, path, changes: written.append(channel)
     )
-    monkeypatch.setattr(vips, "REST", 1e9)  # as if writing took long
+    monkeypatch.setattr(vips, "COOLDOWN_FACTOR", 1e9)  # as if writing took long
     addresses = VirtualAddresses()
-    many = {f"c{number}": tmp_path for number in range(vips.FEW + 1)}
+    many = {f"c{number}": tmp_path for number in range(vips.MAX_IMMEDIATE_SANDBOXES + 1)}
 
     def tell(*backends):
         written.clear()
-        addresses.set("n", Served(VNI, (replace(WEB, backends=backends),)), many)
+        addresses.update("n", NetworkVips(VNI, (replace(WEB, backends=backends),)), many)
         return len(written)
 
     assert tell("10.0.1.3", "10.0.1.4") == len(many)
-    assert addresses.late_s is None
+    assert addresses.deferred_delay_s is None
     assert tell("10.0.1.3", "10.0.1.4", "10.0.1.5") == 0
-    assert addresses.late_s > 0
-    addresses.enter("new", tmp_path, "n")  # knows all at once
+    assert addresses.deferred_delay_s > 0
+    addresses.join("new", tmp_path, "n")  # knows all at once
     assert written == ["new"]
     written.clear()
-    for network_id in addresses.late():
-        addresses.catch_up(network_id, many)
+    for network_id in addresses.list_deferred():
+        addresses.apply_deferred(network_id, many)
     assert len(written) == len(many)
-    assert addresses.late_s is None
+    assert addresses.deferred_delay_s is None
     assert tell("10.0.1.3", "10.0.1.4", "10.0.1.5", "10.0.1.6") == 0
     assert tell("10.0.1.6") == len(many), "nobody is led to those that go"
     assert tell("10.0.1.6", "10.0.1.7") == 0
     many.clear()  # who lacked something has left
     assert tell("10.0.1.6", "10.0.1.7") == 0
-    assert addresses.late_s is None
+    assert addresses.deferred_delay_s is None
     addresses.close()

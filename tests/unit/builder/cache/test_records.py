@@ -128,7 +128,7 @@ async def test_tidying_drops_what_leads_nowhere(cache, images, database, record)
     images.remove(made.id)
     cache.remove_dangling()
     assert len(cache.list_entries()) == 1
-    assert len(documents.all()) == 3  # the other entry and its two places
+    assert len(documents.list_all()) == 3  # the other entry and its two places
 
 
 async def test_a_layer_is_found_on_any_base_as_long_as_its_step_is_there(store, cache, images):

@@ -9,7 +9,7 @@ from sampan.daemon.tasks import attachments as module
 from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.errors import NotFound
 from sampan.network.model import NoSuchNetwork
-from sampan.network.overlay.attacher import NoPlace, OverlayAddress
+from sampan.network.overlay.attacher import AddressPending, OverlayAddress
 from sampan.swarm.attachments import AttachmentWanted
 from sampan.swarm.model import Task, TaskAttachment
 from sampan.wire.services import AttachedContainer, TaskSpec
@@ -104,5 +104,5 @@ async def test_failures(node, monkeypatch):
     monkeypatch.setattr(module, "ATTACH_TIMEOUT_S", 0)
     with pytest.raises(NoSuchNetwork, match="network nosuch not found"):
         await node.attacher.attach("nosuch", "c1", ())
-    with pytest.raises(NoPlace, match="waiting for a swarm manager"):
+    with pytest.raises(AddressPending, match="waiting for a swarm manager"):
         await node.attacher.attach("app", "c1", ())

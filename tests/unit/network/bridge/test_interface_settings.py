@@ -3,7 +3,7 @@ import pytest
 from sampan.errors import InvalidArgument
 from sampan.network.bridge.interface_settings import (
     is_ipv6_disabled,
-    is_ipv6_off,
+    is_ipv6_disabled_on_endpoint,
     list_interface_sysctls,
 )
 from sampan.network.model import OPTION_SYSCTLS
@@ -41,8 +41,8 @@ def test_what_is_no_setting_of_an_interface_is_refused(text):
 
 
 def test_ipv6_that_is_switched_off():
-    assert is_ipv6_off(options("net.ipv6.conf.IFNAME.disable_ipv6=1"))
-    assert not is_ipv6_off(options("net.ipv6.conf.IFNAME.disable_ipv6=0"))
-    assert not is_ipv6_off({})
+    assert is_ipv6_disabled_on_endpoint(options("net.ipv6.conf.IFNAME.disable_ipv6=1"))
+    assert not is_ipv6_disabled_on_endpoint(options("net.ipv6.conf.IFNAME.disable_ipv6=0"))
+    assert not is_ipv6_disabled_on_endpoint({})
     assert is_ipv6_disabled({"net.ipv6.conf.all.disable_ipv6": "1"})
     assert not is_ipv6_disabled({"net.ipv6.conf.all.disable_ipv6": "0", "net.ipv4.ip_forward": "1"})

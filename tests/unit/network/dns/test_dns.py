@@ -3,10 +3,10 @@ import struct
 import pytest
 
 from sampan.network.dns import dns
-from sampan.network.dns.table import NameTable, View
+from sampan.network.dns.table import DnsView, NameTable
 from sampan.network.model import SandboxEndpoint
 
-VIEW = View({"n1": "net"})
+VIEW = DnsView({"n1": "net"})
 
 
 def query(name, kind=dns.A, flags=0x0100, questions=1):
@@ -18,11 +18,13 @@ def query(name, kind=dns.A, flags=0x0100, questions=1):
 def answered(packet, view=VIEW):
     names = NameTable()
     names.add(SandboxEndpoint("e1", "n1", "net", ipv4="10.0.0.2", dns_names=("web", "www")))
-    return dns.answer(packet, dns.parse_question(packet), names, view)
+    return dns.resolve_locally(packet, dns.parse_question(packet), names, view)
 
 
 def test_host_has_names_but_containers_come_first():
-    view = View({"n1": "net"}, hosts={"host.docker.internal": ("10.0.0.1", "fd00::1"), "web": ()})
+    view = DnsView(
+        {"n1": "net"}, hosts={"host.docker.internal": ("10.0.0.1", "fd00::1"), "web": ()}
+    )
     response = answered(query("Host.Docker.Internal"), view)
     assert response.endswith(b"\0\4\x0a\0\0\1")
     assert answered(query("host.docker.internal", dns.AAAA), view).endswith(b"\0" * 13 + b"\1")
@@ -32,7 +34,7 @@ def test_host_has_names_but_containers_come_first():
 def test_servers_that_give_up_are_known():
     packet = query("x")
     question = dns.parse_question(packet)
-    codes = {code: dns.reply(packet, question, code=code) for code in (0, 2, 3, 5)}
+    codes = {code: dns.build_response(packet, question, code=code) for code in (0, 2, 3, 5)}
     assert [code for code, response in codes.items() if dns.is_failure(response)] == [2, 5]
     assert dns.is_failure(b"")
 
@@ -66,7 +68,7 @@ def test_known_name_without_such_an_address_is_answered_empty():
 
 def test_unknown_names_go_outside_or_dont_exist():
     assert answered(query("nosuch")) is None
-    response = answered(query("nosuch"), View({"n1": "net"}, forwards=False))
+    response = answered(query("nosuch"), DnsView({"n1": "net"}, forwards=False))
     assert response[3] & 15 == dns.NXDOMAIN
 
 
@@ -86,7 +88,7 @@ def test_a_datagram_has_as_many_addresses_as_fit(offered, kind, count):
         packet = packet[:11] + b"\1" + packet[12:] + struct.pack(">BHHIH", 0, 41, offered, 0, 0)
     question = dns.parse_question(packet)
     records = [(kind, bytes(4 if kind == dns.A else 16))] * 100
-    cut = dns.truncate(dns.reply(packet, question, code=0, records=records), question)
+    cut = dns.truncate(dns.build_response(packet, question, code=0, records=records), question)
     flags = 0x8180 | (0x0200 if count < 100 else 0)
     assert struct.unpack_from(">HHHHH", cut, 2) == (flags, 1, count, 0, bool(offered))
     rest = cut[question.end + count * (12 + len(records[0][1])) :]

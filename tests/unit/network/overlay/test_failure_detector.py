@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from sampan.network.overlay.failure_detector import (
-    MISSED,
-    MORE,
-    Silence,
+    INITIAL_GRACE_PROBES,
+    MAX_MISSED_PROBES,
+    FailureDetector,
     exclude_nodes,
     list_other_nodes,
 )
@@ -19,7 +19,7 @@ from sampan.network.overlay.model import (
     OverlayState,
     Topology,
 )
-from sampan.network.overlay.probes import NodeWatch, make_echo_request
+from sampan.network.overlay.probes import NodeProber, make_echo_request
 from simulation.virtual import run
 
 
@@ -57,26 +57,26 @@ def test_nothing_leads_to_a_silent_node_that_can_still_be_asked():
 @pytest.mark.parametrize(
     ("rounds", "is_silent"),
     [
-        (("+" + "-" * (MISSED - 1)) * 2, False),
-        ("+" + "-" * MISSED, True),
-        ("+" + "-" * MISSED + "+", False),
+        (("+" + "-" * (MAX_MISSED_PROBES - 1)) * 2, False),
+        ("+" + "-" * MAX_MISSED_PROBES, True),
+        ("+" + "-" * MAX_MISSED_PROBES + "+", False),
         # never heard: it may just have joined, or was lost before this daemon started
-        ("-" * (MISSED + MORE - 1), False),
-        ("-" * (MISSED + MORE), True),
+        ("-" * (MAX_MISSED_PROBES + INITIAL_GRACE_PROBES - 1), False),
+        ("-" * (MAX_MISSED_PROBES + INITIAL_GRACE_PROBES), True),
     ],
 )
 def test_silence_is_many_lost_answers_in_a_row(rounds, is_silent):
-    silence = Silence()
+    silence = FailureDetector()
     for answer in rounds:
-        silence.note(["b"], {"b"} if answer == "+" else set())
-    assert silence.silent == ({"b"} if is_silent else set())
-    silence.keep([])  # it has left the swarm
-    assert not silence.silent
+        silence.record_round(["b"], {"b"} if answer == "+" else set())
+    assert silence.unreachable == ({"b"} if is_silent else set())
+    silence.retain([])  # it has left the swarm
+    assert not silence.unreachable
 
 
 def test_a_large_swarm_is_asked_in_turns():
     nodes = {f"end{number}": f"10.0.{number // 250}.{number % 250}" for number in range(150)}
-    watch = NodeWatch(nodes=lambda: nodes, inside=None, tell=None)
+    watch = NodeProber(nodes=lambda: nodes, run_in_sandbox=None, on_change=None)
     turns = [watch._choose_next(nodes) for _ in range(3)]
     assert max(map(len, turns)) < len(nodes)
     assert {**turns[0], **turns[1], **turns[2]} == nodes
@@ -100,13 +100,17 @@ def test_who_can_not_be_asked_any_more_is_not_silent():
         heard.append(silent)
 
     async def scenario(watch):
-        for _ in range(MISSED + MORE):
-            watch._silence.note(nodes, set())
+        for _ in range(MAX_MISSED_PROBES + INITIAL_GRACE_PROBES):
+            watch._detector.record_round(nodes, set())
         with pytest.raises(TimeoutError):
             async with asyncio.timeout(3):
                 await watch.run()
 
     for known in ({}, nodes):
-        run(scenario(NodeWatch(nodes=lambda known=known: known, inside=refused, tell=tell)))
+        run(
+            scenario(
+                NodeProber(nodes=lambda known=known: known, run_in_sandbox=refused, on_change=tell)
+            )
+        )
         assert heard == [{"b"}, set()]
         heard.clear()

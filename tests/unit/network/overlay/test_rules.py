@@ -2,11 +2,11 @@
 
 import pytest
 
-from sampan.network.dns.table import NameTable, View
+from sampan.network.dns.table import DnsView, NameTable
 from sampan.network.overlay.model import MeshPort, OverlayName, OverlayService, OverlayState
 from sampan.network.overlay.names import build_names
 from sampan.network.overlay.return_routes import derive_mark, render_return_rules
-from sampan.network.overlay.rules import IngressFacts, render_mesh_table
+from sampan.network.overlay.rules import IngressInfo, render_mesh_table
 
 WEB = OverlayService("web", ("www",), "10.0.1.2", ("10.0.1.3", "10.0.1.4"))
 
@@ -33,7 +33,7 @@ def test_ports_of_the_mesh():
 def test_a_port_that_keeps_its_clients_addresses():
     ports = [MeshPort("tcp", 8080, 80, ("10.0.0.5",), keeps_source=True)]
     text = render_mesh_table(
-        "eth0", ports, around=IngressFacts(("10.0.0.0/24", "172.18.0.0/16"), 1450)
+        "eth0", ports, ingress=IngressInfo(("10.0.0.0/24", "172.18.0.0/16"), 1450)
     )
     assert rules(text, "leave") == [
         (
@@ -88,11 +88,11 @@ STATE = OverlayState(
 def test_names(name, expected):
     table = NameTable()
     table.set_swarm_names("n", *build_names(STATE))
-    resolved = table.resolve(View({"n": "front"}), name)
+    resolved = table.resolve(DnsView({"n": "front"}), name)
     assert {endpoint.ipv4 for endpoint in resolved} == expected
-    assert table.resolve(View({"other": "front"}), name) == ()
+    assert table.resolve(DnsView({"other": "front"}), name) == ()
     table.drop_swarm_names("n")
-    assert table.resolve(View({"n": "front"}), name) == ()
+    assert table.resolve(DnsView({"n": "front"}), name) == ()
 
 
 @pytest.mark.parametrize(
@@ -102,4 +102,4 @@ def test_names(name, expected):
 def test_reverse(address, name):
     table = NameTable()
     table.set_swarm_names("n", *build_names(STATE))
-    assert table.reverse(View({"n": "front"}), address) == name
+    assert table.resolve_reverse(DnsView({"n": "front"}), address) == name

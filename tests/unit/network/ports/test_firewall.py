@@ -1,4 +1,4 @@
-from sampan.network.ports.firewall import Linking
+from sampan.network.ports.firewall import ContainerLinkRules
 from sampan.network.ports.ruleset import LinkRule
 
 ONE = LinkRule("tcp", "172.17.0.2", "172.17.0.3", 80)
@@ -18,7 +18,7 @@ class Firewall:
 
 def test_ports_are_open_while_both_containers_run():
     firewall = Firewall()
-    linking = Linking(firewall)
+    linking = ContainerLinkRules(firewall)
     linking.allow("web", "db", [ONE])
     linking.allow("web", "db", [TWO])  # it came back with another address
     assert firewall.open == {TWO}

@@ -2,9 +2,9 @@ import pytest
 
 from sampan.network.ports.forward_order import (
     ForwardRule,
-    is_closing,
-    place_in_iptables,
-    place_in_other,
+    drops_by_default,
+    find_iptables_position,
+    find_native_position,
 )
 
 RULE = ForwardRule()
@@ -25,7 +25,7 @@ NEIGHBOUR = ForwardRule("sampan_1")
     ],
 )
 def test_a_chain_closes_by_its_policy_or_by_a_last_word(rows, policy, closing):
-    assert is_closing(rows, policy) is closing
+    assert drops_by_default(rows, policy) is closing
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_a_chain_closes_by_its_policy_or_by_a_last_word(rows, policy, closing):
     ],
 )
 def test_in_iptables_ours_follows_the_administrators_chain(rows, index):
-    assert place_in_iptables(rows, "sampan") == index
+    assert find_iptables_position(rows, "sampan") == index
 
 
 @pytest.mark.parametrize(
@@ -56,4 +56,4 @@ def test_in_iptables_ours_follows_the_administrators_chain(rows, index):
     ],
 )
 def test_elsewhere_ours_comes_after_every_rule_but_the_last_word(rows, index):
-    assert place_in_other(rows, "sampan") == index
+    assert find_native_position(rows, "sampan") == index

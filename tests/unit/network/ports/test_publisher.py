@@ -28,7 +28,7 @@ def test_a_port_is_published_where_it_can_be_reached(target, host_ip, default, e
 
 def test_ipv6_where_the_host_speaks_it_and_somebody_carries_it():
     plain = PortRequest("tcp", 80)
-    assert choose_host_addresses(plain, BOTH, "0.0.0.0", six=False) == ["0.0.0.0"]
+    assert choose_host_addresses(plain, BOTH, "0.0.0.0", has_ipv6=False) == ["0.0.0.0"]
     assert choose_host_addresses(PortRequest("udp", 80), FOUR, "0.0.0.0") == ["0.0.0.0", "::"]
     assert choose_host_addresses(PortRequest("sctp", 80), FOUR, "0.0.0.0") == ["0.0.0.0"]
 

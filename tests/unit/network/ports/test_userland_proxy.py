@@ -8,7 +8,7 @@ import pytest
 
 from sampan.network.ports import relay_udp
 from sampan.network.ports.relay_udp import UdpRelay
-from sampan.network.ports.userland_proxy import Relay
+from sampan.network.ports.userland_proxy import TcpRelay
 from sampan.network.slots import SocketSlots
 
 MANY = b"0123456789abcdef" * (1 << 18)
@@ -29,7 +29,7 @@ async def relayed(serve, *, slots=8, target="127.0.0.1"):
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
     entry = door(socket.SOCK_STREAM)
-    relay = Relay(entry, port, lambda: target, SocketSlots(slots))
+    relay = TcpRelay(entry, port, lambda: target, SocketSlots(slots))
     relay.start()
     try:
         async with asyncio.timeout(60):
@@ -86,7 +86,7 @@ async def test_clients_above_the_limit_wait_for_a_slot(monkeypatch):
 
 def test_one_user_leaves_slots_for_the_others():
     slots = SocketSlots(8)
-    assert [sum(slots.take(held) for held in range(8)) for _ in range(3)] == [4, 2, 1]
+    assert [sum(slots.try_acquire(held) for held in range(8)) for _ in range(3)] == [4, 2, 1]
 
 
 async def test_client_waits_until_the_container_listens():
@@ -94,7 +94,7 @@ async def test_client_waits_until_the_container_listens():
         free.bind(("127.0.0.1", 0))
         port = free.getsockname()[1]
     entry = door(socket.SOCK_STREAM)
-    relay = Relay(entry, port, lambda: "127.0.0.1", SocketSlots(8))
+    relay = TcpRelay(entry, port, lambda: "127.0.0.1", SocketSlots(8))
     relay.start()
     async with asyncio.timeout(60):
         reader, writer = await asyncio.open_connection("::1", entry.getsockname()[1])
@@ -107,7 +107,7 @@ async def test_client_waits_until_the_container_listens():
 
 
 async def test_a_container_that_refuses_or_isnt_there_ends_the_connection(monkeypatch):
-    monkeypatch.setattr("sampan.network.ports.userland_proxy.REFUSED_S", 0)
+    monkeypatch.setattr("sampan.network.ports.userland_proxy.REFUSED_RETRY_TIMEOUT_S", 0)
     for target in ("127.0.0.2", ""):
         async with relayed(echo, target=target) as port:
             reader, writer = await asyncio.open_connection("::1", port)
@@ -146,7 +146,7 @@ async def ask_by_packet(address, text):
 
 
 async def test_packets_find_their_way_back_and_idle_clients_make_room(monkeypatch):
-    monkeypatch.setattr(relay_udp, "IDLE_S", 0.2)
+    monkeypatch.setattr(relay_udp, "IDLE_TIMEOUT_S", 0.2)
     loop = asyncio.get_running_loop()
     server, _ = await loop.create_datagram_endpoint(Shout, ("127.0.0.1", 0))
     entry = door(socket.SOCK_DGRAM)
@@ -160,4 +160,4 @@ async def test_packets_find_their_way_back_and_idle_clients_make_room(monkeypatc
     finally:
         await relay.aclose()
         server.close()
-    assert slots.take()
+    assert slots.try_acquire()

@@ -62,7 +62,9 @@ async def plan_networks(
         if key in memberships and settings == EndpointSettings():
             continue
         if network is not None and settings != EndpointSettings():
-            await networking.check(make_endpoint_request(network.id, settings, config, host))
+            await networking.check_request(
+                make_endpoint_request(network.id, settings, config, host)
+            )
         memberships[key] = NetworkMembership(network.id if network else "", settings)
     primary = await _resolve_primary_name(networking, host.NetworkMode, memberships)
     if {HOST, NONE} & {primary, *memberships} and set(memberships) != {primary}:

@@ -66,7 +66,7 @@ class NetworkConnector(ContainerOperation, kw_only=True):
         container = self.registry.get(container_ref)
         requested = drop_reported_mac(settings or EndpointSettings())
         try:
-            network = await self.service.summon(
+            network = await self.service.get_or_attach(
                 network_ref, container.id, container.name, requested.Aliases or ()
             )
         except NoSuchNetwork:
@@ -85,7 +85,7 @@ class NetworkConnector(ContainerOperation, kw_only=True):
                     return
             _check_modes(container, network)
             request = make_endpoint_request(network.id, requested, container.config, container.host)
-            await self.service.check(request)
+            await self.service.check_request(request)
             attachment = NetworkMembership(network.id, requested)
             if container.state.pid:
                 attachment, updated = await self._join(container, network, attachment, request)
@@ -141,7 +141,7 @@ class NetworkConnector(ContainerOperation, kw_only=True):
                 await self.service.unpublish(container.id)
             await self.service.leave(container.id, network.id)
             raise
-        await self.service.settle(container.id)
+        await self.service.clear_pending(container.id)
         return joined, updated
 
     async def disconnect(
@@ -176,7 +176,7 @@ class NetworkConnector(ContainerOperation, kw_only=True):
                 network.id if network is not None and attachment.endpoint is not None else ""
             )
             if network_id:
-                await self.service.announce_leave(container.id, network_id)
+                await self.service.record_pending_leave(container.id, network_id)
             updated = await self.registry.update(
                 container.id, lambda current: record.without_network(current, name)
             )

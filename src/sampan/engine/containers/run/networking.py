@@ -118,7 +118,7 @@ class Networking(ContainerOperation, kw_only=True):
                 sees_rules=_can_change_firewall(container.host),
                 make=userns.create_netns if userns else None,
             )
-            sandbox = str(self.service.sandbox_path(container.id))
+            sandbox = str(self.service.get_sandbox_path(container.id))
         networks: dict[str, NetworkMembership] = {}
         for name, attachment in container.networks.items():
             joined = await self._join(container, name, attachment, pending_sandbox)
@@ -132,7 +132,7 @@ class Networking(ContainerOperation, kw_only=True):
                 container.id,
                 dns=pending_sandbox.dns,
                 sees_rules=pending_sandbox.sees_rules,
-                make=pending_sandbox.make,
+                factory=pending_sandbox.make,
             )
         ports = (
             ()

@@ -41,7 +41,7 @@ from sampan.lib.go import gotime
 from sampan.lib.ids import ContainerId
 from sampan.lib.log import fields
 from sampan.lib.spans import span
-from sampan.network.overlay.attacher import NoPlace
+from sampan.network.overlay.attacher import AddressPending
 from sampan.runtime.restart import RestartDecision
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.task_spec import LaunchFailed
@@ -146,7 +146,7 @@ class ContainerStarter(ContainerOperation, kw_only=True):
         container = self.registry.get(identifier)
         if self._has_pending_dependencies(identifier):  # a dependency has just exited again
             decision = RestartDecision(True, 0.0, "awaits another container")
-        elif isinstance(error, NoPlace):
+        elif isinstance(error, AddressPending):
             decision = RestartDecision(True, MANAGER_RETRY_DELAY_S, "awaits a manager of the swarm")
         else:
             attempts = 1
@@ -228,7 +228,9 @@ class ContainerStarter(ContainerOperation, kw_only=True):
         )
         change = partial(record.mark_start_failed, error=message, exit_code=code)
         updated, _ = await self.registry.update_best_effort(container.id, change)
-        is_postponed = self._has_pending_dependencies(container.id) or isinstance(error, NoPlace)
+        is_postponed = self._has_pending_dependencies(container.id) or isinstance(
+            error, AddressPending
+        )
         if by_user or not is_postponed:
             hint = client_error.hint if isinstance(client_error, SampanError) else ""
             self.events.record_failure(

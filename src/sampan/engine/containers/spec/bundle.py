@@ -152,7 +152,7 @@ class BundleWriter(ContainerOperation, kw_only=True):
             addresses=etc_files.list_addresses(container),
             links=resolved_links.hosts,
             embedded=etc_files.has_embedded_dns(container),
-            host_gateways=self.networking.service.host_gateways()
+            host_gateways=self.networking.service.list_host_gateways()
             or tuple(endpoint.gateway for endpoint in endpoints if endpoint.gateway)[:1],
         )
 

@@ -20,11 +20,11 @@ from sampan.lib.atomicfile import write_all
 from sampan.network.bridge.interface_settings import is_ipv6_disabled
 from sampan.network.dns import files
 from sampan.network.dns.host_resolver import HOST_RESOLV_CONF, read_host_resolv_conf
-from sampan.network.model import HOST, NameSettings
+from sampan.network.model import HOST, DnsDefaults
 
 HOST_HOSTS_FILE = Path("/etc/hosts")
 _KERNEL_IPV6 = Path("/proc/sys/net/ipv6")
-DEFAULT_DNS_SETTINGS = NameSettings()
+DEFAULT_DNS_SETTINGS = DnsDefaults()
 _MAX_BYTES = 1 << 20  # read limit, because the container can write these files
 
 
@@ -55,9 +55,7 @@ class EtcFilesInput(Struct, frozen=True):
 class EtcFiles:
     """Writes the three files; blocks. `names` are the daemon's DNS settings."""
 
-    def __init__(
-        self, *, paths: ContainerPaths, names: NameSettings = DEFAULT_DNS_SETTINGS
-    ) -> None:
+    def __init__(self, *, paths: ContainerPaths, names: DnsDefaults = DEFAULT_DNS_SETTINGS) -> None:
         self._paths = paths
         self._dns = names
 
@@ -102,7 +100,7 @@ class EtcFiles:
         if hosts is not None:
             old = _render_own_lines(before)
             new = _render_own_lines(after)
-            text = files.change_lines(
+            text = files.edit_lines(
                 hosts,
                 add=[line for line in new if line not in old],
                 remove=[line for line in old if line not in new],

@@ -5,7 +5,7 @@ from sampan.engine.containers.create.validate import NoHostGateway
 from sampan.engine.containers.record import NetworkMembership
 from sampan.engine.containers.spec import etc_files
 from sampan.engine.containers.spec.etc_files import EtcFiles, EtcFilesInput
-from sampan.network.model import NameSettings, SandboxEndpoint
+from sampan.network.model import DnsDefaults, SandboxEndpoint
 from sampan.wire.containers import EndpointSettings, HostSettings
 from unit.engine.containers.samples import container
 
@@ -39,7 +39,7 @@ def test_what_was_asked_for_replaces_its_part_of_it(written):
 
 def test_the_daemons_name_servers_serve_who_has_none_of_its_own(written, monkeypatch):
     monkeypatch.setattr(etc_files, "read_host_resolv_conf", lambda: RESOLV_CONF)
-    names = NameSettings(("9.9.9.9",), ("corp.test",), ("ndots:2",))
+    names = DnsDefaults(("9.9.9.9",), ("corp.test",), ("ndots:2",))
     for asked, server in ((None, "9.9.9.9"), (["1.1.1.1"], "1.1.1.1")):
         text, _ = written(HostSettings(NetworkMode="bridge", Dns=asked), names=names)
         assert text == f"nameserver {server}\nsearch corp.test\noptions ndots:2\n"
