@@ -23,7 +23,7 @@ from sampan.engine.trash.store import Trash
 from sampan.engine.trash.sweeper import TrashSweeper
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci import image_config
-from sampan.oci.digest import chain_ids, sha256_of
+from sampan.oci.digest import compute_chain_ids, sha256_of
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.reference import parse_reference
 from sampan.registry.client import Registries
@@ -122,7 +122,7 @@ class ImageEngine:
         }
 
     def layer(self, diff_ids, size_bytes):
-        chains = chain_ids(diff_ids)
+        chains = compute_chain_ids(diff_ids)
         stage = self.snapshots.stage()
         parent = chains[-2] if len(chains) > 1 else None
         self.snapshots.commit_stage(stage, chains[-1], parent, Usage(size_bytes, 1))

@@ -14,7 +14,7 @@ from msgspec import Struct
 from sampan.builder.results import ImageState
 from sampan.lib.go import gotime
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import ChainId, Digest, chain_ids
+from sampan.oci.digest import ChainId, Digest, compute_chain_ids
 from sampan.oci.image_config import History, ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.platform import Platform
 from sampan.store.images import ImageStore
@@ -51,7 +51,7 @@ class StepRecord(Struct, frozen=True, kw_only=True):
 
 def extend_chain(state: ImageState, diff_id: Digest) -> ChainId:
     """Return the chain id of `state` with one more layer."""
-    return chain_ids([*state.spec.rootfs.diff_ids, diff_id])[-1]
+    return compute_chain_ids([*state.spec.rootfs.diff_ids, diff_id])[-1]
 
 
 def store_child(

@@ -20,7 +20,7 @@ from sampan.builder.exporters import store_child
 from sampan.builder.results import ImageState
 from sampan.builder.workspace import Workspaces
 from sampan.lib.go import gotime
-from sampan.oci.digest import chain_ids
+from sampan.oci.digest import compute_chain_ids
 from sampan.oci.image_config import History, RootFS
 from sampan.store.trees.archive import is_opaque
 from sampan.store.trees.extractor import OPAQUE_XATTR
@@ -30,7 +30,7 @@ async def squash(workspaces: Workspaces, state: ImageState, *, onto: ImageState)
     """Return an image with one layer for all of `state` above `onto`; `state` if there are none."""
     base_diff_ids = onto.spec.rootfs.diff_ids
     base_entries = len(onto.spec.history)
-    chains = chain_ids(state.spec.rootfs.diff_ids)[len(base_diff_ids) :]
+    chains = compute_chain_ids(state.spec.rootfs.diff_ids)[len(base_diff_ids) :]
     if not chains:
         return state
     uppers = map(workspaces.snapshots.upper, reversed(chains))

@@ -15,45 +15,45 @@ from sampan.errors import InvalidArgument
 Digest = NewType("Digest", str)
 ChainId = NewType("ChainId", str)
 
-PREFIX = "sha256:"
+SHA256_PREFIX = "sha256:"
 
-_SHAPE = re.compile(r"[a-z0-9]+(?:[.+_-][a-z0-9]+)*:[a-zA-Z0-9=_-]+")
-_HEX = re.compile(r"[0-9a-f]{64}")
+_DIGEST_PATTERN = re.compile(r"[a-z0-9]+(?:[.+_-][a-z0-9]+)*:[a-zA-Z0-9=_-]+")
+_HEX_PATTERN = re.compile(r"[0-9a-f]{64}")
 
 
 class InvalidDigest(InvalidArgument):
     """An invalid digest; the messages match go-digest, which clients recognize."""
 
 
-class ForeignAlgorithm(InvalidDigest):
+class UnsupportedAlgorithm(InvalidDigest):
     def __init__(self) -> None:
         super().__init__("unsupported digest algorithm")
 
 
 def parse_digest(text: str) -> Digest:
-    """Validate a digest. Raises InvalidDigest, or ForeignAlgorithm if it is not SHA-256."""
-    if not _SHAPE.fullmatch(text):
+    """Validate a digest. Raises InvalidDigest, or UnsupportedAlgorithm if it is not SHA-256."""
+    if not _DIGEST_PATTERN.fullmatch(text):
         raise InvalidDigest("invalid checksum digest format")
     algorithm, _, encoded = text.partition(":")
     if algorithm != "sha256":
-        raise ForeignAlgorithm
+        raise UnsupportedAlgorithm
     if len(encoded) != 64:
         raise InvalidDigest("invalid checksum digest length")
-    if not _HEX.fullmatch(encoded):
+    if not _HEX_PATTERN.fullmatch(encoded):
         raise InvalidDigest("invalid checksum digest format")
     return Digest(text)
 
 
-def encoded(digest: str) -> str:
+def get_hex(digest: str) -> str:
     """Return the hexadecimal part of a digest."""
-    return digest.removeprefix(PREFIX)
+    return digest.removeprefix(SHA256_PREFIX)
 
 
 def sha256_of(data: bytes) -> Digest:
-    return Digest(PREFIX + hashlib.sha256(data).hexdigest())
+    return Digest(SHA256_PREFIX + hashlib.sha256(data).hexdigest())
 
 
-def chain_ids(diff_ids: Iterable[Digest]) -> list[ChainId]:
+def compute_chain_ids(diff_ids: Iterable[Digest]) -> list[ChainId]:
     """Return the chain id of each layer, base first: the first is the diff id itself."""
     chain: list[ChainId] = []
     for diff_id in diff_ids:

@@ -17,8 +17,8 @@ from sampan.oci.manifest import drop_nulls
 
 Empty = dict[str, Any]  # Go's struct{} as a map value
 
-_WORD_LISTS = ("Entrypoint", "Cmd", "Shell", "OnBuild", "Env")
-_SETS = ("ExposedPorts", "Volumes")
+_STRING_LIST_FIELDS = ("Entrypoint", "Cmd", "Shell", "OnBuild", "Env")
+_SET_FIELDS = ("ExposedPorts", "Volumes")
 
 
 class InvalidImageConfig(InvalidArgument):
@@ -125,36 +125,36 @@ def decode(data: bytes) -> ImageSpec:
     if not isinstance(document, dict):
         raise InvalidImageConfig("invalid image config: not a JSON object")
     try:
-        return msgspec.convert(_normalise_document(document), ImageSpec)
+        return msgspec.convert(_normalize_document(document), ImageSpec)
     except msgspec.ValidationError as error:
         raise InvalidImageConfig(f"invalid image config: {error}") from error
 
 
-def _normalise_document(document: dict[str, Any]) -> dict[str, Any]:
+def _normalize_document(document: dict[str, Any]) -> dict[str, Any]:
     """Return an image's config document without nulls and with old forms updated."""
-    normalised = _drop_null_values(document)
-    config = normalised.get("config")
+    normalized = _drop_null_values(document)
+    config = normalized.get("config")
     if isinstance(config, dict):
-        normalised["config"] = _normalise_config(config)
+        normalized["config"] = _normalize_config(config)
     for key in ("history", "rootfs"):
-        if isinstance(normalised.get(key), dict | list):
-            normalised[key] = drop_nulls(normalised[key])
-    return normalised
+        if isinstance(normalized.get(key), dict | list):
+            normalized[key] = drop_nulls(normalized[key])
+    return normalized
 
 
-def _normalise_config(config: dict[str, Any]) -> dict[str, Any]:
+def _normalize_config(config: dict[str, Any]) -> dict[str, Any]:
     """Return an image's `config` section without nulls, and with lone strings as lists."""
-    normalised = _drop_null_values(config)
-    for key in _WORD_LISTS:
-        if isinstance(normalised.get(key), str):  # Docker 1.0-era images use a single string
-            normalised[key] = [normalised[key]]
-    for key in _SETS:
-        if isinstance(normalised.get(key), dict):
-            normalised[key] = {name: value or {} for name, value in normalised[key].items()}
+    normalized = _drop_null_values(config)
+    for key in _STRING_LIST_FIELDS:
+        if isinstance(normalized.get(key), str):  # Docker 1.0-era images use a single string
+            normalized[key] = [normalized[key]]
+    for key in _SET_FIELDS:
+        if isinstance(normalized.get(key), dict):
+            normalized[key] = {name: value or {} for name, value in normalized[key].items()}
     for key in ("Labels", "Healthcheck"):
-        if isinstance(normalised.get(key), dict):
-            normalised[key] = _drop_null_values(normalised[key])
-    return normalised
+        if isinstance(normalized.get(key), dict):
+            normalized[key] = _drop_null_values(normalized[key])
+    return normalized
 
 
 def _drop_null_values(document: dict[str, Any]) -> dict[str, Any]:

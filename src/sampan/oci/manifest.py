@@ -11,7 +11,7 @@ import msgspec
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import ForeignAlgorithm, InvalidDigest, parse_digest
+from sampan.oci.digest import InvalidDigest, UnsupportedAlgorithm, parse_digest
 
 
 class InvalidManifest(InvalidArgument):
@@ -46,36 +46,38 @@ def encode(document: Manifest | Index) -> bytes:
 
 
 def parse_manifest(
-    data: bytes, media_type: str | None = None, *, skip_foreign: bool = False
+    data: bytes, media_type: str | None = None, *, skip_unsupported: bool = False
 ) -> Manifest | Index:
     """Decode a manifest or index from a registry or OCI layout.
 
     `media_type` comes from the descriptor or Content-Type, and must not contradict the document.
-    `skip_foreign` omits index entries with unsupported digest algorithms, for callers that need
+    `skip_unsupported` omits index entries with unsupported digest algorithms, for callers that need
     only one image. Raises InvalidManifest, or Unsupported for schema 1.
     """
-    document = _document(data)
-    kind = _kind(document, media_type)
-    if skip_foreign and kind is Index and isinstance(document["manifests"], list):
-        document["manifests"] = [entry for entry in document["manifests"] if not _is_foreign(entry)]
+    document = _decode_object(data)
+    document_type = _detect_type(document, media_type)
+    if skip_unsupported and document_type is Index and isinstance(document["manifests"], list):
+        document["manifests"] = [
+            entry for entry in document["manifests"] if not _has_unsupported_digest(entry)
+        ]
     try:
-        return msgspec.convert(drop_nulls(document), kind)
+        return msgspec.convert(drop_nulls(document), document_type)
     except msgspec.ValidationError as error:
         raise InvalidManifest(f"invalid manifest: {error}") from error
 
 
-def _is_foreign(entry: Any) -> bool:
+def _has_unsupported_digest(entry: Any) -> bool:
     """Return whether the descriptor's digest uses an unsupported algorithm."""
     try:
         parse_digest(entry["digest"])
-    except ForeignAlgorithm:
+    except UnsupportedAlgorithm:
         return True
     except (InvalidDigest, TypeError, KeyError):
         return False  # decoding reports the error
     return False
 
 
-def _document(data: bytes) -> dict[str, Any]:
+def _decode_object(data: bytes) -> dict[str, Any]:
     """Decode a manifest's bytes as a JSON object, or raise InvalidManifest."""
     try:
         document = msgspec.json.decode(data)
@@ -86,21 +88,21 @@ def _document(data: bytes) -> dict[str, Any]:
     return document
 
 
-def _kind(document: dict[str, Any], said: str | None) -> type[Manifest] | type[Index]:
+def _detect_type(document: dict[str, Any], served_type: str | None) -> type[Manifest] | type[Index]:
     """Return whether the document is a Manifest or an Index, checking its media types.
 
     Raises InvalidManifest for a contradiction, and Unsupported for schema 1.
     """
-    inside = document.get("mediaType")
-    known = mediatypes.INDEXES | mediatypes.MANIFESTS | mediatypes.SCHEMA1
-    declared = said if said in known else inside
+    embedded_type = document.get("mediaType")
+    known_types = mediatypes.INDEXES | mediatypes.MANIFESTS | mediatypes.SCHEMA1
+    declared = served_type if served_type in known_types else embedded_type
     if document.get("schemaVersion") == 1 or declared in mediatypes.SCHEMA1:
         raise Unsupported(
             "image manifest schema 1 is not supported",
             hint="push the image again with a current tool",
         )
-    if inside in known and declared != inside:
-        raise InvalidManifest(f"manifest says it is {inside}, but was served as {declared}")
+    if embedded_type in known_types and declared != embedded_type:
+        raise InvalidManifest(f"manifest says it is {embedded_type}, but was served as {declared}")
     is_index = "manifests" in document
     if is_index and ("layers" in document or "config" in document):
         raise InvalidManifest("invalid manifest: both an index and an image")

@@ -23,8 +23,8 @@ MANIFESTS = frozenset({OCI_MANIFEST, DOCKER_MANIFEST})
 SCHEMA1 = frozenset({DOCKER_SCHEMA1, DOCKER_SCHEMA1_SIGNED})
 CONFIGS = frozenset({OCI_CONFIG, DOCKER_CONFIG})
 # Config media types written by old registries and tools, which Docker still accepts.
-OLD_CONFIGS = frozenset({"application/octet-stream", "application/json", "text/html", ""})
-PLAIN_LAYERS = frozenset({OCI_LAYER, DOCKER_LAYER})
+LEGACY_CONFIGS = frozenset({"application/octet-stream", "application/json", "text/html", ""})
+UNCOMPRESSED_LAYERS = frozenset({OCI_LAYER, DOCKER_LAYER})
 
 # The Accept header of a pull, in the order that Docker sends.
 ACCEPTED = (DOCKER_MANIFEST, DOCKER_INDEX, OCI_INDEX, OCI_MANIFEST)

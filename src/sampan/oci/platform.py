@@ -44,8 +44,8 @@ _ARCHITECTURES = {
     "mips64le": ("mips64le", ""),
     "loong64": ("loong64", ""),
 }
-_SYSTEMS = frozenset({"linux", "windows", "darwin", "freebsd"})
-_COMPONENT = re.compile(r"[a-z0-9_.-]+")
+_OPERATING_SYSTEMS = frozenset({"linux", "windows", "darwin", "freebsd"})
+_COMPONENT_PATTERN = re.compile(r"[a-z0-9_.-]+")
 _ARM_VARIANTS = ("v8", "v7", "v6", "v5")
 
 
@@ -61,10 +61,10 @@ class _HasManifests(Protocol):
 class PlatformMismatch(NotFound):
     """The image is for another platform; tools match this message and then pull."""
 
-    def __init__(self, name: str, *, wanted: Platform, actual: Platform) -> None:
+    def __init__(self, name: str, *, requested: Platform, actual: Platform) -> None:
         super().__init__(
             f"image with reference {name} was found but its platform ({actual}) does not match "
-            f"the specified platform ({wanted})"
+            f"the specified platform ({requested})"
         )
 
 
@@ -74,12 +74,12 @@ def host_platform() -> Platform:
     return Platform(os="linux", architecture=architecture, variant=variant)
 
 
-def normalise(platform: Platform) -> Platform:
+def normalize_platform(platform: Platform) -> Platform:
     """Return a platform's normal form: x86_64 is amd64, arm64/v8 is arm64, arm is arm/v7."""
-    architecture, implied = _ARCHITECTURES.get(
+    architecture, default_variant = _ARCHITECTURES.get(
         platform.architecture.lower(), (platform.architecture.lower(), "")
     )
-    variant = platform.variant or implied
+    variant = platform.variant or default_variant
     if architecture == "arm64" and variant in {"8", "v8"}:
         variant = ""
     if architecture == "arm":
@@ -100,34 +100,34 @@ def parse_platform(text: str) -> Platform:
     Raises InvalidArgument.
     """
     parts = text.lower().split("/")
-    if not all(_COMPONENT.fullmatch(part) for part in parts) or len(parts) > 3:
+    if not all(_COMPONENT_PATTERN.fullmatch(part) for part in parts) or len(parts) > 3:
         raise InvalidArgument(f'"{text}": cannot parse platform specifier: invalid argument')
     parts[0] = "darwin" if parts[0] == "macos" else parts[0]
     if len(parts) == 1:
         return _parse_single(parts[0])
     variant = parts[2] if len(parts) == 3 else ""
-    return normalise(Platform(os=parts[0], architecture=parts[1], variant=variant))
+    return normalize_platform(Platform(os=parts[0], architecture=parts[1], variant=variant))
 
 
-def _parse_single(word: str) -> Platform:
+def _parse_single(name: str) -> Platform:
     """Parse a lone operating system or architecture, and fill in the rest by default."""
     host = host_platform()
-    if word in _SYSTEMS:
-        return Platform(os=word, architecture=host.architecture, variant=host.variant)
-    if word in _ARCHITECTURES:
-        return normalise(Platform(os="linux", architecture=word))
-    raise InvalidArgument(f'"{word}": unknown operating system or architecture: invalid argument')
+    if name in _OPERATING_SYSTEMS:
+        return Platform(os=name, architecture=host.architecture, variant=host.variant)
+    if name in _ARCHITECTURES:
+        return normalize_platform(Platform(os="linux", architecture=name))
+    raise InvalidArgument(f'"{name}": unknown operating system or architecture: invalid argument')
 
 
-def select(index: _HasManifests, platform: Platform) -> Descriptor:
+def select_manifest(index: _HasManifests, platform: Platform) -> Descriptor:
     """Return the index entry that best matches a platform, else one without a platform.
 
     Raises PlatformMissing. Attestations (platform unknown/unknown) never match.
     """
     entries = [(_read_platform(entry), entry) for entry in index.manifests]
-    for wanted in _list_compatible(normalise(platform)):
+    for candidate in _list_compatible(normalize_platform(platform)):
         for offered, entry in entries:
-            if offered is not None and _is_equal(offered, wanted):
+            if offered is not None and _is_equal(offered, candidate):
                 return entry
     for offered, entry in entries:  # a build cache index also lists layers
         if offered is None and entry.mediaType in MANIFESTS | INDEXES:
@@ -135,30 +135,33 @@ def select(index: _HasManifests, platform: Platform) -> Descriptor:
     raise PlatformMissing(f"no matching manifest for {platform} in the manifest list entries")
 
 
-def serves(offered: Platform, wanted: Platform) -> bool:
+def is_compatible(offered: Platform, requested: Platform) -> bool:
     """Return whether an image for `offered` can run on the platform `requested`."""
-    image = normalise(offered)
-    asked = normalise(wanted)
-    if not offered.variant and (image.os, image.architecture) == (asked.os, asked.architecture):
+    image = normalize_platform(offered)
+    target = normalize_platform(requested)
+    if not offered.variant and (image.os, image.architecture) == (target.os, target.architecture):
         return True  # configs often omit the variant
-    return any(_is_equal(image, compatible) for compatible in _list_compatible(asked))
+    return any(_is_equal(image, compatible) for compatible in _list_compatible(target))
 
 
-def best(offered: Sequence[Platform], wanted: Platform) -> int | None:
+def find_best_platform(offered: Sequence[Platform], requested: Platform) -> int | None:
     """Return the index of the offered platform that fits best; None if none does."""
-    known = [normalise(platform) for platform in offered]
-    for acceptable in _list_compatible(normalise(wanted)):
-        for place, platform in enumerate(known):
-            if _is_equal(platform, acceptable):
-                return place
-    return next((place for place, platform in enumerate(offered) if serves(platform, wanted)), None)
+    normalized = [normalize_platform(platform) for platform in offered]
+    for candidate in _list_compatible(normalize_platform(requested)):
+        for index, platform in enumerate(normalized):
+            if _is_equal(platform, candidate):
+                return index
+    return next(
+        (index for index, platform in enumerate(offered) if is_compatible(platform, requested)),
+        None,
+    )
 
 
 def _read_platform(entry: Descriptor) -> Platform | None:
     """Return an entry's normalised platform; None if it names none."""
     if entry.platform is None or not (entry.platform.os or entry.platform.architecture):
         return None
-    return normalise(entry.platform)
+    return normalize_platform(entry.platform)
 
 
 def _is_equal(left: Platform, right: Platform) -> bool:

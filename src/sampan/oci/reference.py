@@ -20,9 +20,9 @@ from sampan.oci.digest import Digest, parse_digest
 
 DEFAULT_DOMAIN = "docker.io"
 LEGACY_DOMAIN = "index.docker.io"
-OFFICIAL = "library/"
+OFFICIAL_REPO_PREFIX = "library/"
 DEFAULT_TAG = "latest"
-MAX_NAME = 255
+MAX_NAME_LENGTH = 255
 
 _COMPONENT = r"[a-z0-9]+(?:(?:\.|_|__|-+)[a-z0-9]+)*"
 _PATH = rf"{_COMPONENT}(?:/{_COMPONENT})*"
@@ -30,9 +30,9 @@ _LABEL = r"(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9-]*[a-zA-Z0-9])"
 _DOMAIN = rf"(?:{_LABEL}(?:\.{_LABEL})*|\[[a-fA-F0-9:]+\])(?::[0-9]+)?"
 _TAG = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}"
 _DIGEST = r"[A-Za-z][A-Za-z0-9]*(?:[-_+.][A-Za-z][A-Za-z0-9]*)*:[0-9a-fA-F]{32,}"
-_REFERENCE = re.compile(rf"({_DOMAIN})/({_PATH})(?::({_TAG}))?(?:@({_DIGEST}))?", re.ASCII)
-_IDENTIFIER = re.compile(r"[a-f0-9]{64}")
-_TAG_ALONE = re.compile(_TAG, re.ASCII)
+_REFERENCE_PATTERN = re.compile(rf"({_DOMAIN})/({_PATH})(?::({_TAG}))?(?:@({_DIGEST}))?", re.ASCII)
+_IDENTIFIER_PATTERN = re.compile(r"[a-f0-9]{64}")
+_TAG_PATTERN = re.compile(_TAG, re.ASCII)
 
 
 class InvalidReference(InvalidArgument):
@@ -71,19 +71,19 @@ class Reference(Struct, frozen=True):
         # docker.io/reg.example/im isn't reg.example/im
         if self.domain != DEFAULT_DOMAIN or _has_domain(self.path):
             return self.name
-        short = self.path.removeprefix(OFFICIAL)
+        short = self.path.removeprefix(OFFICIAL_REPO_PREFIX)
         # library/ns/im isn't ns/im
         return self.path if "/" in short and short != self.path else short
 
     @property
     def familiar(self) -> str:
         """The name as users write it, with its tag and digest: busybox:latest."""
-        return self.familiar_name + self._suffix()
+        return self.familiar_name + self._format_suffix()
 
     def __str__(self) -> str:
-        return self.name + self._suffix()
+        return self.name + self._format_suffix()
 
-    def _suffix(self) -> str:
+    def _format_suffix(self) -> str:
         """Return `:tag` and `@digest`, each if the reference has it."""
         tag = f":{self.tag}" if self.tag is not None else ""
         return f"{tag}@{self.digest}" if self.digest is not None else tag
@@ -96,7 +96,7 @@ class Reference(Struct, frozen=True):
 
     def with_tag(self, tag: str) -> "Reference":
         """Replace the tag. Raises InvalidTag."""
-        if not _TAG_ALONE.fullmatch(tag):
+        if not _TAG_PATTERN.fullmatch(tag):
             raise InvalidTag
         return replace(self, tag=tag)
 
@@ -110,18 +110,18 @@ class Reference(Struct, frozen=True):
 
 def parse_reference(text: str) -> Reference:
     """Parse and normalise an image's name. Raises InvalidArgument."""
-    if _IDENTIFIER.fullmatch(text):
+    if _IDENTIFIER_PATTERN.fullmatch(text):
         raise IdentifierAsName(text)
     domain, rest = _split_domain(text)
     repository = rest.partition("@")[0].partition(":")[0]
     if repository.lower() != repository:
         raise InvalidReference(f"repository name ({repository}) must be lowercase")
-    match = _REFERENCE.fullmatch(f"{domain}/{rest}")
+    match = _REFERENCE_PATTERN.fullmatch(f"{domain}/{rest}")
     if match is None:
         raise InvalidReference
     name, path, tag, digest = match.groups()
-    if len(name) + 1 + len(path) > MAX_NAME:
-        raise InvalidArgument(f"repository name must not be more than {MAX_NAME} characters")
+    if len(name) + 1 + len(path) > MAX_NAME_LENGTH:
+        raise InvalidArgument(f"repository name must not be more than {MAX_NAME_LENGTH} characters")
     return Reference(name, path, tag, parse_digest(digest) if digest else None)
 
 
@@ -133,9 +133,9 @@ def _has_domain(text: str) -> bool:
 
 
 def _split_domain(text: str) -> tuple[str, str]:
-    first, rest = text.split("/", 1) if _has_domain(text) else (DEFAULT_DOMAIN, text)
-    if first == LEGACY_DOMAIN:
-        first = DEFAULT_DOMAIN
-    if first == DEFAULT_DOMAIN and "/" not in rest:
-        rest = OFFICIAL + rest
-    return first, rest
+    domain, rest = text.split("/", 1) if _has_domain(text) else (DEFAULT_DOMAIN, text)
+    if domain == LEGACY_DOMAIN:
+        domain = DEFAULT_DOMAIN
+    if domain == DEFAULT_DOMAIN and "/" not in rest:
+        rest = OFFICIAL_REPO_PREFIX + rest
+    return domain, rest

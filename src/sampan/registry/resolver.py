@@ -19,7 +19,7 @@ from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest, InvalidDigest, parse_digest, sha256_of
 from sampan.oci.manifest import Index, Manifest, parse_manifest
-from sampan.oci.platform import host_platform, select
+from sampan.oci.platform import host_platform, select_manifest
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
 from sampan.registry.client import MIRROR_FAILURES, PULL, Repository, is_missing
 from sampan.registry.failures import ErrorAnswer, Unreachable
@@ -187,13 +187,13 @@ async def _select(
     document = _parse(top)
     blob = top
     while isinstance(document, Index):  # an index of indexes is legal; digests can't loop
-        entry = select(document, platform or host_platform())
+        entry = select_manifest(document, platform or host_platform())
         if stored and (here := await stored(entry.digest)) and len(here.data) == entry.size:
             blob = ManifestBlob(replace(here.descriptor, platform=entry.platform), here.data)
         else:
             blob = await fetch_manifest(repository, entry.digest, expected=entry)
         document = _parse(blob)
-    if (kind := document.config.mediaType) not in mediatypes.CONFIGS | mediatypes.OLD_CONFIGS:
+    if (kind := document.config.mediaType) not in mediatypes.CONFIGS | mediatypes.LEGACY_CONFIGS:
         raise Unsupported(f"unsupported media type {kind}: it isn't a container image")
     return ResolvedManifest(reference, repository, top, blob, document)
 
@@ -278,4 +278,4 @@ def _read_media_type(data: bytes) -> str | None:
 
 
 def _parse(blob: ManifestBlob) -> Manifest | Index:
-    return parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
+    return parse_manifest(blob.data, blob.descriptor.mediaType, skip_unsupported=True)

@@ -2,12 +2,12 @@
 
 from sampan.lib import needs
 from sampan.linux.binfmt import is_emulated
-from sampan.oci.platform import Platform, host_platform, serves
+from sampan.oci.platform import Platform, host_platform, is_compatible
 
 
 def explain_unrunnable(platform: Platform) -> str:
     """Return why the platform's programs can't run here; "" if they can or it is unknown."""
-    if not platform.architecture or serves(platform, host_platform()):
+    if not platform.architecture or is_compatible(platform, host_platform()):
         return ""
     if is_emulated(platform.architecture):
         return ""

@@ -28,7 +28,7 @@ from msgspec import Struct
 from sampan.errors import DataLoss, Internal, NotFound
 from sampan.lib.atomicfile import fsync_dir, write_all
 from sampan.linux.sync import start_writeback
-from sampan.oci.digest import PREFIX, Digest, encoded, parse_digest
+from sampan.oci.digest import SHA256_PREFIX, Digest, get_hex, parse_digest
 from sampan.store.disk import measure_allocated
 from sampan.store.trees.members import NoSpace, is_full
 
@@ -101,7 +101,7 @@ class BlobWriter:
     def digest(self) -> Digest:
         """The digest of the bytes written so far."""
         self._write_gathered()
-        return Digest(PREFIX + self._hash.hexdigest())
+        return Digest(SHA256_PREFIX + self._hash.hexdigest())
 
     @property
     def size_bytes(self) -> int:
@@ -256,7 +256,7 @@ class ContentStore:
 
         A partial file larger than `size_bytes` is truncated.
         """
-        path = self._partial / encoded(parse_digest(expected))
+        path = self._partial / get_hex(parse_digest(expected))
         descriptor = lock_partial(path)
         if descriptor is None:
             return self.writer()
@@ -279,7 +279,7 @@ class ContentStore:
 
     def path(self, digest: Digest) -> Path:
         """Return the blob's path, whether or not it exists. Raises for an invalid digest."""
-        return self._blobs / encoded(parse_digest(digest))
+        return self._blobs / get_hex(parse_digest(digest))
 
     def open(self, digest: Digest) -> BinaryIO:
         """Open a blob for reading. Raises BlobNotFound."""
@@ -318,13 +318,13 @@ class ContentStore:
 
     def list(self) -> Iterator[Digest]:
         for path in self._blobs.iterdir():
-            yield Digest(PREFIX + path.name)
+            yield Digest(SHA256_PREFIX + path.name)
 
     def measure_all(self) -> dict[str, int]:
         """Return the disk space of each blob; each is measured once."""
         known = self._allocated
         sizes = {}
-        for digest in (PREFIX + name for name in os.listdir(self._blobs)):  # noqa: PTH208 - thousands
+        for digest in (SHA256_PREFIX + name for name in os.listdir(self._blobs)):  # noqa: PTH208 - thousands
             sizes[digest] = known.get(digest) or measure_allocated(self.path(Digest(digest)))
         self._allocated = sizes
         return sizes

@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 from sampan.errors import NotFound
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import Digest, chain_ids
+from sampan.oci.digest import Digest, compute_chain_ids
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.reference import Reference
 from sampan.store.content import ContentStore
@@ -62,7 +62,7 @@ class ImageRows:
         else:
             spec, config = config, image_config.encode(config)
         identifier = self._content.put(config).digest
-        chains = chain_ids(spec.rootfs.diff_ids)
+        chains = compute_chain_ids(spec.rootfs.diff_ids)
         image = Image(
             id=identifier,
             spec=spec,

@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 
 from msgspec import Struct
 
-from sampan.oci.digest import Digest, chain_ids
+from sampan.oci.digest import Digest, compute_chain_ids
 from sampan.store.image_records import Image
 from sampan.store.image_rows import ImageRows, NoSuchImage
 from sampan.store.metadata import Database
@@ -53,7 +53,7 @@ class _User(Struct, frozen=True, gc=False):
 def list_parts(image: Image) -> tuple[str, ...]:
     """Return the image's blobs, then its layers from the lowest on."""
     blobs = [descriptor.digest for descriptor in (image.manifest, *image.layers) if descriptor]
-    layers = [LAYER + chain for chain in chain_ids(image.spec.rootfs.diff_ids)]
+    layers = [LAYER + chain for chain in compute_chain_ids(image.spec.rootfs.diff_ids)]
     return tuple(map(sys.intern, [*blobs, image.id, *layers]))
 
 

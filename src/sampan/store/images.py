@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 
 from sampan.lib.go import gotime
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import PREFIX, Digest, InvalidDigest, parse_digest
-from sampan.oci.platform import Platform, PlatformMismatch, best, host_platform
+from sampan.oci.digest import SHA256_PREFIX, Digest, InvalidDigest, parse_digest
+from sampan.oci.platform import Platform, PlatformMismatch, find_best_platform, host_platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.content import ContentStore
 from sampan.store.image_records import Image, NamedImage
@@ -210,9 +210,9 @@ class ImageStore(ImageRows):
     def for_platform(self, text: str, named_image: NamedImage, platform: Platform) -> NamedImage:
         """Pick the best of an image's platforms. Raises PlatformMismatch, naming `text`."""
         images = [named_image.image, *self.companions(named_image)]
-        place = best([image.spec.platform for image in images], platform)
+        place = find_best_platform([image.spec.platform for image in images], platform)
         if place is None:
-            raise PlatformMismatch(text, wanted=platform, actual=named_image.image.spec.platform)
+            raise PlatformMismatch(text, requested=platform, actual=named_image.image.spec.platform)
         return NamedImage(images[place], named_image.top)
 
     def companions(self, named_image: NamedImage) -> Images:
@@ -251,7 +251,7 @@ class ImageStore(ImageRows):
         match = _ID_PREFIX.fullmatch(text)
         if match is None:
             return None
-        matches = self._list_ids_with_prefix(PREFIX + match[1])
+        matches = self._list_ids_with_prefix(SHA256_PREFIX + match[1])
         return self._resolve_id(matches[0]) if len(matches) == 1 else None
 
     def _list_ids_with_prefix(self, prefix: str) -> Digests:
@@ -263,13 +263,13 @@ class ImageStore(ImageRows):
 
 def _choose_for_host(images: Images) -> Digest:
     """Return the id of the image that best fits this host's platform, or else the first."""
-    place = best([image.spec.platform for image in images], host_platform())
+    place = find_best_platform([image.spec.platform for image in images], host_platform())
     return images[place or 0].id
 
 
 def _parse_whole_id(text: str) -> Digest | None:
     if _WHOLE_ID.fullmatch(text):
-        return Digest(PREFIX + text)
+        return Digest(SHA256_PREFIX + text)
     try:
         return parse_digest(text)
     except InvalidDigest:

@@ -95,7 +95,7 @@ class IndexWriter(StoreUser, kw_only=True):
             {
                 layer.digest: packed[layer.digest]
                 for layer in own
-                if layer.mediaType in mediatypes.PLAIN_LAYERS
+                if layer.mediaType in mediatypes.UNCOMPRESSED_LAYERS
                 and packed[layer.digest].digest != layer.digest
             }
         )

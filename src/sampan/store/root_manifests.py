@@ -60,7 +60,7 @@ class Tops:
     def document(self, digest: Digest) -> Manifest | Index | None:
         """Read a manifest or index; return None if it is not stored."""
         try:
-            return parse_manifest(self._content.read(digest), skip_foreign=True)
+            return parse_manifest(self._content.read(digest), skip_unsupported=True)
         except NotFound:
             return None
 

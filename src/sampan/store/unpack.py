@@ -12,7 +12,7 @@ from weakref import WeakValueDictionary
 
 from sampan.errors import DataLoss, InvalidArgument
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import ChainId, Digest, chain_ids
+from sampan.oci.digest import ChainId, Digest, compute_chain_ids
 from sampan.store.content import ContentStore
 from sampan.store.ingest import IngestedLayer
 from sampan.store.leases import Lease
@@ -59,7 +59,7 @@ class Unpacker:
             raise LayersMismatch(diff_ids=len(diff_ids), layers=len(layers))
         if not diff_ids:
             return Usage(0, 0)
-        chain = chain_ids(diff_ids)
+        chain = compute_chain_ids(diff_ids)
         # Lease before checking which layers exist, so that gc can't remove one afterwards.
         for name in chain:
             lease.add_snapshot(name)
@@ -85,7 +85,7 @@ class Unpacker:
         staged: MutableMapping[Digest, IngestedLayer],
     ) -> None:
         """Stage the missing layers in parallel and commit them; drop the stages on failure."""
-        chain = chain_ids(diff_ids)
+        chain = compute_chain_ids(diff_ids)
         # Check again: another thread may have unpacked layers while we waited for the lock.
         first = self._find_first_missing(chain)
         ready: dict[int, StagedLayer] = {}

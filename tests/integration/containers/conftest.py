@@ -31,7 +31,7 @@ from sampan.engine.containers.run.rename import Renamer
 from sampan.engine.containers.run.wait import Waiter
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci import image_config
-from sampan.oci.digest import chain_ids
+from sampan.oci.digest import compute_chain_ids
 from sampan.oci.image_config import ImageRunConfig, ImageSpec, RootFS
 from sampan.oci.platform import host_platform
 from sampan.oci.reference import parse_reference
@@ -77,7 +77,7 @@ class World:
     def add_busybox(self):
         stage = self.snapshots.stage()
         done = extract(BytesIO(busybox_rootfs()), stage.path)
-        (chain,) = chain_ids([done.diff_id])
+        (chain,) = compute_chain_ids([done.diff_id])
         self.snapshots.commit_stage(stage, chain, None)
         spec = ImageSpec(
             os="linux",

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from sampan.errors import Internal
-from sampan.oci.digest import chain_ids, sha256_of
+from sampan.oci.digest import compute_chain_ids, sha256_of
 from sampan.store.layout.load import ImageLoader
 from support.stores import open_storage
 from support.tarballs import make_tar
@@ -54,7 +54,7 @@ def check(store, root):
     assert list((root / "content/ingest").iterdir()) == []
     for image in store.images.list():
         assert store.images.references(image.id) or image.tagged_ns == 0
-        for layer, name in enumerate(chain_ids(image.spec.rootfs.diff_ids)):
+        for layer, name in enumerate(compute_chain_ids(image.spec.rootfs.diff_ids)):
             files = list((store.snapshots.upper(name) / f"d{layer}").iterdir())
             assert {file.stat().st_size for file in files} == {40_000}
             assert len(files) == 5

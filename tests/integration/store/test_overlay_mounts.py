@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from sampan.linux.mounts import list_mounts_below, mount_all, unmount
-from sampan.oci.digest import chain_ids, sha256_of
+from sampan.oci.digest import compute_chain_ids, sha256_of
 from sampan.store.metadata import Database
 from sampan.store.overlay_trial import UnfitFolder
 from sampan.store.snapshots import Snapshotter, StagedLayer
@@ -43,7 +43,7 @@ def stack(snapshotter, *layers):
     """Commit layers given as {name: data}; returns the chain id of the uppermost."""
     stages = [snapshotter.stage() for _ in layers]
     tars = [io.BytesIO(make_tar(files)) for files in layers]
-    chain = chain_ids(
+    chain = compute_chain_ids(
         [extract(tar, stage.path).diff_id for tar, stage in zip(tars, stages, strict=True)]
     )
     snapshotter.commit_stages(list(map(StagedLayer, stages, chain, [None, *chain])))
@@ -92,7 +92,7 @@ def test_what_a_container_does_becomes_a_layer_that_does_the_same(snapshotter, m
 
     stage = snapshotter.stage()
     extract(io.BytesIO(out.getvalue()), stage.path)
-    name = chain_ids([top, sha256_of(out.getvalue())])[-1]
+    name = compute_chain_ids([top, sha256_of(out.getvalue())])[-1]
     snapshotter.commit_stage(stage, name, top)
     snapshotter.prepare("again", name)
     root = mounted("again")

@@ -3,7 +3,7 @@ import hashlib
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.oci.digest import chain_ids, parse_digest, sha256_of
+from sampan.oci.digest import compute_chain_ids, parse_digest, sha256_of
 
 
 def test_digests_are_checked_and_returned():
@@ -30,9 +30,9 @@ def test_bad_digests_have_go_digests_messages(text, message):
 
 def test_the_first_chain_id_is_the_diff_id_and_each_covers_what_is_below():
     first, two, three = (sha256_of(text) for text in (b"1", b"2", b"3"))
-    chain = chain_ids([first, two, three])
+    chain = compute_chain_ids([first, two, three])
     assert chain[0] == first
     joined = hashlib.sha256(f"{first} {two}".encode()).hexdigest()
     assert chain[1] == f"sha256:{joined}"
     assert chain[2] == sha256_of(f"{chain[1]} {three}".encode())
-    assert chain_ids([]) == []
+    assert compute_chain_ids([]) == []

@@ -6,7 +6,7 @@ import pytest
 from sampan.errors import InvalidArgument, NotFound
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.mediatypes import OCI_LAYER_GZIP, OCI_MANIFEST
-from sampan.oci.platform import host_platform, parse_platform, select, serves
+from sampan.oci.platform import host_platform, is_compatible, parse_platform, select_manifest
 
 
 def index(*platforms):
@@ -26,7 +26,7 @@ def _platform(text):
 
 
 def chosen(entries, wanted):
-    return str(select(entries, parse_platform(wanted)).platform)
+    return str(select_manifest(entries, parse_platform(wanted)).platform)
 
 
 @pytest.mark.parametrize(
@@ -88,13 +88,13 @@ def test_the_exact_platform_is_chosen_or_the_nearest_that_the_machine_runs(
     ],
 )
 def test_which_images_serve_a_platform(offered, wanted, does):
-    assert serves(_platform(offered), _platform(wanted)) is does
+    assert is_compatible(_platform(offered), _platform(wanted)) is does
 
 
 def test_layers_in_the_index_of_a_build_cache_never_fit():
     layer = Descriptor(mediaType=OCI_LAYER_GZIP, digest=f"sha256:{0:064d}", size=1)
     with pytest.raises(NotFound, match="no matching manifest"):
-        select(SimpleNamespace(manifests=[layer]), parse_platform("linux/amd64"))
+        select_manifest(SimpleNamespace(manifests=[layer]), parse_platform("linux/amd64"))
 
 
 def test_attestations_and_higher_variants_never_fit():

@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.oci.tags import advise_rule, compare_images, compile_rule, list_allowed_tags
+from sampan.oci.tags import compile_rule, decide_keep_update, diagnose_rule, list_allowed_tags
 
 
 def choose(rule, tag, offered):
@@ -43,14 +43,16 @@ def test_real_schemes_get_their_fixes_and_never_go_back(rule, tag, offered, chos
 )
 def test_a_rule_that_can_not_match_names_one_that_does(rule, tag, newer):
     assert choose(rule, tag, [newer]) == tag
-    better = advise_rule(rule, tag, [tag, newer]).split()[-2]
+    better = diagnose_rule(rule, tag, [tag, newer]).split()[-2]
     assert choose(better, tag, [newer]) == newer
 
 
 def test_a_rule_that_works_gets_no_advice():
-    assert advise_rule("patch", "2.17.1-pg16", ["2.17.1-pg16", "2.17.1-pg17", "2.18.0-pg16"]) == ""
-    assert advise_rule(r"/v\d+/", "v1", ["v1"]) == ""
-    assert "none of the registry's tags" in advise_rule(r"/v\d+/", "1.0", ["1.0"])
+    assert (
+        diagnose_rule("patch", "2.17.1-pg16", ["2.17.1-pg16", "2.17.1-pg17", "2.18.0-pg16"]) == ""
+    )
+    assert diagnose_rule(r"/v\d+/", "v1", ["v1"]) == ""
+    assert "none of the registry's tags" in diagnose_rule(r"/v\d+/", "1.0", ["1.0"])
 
 
 def test_the_highest_of_200_000_tags_is_found():
@@ -71,5 +73,5 @@ def test_the_highest_of_200_000_tags_is_found():
     ],
 )
 def test_a_newer_tag_is_kept_or_its_loss_is_told(wanted, rule, is_kept, word):
-    kept, text = compare_images(wanted, "app:1.1.0", [rule])
+    kept, text = decide_keep_update(wanted, "app:1.1.0", [rule])
     assert (kept, text.partition(" ")[0]) == (is_kept, word)

@@ -89,7 +89,7 @@ def test_what_is_no_image_of_today_is_refused():
         resolve(serve({"tag": PLUGIN}))
 
 
-@pytest.mark.parametrize("media_type", sorted(mediatypes.OLD_CONFIGS))
+@pytest.mark.parametrize("media_type", sorted(mediatypes.LEGACY_CONFIGS))
 def test_configs_may_have_the_media_types_of_old_tools(media_type):
     data = json.dumps(_IMAGE | {"config": _CONFIG | {"mediaType": media_type}}).encode()
     assert resolve(serve({"tag": data})).manifest.config.digest == sha256_of(CONFIG)

@@ -2,7 +2,7 @@ import pytest
 
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import chain_ids, sha256_of
+from sampan.oci.digest import compute_chain_ids, sha256_of
 from sampan.oci.image_config import ImageSpec, RootFS
 from sampan.store import leases as leases_module
 from sampan.store.gc import GarbageCollector
@@ -59,7 +59,7 @@ def test_what_only_a_removed_image_used_goes(store, collector, image, stages):
     done = collector.collect()
     assert (done.blobs, done.snapshots) == (2, 1)
     assert done.freed_bytes > 3
-    assert keys(store) == set(chain_ids(kept.spec.rootfs.diff_ids))
+    assert keys(store) == set(compute_chain_ids(kept.spec.rootfs.diff_ids))
     store.images.remove(kept.id)
     collector.collect()
     assert list(store.content.list()) == []
@@ -73,7 +73,7 @@ def test_active_snapshots_in_use_keep_their_layers(store, collector, image, acti
     active.add("container")
     store.images.remove(added.id)
     collector.collect()
-    assert keys(store) == {"container", *chain_ids(added.spec.rootfs.diff_ids)}
+    assert keys(store) == {"container", *compute_chain_ids(added.spec.rootfs.diff_ids)}
     active.clear()
     collector.collect()
     assert keys(store) == set()
@@ -139,7 +139,7 @@ def test_many_layers_are_forgotten_in_one_commit(store, collector, image, monkey
 def test_a_layer_that_somebody_builds_on_meanwhile_stays(store, collector, image, monkeypatch):
     gone = image(b"base", b"top")
     store.images.remove(gone.id)
-    base, top = chain_ids(gone.spec.rootfs.diff_ids)
+    base, top = compute_chain_ids(gone.spec.rootfs.diff_ids)
     unlink = store.snapshots.unlink
 
     def build_first(doomed):

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from sampan.errors import DataLoss
-from sampan.oci.digest import encoded, sha256_of
+from sampan.oci.digest import get_hex, sha256_of
 from sampan.store.content import PARTIAL_AGE_S
 from sampan.store.ingest import LayerIngest
 from support.tarballs import make_tar
@@ -31,7 +31,7 @@ def leave(content, data, digest=DIGEST, size=SIZE):
 
 def test_a_download_goes_on_where_it_stopped(store, partial):
     leave(store.content, DATA[: 2 << 20])
-    assert partial() == {encoded(DIGEST)}
+    assert partial() == {get_hex(DIGEST)}
     with store.content.resume(DIGEST, SIZE) as writer:
         assert writer.kept_bytes == 2 << 20
         writer.take_kept(lambda: False)
@@ -71,14 +71,14 @@ def test_a_second_writer_has_a_file_of_its_own(store, partial):
             two.write(DATA)
             two.keep()  # which means nothing here
         first.keep()
-    assert partial() == {encoded(DIGEST)}
+    assert partial() == {get_hex(DIGEST)}
     with store.content.resume(DIGEST, SIZE) as writer:
         assert writer.kept_bytes == 2 << 20
 
 
 def test_old_ones_and_too_many_are_cleaned(store, partial, tmp_path, monkeypatch):
     blobs = [os.urandom(2 << 20) for _ in range(4)]
-    names = [encoded(sha256_of(blob)) for blob in blobs]
+    names = [get_hex(sha256_of(blob)) for blob in blobs]
     for number, blob in enumerate(blobs):
         leave(store.content, blob, sha256_of(blob), len(blob))
         path = tmp_path / "content/partial" / names[number]
@@ -104,7 +104,7 @@ def test_a_suspended_layer_is_finished_by_the_next(store, partial, stages, pack)
         assert first.kept_bytes == 0
         first.write(data[:half])
         first.suspend()
-        assert partial() == {encoded(digest)}
+        assert partial() == {get_hex(digest)}
         assert not stages()
         second = LayerIngest(store.content, store.snapshots, lease, (digest, len(data)))
         assert second.kept_bytes == half
@@ -124,6 +124,6 @@ def test_a_suspended_resumption_keeps_what_there_was(store, partial):
     with store.leases.hold() as lease:
         ingest = LayerIngest(store.content, store.snapshots, lease, (digest, len(data)))
         ingest.suspend()
-    assert partial() == {encoded(digest)}
+    assert partial() == {get_hex(digest)}
     with store.content.resume(digest, len(data)) as writer:
         assert writer.kept_bytes == 2 << 20

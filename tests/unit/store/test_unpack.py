@@ -5,7 +5,7 @@ import pytest
 
 from sampan.errors import DataLoss, InvalidArgument, NotFound
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import chain_ids, sha256_of
+from sampan.oci.digest import compute_chain_ids, sha256_of
 from support.tarballs import make_tar
 
 PLAINS = make_tar({"a": b"1"}), make_tar({"b": b"22"})
@@ -33,14 +33,14 @@ def test_missing_layers_are_extracted_and_present_ones_reused(store, unpack):
     assert unpack([FIRST], [ONE]) == 1
     store.content.remove(ONE.digest)  # nobody reads it again
     assert unpack([FIRST, SECOND], [ONE, TWO]) == 3
-    top = chain_ids([FIRST, SECOND])[-1]
+    top = compute_chain_ids([FIRST, SECOND])[-1]
     assert [path.name for path in store.snapshots.lowers(top)] == ["fs"]
     assert (store.snapshots.upper(top) / "b").read_text() == "22"
 
 
 def test_equal_layers_in_one_stack(store, unpack):
     unpack([FIRST] * 3, [ONE] * 3)
-    assert len(store.snapshots.lowers(chain_ids([FIRST] * 3)[-1])) == 2
+    assert len(store.snapshots.lowers(compute_chain_ids([FIRST] * 3)[-1])) == 2
 
 
 @pytest.mark.parametrize(

@@ -41,7 +41,7 @@ from sampan.errors import Unsupported
 from sampan.lib.structs import Collaborator
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import ImageRunConfig
-from sampan.oci.platform import Platform, normalise
+from sampan.oci.platform import Platform, normalize_platform
 from sampan.wire.buildkit.common import Definition, PlatformMessage, SourceOp
 from sampan.wire.buildkit.llb import CopyAction, DiffInput, DiffOp, FileAction, LlbOp
 from sampan.wire.buildkit.protobuf import decode, unpack_integers
@@ -289,6 +289,6 @@ def _list_inputs(op: LlbOp, outputs_by_digest: dict[str, Outputs]) -> list[Verte
 def parse_llb_platform(message: PlatformMessage | None) -> Platform | None:
     if message is None or not message.OS:
         return None
-    return normalise(
+    return normalize_platform(
         Platform(os=message.OS, architecture=message.Architecture, variant=message.Variant)
     )

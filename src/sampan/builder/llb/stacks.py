@@ -18,7 +18,7 @@ from sampan.builder.ops.tools import StepTools
 from sampan.builder.progress import Emit
 from sampan.builder.results import ImageState, VertexResult, require_state
 from sampan.lib.structs import Collaborator
-from sampan.oci.digest import ChainId, chain_ids
+from sampan.oci.digest import ChainId, compute_chain_ids
 from sampan.oci.image_config import History
 
 
@@ -50,7 +50,7 @@ class LayerStacker(Collaborator):
         With `skip_unchanged`, unchanged files are omitted. A rebuilt layer that is empty is
         dropped.
         """
-        chain = chain_ids([layer.diff_id for layer in layers])
+        chain = compute_chain_ids([layer.diff_id for layer in layers])
         differences = []
         for index in range(start, len(layers)):
             lower_chain = chain[index - 1] if index else None

@@ -27,7 +27,7 @@ def list_image_tag_warnings(
     project: Project, service: ComposeService, container: ObservedContainer
 ) -> list[str]:
     """Return the engine's warning for a service that an automatic update has given another tag."""
-    from sampan.oci.tags import compare_images
+    from sampan.oci.tags import decide_keep_update
 
     same_image = [
         other for other in project.get_all_services().values() if other.image == service.image
@@ -35,7 +35,7 @@ def list_image_tag_warnings(
     rule_sources = [service] if UPDATE in read_labels(container.labels) else same_image
     rules = [read_labels(source.labels).get(UPDATE, "") for source in rule_sources]
     with suppress(InvalidArgument):  # an image's id
-        if text := compare_images(
+        if text := decide_keep_update(
             get_service_image_name(project, service), container.reference, rules
         )[1]:
             return [f"service {service.name} {text}"]

@@ -35,7 +35,7 @@ from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.linux.tcp_counters import count_accepted
 from sampan.network.service import NodeNetworking
-from sampan.oci.platform import host_platform, serves
+from sampan.oci.platform import host_platform, is_compatible
 from sampan.registry import keychain
 from sampan.registry.resolver import PullDenied
 from sampan.swarm.agent import container_spec
@@ -176,7 +176,7 @@ class ContainerController(Collaborator):
                 ) from error
             log.warning(fields("task.image_id_gone", task=self.task.id, image=name, id=image_id))
             return ""
-        return image_id if serves(image.spec.platform, host_platform()) else ""
+        return image_id if is_compatible(image.spec.platform, host_platform()) else ""
 
     async def _is_image_present(self, image: str) -> bool:
         try:

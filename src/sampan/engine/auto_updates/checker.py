@@ -25,7 +25,7 @@ from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.oci.platform import Platform
 from sampan.oci.reference import Reference
-from sampan.oci.tags import advise_rule, list_allowed_tags
+from sampan.oci.tags import diagnose_rule, list_allowed_tags
 from sampan.registry.failures import ErrorAnswer
 from sampan.registry.keychain import Credentials
 from sampan.registry.resolver import ManifestMissing
@@ -213,7 +213,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
             )
             if tags == [current_tag]:
                 rule = watched.container.control_labels[UPDATE]
-                advice = await self.workers.run(advise_rule, rule, current_tag, registry_tags)
+                advice = await self.workers.run(diagnose_rule, rule, current_tag, registry_tags)
         while True:
             digest = await self.releases.fetch_digest(reference.with_tag(tags[-1]), credentials)
             if digest not in other_platform or len(tags) == 1:

@@ -17,7 +17,7 @@ from sampan.engine.containers.record import Container
 from sampan.errors import Conflict, InvalidArgument, SampanError
 from sampan.lib.labels import COMPOSE_PREFIX, UPDATE, read_labels
 from sampan.oci.reference import Reference, parse_reference
-from sampan.oci.tags import compare_images
+from sampan.oci.tags import decide_keep_update
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Documents
 from sampan.wire.containers import CreateRequest
@@ -76,7 +76,7 @@ class RetainedTags(ContainerFeature, kw_only=True):
             return request, []
         try:
             rules = self._list_rules(labels, retained)
-            is_retained, warning = compare_images(request.Image, retained.image, rules)
+            is_retained, warning = decide_keep_update(request.Image, retained.image, rules)
         except InvalidArgument:  # the request names an image by ID
             return request, []
         warnings = [f"service {service} {warning}"] if warning else []

@@ -14,7 +14,7 @@ from sampan.errors import NotFound, Unavailable
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
 from sampan.oci import image_config
-from sampan.oci.platform import Platform, PlatformMismatch, serves
+from sampan.oci.platform import Platform, PlatformMismatch, is_compatible
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.keychain import Credentials, for_domain
 from sampan.store.images import Image, ImageStore
@@ -124,4 +124,4 @@ def _is_for_platform(image: Image, platform: Platform | None) -> bool:
     """Return whether the image matches the platform; true if either is unspecified."""
     if platform is None or not image.spec.architecture:
         return True
-    return serves(image.spec.platform, platform)
+    return is_compatible(image.spec.platform, platform)

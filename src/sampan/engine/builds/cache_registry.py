@@ -29,7 +29,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.manifest import Index, Manifest, parse_manifest
-from sampan.oci.platform import host_platform, select
+from sampan.oci.platform import host_platform, select_manifest
 from sampan.oci.reference import Reference
 from sampan.registry.client import PUSH, Registries, Repository
 from sampan.registry.keychain import Credentials
@@ -96,15 +96,17 @@ class RegistryCaches(StoreUser, kw_only=True):
         repository, blob = await ManifestResolver(self.registries).top(
             reference, credentials=credentials
         )
-        cache_manifest = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
+        cache_manifest = parse_manifest(blob.data, blob.descriptor.mediaType, skip_unsupported=True)
         if isinstance(cache_manifest, Index):
             if any(
                 manifest.mediaType == _BUILDKIT_CACHE_TYPE for manifest in cache_manifest.manifests
             ):
                 raise UnsupportedCacheFormat
-            entry = select(cache_manifest, host_platform())
+            entry = select_manifest(cache_manifest, host_platform())
             blob = await fetch_manifest(repository, entry.digest, expected=entry)
-            cache_manifest = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
+            cache_manifest = parse_manifest(
+                blob.data, blob.descriptor.mediaType, skip_unsupported=True
+            )
         if not isinstance(cache_manifest, Manifest):
             return None
         config = await fetch_small(repository, cache_manifest.config, limit=MAX_BYTES)

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import ChainId, chain_ids
+from sampan.oci.digest import ChainId, compute_chain_ids
 from sampan.oci.image_config import ImageSpec
 from sampan.store.leases import Lease
 from sampan.store.snapshots import SnapshotNotFound, Snapshotter
@@ -12,7 +12,7 @@ from sampan.store.storage import StoreUser
 
 def list_chain_ids(spec: ImageSpec) -> list[ChainId]:
     """Return the chain ids of an image's layers, base first."""
-    return chain_ids(spec.rootfs.diff_ids)
+    return compute_chain_ids(spec.rootfs.diff_ids)
 
 
 def measure_layer(snapshots: Snapshotter, chain: ChainId) -> int:

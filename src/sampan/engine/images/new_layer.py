@@ -9,7 +9,7 @@ import msgspec
 
 from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thread
 from sampan.lib.tar.reader import CHUNK, Bytes
-from sampan.oci.digest import ChainId, Digest, chain_ids
+from sampan.oci.digest import ChainId, Digest, compute_chain_ids
 from sampan.oci.image_config import History, ImageSpec, RootFS, encode
 from sampan.registry.failures import ErrorAnswer, Unreachable
 from sampan.store.images import Image
@@ -83,7 +83,7 @@ class LayerAdder(StoreUser, kw_only=True):
     ) -> Image:
         """Make an image of `parent` and one more layer, which `write` writes as a tar. Blocks."""
         with self.leases.hold() as lease:
-            for chain in chain_ids(parent.spec.rootfs.diff_ids):
+            for chain in compute_chain_ids(parent.spec.rootfs.diff_ids):
                 lease.add_snapshot(chain)
             for blob in parent.layers:
                 lease.add_content(blob.digest)
@@ -103,7 +103,7 @@ class LayerAdder(StoreUser, kw_only=True):
         """Commit the ingested layer on top of `parent`, and store the resulting image."""
         parent_diff_ids = parent.spec.rootfs.diff_ids if parent is not None else ()
         diff_ids = (*parent_diff_ids, layer.diff_id)
-        chains = chain_ids(diff_ids)
+        chains = compute_chain_ids(diff_ids)
         try:
             lease.add_snapshot(chains[-1])
             parent_chain: ChainId | None = chains[-2] if parent_diff_ids else None

@@ -19,8 +19,8 @@ from msgspec import Struct, field
 from sampan.errors import DataLoss
 from sampan.lib.concurrency.reader_process import serve_reader
 from sampan.lib.tar.reader import CHUNK, Bytes, Readable, TarEntry, TarKind, TarReader
-from sampan.oci.packages.files import LIMIT_BYTES, find_reader, read_release
-from sampan.oci.packages.gobinary import ELF, read_go
+from sampan.oci.packages.files import MAX_FILE_BYTES, find_reader, parse_os_release
+from sampan.oci.packages.gobinary import ELF_MAGIC, read_go
 from sampan.oci.packages.package import Package
 from sampan.store.trees.decompress import open_decompressed
 
@@ -127,13 +127,13 @@ def _is_relevant(name: str, entry: TarEntry) -> bool:
 def _read_file(reader: TarReader, entry: TarEntry, name: str, contents: ImageContents) -> None:
     """Add the file's OS release, listed packages or Go modules to `contents`."""
     if name in _OS_RELEASE_FILES:
-        contents.release = contents.release or read_release(reader.read_all(LIMIT_BYTES))
+        contents.release = contents.release or parse_os_release(reader.read_all(MAX_FILE_BYTES))
     elif (read := find_reader(name)) is not None:
-        if entry.size_bytes <= LIMIT_BYTES:
-            contents.add(read(reader.read_all(LIMIT_BYTES), name))
+        if entry.size_bytes <= MAX_FILE_BYTES:
+            contents.add(read(reader.read_all(MAX_FILE_BYTES), name))
     else:
         first = bytes(reader.read())
-        if first.startswith(ELF):
+        if first.startswith(ELF_MAGIC):
             contents.add(read_go(chain([first], _read_rest(reader)), name))
 
 

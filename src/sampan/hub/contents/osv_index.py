@@ -36,7 +36,7 @@ from sampan.hub.contents.versions import (
     normalize_ecosystem,
 )
 from sampan.lib.log import fields
-from sampan.oci.packages.databases import normalise_python
+from sampan.oci.packages.databases import normalize_python_name
 
 log = logging.getLogger(__name__)
 
@@ -279,7 +279,7 @@ def _normalise(ecosystem: str, name: str) -> str:
     """Normalize a package name for comparison between reports and images."""
     match ecosystem:
         case "PyPI":
-            return normalise_python(name)
+            return normalize_python_name(name)
         case "Maven":
             return name.replace("/", ":")
         case _:

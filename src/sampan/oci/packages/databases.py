@@ -7,8 +7,9 @@ import msgspec
 
 from sampan.oci.packages.package import Package
 
-_GEM = re.compile(r"(?P<name>.+)-(?P<version>\d[\w.]*)")
-_ORIGIN = re.compile(r"(?P<name>\S+)(?: \((?P<version>[^)]+)\))?")  # dpkg: openssl (3.0.11-1)
+_GEM_PATTERN = re.compile(r"(?P<name>.+)-(?P<version>\d[\w.]*)")
+# dpkg: openssl (3.0.11-1).
+_DPKG_SOURCE_PATTERN = re.compile(r"(?P<name>\S+)(?: \((?P<version>[^)]+)\))?")
 
 
 def read_dpkg(text: str, source: str) -> Iterator[Package]:
@@ -17,7 +18,7 @@ def read_dpkg(text: str, source: str) -> Iterator[Package]:
         fields = _parse_fields(paragraph, ": ")
         state = fields.get("Status", "installed").rpartition(" ")[2]
         if fields.get("Package") and state in {"installed", "half-installed"}:
-            origin = _ORIGIN.match(fields.get("Source", ""))
+            origin = _DPKG_SOURCE_PATTERN.match(fields.get("Source", ""))
             yield Package(
                 "deb",
                 fields["Package"],
@@ -46,16 +47,16 @@ def read_python(text: str, source: str) -> Iterator[Package]:
     fields = _parse_fields(text.partition("\n\n")[0], ": ")
     if fields.get("Name"):
         licence = fields.get("License-Expression", "")
-        name = normalise_python(fields["Name"])
+        name = normalize_python_name(fields["Name"])
         yield Package("pypi", name, fields.get("Version", ""), licence, source=source)
 
 
-def normalise_python(name: str) -> str:
+def normalize_python_name(name: str) -> str:
     """Normalize a Python project name according to PEP 503."""
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
-class _Npm(msgspec.Struct, frozen=True):
+class _PackageJson(msgspec.Struct, frozen=True):
     name: str = ""
     version: str = ""
     license: object = ""  # a string, or an object in older packages
@@ -64,7 +65,7 @@ class _Npm(msgspec.Struct, frozen=True):
 def read_npm(text: str, source: str) -> Iterator[Package]:
     """Yield the package that a package.json at the path `source` describes."""
     try:
-        package = msgspec.json.decode(text, type=_Npm)
+        package = msgspec.json.decode(text, type=_PackageJson)
     except (msgspec.MsgspecError, RecursionError):
         return
     if package.name and package.version:
@@ -82,7 +83,7 @@ def read_maven(text: str, source: str) -> Iterator[Package]:
 
 def read_gem(file_name: str, source: str) -> Iterator[Package]:
     """Yield the Ruby gem named by a gemspec's file name; `source` is its path."""
-    match = _GEM.fullmatch(file_name.removesuffix(".gemspec"))
+    match = _GEM_PATTERN.fullmatch(file_name.removesuffix(".gemspec"))
     if match is not None:
         yield Package("gem", match["name"], match["version"], source=source)
 
@@ -91,7 +92,7 @@ def _parse_fields(text: str, separator: str) -> dict[str, str]:
     """Parse lines of `name: value`, ignoring continuation lines."""
     fields: dict[str, str] = {}
     for line in text.splitlines():
-        name, there, value = line.partition(separator)
-        if there and not name.startswith((" ", "\t", "#")):
+        name, has_separator, value = line.partition(separator)
+        if has_separator and not name.startswith((" ", "\t", "#")):
             fields.setdefault(name, value.strip())
     return fields

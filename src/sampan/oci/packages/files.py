@@ -26,56 +26,58 @@ from sampan.oci.packages.databases import (
 from sampan.oci.packages.package import Package
 from sampan.oci.packages.rpm import read_rpm
 
-LIMIT_BYTES = 128 << 20  # per database or archive; larger files are skipped
-_NESTED = 3  # maximum nesting depth: .ear, .war, .jar
-_POM = "/pom.properties"
-_ARCHIVES = (".jar", ".war", ".ear")
-_DAMAGED = (
+MAX_FILE_BYTES = 128 << 20  # per database or archive; larger files are skipped
+_MAX_ARCHIVE_DEPTH = 3  # maximum nesting depth: .ear, .war, .jar
+_POM_SUFFIX = "/pom.properties"
+_ARCHIVE_SUFFIXES = (".jar", ".war", ".ear")
+_CORRUPT_ARCHIVE_ERRORS = (
     *(zipfile.BadZipFile, zlib.error, lzma.LZMAError),
     *(EOFError, OSError, RuntimeError, ValueError),
 )
-_APK = frozenset({"lib/apk/db/installed", "usr/lib/apk/db/installed"})
-_RPM = frozenset({"rpmdb.sqlite", "Packages.db", "Packages"})
-_RPM_FOLDERS = frozenset({"var/lib/rpm", "usr/lib/sysimage/rpm"})
+_APK_PATHS = frozenset({"lib/apk/db/installed", "usr/lib/apk/db/installed"})
+_RPM_FILE_NAMES = frozenset({"rpmdb.sqlite", "Packages.db", "Packages"})
+_RPM_DIRECTORIES = frozenset({"var/lib/rpm", "usr/lib/sysimage/rpm"})
 
-Read = Callable[[bytes, str], Iterator[Package]]  # the file's bytes, its path
+PackageReader = Callable[[bytes, str], Iterator[Package]]  # the file's bytes, its path
 
 
-def find_reader(path: str) -> Read | None:
+def find_reader(path: str) -> PackageReader | None:
     """Return the function that lists the packages in the image's file at `path`, or None."""
-    folder, _, name = path.rpartition("/")
-    if name.endswith(_ARCHIVES):
+    directory, _, name = path.rpartition("/")
+    if name.endswith(_ARCHIVE_SUFFIXES):
         return _read_jar
-    if name.endswith(".gemspec") and folder.endswith("specifications"):
+    if name.endswith(".gemspec") and directory.endswith("specifications"):
         return lambda _data, path: read_gem(path.rpartition("/")[2], path)
-    if folder in _RPM_FOLDERS and name in _RPM:
+    if directory in _RPM_DIRECTORIES and name in _RPM_FILE_NAMES:
         return read_rpm
-    return _of_text(_find_text_reader(path, folder, name))
+    return _adapt_text_reader(_find_text_reader(path, directory, name))
 
 
 def _find_text_reader(
-    path: str, folder: str, name: str
+    path: str, directory: str, name: str
 ) -> Callable[[str, str], Iterator[Package]] | None:
     """Return the parser for a dpkg, apk, Python or npm package file at `path`, or None."""
     if path == "var/lib/dpkg/status" or (
-        folder == "var/lib/dpkg/status.d" and not name.endswith(".md5sums")
+        directory == "var/lib/dpkg/status.d" and not name.endswith(".md5sums")
     ):
         return read_dpkg
-    if path in _APK:
+    if path in _APK_PATHS:
         return read_apk
-    if (name == "METADATA" and folder.endswith(".dist-info")) or (
-        name == "PKG-INFO" and folder.endswith(".egg-info")
+    if (name == "METADATA" and directory.endswith(".dist-info")) or (
+        name == "PKG-INFO" and directory.endswith(".egg-info")
     ):
         return read_python
-    above = folder.rpartition("/")[0]
-    is_scoped = above.rpartition("/")[2].startswith("@")
-    module = above.rpartition("/")[0] if is_scoped else above
-    if name == "package.json" and module.endswith("node_modules"):
+    parent = directory.rpartition("/")[0]
+    is_scoped = parent.rpartition("/")[2].startswith("@")
+    modules_dir = parent.rpartition("/")[0] if is_scoped else parent
+    if name == "package.json" and modules_dir.endswith("node_modules"):
         return read_npm
     return None
 
 
-def _of_text(read: Callable[[str, str], Iterator[Package]] | None) -> Read | None:
+def _adapt_text_reader(
+    read: Callable[[str, str], Iterator[Package]] | None,
+) -> PackageReader | None:
     """Adapt a package parser that takes text to take bytes; None stays None."""
     if read is None:
         return None
@@ -89,13 +91,13 @@ def _read_jar(data: bytes, path: str, depth: int = 1) -> Iterator[Package]:
     """
     try:
         archive = zipfile.ZipFile(io.BytesIO(data))
-    except _DAMAGED:
+    except _CORRUPT_ARCHIVE_ERRORS:
         return  # not a usable Java archive
     for member in archive.infolist():
-        is_pom = member.filename.endswith(_POM)
-        is_archive = member.filename.endswith(_ARCHIVES) and depth < _NESTED
-        if (is_pom or is_archive) and member.file_size <= LIMIT_BYTES:
-            with suppress(*_DAMAGED):
+        is_pom = member.filename.endswith(_POM_SUFFIX)
+        is_archive = member.filename.endswith(_ARCHIVE_SUFFIXES) and depth < _MAX_ARCHIVE_DEPTH
+        if (is_pom or is_archive) and member.file_size <= MAX_FILE_BYTES:
+            with suppress(*_CORRUPT_ARCHIVE_ERRORS):
                 content = archive.read(member)
                 if is_pom:
                     yield from read_maven(content.decode("utf-8", "replace"), path)
@@ -103,7 +105,7 @@ def _read_jar(data: bytes, path: str, depth: int = 1) -> Iterator[Package]:
                     yield from _read_jar(content, f"{path}!/{member.filename}", depth + 1)
 
 
-def read_release(data: bytes) -> dict[str, str]:
+def parse_os_release(data: bytes) -> dict[str, str]:
     """Parse the fields of etc/os-release."""
     pairs = (line.partition("=") for line in data.decode("utf-8", "replace").splitlines())
     return {name: value.strip("\"'") for name, _, value in pairs}

@@ -8,18 +8,18 @@ from collections.abc import Iterable, Iterator
 
 from sampan.oci.packages.package import Package
 
-ELF = b"\x7fELF"
+ELF_MAGIC = b"\x7fELF"
 _MAGIC = b"\xff Go buildinf:"
-_INLINE = 2  # the strings are inline, instead of pointers to them
-_HEAD = 32
-_MOST = 4 << 20  # both strings together
-_FRAME = 16  # size of the sentinel on each side of the module list
+_FLAG_INLINE = 2  # the strings are inline, instead of pointers to them
+_HEADER_BYTES = 32
+_MAX_BUILD_INFO_BYTES = 4 << 20  # both strings together
+_SENTINEL_BYTES = 16  # size of the sentinel on each side of the module list
 
 
 def read_go(blocks: Iterable[bytes], source: str) -> Iterator[Package]:
     """Yield the modules that a Go program, given as blocks of bytes, was built from."""
-    for texts in _find_texts(blocks):
-        version, modules = texts
+    for build_info in _scan_build_info(blocks):
+        version, modules = build_info
         if version.startswith("go1"):
             yield Package("golang", "stdlib", version[2:].split()[0], source=source)
             yield from _read_modules(modules, source)
@@ -29,54 +29,56 @@ def read_go(blocks: Iterable[bytes], source: str) -> Iterator[Package]:
 def _read_modules(text: str, source: str) -> Iterator[Package]:
     """Yield the modules in a Go program's build information, with replacements applied."""
     rows = [line.split("\t") for line in text.splitlines()]
-    for row, after in zip(rows, [*rows[1:], [""]], strict=True):
-        is_replaced = after[0] == "=>"  # by the row that follows
+    for row, next_row in zip(rows, [*rows[1:], [""]], strict=True):
+        is_replaced = next_row[0] == "=>"  # by the row that follows
         if row[0] in {"mod", "dep", "=>"} and len(row) > 2 and not is_replaced:
-            yield _make(row, source)
+            yield _make_package(row, source)
 
 
-def _make(row: list[str], source: str) -> Package:
+def _make_package(row: list[str], source: str) -> Package:
     """Build a package from one module row of a Go program's build information."""
     version = row[2] if row[2] != "(devel)" else ""
     return Package("golang", row[1], version, source=source)
 
 
-def _find_texts(blocks: Iterable[bytes]) -> Iterator[tuple[str, str]]:
+def _scan_build_info(blocks: Iterable[bytes]) -> Iterator[tuple[str, str]]:
     """Yield (Go version, module list) after each magic; they may span several blocks."""
-    kept = b""
+    buffer = b""
     for block in blocks:
-        kept += block
-        at = kept.find(_MAGIC)
-        while at >= 0:
-            texts = _read_texts(kept[at:])
-            if texts is None and len(kept) - at < _MOST:
+        buffer += block
+        offset = buffer.find(_MAGIC)
+        while offset >= 0:
+            build_info = _parse_build_info(buffer[offset:])
+            if build_info is None and len(buffer) - offset < _MAX_BUILD_INFO_BYTES:
                 break  # the rest comes with the next block
-            if texts is not None:
-                yield texts
-            at = kept.find(_MAGIC, at + 1)
-        kept = kept[at:] if at >= 0 else kept[-len(_MAGIC) :]
+            if build_info is not None:
+                yield build_info
+            offset = buffer.find(_MAGIC, offset + 1)
+        buffer = buffer[offset:] if offset >= 0 else buffer[-len(_MAGIC) :]
 
 
-def _read_texts(data: bytes) -> tuple[str, str] | None:
+def _parse_build_info(data: bytes) -> tuple[str, str] | None:
     """Parse (Go version, module list); None if truncated, empty strings if not inline."""
-    if len(data) < _HEAD:
+    if len(data) < _HEADER_BYTES:
         return None
-    if not data[15] & _INLINE:
+    if not data[15] & _FLAG_INLINE:
         return "", ""
-    version, end = _read_text(data, _HEAD)
-    modules, end = _read_text(data, end) if end else (b"", 0)
+    version, end = _read_string(data, _HEADER_BYTES)
+    modules, end = _read_string(data, end) if end else (b"", 0)
     if not end:
         return None
-    return version.decode("utf-8", "replace"), modules[_FRAME:-_FRAME].decode("utf-8", "replace")
+    return version.decode("utf-8", "replace"), modules[_SENTINEL_BYTES:-_SENTINEL_BYTES].decode(
+        "utf-8", "replace"
+    )
 
 
-def _read_text(data: bytes, at: int) -> tuple[bytes, int]:
+def _read_string(data: bytes, offset: int) -> tuple[bytes, int]:
     """Read a varint-prefixed string; return it and its end offset, which is 0 if truncated."""
     length = shift = 0
-    for at_next in range(at, min(at + 5, len(data))):
-        length |= (data[at_next] & 0x7F) << shift
+    for position in range(offset, min(offset + 5, len(data))):
+        length |= (data[position] & 0x7F) << shift
         shift += 7
-        if data[at_next] < 0x80:
-            end = at_next + 1 + length
-            return data[at_next + 1 : end], end if end <= len(data) else 0
+        if data[position] < 0x80:
+            end = position + 1 + length
+            return data[position + 1 : end], end if end <= len(data) else 0
     return b"", 0

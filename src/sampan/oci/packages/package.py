@@ -25,11 +25,13 @@ class Package(Struct, frozen=True, order=True):
         """Return the package URL; the arguments are ID and VERSION_ID of os-release."""
         name = quote(self.name, safe="/")
         version = self.version
-        details = {"arch": self.architecture}
+        qualifiers = {"arch": self.architecture}
         if self.kind in {"deb", "apk", "rpm"}:
             name = f"{distribution or 'linux'}/{name}"
-            details["distro"] = "-".join(filter(None, (distribution, release)))
+            qualifiers["distro"] = "-".join(filter(None, (distribution, release)))
         if self.kind == "rpm" and ":" in version:
-            details["epoch"], version = version.split(":", 1)
-        rest = "&".join(f"{key}={quote(value, safe='')}" for key, value in details.items() if value)
-        return f"pkg:{self.kind}/{name}@{quote(version, safe='')}" + (f"?{rest}" if rest else "")
+            qualifiers["epoch"], version = version.split(":", 1)
+        query = "&".join(
+            f"{key}={quote(value, safe='')}" for key, value in qualifiers.items() if value
+        )
+        return f"pkg:{self.kind}/{name}@{quote(version, safe='')}" + (f"?{query}" if query else "")

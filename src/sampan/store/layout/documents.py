@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from sampan.errors import InvalidArgument
-from sampan.oci.digest import Digest, encoded
+from sampan.oci.digest import Digest, get_hex
 
 MANIFEST = "manifest.json"
 INDEX = "index.json"
@@ -49,7 +49,7 @@ class SavedImage(msgspec.Struct, frozen=True, kw_only=True):
 
 def blob_path(digest: Digest) -> str:
     """Return the blob's path within an image archive."""
-    return BLOBS + encoded(digest)
+    return BLOBS + get_hex(digest)
 
 
 def parse_saved(data: bytes) -> list[SavedImage]:

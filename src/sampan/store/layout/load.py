@@ -14,7 +14,7 @@ from sampan.lib.tar.reader import Readable
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest, sha256_of
-from sampan.oci.platform import Platform, serves
+from sampan.oci.platform import Platform, is_compatible
 from sampan.oci.reference import Reference
 from sampan.store.content import WrongBlobDigest
 from sampan.store.images import Image
@@ -163,7 +163,7 @@ class ImageLoader(StoreUser, kw_only=True):
         if spec.os not in {"", "linux"}:
             raise ForeignSystem(spec.os)
         wanted = parts.platforms
-        if wanted and not any(serves(spec.platform, platform) for platform in wanted):
+        if wanted and not any(is_compatible(spec.platform, platform) for platform in wanted):
             raise OtherPlatform(wanted=wanted[0], actual=spec.platform)
         layers = self._resolve_layers(saved.Layers or (), spec.rootfs.diff_ids, parts)
         parts.lease.add_content(sha256_of(config))

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 
 from sampan.errors import SampanError
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import encoded
+from sampan.oci.digest import get_hex
 from sampan.oci.manifest import Index, Manifest, parse_manifest
-from sampan.oci.platform import host_platform, select
+from sampan.oci.platform import host_platform, select_manifest
 from sampan.oci.reference import InvalidReference, Reference, parse_reference
 from sampan.store.layout import documents
 from sampan.store.layout.documents import InvalidArchive, SavedImage
@@ -22,7 +22,7 @@ def list_images(parts: ArchiveMembers) -> list[SavedImage] | None:
     if documents.MANIFEST in parts.documents:
         return documents.parse_saved(parts.documents[documents.MANIFEST])
     if documents.INDEX in parts.documents:
-        index = parse_manifest(parts.documents[documents.INDEX], skip_foreign=True)
+        index = parse_manifest(parts.documents[documents.INDEX], skip_unsupported=True)
         if not isinstance(index, Index):
             raise InvalidArchive(f"{documents.INDEX} isn't an index")
         return _merge_entries(_from_descriptor(entry, parts) for entry in index.manifests)
@@ -40,14 +40,16 @@ def parse_names(saved: SavedImage) -> tuple[Reference, ...]:
 def _from_descriptor(descriptor: Descriptor, parts: ArchiveMembers) -> SavedImage:
     """Turn an entry of index.json into one of manifest.json, choosing a single platform."""
     document = parse_manifest(
-        parts.document(documents.BLOBS + encoded(descriptor.digest)),
+        parts.document(documents.BLOBS + get_hex(descriptor.digest)),
         descriptor.mediaType,
-        skip_foreign=True,
+        skip_unsupported=True,
     )
     if isinstance(document, Index):
-        chosen = select(document, parts.platforms[0] if parts.platforms else host_platform())
+        chosen = select_manifest(
+            document, parts.platforms[0] if parts.platforms else host_platform()
+        )
         document = parse_manifest(
-            parts.document(documents.BLOBS + encoded(chosen.digest)), chosen.mediaType
+            parts.document(documents.BLOBS + get_hex(chosen.digest)), chosen.mediaType
         )
     if not isinstance(document, Manifest):
         raise InvalidArchive("nested indexes are not supported")

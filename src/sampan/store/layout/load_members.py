@@ -18,7 +18,7 @@ from contextlib import suppress
 from msgspec import Struct, field
 
 from sampan.lib.tar.reader import BLOCK, CHUNK, Bytes, Readable, TarEntry, TarKind, TarReader
-from sampan.oci.digest import PREFIX, Digest, InvalidDigest, parse_digest, sha256_of
+from sampan.oci.digest import SHA256_PREFIX, Digest, InvalidDigest, parse_digest, sha256_of
 from sampan.oci.platform import Platform
 from sampan.store.content import ContentStore, WrongBlobDigest
 from sampan.store.images import ImageStore
@@ -203,16 +203,16 @@ def parse_member_digest(name: str) -> Digest | None:
     Raises InvalidDigest for a malformed name under blobs/sha256.
     """
     if name.startswith(oci_layout.BLOBS):
-        return parse_digest(PREFIX + name.removeprefix(oci_layout.BLOBS))
+        return parse_digest(SHA256_PREFIX + name.removeprefix(oci_layout.BLOBS))
     with suppress(InvalidDigest):
-        return parse_digest(PREFIX + name.removesuffix(".json"))
+        return parse_digest(SHA256_PREFIX + name.removesuffix(".json"))
     return None
 
 
 def _guess_digest(name: str) -> Digest | None:
     """Return the digest that a layer's file name suggests, or None."""
     match = _LAYER_NAME.fullmatch(posixpath.basename(name))
-    return Digest(PREFIX + match[1]) if match else None
+    return Digest(SHA256_PREFIX + match[1]) if match else None
 
 
 def _read_beginning(reader: TarReader) -> Bytes:

@@ -16,7 +16,7 @@ from sampan.oci import image_config, mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index, Manifest, parse_manifest
-from sampan.oci.platform import Platform, best
+from sampan.oci.platform import Platform, find_best_platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.layout import documents as oci_layout
 from sampan.store.layout.documents import SavedImage, blob_path
@@ -44,7 +44,7 @@ def list_published(parts: ArchiveMembers) -> list[PublishedImage]:
     data = parts.documents.get(oci_layout.INDEX)
     if data is None:
         return []
-    index = parse_manifest(data, skip_foreign=True)
+    index = parse_manifest(data, skip_unsupported=True)
     entries = index.manifests if isinstance(index, Index) else ()
     oci_layout.check_count(len(entries))
     published: dict[Digest, PublishedImage] = {}
@@ -93,7 +93,7 @@ def _collect(top: Descriptor, parts: ArchiveMembers) -> PublishedImage:
         documents[entry.digest] = data
         if entry.mediaType not in mediatypes.INDEXES | mediatypes.MANIFESTS:
             continue
-        document = parse_manifest(data, entry.mediaType, skip_foreign=True)
+        document = parse_manifest(data, entry.mediaType, skip_unsupported=True)
         if isinstance(document, Index):
             pending += document.manifests
             continue
@@ -126,7 +126,7 @@ def _is_image(document: Manifest, parts: ArchiveMembers) -> bool:
 
 def _is_of_archive(document: Manifest, parts: ArchiveMembers) -> bool:
     """Return whether `docker save` generated this manifest only for the archive."""
-    plain = any(layer.mediaType in mediatypes.PLAIN_LAYERS for layer in document.layers)
+    plain = any(layer.mediaType in mediatypes.UNCOMPRESSED_LAYERS for layer in document.layers)
     return oci_layout.MANIFEST in parts.documents and (plain or not document.layers)
 
 
@@ -137,7 +137,11 @@ def _select_platforms(
     if not parts.platforms or not images:
         return images
     offered = [_read_platform(saved, parts) for saved in images.values()]
-    chosen = {place for wanted in parts.platforms if (place := best(offered, wanted)) is not None}
+    chosen = {
+        place
+        for wanted in parts.platforms
+        if (place := find_best_platform(offered, wanted)) is not None
+    }
     return {key: saved for place, (key, saved) in enumerate(images.items()) if place in chosen}
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import msgspec
 
-from sampan.oci.digest import Digest, encoded, sha256_of
+from sampan.oci.digest import Digest, get_hex, sha256_of
 from sampan.store.layout import documents
 from sampan.store.layout.documents import InvalidArchive, SavedImage
 from sampan.store.layout.load_members import ArchiveMembers
@@ -75,7 +75,7 @@ def convert_images(parts: ArchiveMembers, diff_id_of: DiffIdOf) -> list[SavedIma
             (*below.layers, layer),
         )
         data = _encode(_parse(old_id, old[old_id], dict[str, Any]), line)
-        path = f"{encoded(sha256_of(data))}.json"
+        path = f"{get_hex(sha256_of(data))}.json"
         parts.keep_document(path, data)
         lines[old_id] = msgspec.structs.replace(line, image_id=sha256_of(data))
         images.append(

@@ -17,7 +17,7 @@ from sampan.lib.units import NANOS
 from sampan.oci import manifest as manifests
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import Digest, encoded, sha256_of
+from sampan.oci.digest import Digest, get_hex, sha256_of
 from sampan.oci.image_config import is_parent
 from sampan.oci.reference import Reference
 from sampan.store.content import ContentStore
@@ -138,7 +138,7 @@ class _Archive:
 
     def _add_link(self, diff_id: Digest, name: str) -> None:
         """Write <layer>/layer.tar as a symlink, for readers that expect an engine before 25."""
-        folder = encoded(diff_id)
+        folder = get_hex(diff_id)
         if folder in self._written:
             return
         self._written.add(folder)
@@ -192,7 +192,7 @@ def _add_names(
     top = image.spec.rootfs.diff_ids[-1:] or (image.id,)
     for reference in references:
         names = repositories.setdefault(reference.familiar_name, {})
-        names[reference.tag or "latest"] = encoded(top[0])
+        names[reference.tag or "latest"] = get_hex(top[0])
 
 
 def _make_index_entries(manifest: Descriptor, references: Sequence[Reference]) -> list[Descriptor]:

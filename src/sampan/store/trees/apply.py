@@ -18,7 +18,7 @@ from sampan.linux.file_owner import act_as
 from sampan.linux.idmap import IdMap
 from sampan.linux.privileges import read_privileges
 from sampan.linux.sync import EarlySync
-from sampan.oci.digest import PREFIX, Digest
+from sampan.oci.digest import SHA256_PREFIX, Digest
 from sampan.store.trees.decompress import Compression, open_decompressed
 from sampan.store.trees.entry_owners import to_machine, unmapped_to_root
 from sampan.store.trees.extractor import Extractor
@@ -48,7 +48,7 @@ class _Hashing:
 
     @property
     def digest(self) -> Digest:
-        return Digest(PREFIX + self._hash.hexdigest())
+        return Digest(SHA256_PREFIX + self._hash.hexdigest())
 
 
 class _Syncing:

@@ -55,7 +55,7 @@ def describe_compressed(content: ContentStore, blob: Descriptor) -> Descriptor |
     compression = _detect_compression(content, blob)
     if compression not in {Compression.GZIP, Compression.ZSTD}:
         return None
-    if mediatypes.is_layer(blob.mediaType) and blob.mediaType not in mediatypes.PLAIN_LAYERS:
+    if mediatypes.is_layer(blob.mediaType) and blob.mediaType not in mediatypes.UNCOMPRESSED_LAYERS:
         return Descriptor(mediaType=blob.mediaType, digest=blob.digest, size=blob.size)
     return describe_layer(blob.digest, blob.size, compression)
 

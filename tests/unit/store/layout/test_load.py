@@ -9,7 +9,7 @@ import pytest
 
 from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.oci import mediatypes
-from sampan.oci.digest import chain_ids, sha256_of
+from sampan.oci.digest import compute_chain_ids, sha256_of
 from sampan.oci.reference import parse_reference
 from sampan.store.layout.load import ImageLoader
 from sampan.store.layout.save import ImageSaver
@@ -230,7 +230,7 @@ def test_what_is_saved_is_what_is_loaded(store, load, tmp_path):
     (again,) = ImageLoader(**other.stores).load(io.BytesIO(data))
     other.database.close()
     assert (again.image.id, again.references) == (loaded.image.id, loaded.references)
-    assert chain_ids(again.image.spec.rootfs.diff_ids)[-1] == again.image.chain_id
+    assert compute_chain_ids(again.image.spec.rootfs.diff_ids)[-1] == again.image.chain_id
 
 
 def test_members_may_have_any_names(load):

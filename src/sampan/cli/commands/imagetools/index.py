@@ -18,7 +18,7 @@ from sampan.errors import InvalidArgument, NotFound, Unsupported
 from sampan.lib.jsontext import decode, encode_indented
 from sampan.oci import mediatypes
 from sampan.oci.digest import sha256_of
-from sampan.oci.platform import Platform, parse_platform, serves
+from sampan.oci.platform import Platform, is_compatible, parse_platform
 
 DescriptorJson = dict[str, Any]
 
@@ -128,7 +128,9 @@ def _filter_by_platform(
 def _is_for_platform(entry: DescriptorJson, platforms: Sequence[Platform]) -> bool:
     """Return whether an index entry serves a requested platform or names no platform."""
     entry_platform = get_platform(entry)
-    return entry_platform is None or any(serves(entry_platform, platform) for platform in platforms)
+    return entry_platform is None or any(
+        is_compatible(entry_platform, platform) for platform in platforms
+    )
 
 
 def _get_attested_digest(entry: DescriptorJson) -> str:

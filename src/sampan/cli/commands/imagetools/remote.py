@@ -20,7 +20,7 @@ from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest, parse_digest
 from sampan.oci.manifest import Index, parse_manifest
 from sampan.oci.mediatypes import MANIFESTS
-from sampan.oci.platform import normalise
+from sampan.oci.platform import normalize_platform
 from sampan.oci.reference import Reference
 from sampan.registry.client import PUSH, Registries, Repository
 from sampan.registry.fetcher import stream_blob
@@ -57,7 +57,7 @@ class RemoteImages:
     async def _fetch_platform(self, repository: Repository, blob: ManifestBlob) -> dict[str, str]:
         config = await self.fetch_config(repository, blob.data)
         try:
-            platform = normalise(msgspec.convert(config, Platform))
+            platform = normalize_platform(msgspec.convert(config, Platform))
         except msgspec.ValidationError:
             return {}  # an artifact
         return {name: value for name, value in msgspec.to_builtins(platform).items() if value}

@@ -64,7 +64,7 @@ async def _make_list_entry(
 
     Raises InvalidArgument if the blob is itself a manifest list.
     """
-    parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
+    parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_unsupported=True)
     if isinstance(parsed, Index):
         raise InvalidArgument(f"{name} is a manifest list")
     if platform is None:
@@ -149,7 +149,7 @@ async def _print_remote(context: Context, flags: Flags, reference: Reference) ->
         context, [reference] if flags.get_bool("insecure") else ()
     ) as remote:
         repository, blob = await _resolve_manifest(remote, reference)
-        parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_foreign=True)
+        parsed = parse_manifest(blob.data, blob.descriptor.mediaType, skip_unsupported=True)
         if not isinstance(parsed, Index):
             _print_image(
                 context, await _make_list_entry(str(reference), repository, blob), verbose=verbose

@@ -17,8 +17,8 @@ from sampan.builder.files.trees import resolve, walk
 from sampan.lib.concurrency.reader_process import run_reader, serve_reader
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.tar.reader import TarEntry, TarKind
-from sampan.oci.packages.files import LIMIT_BYTES, find_reader, read_release
-from sampan.oci.packages.gobinary import ELF, read_go
+from sampan.oci.packages.files import MAX_FILE_BYTES, find_reader, parse_os_release
+from sampan.oci.packages.gobinary import ELF_MAGIC, read_go
 from sampan.oci.packages.package import Package
 
 _EXECUTABLE_BITS = 0o111
@@ -58,12 +58,12 @@ def _read_file(tree: DirectoryTree, entry: TarEntry) -> Iterator[Package]:
     """Yield the packages that a package database, manifest or Go binary lists."""
     read = find_reader(entry.name)
     if read is not None:
-        if entry.size_bytes <= LIMIT_BYTES:
+        if entry.size_bytes <= MAX_FILE_BYTES:
             yield from read(b"".join(tree.data(entry)), entry.name)
     elif entry.mode & _EXECUTABLE_BITS:
         blocks = iter(tree.data(entry))
         first = bytes(next(blocks, b""))
-        if first.startswith(ELF):
+        if first.startswith(ELF_MAGIC):
             yield from read_go(chain([first], map(bytes, blocks)), entry.name)
 
 
@@ -72,7 +72,7 @@ def _read_os_release(tree: DirectoryTree) -> dict[str, str]:
     resolved = resolve(tree, "etc/os-release")
     if resolved is None or resolved.entry.kind is not TarKind.REGULAR:
         return {}
-    return read_release(b"".join(tree.data(resolved.entry)))
+    return parse_os_release(b"".join(tree.data(resolved.entry)))
 
 
 if __name__ == "__main__":

@@ -50,7 +50,7 @@ from sampan.logs import drivers
 from sampan.network.model import BRIDGE, HOST, NONE
 from sampan.oci.digest import Digest
 from sampan.oci.image_config import ImageRunConfig
-from sampan.oci.platform import Platform, host_platform, parse_platform, serves
+from sampan.oci.platform import Platform, host_platform, is_compatible, parse_platform
 from sampan.runtime.emulation import explain_unrunnable
 from sampan.runtime.placeholders import create_placeholders
 from sampan.runtime.runtimes import Runtimes
@@ -448,7 +448,7 @@ def _list_platform_warnings(image: Image, *, is_explicit: bool) -> list[str]:
     actual = image.spec.platform
     host = host_platform()
     warnings = []
-    if not is_explicit and not serves(actual, host):
+    if not is_explicit and not is_compatible(actual, host):
         warnings.append(
             f"The requested image's platform ({actual}) does not match the detected host platform "
             f"({host}) and no specific platform was requested"

@@ -28,7 +28,7 @@ async def fetch_attestations(
         await workers.run(content.put, data, descriptor.digest)
 
     root = resolved.top
-    document = parse_manifest(root.data, root.descriptor.mediaType, skip_foreign=True)
+    document = parse_manifest(root.data, root.descriptor.mediaType, skip_unsupported=True)
     entries = list_attestation_entries(document, resolved.manifest_blob.descriptor.digest)
 
     async def fetch(entry: Descriptor) -> None:

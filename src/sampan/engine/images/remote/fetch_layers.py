@@ -23,7 +23,7 @@ from sampan.engine.images.new_layer import open_layer_ingest
 from sampan.engine.images.progress import StorageFailed
 from sampan.errors import DataLoss, InvalidArgument, SampanError
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import PREFIX, Digest
+from sampan.oci.digest import SHA256_PREFIX, Digest
 from sampan.registry.client import Repository
 from sampan.registry.failures import BlobCorrupt
 from sampan.registry.fetcher import stream_blob
@@ -171,5 +171,5 @@ async def verify_remote_blob(repository: Repository, layer: Descriptor) -> None:
     hasher = hashlib.sha256()
     async for chunk in stream_blob(repository, layer):
         hasher.update(chunk)
-    if f"{PREFIX}{hasher.hexdigest()}" != layer.digest:
+    if f"{SHA256_PREFIX}{hasher.hexdigest()}" != layer.digest:
         raise BlobCorrupt(digest=layer.digest)

@@ -15,7 +15,7 @@ from sampan.lib.ids import shorten_id
 from sampan.lib.tar.reader import CHUNK
 from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
-from sampan.oci.digest import PREFIX, Digest
+from sampan.oci.digest import SHA256_PREFIX, Digest
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.resolver import ResolvedManifest, fetch_small
 from sampan.store.content import BlobWriter
@@ -99,4 +99,4 @@ def _copy_and_hash(source: BlockingSource, out: BlobWriter) -> Digest:
         hasher.update(chunk)
     while tee.read(CHUNK):  # copy any bytes after the compressed data
         pass
-    return Digest(PREFIX + hasher.hexdigest())
+    return Digest(SHA256_PREFIX + hasher.hexdigest())

@@ -94,7 +94,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
     async def _send(self, entry: Descriptor, target: str) -> None:
         """Push a manifest or index, after all it refers to, as the tag or digest `target`."""
         data = await self._read_document(entry)
-        document = parse_manifest(data, entry.mediaType, skip_foreign=True)
+        document = parse_manifest(data, entry.mediaType, skip_unsupported=True)
         if isinstance(document, Index):
             for manifest in document.manifests:
                 if not await self.pusher.has_manifest(manifest.digest):

@@ -22,7 +22,7 @@ from sampan.errors import InvalidArgument, Unsupported
 from sampan.lib.go import gotime
 from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.web.url_secrets import redact_credentials
-from sampan.oci.digest import Digest, encoded
+from sampan.oci.digest import Digest, get_hex
 from sampan.oci.platform import Platform, host_platform
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.images import Image
@@ -147,7 +147,7 @@ def make_subjects(image: Image, manifest: Digest, names: Sequence[Reference]) ->
     """Return an image's package URLs with its manifest's digest, as subjects of statements."""
     platform = quote(str(image.spec.platform), safe="")
     purls = [f"{_format_purl(name)}?platform={platform}" for name in names] or ["_"]
-    return dict.fromkeys(purls, encoded(manifest))
+    return dict.fromkeys(purls, get_hex(manifest))
 
 
 def make_provenance(
@@ -233,8 +233,8 @@ def _describe_base(name: str, image: Image, digest: str) -> dict[str, object]:
     try:
         purl = _format_purl(parse_reference(name).with_default_tag())
     except InvalidArgument:  # FROM named an image id
-        purl = f"pkg:docker/{encoded(image.id)}"
-    return {"uri": f"{purl}?platform={platform}", "digest": {"sha256": encoded(base_digest)}}
+        purl = f"pkg:docker/{get_hex(image.id)}"
+    return {"uri": f"{purl}?platform={platform}", "digest": {"sha256": get_hex(base_digest)}}
 
 
 def _format_purl(name: Reference) -> str:
