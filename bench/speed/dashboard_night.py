@@ -15,7 +15,7 @@ from integration.harness import eventually
 from integration.internet.servers import Server
 from integration.updates.test_automatic import Releasing
 from sampan.linux import namespaces
-from sampan.recorder.store import STEPS_S, RecorderStore
+from sampan.recorder.store import RETENTION_BY_STEP_S, RecorderStore
 from support.programs import write_script
 
 DAY_S = 86400
@@ -120,7 +120,7 @@ class Harbour(Server):
         requests = []
         for subject, (_, cpu, megabytes, traffic, more) in SERVICES.items():
             limit = int(more.partition("m,")[0].removeprefix("mem_limit: ")) if "m," in more else 0
-            for step_s, kept_s in STEPS_S.items():
+            for step_s, kept_s in RETENTION_BY_STEP_S.items():
                 for slot in range(
                     int(now_s - min(kept_s, 28 * DAY_S)) // step_s, int(now_s) // step_s + 1
                 ):
@@ -138,7 +138,10 @@ class Harbour(Server):
                         spent_ms = int(count * (30 + 25 * busy) * chance.uniform(0.9, 1.1))
                         errors = int(count * 0.002 * chance.random())
                         requests.append((step_s, slot, "shop.example.com", count, errors, spent_ms))
-        with closing(RecorderStore(self.home / "data/recorder.db")) as store, store.using() as file:
+        with (
+            closing(RecorderStore(self.home / "data/recorder.db")) as store,
+            store.transaction() as file,
+        ):
             file.execute("DELETE FROM samples")
             added = "SELECT ?, ?, id, 1, ?, ?, ?, ?, ?, ?, ? FROM subjects WHERE name = ?"
             file.executemany(f"INSERT INTO samples {added}", rows)

@@ -25,7 +25,7 @@ from integration.harness import BUSYBOX, PATIENCE, Engine
 from integration.recorder.inbox import Inbox
 from integration.small_disk import MIB, SmallDisk
 from integration.updates.test_automatic import Releasing
-from sampan.recorder.settings import parse_recording
+from sampan.recorder.settings import parse_recorder_settings
 
 OPTIONS = ("--recorder", "calm=4s", "--update-interval", "1s")
 OWNERS = 4
@@ -54,7 +54,7 @@ class Night:
     """One engine with a receiver, a registry and a folder. Commands wait while it restarts."""
 
     def __init__(self, engine, inbox, registry, folder, calm="4s"):
-        self.calm_s = parse_recording({"calm": calm}).calm_s
+        self.calm_s = parse_recorder_settings({"calm": calm}).calm_s
         self.engine = engine
         self.inbox = inbox
         self.registry = registry

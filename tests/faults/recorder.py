@@ -16,8 +16,8 @@ from sampan.engine.containers.record import RunState
 from sampan.engine.events import ContainerRunExit, EventLog
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.recorder.journal import RecorderJournal
-from sampan.recorder.settings import parse_recording
-from sampan.recorder.store import STEPS_S, RecorderStore
+from sampan.recorder.settings import parse_recorder_settings
+from sampan.recorder.store import RETENTION_BY_STEP_S, RecorderStore
 from sampan.runtime.task_spec import ExitStatus
 from unit.engine.containers.samples import container
 
@@ -46,10 +46,10 @@ def fill(path):
     now_s = time.time()
     events = EventLog()
     with closing(RecorderStore(path)) as store:
-        journal = RecorderJournal(store, parse_recording({}))
+        journal = RecorderJournal(store, parse_recorder_settings({}))
         names = [f"shop/s{number}" for number in range(SERVICES)]
         store.add_samples(now_s - 30 * 86400, dict.fromkeys(names, (1,) * 8))
-        for step, kept_s in STEPS_S.items():
+        for step, kept_s in RETENTION_BY_STEP_S.items():
             for age_s in range(min(kept_s, 29 * 86400), 0, -step):
                 store.query(SAMPLES, step, int(now_s - age_s) // step)
         journal.expire([])
@@ -71,7 +71,7 @@ def fill(path):
             ]
             events.record_exit(record, ContainerRunExit(ExitStatus(1, time.time_ns()), lines=lines))
             if turn % 100 == 99:
-                for entry in journal.narrate([events.notes.popleft() for _ in range(300)]):
+                for entry in journal.translate([events.notes.popleft() for _ in range(300)]):
                     journal.add(entry)
                 journal.write({})
 

@@ -43,7 +43,7 @@ from sampan.engine.trash.undo import TrashService
 from sampan.engine.volume_copies import VolumeCopier
 from sampan.recorder.recorder import Recorder
 from sampan.recorder.routes import RecorderRouter
-from sampan.recorder.settings import parse_recording
+from sampan.recorder.settings import parse_recorder_settings
 from sampan.recorder.swarm.leader import (
     advise_on_membership,
     make_leader_watch,
@@ -240,7 +240,7 @@ def _start_recorder(
 
     recorder = Recorder(
         **core.shared,
-        settings=parse_recording(core.config.recorder),
+        settings=parse_recorder_settings(core.config.recorder),
         layout=mechanisms.layout,
         logs=containers.lifecycle.logs,
         trash=core.trash,
@@ -303,7 +303,7 @@ async def _start_trash(
     preview = PrunePreview(
         containers=remover, networks=networks, volumes=mechanisms.volumes, images=images.pruner
     )
-    return make_trash_routes(operations, preview, recorder.forget_logs)
+    return make_trash_routes(operations, preview, recorder.delete_logs)
 
 
 def _make_disk_usage(

@@ -21,10 +21,10 @@ SLACK = "slack"
 TEAMS = "teams"
 GOOGLE_CHAT = "google-chat"
 NTFY = "ntfy"
-REFUSING_JSON = frozenset({DISCORD, GOOGLE_CHAT})
+REJECTS_GENERIC_JSON = frozenset({DISCORD, GOOGLE_CHAT})
 
 # The host and the path of the URLs that the services issue. Discord's `/slack` takes our JSON.
-_URLS = {
+_URL_PATTERNS = {
     DISCORD: r"(\w+\.)?discord(app)?\.com/api(/v\d+)?/webhooks/\d+/[^/]+/?",
     SLACK: r"hooks\.slack(-gov)?\.com/services/.+",
     TEAMS: r"[^/]+\.(logic\.azure\.com|powerplatform\.com)/(.+/)?workflows/.+"
@@ -42,24 +42,24 @@ class AlertRequest(Struct, frozen=True):
     headers: Mapping[str, str] = field(default_factory=lambda: {"Content-Type": "application/json"})
 
 
-def recognize(url: str) -> str:
+def detect_format(url: str) -> str:
     """Return the format for a known service's webhook URL, or else JSON."""
     try:
         parts = urlsplit(url)
     except ValueError:
         return JSON
-    for form, pattern in _URLS.items():
+    for format_name, pattern in _URL_PATTERNS.items():
         if parts.scheme in {"http", "https"} and re.fullmatch(
             pattern, f"{parts.hostname}{parts.path}"
         ):
-            has_template = form == NTFY and _NTFY_TEMPLATES & parse_qs(parts.query).keys()
-            return JSON if has_template else form
+            has_template = format_name == NTFY and _NTFY_TEMPLATES & parse_qs(parts.query).keys()
+            return JSON if has_template else format_name
     return JSON
 
 
-def render(form: str, message: QueuedMessage) -> AlertRequest:
+def render(format_name: str, message: QueuedMessage) -> AlertRequest:
     """Return the request for a message; an unknown format (from a newer release) gets JSON."""
-    return _RENDERERS.get(form, _render_json)(message)
+    return _RENDERERS.get(format_name, _render_json)(message)
 
 
 def _encode(body: Mapping[str, object]) -> AlertRequest:
@@ -75,18 +75,18 @@ def _render_backup(message: QueuedMessage) -> AlertRequest:
 
 
 def _render_discord(message: QueuedMessage) -> AlertRequest:
-    quiet = {"allowed_mentions": {"parse": []}, "flags": _DISCORD_WITHOUT_PREVIEWS}
-    return _encode({"content": message.fit(2000), **quiet})
+    suppressions = {"allowed_mentions": {"parse": []}, "flags": _DISCORD_WITHOUT_PREVIEWS}
+    return _encode({"content": message.truncate(2000), **suppressions})
 
 
 def _render_slack(message: QueuedMessage) -> AlertRequest:
-    text = html.escape(message.fit(4000), quote=False)
+    text = html.escape(message.truncate(4000), quote=False)
     return _encode({"text": text, "unfurl_links": False, "unfurl_media": False})
 
 
 def _render_teams(message: QueuedMessage) -> AlertRequest:
     """Return an Adaptive Card of text runs, which ignore markup. Teams' limit is 28 kB."""
-    lines = [line for line in message.fit(12_000).splitlines() if line.strip("`")]
+    lines = [line for line in message.truncate(12_000).splitlines() if line.strip("`")]
     blocks = [
         {"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in lines
     ]
@@ -96,7 +96,7 @@ def _render_teams(message: QueuedMessage) -> AlertRequest:
 
 
 def _render_google_chat(message: QueuedMessage) -> AlertRequest:
-    return _encode({"text": message.fit(4096)})
+    return _encode({"text": message.truncate(4096)})
 
 
 def _render_ntfy(message: QueuedMessage) -> AlertRequest:
@@ -107,7 +107,7 @@ def _render_ntfy(message: QueuedMessage) -> AlertRequest:
         "Title": f"=?UTF-8?B?{title}?=",
         "Tags": _NTFY_TAGS.get(message.event, "bell"),
     }
-    return AlertRequest(message.fit(4095).encode(), headers)
+    return AlertRequest(message.truncate(4095).encode(), headers)
 
 
 _RENDERERS: Mapping[str, Callable[[QueuedMessage], AlertRequest]] = {

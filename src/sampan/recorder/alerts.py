@@ -39,16 +39,16 @@ from sampan.wire.recorder.records import ReceiverView
 
 log = logging.getLogger(__name__)
 
-HEARTBEAT_S = 45.0  # Uptime Kuma expects one every 60 s, by default
-FIRST_RETRY_S = 2.0
-_LAST_RETRY_S = 120.0
-_GRACE_S = 3.0
-MOST_WAITING = 500  # for each receiver; the oldest are dropped
-_KEY = "\n"  # the prefix of message keys; no subject starts with it
+HEARTBEAT_INTERVAL_S = 45.0  # Uptime Kuma expects one every 60 s, by default
+MIN_RETRY_DELAY_S = 2.0
+_MAX_RETRY_DELAY_S = 120.0
+_SHUTDOWN_GRACE_S = 3.0
+MAX_QUEUED_MESSAGES = 500  # for each receiver; the oldest are dropped
+_KEY_PREFIX = "\n"  # the prefix of message keys; no subject starts with it
 
 
 def is_message_key(key: str) -> bool:
-    return key.startswith(_KEY)
+    return key.startswith(_KEY_PREFIX)
 
 
 class Alerts(Collaborator):
@@ -60,28 +60,28 @@ class Alerts(Collaborator):
     on_change: Callable[[], None]
     read_backup_webhook: Callable[[], Awaitable[str]]
     send_once: Callable[[str, QueuedMessage, SendAlert], Awaitable[bool]]  # see swarm/alerts.py
-    waiting: dict[str, QueuedMessage] = field(default_factory=dict)  # by receiver, oldest first
+    queued: dict[str, QueuedMessage] = field(default_factory=dict)  # by receiver, oldest first
     _receivers: dict[str, AlertReceiver] = field(default_factory=dict)
     _backup_webhook: list[AlertReceiver] = field(default_factory=list)  # none or one
     _errors: dict[str, str] = field(default_factory=dict)
     _refusals: dict[str, str] = field(default_factory=dict)
     _senders: dict[str, asyncio.Task[None]] = field(default_factory=dict)
-    _editing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _edit_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    async def reread(self) -> None:
+    async def reload(self) -> None:
         """Read the receivers; if their file is damaged, keep the current receivers."""
         with suppress(Unavailable):  # `status` reports the error
-            async with self._editing:
-                self._use(await self._load())
+            async with self._edit_lock:
+                self._set_receivers(await self._load())
 
     async def _load(self) -> list[AlertReceiver]:
         """Read the backups' webhook, and return the other receivers. Raises Unavailable."""
         with suppress(SampanError, OSError, msgspec.DecodeError):  # backups report the error
             url = await self.read_backup_webhook()
             self._backup_webhook[:] = [AlertReceiver(url, form=alert_formats.BACKUP)] if url else []
-        return await self.workers.run(self._read)
+        return await self.workers.run(self._read_file)
 
-    def _read(self) -> list[AlertReceiver]:
+    def _read_file(self) -> list[AlertReceiver]:
         try:
             return msgspec.json.decode(
                 decode_text(self.path.read_bytes()), type=list[AlertReceiver]
@@ -91,31 +91,31 @@ class Alerts(Collaborator):
         except (OSError, ValueError, msgspec.DecodeError) as error:
             raise Unavailable(f"can't read the receivers in {self.path}: {error}") from error
 
-    def _use(self, receivers: Sequence[AlertReceiver]) -> None:
+    def _set_receivers(self, receivers: Sequence[AlertReceiver]) -> None:
         """Replace the receivers; drop the queues and cancel the tasks of removed receivers."""
         self._receivers = {
             receiver.id: receiver for receiver in (*receivers, *self._backup_webhook)
         }
-        for key in [key for key in self.waiting if key.split()[0] not in self._receivers]:
-            del self.waiting[key]
-        for gone in self._senders.keys() - self._receivers.keys():
-            self._senders.pop(gone).cancel()
-            self._errors.pop(gone, None)
+        for key in [key for key in self.queued if key.split()[0] not in self._receivers]:
+            del self.queued[key]
+        for removed_id in self._senders.keys() - self._receivers.keys():
+            self._senders.pop(removed_id).cancel()
+            self._errors.pop(removed_id, None)
 
     async def _store(self, receivers: Sequence[AlertReceiver]) -> None:
         await self.workers.run(write_atomic, self.path, msgspec.json.encode(receivers))
-        self._use(receivers)
+        self._set_receivers(receivers)
         self.on_change()
 
     async def add(self, receiver: AlertReceiver) -> ReceiverView:
         """Add a receiver. Raises InvalidArgument, Unsupported (no Apprise) and AlreadyExists."""
         await check_receiver(receiver)
         risk = await explain_risk(receiver)
-        async with self._editing:
-            known = await self._load()
-            if any(other.id == receiver.id for other in known):
+        async with self._edit_lock:
+            existing = await self._load()
+            if any(other.id == receiver.id for other in existing):
                 raise AlreadyExists(f"{receiver.address} is already a receiver: {receiver.id}")
-            await self._store([*known, receiver])
+            await self._store([*existing, receiver])
         return msgspec.structs.replace(self._describe(receiver), Warning=risk)
 
     async def remove(self, text: str) -> None:
@@ -123,14 +123,14 @@ class Alerts(Collaborator):
 
         Raises NotFound, or InvalidArgument for the backup webhook.
         """
-        async with self._editing:
-            known = await self._load()
+        async with self._edit_lock:
+            existing = await self._load()
             if any(text.strip() == webhook.id for webhook in self._backup_webhook):
                 raise InvalidArgument(
                     "that is the backups' webhook", hint="`sampan backup --webhook ''` removes it"
                 )
-            gone = _choose(known, text)
-            await self._store([receiver for receiver in known if receiver not in gone])
+            removed = _match_receivers(existing, text)
+            await self._store([receiver for receiver in existing if receiver not in removed])
 
     async def describe(self) -> list[ReceiverView]:
         """Return the receivers. Raises Unavailable."""
@@ -154,76 +154,80 @@ class Alerts(Collaborator):
         """
         receivers = await self._load()
         message = make_notice("this is a test of Sampan's alerts", TEST)
-        chosen = _choose(receivers + self._backup_webhook, text) if text else receivers
-        for receiver in chosen:
+        selected = _match_receivers(receivers + self._backup_webhook, text) if text else receivers
+        for receiver in selected:
             self._refusals.pop(receiver.id, None)
-        await asyncio.gather(*(self._try(receiver, message) for receiver in chosen))
-        return list(map(self._describe, chosen))
+        await asyncio.gather(*(self._try_send(receiver, message) for receiver in selected))
+        return list(map(self._describe, selected))
 
     async def has_receivers(self) -> bool:
         """Reload the receivers, and return whether any of them gets alerts."""
-        await self.reread()
+        await self.reload()
         return any(receiver.gets_alerts for receiver in self._receivers.values())
 
-    def put(self, message: QueuedMessage) -> None:
+    def enqueue(self, message: QueuedMessage) -> None:
         """Queue a message for each receiver. `start_delivery` sends it, once it has been stored."""
         for receiver in self._receivers.values():
             if receiver.gets_alerts:
-                self._queue(receiver, message)
+                self._enqueue_for(receiver, message)
 
-    async def put_backup_failure(self, message: QueuedMessage) -> None:
+    async def enqueue_backup_failure(self, message: QueuedMessage) -> None:
         """Queue a message for the backups' webhook, if they have one."""
-        await self.reread()
+        await self.reload()
         for receiver in self._backup_webhook:
             self._receivers[receiver.id] = receiver  # also while alerts.json is damaged
-            self._queue(receiver, message)
+            self._enqueue_for(receiver, message)
 
-    def _queue(self, receiver: AlertReceiver, message: QueuedMessage) -> None:
-        """Queue a message, dropping the receiver's oldest beyond MOST_WAITING."""
-        self.waiting[f"{_KEY}{receiver.id} {message.id}"] = message
-        for key in self._list_keys(receiver)[:-MOST_WAITING]:
-            del self.waiting[key]
+    def _enqueue_for(self, receiver: AlertReceiver, message: QueuedMessage) -> None:
+        """Queue a message, dropping the receiver's oldest beyond MAX_QUEUED_MESSAGES."""
+        self.queued[f"{_KEY_PREFIX}{receiver.id} {message.id}"] = message
+        for key in self._list_keys(receiver)[:-MAX_QUEUED_MESSAGES]:
+            del self.queued[key]
 
-    def drop_foreign_text(self, is_doomed: Callable[[str], bool]) -> None:
+    def drop_container_output(self, is_selected: Callable[[str], bool]) -> None:
         """Remove the output of the containers whose id `is_selected` from the queued messages."""
-        for key, message in self.waiting.items():
-            if message.container is None or (message.container and is_doomed(message.container)):
-                self.waiting[key] = message.drop_foreign_text()
+        for key, message in self.queued.items():
+            if message.container is None or (message.container and is_selected(message.container)):
+                self.queued[key] = message.drop_container_output()
 
-    def deliver(self) -> None:
+    def start_delivery(self) -> None:
         """Start a task for each receiver that has work and no task."""
         for key, receiver in self._receivers.items():
             is_idle = key not in self._senders or self._senders[key].done()
             if is_idle and (receiver.is_heartbeat or self._list_keys(receiver)):
-                self._senders[key] = self.background.spawn(self._serve(receiver), what="alerts")
+                self._senders[key] = self.background.spawn(
+                    self._run_sender(receiver), what="alerts"
+                )
 
     def _list_keys(self, receiver: AlertReceiver) -> list[str]:
-        prefix = _KEY + receiver.id
-        return [key for key in self.waiting if key.startswith(prefix)]
+        prefix = _KEY_PREFIX + receiver.id
+        return [key for key in self.queued if key.startswith(prefix)]
 
-    async def _serve(self, receiver: AlertReceiver) -> None:
+    async def _run_sender(self, receiver: AlertReceiver) -> None:
         """Send heartbeats until cancelled, or drain the queue with exponential backoff."""
         while receiver.is_heartbeat:
-            await asyncio.gather(self._try(receiver, None), asyncio.sleep(HEARTBEAT_S))
-        pause_s = 0.0
+            await asyncio.gather(
+                self._try_send(receiver, None), asyncio.sleep(HEARTBEAT_INTERVAL_S)
+            )
+        delay_s = 0.0
         while keys := self._list_keys(receiver):
             attempt = asyncio.ensure_future(self._send_next(receiver, keys[0]))
             try:
                 is_done = await asyncio.shield(attempt)
             finally:  # at shutdown, let a fast delivery finish to avoid a duplicate
-                await asyncio.wait([attempt], timeout=_GRACE_S)
+                await asyncio.wait([attempt], timeout=_SHUTDOWN_GRACE_S)
                 attempt.cancel()
-            pause_s = 0 if is_done else min(2 * pause_s or FIRST_RETRY_S, _LAST_RETRY_S)
-            await asyncio.sleep(pause_s)
+            delay_s = 0 if is_done else min(2 * delay_s or MIN_RETRY_DELAY_S, _MAX_RETRY_DELAY_S)
+            await asyncio.sleep(delay_s)
 
     async def _send_next(self, receiver: AlertReceiver, key: str) -> bool:
         """Send a message; dequeue it and return True if delivered or permanently refused."""
-        message = self.waiting.get(key)
+        message = self.queued.get(key)
         if message is None:
             return True
         if not await self.send_once(receiver.id, message, partial(self._send, receiver, message)):
             return False
-        self.waiting.pop(key, None)
+        self.queued.pop(key, None)
         self.on_change()
         return True
 
@@ -232,30 +236,32 @@ class Alerts(Collaborator):
 
         A message that is refused is retried immediately, without the container's output.
         """
-        error = await self._try(receiver, message)
+        error = await self._try_send(receiver, message)
         if isinstance(error, DeliveryRefused):
-            plain = message.drop_foreign_text()
+            plain = message.drop_container_output()
             if plain.text != message.text:
-                error = await self._try(receiver, plain)
+                error = await self._try_send(receiver, plain)
         if isinstance(error, DeliveryRefused) and error.is_final:
             self._refusals[receiver.id] = error.message
             return True
         return error is None
 
-    async def _try(self, to: AlertReceiver, message: QueuedMessage | None) -> SampanError | None:
+    async def _try_send(
+        self, receiver: AlertReceiver, message: QueuedMessage | None
+    ) -> SampanError | None:
         """Send a message or a heartbeat once; remember and return the failure."""
         try:
-            await send(to, message, self.workers)
+            await send(receiver, message, self.workers)
         except SampanError as error:
-            if self._errors.get(to.id) != error.message:
-                log.warning(fields("alert.not_delivered", to=to.address, why=error.message))
-            self._errors[to.id] = error.message
+            if self._errors.get(receiver.id) != error.message:
+                log.warning(fields("alert.not_delivered", to=receiver.address, why=error.message))
+            self._errors[receiver.id] = error.message
             return error
-        self._errors.pop(to.id, None)
+        self._errors.pop(receiver.id, None)
         return None
 
 
-def _choose(receivers: Sequence[AlertReceiver], text: str) -> list[AlertReceiver]:
+def _match_receivers(receivers: Sequence[AlertReceiver], text: str) -> list[AlertReceiver]:
     """Return the receivers with this id or URL. Raises NotFound."""
     matches = [receiver for receiver in receivers if text.strip() in {receiver.id, receiver.url}]
     if not matches:

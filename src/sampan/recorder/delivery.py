@@ -21,18 +21,18 @@ from sampan.lib.web.bodies import open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 from sampan.lib.web.proxies import read_proxies
 from sampan.recorder import alert_formats
-from sampan.recorder.facts import clean
+from sampan.recorder.facts import sanitize_line
 from sampan.recorder.messages import PROBLEM, RESOLVED, QueuedMessage
 from sampan.wire.recorder.wording import MAIL_FORM
 
-LIMIT_S = 30.0
-_REFUSALS = frozenset({400, 413, 415, 422})  # permanent rejections of the message
-_MAYBE_REFUSALS = frozenset({403, 406, 500})  # e.g. a firewall blocks a log line
-_WORTH_WAITING = frozenset({408, 429})
-_REASON_BYTES = 1000
-_LOOKS = {PROBLEM: "failure", RESOLVED: "success"}
+SEND_TIMEOUT_S = 30.0
+_REJECTION_STATUSES = frozenset({400, 413, 415, 422})  # permanent rejections of the message
+_POSSIBLE_REJECTION_STATUSES = frozenset({403, 406, 500})  # e.g. a firewall blocks a log line
+_RETRYABLE_STATUSES = frozenset({408, 429})
+_MAX_REASON_BYTES = 1000
+_APPRISE_TYPES = {PROBLEM: "failure", RESOLVED: "success"}
 # The services' size limits, minus space for a title. Apprise truncates the text for other services.
-_APPRISE_BYTES = {"discord": 1700, "tgram": 3600, "pover": 1000, "ntfy": 3600, "ntfys": 3600}
+_APPRISE_MAX_BYTES = {"discord": 1700, "tgram": 3600, "pover": 1000, "ntfy": 3600, "ntfys": 3600}
 _APPRISE_STATUS = re.compile(r"error=(\d{3})\b")  # its exit status is 1 for every failure
 _UNKNOWN_MAILBOX = re.compile(r"\(55\d, b.5\.1\.1\b")  # RFC 3463, as smtplib prints it
 _JOINED_BY_SEMICOLON = re.compile(r"@[\w.-]+;[^\s,]+@")
@@ -73,15 +73,15 @@ class AlertReceiver(Struct, frozen=True):
             return "heartbeat"
         if not self.url.lower().startswith(("http://", "https://")):
             return "apprise"
-        form = self.form or self.choose_form()
-        return "webhook" if form == alert_formats.JSON else form
+        format_name = self.form or self.choose_format()
+        return "webhook" if format_name == alert_formats.JSON else format_name
 
-    def choose_form(self) -> str:
+    def choose_format(self) -> str:
         """Return the stored format, unless the service is known to accept only its own."""
-        recognized = alert_formats.recognize(self.url)
+        detected = alert_formats.detect_format(self.url)
         return (
-            recognized
-            if recognized in alert_formats.REFUSING_JSON
+            detected
+            if detected in alert_formats.REJECTS_GENERIC_JSON
             else self.form or alert_formats.JSON
         )
 
@@ -107,9 +107,9 @@ async def check_receiver(receiver: AlertReceiver) -> None:
         _check_recipients(url)
         status, output = await _run_apprise(url, "", "--dry-run")
         if status:
-            said = _find_complaint(output, url)
+            reason = _find_apprise_error(output, url)
             hint = "`apprise --details` lists its services"
-            raise InvalidArgument(f"Apprise doesn't accept this URL: {said}", hint=hint)
+            raise InvalidArgument(f"Apprise doesn't accept this URL: {reason}", hint=hint)
         return
     with suppress(ValueError):
         parts = urlsplit(url)
@@ -152,7 +152,7 @@ def _check_addresses(recipients: str) -> None:
         return
     for recipient in recipients.split(","):
         if recipient.strip() and "@" not in recipient:
-            raise InvalidArgument(f"{clean(recipient)} is not an email address")
+            raise InvalidArgument(f"{sanitize_line(recipient)} is not an email address")
 
 
 async def explain_risk(receiver: AlertReceiver) -> str:
@@ -179,10 +179,10 @@ async def send(receiver: AlertReceiver, message: QueuedMessage | None, workers: 
         return
     request = None
     if message and not receiver.is_heartbeat:
-        request = alert_formats.render(receiver.choose_form(), message)
+        request = alert_formats.render(receiver.choose_format(), message)
     try:
         async with (
-            open_session(timeout=aiohttp.ClientTimeout(total=LIMIT_S)) as session,
+            open_session(timeout=aiohttp.ClientTimeout(total=SEND_TIMEOUT_S)) as session,
             session.request(
                 "POST" if request else "GET",
                 receiver.url,
@@ -191,47 +191,55 @@ async def send(receiver: AlertReceiver, message: QueuedMessage | None, workers: 
                 ssl=await workers.run(make_client_context),
                 proxy=read_proxies(os.environ).find(receiver.url),
                 allow_redirects=request is None,  # a redirected POST loses its body
-            ) as answer,
+            ) as response,
         ):
-            if answer.status < 300:
+            if response.status < 300:
                 return
-            reason = await _read_reason(answer, receiver)
+            reason = await _read_reason(response, receiver)
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise Unavailable(_hide_url(describe_failure(error), receiver)) from error
-    if answer.status in _REFUSALS | _MAYBE_REFUSALS:
-        raise DeliveryRefused(reason, is_final=answer.status in _REFUSALS)
+        raise Unavailable(_redact_url(describe_failure(error), receiver)) from error
+    if response.status in _REJECTION_STATUSES | _POSSIBLE_REJECTION_STATUSES:
+        raise DeliveryRefused(reason, is_final=response.status in _REJECTION_STATUSES)
     raise Unavailable(reason)
 
 
-async def _read_reason(answer: aiohttp.ClientResponse, receiver: AlertReceiver) -> str:
+async def _read_reason(response: aiohttp.ClientResponse, receiver: AlertReceiver) -> str:
     """Return the HTTP status and the start of a non-HTML body, with the URL redacted."""
-    reason = f"HTTP {answer.status} {clean(answer.reason or '')}"
+    reason = f"HTTP {response.status} {sanitize_line(response.reason or '')}"
     body = b""
-    if answer.content_type != "text/html":
+    if response.content_type != "text/html":
         with suppress(aiohttp.ClientError, OSError):
-            body = await read_up_to(answer, _REASON_BYTES)
-    words = " ".join(body.decode(errors="replace").split())
-    return f"{reason}: {_hide_url(words, receiver)}" if words else reason
+            body = await read_up_to(response, _MAX_REASON_BYTES)
+    text = " ".join(body.decode(errors="replace").split())
+    return f"{reason}: {_redact_url(text, receiver)}" if text else reason
 
 
 async def _send_by_apprise(url: str, message: QueuedMessage) -> None:
     """Send through Apprise. Raises DeliveryRefused if a retry can't help, else Unavailable."""
     scheme = url.partition("://")[0].lower()
-    text = message.fit(_APPRISE_BYTES[scheme]) if scheme in _APPRISE_BYTES else message.text
+    text = (
+        message.truncate(_APPRISE_MAX_BYTES[scheme])
+        if scheme in _APPRISE_MAX_BYTES
+        else message.text
+    )
     if "overflow" not in parse_qs(url.partition("?")[2]):
         url += "&overflow=truncate" if "?" in url else "?overflow=truncate"
-    look = _LOOKS.get(message.event, "info")
-    has_failed, output = await _run_apprise(url, text, f"--title={message.title}", "-n", look)
+    notification_type = _APPRISE_TYPES.get(message.event, "info")
+    has_failed, output = await _run_apprise(
+        url, text, f"--title={message.title}", "-n", notification_type
+    )
     if not has_failed:
         return
-    said = _find_complaint(output, url)
-    match = _APPRISE_STATUS.search(said)
+    reason = _find_apprise_error(output, url)
+    match = _APPRISE_STATUS.search(reason)
     status = int(match[1]) if match else 0
     # One URL may have several chats. Those that accepted the message would get it again on each
     # retry.
-    if (400 <= status < 500 and status not in _WORTH_WAITING) or _UNKNOWN_MAILBOX.search(said):
-        raise DeliveryRefused(f"Apprise failed: {said}", is_final=True)
-    raise Unavailable(f"Apprise failed: {said}")
+    if (400 <= status < 500 and status not in _RETRYABLE_STATUSES) or _UNKNOWN_MAILBOX.search(
+        reason
+    ):
+        raise DeliveryRefused(f"Apprise failed: {reason}", is_final=True)
+    raise Unavailable(f"Apprise failed: {reason}")
 
 
 async def _run_apprise(url: str, body: str, *arguments: str) -> tuple[int, str]:
@@ -256,10 +264,12 @@ async def _run_apprise(url: str, body: str, *arguments: str) -> tuple[int, str]:
     except OSError as error:
         raise Unavailable(f"can't run {program}: {error}") from error
     try:
-        async with asyncio.timeout(2 * LIMIT_S):
+        async with asyncio.timeout(2 * SEND_TIMEOUT_S):
             output, _ = await process.communicate(body.encode())
     except TimeoutError as error:
-        raise Unavailable(f"Apprise failed: it took longer than {2 * LIMIT_S:g} s") from error
+        raise Unavailable(
+            f"Apprise failed: it took longer than {2 * SEND_TIMEOUT_S:g} s"
+        ) from error
     finally:
         with suppress(ProcessLookupError):
             process.kill()
@@ -267,15 +277,18 @@ async def _run_apprise(url: str, body: str, *arguments: str) -> tuple[int, str]:
     return process.returncode or 0, output.decode(errors="replace")
 
 
-def _find_complaint(output: str, url: str) -> str:
+def _find_apprise_error(output: str, url: str) -> str:
     """Return Apprise's first warning or error, with the URL redacted."""
     lines = output.splitlines()
-    said = next((x for x in lines if " - WARNING - " in x or " - ERROR - " in x), "no reason given")
-    return _hide_url(said.split(" - ", 2)[-1], AlertReceiver(url))
+    reason = next(
+        (line for line in lines if " - WARNING - " in line or " - ERROR - " in line),
+        "no reason given",
+    )
+    return _redact_url(reason.split(" - ", 2)[-1], AlertReceiver(url))
 
 
-def _hide_url(text: str, receiver: AlertReceiver) -> str:
+def _redact_url(text: str, receiver: AlertReceiver) -> str:
     """Redact from `text` the parts of the receiver's URL that `address` doesn't show."""
-    for word in sorted(re.findall(r"[^:/@?&=#,]{4,}", receiver.url), key=len, reverse=True):
-        text = text if word in receiver.address else text.replace(word, "…")
-    return clean(text)
+    for part in sorted(re.findall(r"[^:/@?&=#,]{4,}", receiver.url), key=len, reverse=True):
+        text = text if part in receiver.address else text.replace(part, "…")
+    return sanitize_line(text)

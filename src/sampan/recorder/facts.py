@@ -34,25 +34,25 @@ START_FAILED = "start-failed"
 MEMORY = "memory"
 UNHEALTHY = "unhealthy"
 UPDATE_FAILED = "update-failed"
-SWARM_FAULT = "swarm"
+SWARM_FAILURE = "swarm"
 # A failure that lasts until its subject's `succeeded`: jobs, backups, disks, other components.
 FAILED = "failed"
 SUCCEEDED = "succeeded"
 CRASH_LOOP = "crash-loop"
 OVER = "over"
 
-ENDINGS = frozenset({STOPPED, FINISHED, REMOVED})
-CRASHES = frozenset({EXITED, OOM, START_FAILED})
-FAULTS = CRASHES | {MEMORY, UNHEALTHY, UPDATE_FAILED, SWARM_FAULT, FAILED}
-LOOP_CRASHES = 3
+ENDING_KINDS = frozenset({STOPPED, FINISHED, REMOVED})
+CRASH_KINDS = frozenset({EXITED, OOM, START_FAILED})
+FAILURE_KINDS = CRASH_KINDS | {MEMORY, UNHEALTHY, UPDATE_FAILED, SWARM_FAILURE, FAILED}
+CRASH_LOOP_THRESHOLD = 3
 RECOVERED = "recovered"  # the `Ending` of a problem whose subject runs
 DISMISSED = "dismissed"  # the `Ending` of a problem that a user dismissed
-QUOTING = (UNHEALTHY, UPDATE_FAILED, OVER)  # the kinds that may hold a container's output
-FAILING_CHECK = ": its health check fails"
+QUOTING_KINDS = (UNHEALTHY, UPDATE_FAILED, OVER)  # the kinds that may hold a container's output
+FAILING_CHECK_DETAIL = ": its health check fails"
 
-_CONTROLS = (*range(32), *range(127, 160))
-_REORDERING = (0x61C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
-_SHOWN = {code: " " if code == 9 else None for code in (*_CONTROLS, *_REORDERING)}
+_CONTROL_CODES = (*range(32), *range(127, 160))
+_BIDI_CODES = (0x61C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
+_SANITIZE_TABLE = {code: " " if code == 9 else None for code in (*_CONTROL_CODES, *_BIDI_CODES)}
 
 
 class Problem(Struct, frozen=True):
@@ -74,53 +74,57 @@ class Problem(Struct, frozen=True):
     failed_update: RecordedFact | None = None  # in a swarm; later failures must not hide it
     is_superseded: bool = False  # an update or start failed, and the container was replaced
 
-    def is_worsened_by(self, fault: RecordedFact, *, is_down: bool) -> bool:
+    def is_worsened_by(self, failure: RecordedFact, *, is_down: bool) -> bool:
         """Return whether a further failure warrants its own alert."""
-        if fault.Kind == FAILED:  # each kind of failure has one fixed wording
-            return fault.What not in {self.fault.What, *self.told}
-        if (self.fault.Kind, fault.Kind) == (MEMORY, OOM) and fault.Time - self.fault.Time < 60:
+        if failure.Kind == FAILED:  # each kind of failure has one fixed wording
+            return failure.What not in {self.fault.What, *self.told}
+        if (self.fault.Kind, failure.Kind) == (MEMORY, OOM) and failure.Time - self.fault.Time < 60:
             return False  # the same out-of-memory incident
-        return weigh(fault, is_down=is_down) > max(self.gravity, weigh(self.fault))
+        return rate_severity(failure, is_down=is_down) > max(
+            self.gravity, rate_severity(self.fault)
+        )
 
-    def carry_on(self) -> ProblemFinding:
+    def to_finding(self) -> ProblemFinding:
         """Return a finding that keeps this problem unchanged while its watch has no data."""
-        fault = self.fault
-        detail = fault.Detail.removeprefix(": ")
-        return ProblemFinding(fault.Subject, fault.What, detail, fault.Command)
+        failure = self.fault
+        detail = failure.Detail.removeprefix(": ")
+        return ProblemFinding(failure.Subject, failure.What, detail, failure.Command)
 
-    def summarize(self, *, is_over: bool = False) -> RecordedFact:
+    def summarize(self, *, is_resolved: bool = False) -> RecordedFact:
         """Return the latest failure, worded as a crash loop if it is one."""
-        fault = replace(self.fault, Since=self.since_s)
-        if fault.Kind in CRASHES and self.crashes >= LOOP_CRASHES:
-            count = f"{self.crashes} failures in {format_span(fault.Time - self.since_s)}"
-            what = f"{'was' if is_over else 'is'} in a crash loop ({count}): it {fault.What}"
-            fault = replace(fault, Kind=CRASH_LOOP, What=what)
+        failure = replace(self.fault, Since=self.since_s)
+        if failure.Kind in CRASH_KINDS and self.crashes >= CRASH_LOOP_THRESHOLD:
+            count = f"{self.crashes} failures in {format_span(failure.Time - self.since_s)}"
+            what = f"{'was' if is_resolved else 'is'} in a crash loop ({count}): it {failure.What}"
+            failure = replace(failure, Kind=CRASH_LOOP, What=what)
         update = self.failed_update
         if update and update != self.fault:
-            detail = f"{fault.Detail}; before that it {update.What}{update.Detail}"
-            fault = replace(fault, Detail=detail)
+            detail = f"{failure.Detail}; before that it {update.What}{update.Detail}"
+            failure = replace(failure, Detail=detail)
         if self.is_superseded:
-            fault = replace(fault, Detail=f"{fault.Detail}; a later deploy replaced that version")
-        return add_text(fault)
+            failure = replace(
+                failure, Detail=f"{failure.Detail}; a later deploy replaced that version"
+            )
+        return add_text(failure)
 
 
-def weigh(fault: RecordedFact, *, is_down: bool = False) -> int:
+def rate_severity(failure: RecordedFact, *, is_down: bool = False) -> int:
     """Return a failure's severity: 1 if the service still works, 2 if degraded, 3 if down."""
-    if is_down or fault.Kind in CRASHES:
+    if is_down or failure.Kind in CRASH_KINDS:
         return 3
-    return 1 if fault.Kind in {MEMORY, UPDATE_FAILED} else 2
+    return 1 if failure.Kind in {MEMORY, UPDATE_FAILED} else 2
 
 
-def is_superseded_by(fault: RecordedFact, later: RecordedFact) -> bool:
+def is_superseded_by(failure: RecordedFact, later: RecordedFact) -> bool:
     """Return whether `failure` is a failed update or start whose container `later` replaced."""
-    is_replacement = later.Kind in {CREATED, UPDATED} and later.Container == fault.Container
-    return fault.Kind in {UPDATE_FAILED, START_FAILED} and is_replacement
+    is_replacement = later.Kind in {CREATED, UPDATED} and later.Container == failure.Container
+    return failure.Kind in {UPDATE_FAILED, START_FAILED} and is_replacement
 
 
-def is_update_owed(fault: RecordedFact, members: Sequence[Container]) -> bool:
+def is_update_pending(failure: RecordedFact, members: Sequence[Container]) -> bool:
     """Return whether `failure` is a failed update, and no container has been replaced since."""
-    is_old = [member.created_ns / 1e9 < fault.Time for member in members]
-    return fault.Kind == UPDATE_FAILED and bool(is_old) and all(is_old)
+    predates_failure = [member.created_ns / 1e9 < failure.Time for member in members]
+    return failure.Kind == UPDATE_FAILED and bool(predates_failure) and all(predates_failure)
 
 
 def group_by_subject(containers: Iterable[Container]) -> defaultdict[str, list[Container]]:
@@ -140,7 +144,7 @@ def drop_quote(fact: RecordedFact) -> RecordedFact:
     if fact.Problem:
         return replace(fact, Problem=drop_quote(fact.Problem))
     if fact.Kind == UNHEALTHY:  # older releases didn't mark the quote
-        return replace(fact, Detail=FAILING_CHECK, Quote="", Text="")
+        return replace(fact, Detail=FAILING_CHECK_DETAIL, Quote="", Text="")
     if fact.Quote:
         return replace(fact, Detail=fact.Detail.replace(fact.Quote, "…"), Quote="", Text="")
     return fact
@@ -155,16 +159,16 @@ def find_subject(container: Container) -> str:
     """Return the key of a container's history: its service, as one clean line."""
     if container.kind is kinds.RESTORE_TEST:
         return f"copy {container.name}"
-    return clean(container.service)
+    return sanitize_line(container.service)
 
 
-def make_command(verb: str, *names: str) -> str:
+def make_command(subcommand: str, *names: str) -> str:
     """Return a `sampan` command line to copy, with each name shell-quoted."""
-    end = ["--"] if names[-1].startswith("-") else []
-    return join_command(["sampan", *verb.split(), *names[:-1], *end, names[-1]])
+    separator = ["--"] if names[-1].startswith("-") else []
+    return join_command(["sampan", *subcommand.split(), *names[:-1], *separator, names[-1]])
 
 
-def clean(text: str, length: int = 300) -> str:
+def sanitize_line(text: str, max_length: int = 300) -> str:
     """Return untrusted text as one truncated line, without control or bidi characters."""
-    text = " ".join(text.splitlines()).translate(_SHOWN).rstrip()
-    return text if len(text) <= length else f"{text[: length - 1]}…"
+    text = " ".join(text.splitlines()).translate(_SANITIZE_TABLE).rstrip()
+    return text if len(text) <= max_length else f"{text[: max_length - 1]}…"

@@ -25,14 +25,14 @@ from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.recorder import trimming
 from sampan.recorder.alerts import is_message_key
-from sampan.recorder.facts import QUOTING, Problem, drop_quote, find_subject
+from sampan.recorder.facts import QUOTING_KINDS, Problem, drop_quote, find_subject
 from sampan.recorder.messages import QueuedMessage
 from sampan.recorder.narrator import (
     EventTranslator,
     FactEntry,
     ImageVersion,
     RollbackCheck,
-    read_version,
+    read_image_version,
 )
 from sampan.recorder.settings import RecorderSettings
 from sampan.recorder.store import RecorderStore, Row, decode_row
@@ -40,11 +40,11 @@ from sampan.wire.recorder.records import RecordedFact, RunLine
 
 log = logging.getLogger(__name__)
 
-_UNWRITTEN = 5000  # facts
-_EVENT_CHARACTERS = 8000  # of an event's attributes, and of its action
-_ROW_BYTES = 200  # overhead in addition to the body
-_EVENTS_AT_ONCE = 500
-_EXPIRE_S = 600.0
+_MAX_PENDING_FACTS = 5000  # facts
+_MAX_EVENT_CHARACTERS = 8000  # of an event's attributes, and of its action
+_ROW_OVERHEAD_BYTES = 200  # overhead in addition to the body
+_EVENT_PAGE_SIZE = 500
+_EXPIRE_INTERVAL_S = 600.0
 
 
 class RecorderJournal:
@@ -59,12 +59,12 @@ class RecorderJournal:
         self.store = store
         self._settings = settings
         self.failure = ""
-        self._narrator = EventTranslator(self._swap_image, is_rollback)
-        self._facts: deque[FactEntry] = deque(maxlen=_UNWRITTEN)  # that aren't written yet
+        self._translator = EventTranslator(self._swap_image, is_rollback)
+        self._facts: deque[FactEntry] = deque(maxlen=_MAX_PENDING_FACTS)  # that aren't written yet
         self._events: deque[Row] = deque()  # likewise
         self._images: dict[str, ImageVersion] = {}  # that aren't written yet
-        self._base = now_ns()  # makes the numbers of this daemon's events unique
-        self._expired_s: float | None = None
+        self._event_number_base = now_ns()  # makes the numbers of this daemon's events unique
+        self._last_expiry_s: float | None = None
 
     def load_state(self) -> tuple[dict[str, Problem], dict[str, QueuedMessage]]:
         """Return the open problems and the waiting messages. Raises Unavailable."""
@@ -77,35 +77,37 @@ class RecorderJournal:
                 problems[key] = problem
             else:
                 log.warning(fields("recorder.state_unreadable", key=key.strip()))
-        self.store.saved = {**problems, **messages}
+        self.store.saved_state = {**problems, **messages}
         return problems, messages
 
-    def meet(self, containers: Sequence[Container]) -> set[str]:
+    def reconcile(self, containers: Sequence[Container]) -> set[str]:
         """Queue the images of unknown subjects; return the ids of containers with a lost exit.
 
         An exit is lost if it has no record and happened no earlier than a minute before the last
         record.
         """
         query = self.store.query
-        known = {name for (name,) in query("SELECT name FROM subjects WHERE image NOT NULL")}
-        present = {
-            find_subject(container): read_version(container)
+        known_subjects = {
+            name for (name,) in query("SELECT name FROM subjects WHERE image NOT NULL")
+        }
+        current = {
+            find_subject(container): read_image_version(container)
             for container in containers
             if not container.succession
         }
-        self._images = {name: present[name] for name in present.keys() - known}
+        self._images = {name: current[name] for name in current.keys() - known_subjects}
         for (last_s,) in query("SELECT time FROM records ORDER BY id DESC LIMIT 1"):
-            ends = {
+            exit_times = {
                 container.id: container.state.finished_ns / NANOS
                 for container in containers
                 if not container.state.pid
             }
             statement = "SELECT container, time FROM records WHERE number = 0 AND time > ?"
             recorded = set(query(statement, last_s - 60))
-            return {key for key, end_s in ends.items() - recorded if end_s > last_s - 60}
+            return {key for key, exit_s in exit_times.items() - recorded if exit_s > last_s - 60}
         return set()
 
-    def narrate(self, notes: Sequence[EventNote]) -> list[FactEntry]:
+    def translate(self, notes: Sequence[EventNote]) -> list[FactEntry]:
         """Queue the events among the notes, and return the facts that the notes state."""
         entries = []
         subjects = dict[str, str]()
@@ -120,35 +122,35 @@ class RecorderJournal:
                 if event.number:
                     owner = event.attributes.get("container", event.actor_id)
                     subject = subjects.get(owner) or f"{event.type} events"
-                    head = subject, event.time_ns / NANOS, self._base + event.number
-                    body = msgspec.json.encode(_shorten(event))
+                    head = subject, event.time_ns / NANOS, self._event_number_base + event.number
+                    body = msgspec.json.encode(_truncate_event(event))
                     self._events.append((*head, None, None, None, body, None))
-                if entry := self._narrator.tell(note):
+                if entry := self._translator.translate(note):
                     entries.append(entry)
             except Exception:  # one bad note must not drop the others
                 log.exception(fields("recorder.note_lost", action=event.action))
-        excess_bytes = sum(map(_measure, self._events)) - self._settings.max_bytes // 4
+        excess_bytes = sum(map(_measure_row, self._events)) - self._settings.max_bytes // 4
         while excess_bytes > 0:
-            excess_bytes -= _measure(self._events.popleft())
+            excess_bytes -= _measure_row(self._events.popleft())
         return entries
 
     def _swap_image(self, subject: str, image: ImageVersion) -> ImageVersion | None:
         """Queue the subject's new image for writing, and return its previous image."""
-        before = self._images.get(subject)
+        previous = self._images.get(subject)
         self._images[subject] = image
-        with suppress(Unavailable), self.store.using() as connection:
+        with suppress(Unavailable), self.store.transaction() as connection:
             statement = "SELECT image FROM subjects WHERE name = ? AND image NOT NULL"
-            for (body,) in () if before else connection.execute(statement, (subject,)):
-                before = decode_row(body, ImageVersion)
-        return before
+            for (body,) in () if previous else connection.execute(statement, (subject,)):
+                previous = decode_row(body, ImageVersion)
+        return previous
 
     def add(self, entry: FactEntry) -> None:
         """Queue a fact for the next `write`; a full queue drops its oldest fact."""
         self._facts.append(entry)
 
-    def is_behind(self, state: Mapping[str, object]) -> bool:
+    def needs_write(self, state: Mapping[str, object]) -> bool:
         """Return whether there are unwritten rows, or `state` differs from the stored state."""
-        return bool(self._facts or self._events or self._images) or state != self.store.saved
+        return bool(self._facts or self._events or self._images) or state != self.store.saved_state
 
     def write(self, state: Mapping[str, object]) -> None:
         """Write the facts with the state, then the events, and enforce the size limit.
@@ -164,58 +166,65 @@ class RecorderJournal:
             self._facts.clear()
             self._images = {}
             while self._events:
-                self._write_some_events(state)
+                self._write_event_batch(state)
             self.failure = ""
-            trimming.make_room(self.store, self._settings)
+            trimming.trim_to_limit(self.store, self._settings)
         except Unavailable as error:
             if not self.failure:
                 log.warning(fields("recorder.not_written", why=error.message))
             self.failure = error.message
 
-    def _write_some_events(self, state: Mapping[str, object]) -> None:
+    def _write_event_batch(self, state: Mapping[str, object]) -> None:
         """Write the oldest events, up to a twentieth of the size limit; trim if more follow."""
         rows: list[Row] = []
-        room_bytes = self._settings.max_bytes // 20
+        budget_bytes = self._settings.max_bytes // 20
         for row in self._events:
             rows.append(row)
-            room_bytes -= _measure(row)
-            if room_bytes < 0:
+            budget_bytes -= _measure_row(row)
+            if budget_bytes < 0:
                 break
         self.store.write(rows, (), state)
         for _ in rows:
             self._events.popleft()
         if self._events:
-            trimming.make_room(self.store, self._settings)
+            trimming.trim_to_limit(self.store, self._settings)
 
-    def forget_output(self, is_doomed: Callable[[str], bool]) -> None:
+    def delete_output(self, is_selected: Callable[[str], bool]) -> None:
         """Delete the log lines and health check output of the containers whose id `is_selected`.
 
         No trace remains in the database files. Raises Unavailable.
         """
         statement = "SELECT id, body FROM records WHERE number = 0 AND kind IN (?, ?, ?)"
         changes = []
-        for key, body in self.store.query(statement, *QUOTING):
+        for key, body in self.store.query(statement, *QUOTING_KINDS):
             fact = decode_row(body, RecordedFact)
-            if fact and is_doomed((fact.Problem or fact).ContainerId) and drop_quote(fact) != fact:
+            if (
+                fact
+                and is_selected((fact.Problem or fact).ContainerId)
+                and drop_quote(fact) != fact
+            ):
                 changes.append((msgspec.json.encode(drop_quote(fact)), key))
-        with self.store.using() as connection:
+        with self.store.transaction() as connection:
             connection.executemany("UPDATE records SET body = ? WHERE id = ?", changes)
-        self.store.delete_logs(is_doomed)
+        self.store.delete_logs(is_selected)
 
     def add_samples(self, samples: Mapping[str, Sequence[int]]) -> None:
         """Store load samples and enforce the size limit, unless recording is disabled."""
         if samples and self._settings.keep_s:
             self.store.add_samples(time.time(), samples)
-            trimming.make_room(self.store, self._settings)
+            trimming.trim_to_limit(self.store, self._settings)
 
     def expire(self, containers: Sequence[Container]) -> None:
         """Delete what is too old, every few minutes. Subjects with containers are retained."""
-        if self._expired_s is None or time.monotonic() - self._expired_s > _EXPIRE_S:
-            self._expired_s = time.monotonic()
+        if (
+            self._last_expiry_s is None
+            or time.monotonic() - self._last_expiry_s > _EXPIRE_INTERVAL_S
+        ):
+            self._last_expiry_s = time.monotonic()
             trimming.expire(self.store, self._settings, time.time(), map(find_subject, containers))
 
     def read_events(
-        self, after: int, span_ns: tuple[int, int], first: int
+        self, after_id: int, span_ns: tuple[int, int], first_live_number: int
     ) -> tuple[int, list[EngineEvent]]:
         """Return the next events of a time span after the row `after_id`, and the last row's id.
 
@@ -224,43 +233,49 @@ class RecorderJournal:
         statement = """SELECT id, body FROM records WHERE id > ? AND time BETWEEN ? AND ?
             AND number != 0 AND NOT (number >= ? AND number < ?) ORDER BY id LIMIT ?"""
         times = span_ns[0] / NANOS - 1, span_ns[1] / NANOS + 1
-        values = after, *times, self._base + first, self._base + 10**9, _EVENTS_AT_ONCE
+        values = (
+            after_id,
+            *times,
+            self._event_number_base + first_live_number,
+            self._event_number_base + 10**9,
+            _EVENT_PAGE_SIZE,
+        )
         rows = self.store.query(statement, *values)
         events = [decode_row(body, EngineEvent) for _, body in rows]
         in_span = [event for event in events if event and span_ns[0] <= event.time_ns <= span_ns[1]]
         return rows[-1][0] if rows else 0, in_span
 
 
-def _shorten(event: EngineEvent) -> EngineEvent:
+def _truncate_event(event: EngineEvent) -> EngineEvent:
     """Return the event within the size limit, dropping the longest third-party labels first."""
     attributes = event.attributes
-    room = _EVENT_CHARACTERS
+    remaining = _MAX_EVENT_CHARACTERS
     size = sum(map(len, attributes)) + sum(map(len, attributes.values()))
-    if size + len(event.action) <= room:
+    if size + len(event.action) <= remaining:
         return event
 
     def rank(key: str) -> tuple[bool, int]:
-        is_foreign = "." in key and not key.startswith((COMPOSE_PREFIX, PREFIX))
-        return is_foreign, len(key) + len(attributes[key])
+        is_third_party = "." in key and not key.startswith((COMPOSE_PREFIX, PREFIX))
+        return is_third_party, len(key) + len(attributes[key])
 
-    kept = {}
+    retained = {}
     for key in sorted(attributes, key=rank):
         size = len(key) + len(attributes[key])
-        if size <= room:
-            kept[key] = attributes[key]
-            room -= size
-    return replace(event, action=event.action[:_EVENT_CHARACTERS], attributes=kept)
+        if size <= remaining:
+            retained[key] = attributes[key]
+            remaining -= size
+    return replace(event, action=event.action[:_MAX_EVENT_CHARACTERS], attributes=retained)
 
 
-def _measure(row: Row) -> int:
-    return _ROW_BYTES + sum(len(value) for value in row if isinstance(value, bytes))
+def _measure_row(row: Row) -> int:
+    return _ROW_OVERHEAD_BYTES + sum(len(value) for value in row if isinstance(value, bytes))
 
 
 def _make_row(entry: FactEntry) -> Row:
     fact = entry.fact
-    kept = None
+    compressed_lines = None
     if entry.lines is not None:
         lines = [RunLine(line.time, line.stream, line.log) for line in entry.lines]
-        kept = zlib.compress(msgspec.json.encode(lines))
+        compressed_lines = zlib.compress(msgspec.json.encode(lines))
     head = fact.Subject, fact.Time, 0, fact.Kind, fact.ContainerId, fact.Container
-    return *head, msgspec.json.encode(fact), kept
+    return *head, msgspec.json.encode(fact), compressed_lines

@@ -21,42 +21,42 @@ class LoadSampler:
     def __init__(self, layout: CgroupLayout) -> None:
         self._layout = layout
         self._counters: dict[int, tuple[float, ...]] = {}  # from the last poll, by run
-        self._looks: dict[str, list[tuple[int, ...]]] = {}
+        self._polls: dict[str, list[tuple[int, ...]]] = {}
 
-    def look(self, runs: Iterable[tuple[Container, str]]) -> None:
+    def poll(self, runs: Iterable[tuple[Container, str]]) -> None:
         """Poll running containers, each with its cgroup. A run's first poll is only a baseline."""
-        earlier, self._counters = self._counters, {}
+        previous_counters, self._counters = self._counters, {}
         samples: dict[str, list[tuple[float, ...]]] = {}
-        for container, group in runs:
+        for container, cgroup in runs:
             with suppress(OSError, ValueError):  # the container is exiting
-                cpu_ns, memory_bytes = read_usage(self._layout, group)
+                cpu_ns, memory_bytes = read_usage(self._layout, cgroup)
                 links = read_interface_counters(container.state.pid).values()
                 traffic = sum(link.rx_bytes for link in links), sum(link.tx_bytes for link in links)
                 run = hash((container.id, container.state.started_ns))
                 now = self._counters[run] = time.monotonic(), cpu_ns / 1e5, *traffic
-                if before := earlier.get(run):
-                    span_s, *used = (max(0, a - b) for a, b in zip(now, before, strict=True))
+                if previous := previous_counters.get(run):
+                    span_s, *deltas = (max(0, a - b) for a, b in zip(now, previous, strict=True))
                     sizes = memory_bytes / 1024, container.host.Memory / 1024 or float("inf")
-                    rates = (sample / span_s for sample in used)
+                    rates = (sample / span_s for sample in deltas)
                     samples.setdefault(find_subject(container), []).append((*sizes, *rates))
         for subject, replicas in samples.items():
             sums = (sum(column) for column in zip(*replicas, strict=True))
-            look = tuple(0 if total == float("inf") else round(total) for total in sums)
-            self._looks.setdefault(subject, []).append(look)
+            totals = tuple(0 if total == float("inf") else round(total) for total in sums)
+            self._polls.setdefault(subject, []).append(totals)
 
-    def note_limit_reached(self, container: Container) -> None:
+    def record_limit_reached(self, container: Container) -> None:
         """Record the container's memory limit as a measurement: the kernel saw that peak."""
         limit_kb = container.host.Memory // 1024
-        looks = self._looks.setdefault(find_subject(container), [])
-        _, sum_of_limits_kb, *rates = looks[-1] if looks else (0, limit_kb, 0, 0, 0)
-        looks.append((limit_kb, sum_of_limits_kb, *rates))
+        polls = self._polls.setdefault(find_subject(container), [])
+        _, sum_of_limits_kb, *rates = polls[-1] if polls else (0, limit_kb, 0, 0, 0)
+        polls.append((limit_kb, sum_of_limits_kb, *rates))
 
     def take_samples(self) -> Mapping[str, tuple[int, ...]]:
         """Return each subject's sample of the polls since the last call, and reset them."""
         samples = {}
-        for subject, looks in self._looks.items():
-            memory, limit, cpu, received, sent = zip(*looks, strict=True)
+        for subject, polls in self._polls.items():
+            memory, limit, cpu, received, sent = zip(*polls, strict=True)
             load = sum(cpu), max(cpu), sum(memory), max(memory), limit[-1]
-            samples[subject] = (len(looks), *load, sum(received), sum(sent))
-        self._looks = {}
+            samples[subject] = (len(polls), *load, sum(received), sum(sent))
+        self._polls = {}
         return samples

@@ -18,16 +18,16 @@ from sampan.recorder.store import RecorderStore
 from sampan.wire.recorder.records import DiskView, MachineView, RecordedFact
 from sampan.wire.recorder.wording import format_bytes, format_span
 
-MACHINE = "the machine"
-MEMORY = "the memory"
+MACHINE_SUBJECT = "the machine"
+MEMORY_SUBJECT = "the memory"
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _MEMINFO = Path("/proc/meminfo")
-_ZFS_CACHE = Path("/proc/spl/kstat/zfs/arcstats")
-_BOOT, _ENGINE = "boot", "engine"  # keys of marks
-_RUNS = "runs"
-_ENDED = "ended"
-_LOW_BYTES = 1 << 30  # or 5% of total memory, if that is less
-_MARGIN = 2  # hysteresis: resolving a problem needs this multiple of the threshold
+_ZFS_ARC_STATS = Path("/proc/spl/kstat/zfs/arcstats")
+_BOOT_KEY, _ENGINE_KEY = "boot", "engine"  # keys of marks
+_ENGINE_RUNNING = "runs"
+_ENGINE_STOPPED = "ended"
+_MIN_AVAILABLE_BYTES = 1 << 30  # or 5% of total memory, if that is less
+_RECOVERY_FACTOR = 2  # hysteresis: resolving a problem needs this multiple of the threshold
 
 
 class MemorySpace(Struct, frozen=True):
@@ -48,7 +48,7 @@ def measure_memory() -> MemorySpace:
 def _measure_zfs_cache() -> int:
     """Return the reclaimable ZFS ARC bytes, which the kernel doesn't count as available."""
     with suppress(OSError, KeyError, ValueError):
-        rows = [line.split() for line in _ZFS_CACHE.read_text().splitlines()]
+        rows = [line.split() for line in _ZFS_ARC_STATS.read_text().splitlines()]
         sizes = {row[0]: row[-1] for row in rows if row}
         return max(0, int(sizes["size"]) - int(sizes["c_min"]))
     return 0
@@ -76,60 +76,69 @@ class MachineWatch(Collaborator, kw_only=True):
     workers: Workers
     store: RecorderStore
     problems: Mapping[str, Problem]
-    _since_s: dict[str, float] = field(default_factory=dict)  # by subject: failing since
+    _failing_since_s: dict[str, float] = field(default_factory=dict)  # by subject: failing since
 
     def make_watch(self) -> ProblemWatch:
-        return ProblemWatch("machine", self._find, self._word_end)
+        return ProblemWatch("machine", self._find_problems, self._format_resolution)
 
-    def note_start(self) -> RecordedFact | None:
+    def record_start(self) -> RecordedFact | None:
         """Record the engine's start; return a fact if the host rebooted cleanly since the last.
 
         An unclean reboot becomes a finding instead. Raises Unavailable. Blocks.
         """
         marks = self.store.read_marks()
-        boot = _BOOT_ID.read_text().strip()
-        self.store.write_marks({_BOOT: boot, _ENGINE: _RUNS})
-        if marks.get(_BOOT, boot) == boot:
+        boot_id = _BOOT_ID.read_text().strip()
+        self.store.write_marks({_BOOT_KEY: boot_id, _ENGINE_KEY: _ENGINE_RUNNING})
+        if marks.get(_BOOT_KEY, boot_id) == boot_id:
             return None
-        if marks.get(_ENGINE) == _RUNS:
-            self._since_s[MACHINE] = time.monotonic()
+        if marks.get(_ENGINE_KEY) == _ENGINE_RUNNING:
+            self._failing_since_s[MACHINE_SUBJECT] = time.monotonic()
             return None
         return RecordedFact(
-            Subject=MACHINE, Kind=facts.BOOTED, Time=_read_boot_time_s(), What="was restarted"
+            Subject=MACHINE_SUBJECT,
+            Kind=facts.BOOTED,
+            Time=_read_boot_time_s(),
+            What="was restarted",
         )
 
-    def note_end(self) -> None:
+    def record_shutdown(self) -> None:
         """Record a clean engine shutdown. Raises Unavailable. Blocks."""
-        self.store.write_marks({_ENGINE: _ENDED})
+        self.store.write_marks({_ENGINE_KEY: _ENGINE_STOPPED})
 
-    def _word_end(self, subject: str) -> str:
-        return "was available again" if subject == MEMORY else "has kept running"
+    def _format_resolution(self, subject: str) -> str:
+        return "was available again" if subject == MEMORY_SUBJECT else "has kept running"
 
-    async def _find(self) -> list[ProblemFinding]:
+    async def _find_problems(self) -> list[ProblemFinding]:
         memory = await self.workers.run(measure_memory)
-        return list(filter(None, (self._judge_memory(memory), self._judge_reboot())))
+        return list(filter(None, (self._evaluate_memory(memory), self._evaluate_reboot())))
 
-    def _judge_memory(self, memory: MemorySpace) -> ProblemFinding | None:
+    def _evaluate_memory(self, memory: MemorySpace) -> ProblemFinding | None:
         """Track low memory, and return a finding once it has persisted long enough."""
-        is_open = MEMORY in self.problems
-        low_bytes = min(memory.size_bytes / 20, _LOW_BYTES) * (_MARGIN if is_open else 1)
+        is_open = MEMORY_SUBJECT in self.problems
+        low_bytes = min(memory.size_bytes / 20, _MIN_AVAILABLE_BYTES) * (
+            _RECOVERY_FACTOR if is_open else 1
+        )
         if memory.available_bytes >= low_bytes:
-            self._since_s.pop(MEMORY, None)
+            self._failing_since_s.pop(MEMORY_SUBJECT, None)
             return None
-        since_s = self._since_s.setdefault(MEMORY, time.monotonic())
-        if not is_open and time.monotonic() - since_s < self.settings.lasting_s:
+        since_s = self._failing_since_s.setdefault(MEMORY_SUBJECT, time.monotonic())
+        if not is_open and time.monotonic() - since_s < self.settings.failure_threshold_s:
             return None
         free = f"{format_bytes(memory.available_bytes)} of {format_bytes(memory.size_bytes)}"
         command = "sampan stats --no-stream"
-        return ProblemFinding(MEMORY, "was nearly used up", f"{free} were available", command)
+        return ProblemFinding(
+            MEMORY_SUBJECT, "was nearly used up", f"{free} were available", command
+        )
 
-    def _judge_reboot(self) -> ProblemFinding | None:
+    def _evaluate_reboot(self) -> ProblemFinding | None:
         """Return a finding during the first `calm_s` after an unclean reboot was detected."""
-        since_s = self._since_s.get(MACHINE)
+        since_s = self._failing_since_s.get(MACHINE_SUBJECT)
         if since_s is None or time.monotonic() - since_s > self.settings.calm_s:
             return None
         age = format_span(time.time() - _read_boot_time_s() - (time.monotonic() - since_s))
         detail = (
             f"it had booted {age} before, without a clean shutdown, as after a power cut or a crash"
         )
-        return ProblemFinding(MACHINE, "came back from an outage", detail, "journalctl -b -1 -e")
+        return ProblemFinding(
+            MACHINE_SUBJECT, "came back from an outage", detail, "journalctl -b -1 -e"
+        )

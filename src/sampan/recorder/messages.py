@@ -13,18 +13,18 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from sampan.lib.go.gotime import now_ns
-from sampan.recorder.facts import add_text, clean, drop_quote
+from sampan.recorder.facts import add_text, drop_quote, sanitize_line
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import tell
 
 PROBLEM = "problem"
 RESOLVED = "resolved"
 TEST = "test"
-_BREAK = "\N{ZERO WIDTH SPACE}"
+_ZERO_WIDTH_SPACE = "\N{ZERO WIDTH SPACE}"
 _MARKUP = re.compile(r"[@<]|\](?=[(\[:])|:(?=//)|&(?=#?\w+;)|\bwww(?=\.)", re.IGNORECASE)
 _HOST_DOT = re.compile(r"(?<=\w)\.(?=[^\W\d]{2})|(?<=\d)\.(?=\d+\.\d+\.\d)")
 _FENCE = "```"
-_LONGEST_LINE = 2000
+_MAX_LINE_LENGTH = 2000
 
 
 class AlertMessage(Struct, frozen=True, kw_only=True):
@@ -50,18 +50,18 @@ class QueuedMessage(AlertMessage, frozen=True, kw_only=True):
     container: str | None = None  # the container whose output the message includes
     backup: str = ""  # the id, in a message for the backup webhook
 
-    def drop_foreign_text(self) -> "QueuedMessage":
+    def drop_container_output(self) -> "QueuedMessage":
         """Return the message without log lines and without a health check's output."""
         opening = self.plain_opening or self.title
-        return replace(self, text=_join(opening, (), self.command), opening=opening, lines=())
+        return replace(self, text=_join_parts(opening, (), self.command), opening=opening, lines=())
 
-    def fit(self, limit_bytes: int) -> str:
+    def truncate(self, limit_bytes: int) -> str:
         """Return the text within the limit: drop the oldest log lines first, then truncate."""
         text = self.text
         if self.opening:
             for first in range(1, len(self.lines) + 1):
                 if len(text.encode()) > limit_bytes:
-                    text = _join(self.opening, self.lines[first:], self.command)
+                    text = _join_parts(self.opening, self.lines[first:], self.command)
         if len(text.encode()) <= limit_bytes:
             return text
         return text.encode()[: limit_bytes - len("…".encode())].decode(errors="ignore") + "…"
@@ -76,71 +76,73 @@ def make_message(
     is_reminder: bool = False,
 ) -> QueuedMessage:
     """Return the alert for a problem and its related findings, or for its resolution."""
-    ended = fact.Problem
-    prefix = "resolved: " if ended else "still open: " if is_reminder else ""
+    resolved = fact.Problem
+    prefix = "resolved: " if resolved else "still open: " if is_reminder else ""
     head = f"{socket.gethostname()}: {prefix}{fact.Subject}"
-    findings = "".join(map(_tell_finding, related))
+    findings = "".join(map(_format_finding, related))
     opening = _make_opening(head, fact, context) + findings
     return QueuedMessage(
-        text=_join(opening, lines, fact.Command),
-        title=disarm(f"{head} {fact.What.partition(' (')[0]}"),
-        event=RESOLVED if ended else PROBLEM,
-        kind=(ended or fact).Kind,
+        text=_join_parts(opening, lines, fact.Command),
+        title=neutralize_markup(f"{head} {fact.What.partition(' (')[0]}"),
+        event=RESOLVED if resolved else PROBLEM,
+        kind=(resolved or fact).Kind,
         subject=fact.Subject,
         time=fact.Time,
         lines=lines,
         opening=opening,
         plain_opening=_make_opening(head, drop_quote(fact), context) + findings,
         command=fact.Command,
-        container=(ended or fact).ContainerId,
+        container=(resolved or fact).ContainerId,
     )
 
 
 def make_notice(sentence: str, event: str, backup: str = "") -> QueuedMessage:
     """Return a message of one sentence, which belongs to no problem."""
-    text = disarm(f"{socket.gethostname()}: {sentence}")
+    text = neutralize_markup(f"{socket.gethostname()}: {sentence}")
     return QueuedMessage(
         text=text, title=text, event=event, time=now_ns() / 1e9, container="", backup=backup
     )
 
 
-def disarm(text: str) -> str:
+def neutralize_markup(text: str) -> str:
     """Return the text as one line, with mentions, code fences and links neutralized."""
-    text = clean(text, _LONGEST_LINE).replace(_FENCE, "'''")
-    return _MARKUP.sub(lambda sign: sign[0] + _BREAK, text)
+    text = sanitize_line(text, _MAX_LINE_LENGTH).replace(_FENCE, "'''")
+    return _MARKUP.sub(lambda match: match[0] + _ZERO_WIDTH_SPACE, text)
 
 
-def _disarm_foreign(text: str) -> str:
+def _neutralize_output(text: str) -> str:
     """Neutralize a container's output, including bare host names, which chats would link."""
-    return _HOST_DOT.sub(f".{_BREAK}", disarm(text.replace("`", "'")))
+    return _HOST_DOT.sub(f".{_ZERO_WIDTH_SPACE}", neutralize_markup(text.replace("`", "'")))
 
 
 def _make_opening(head: str, fact: RecordedFact, context: str) -> str:
     sentence = f"{head} {tell(fact.What, fact.Time, fact.Detail)}"
-    opening = _disarm_sentence(sentence, fact.Quote)
-    opening += f"; {disarm(context)}." if context else "."
+    opening = _neutralize_sentence(sentence, fact.Quote)
+    opening += f"; {neutralize_markup(context)}." if context else "."
     if fact.Diagnosis and not fact.Problem:
-        opening += "\n\n" + "\n".join(map(disarm, fact.Diagnosis.text.splitlines()))
-    if ended := fact.Problem:
-        opening += f"\n\nThe problem: {_disarm_sentence(add_text(ended).Text, ended.Quote)}."
+        opening += "\n\n" + "\n".join(map(neutralize_markup, fact.Diagnosis.text.splitlines()))
+    if resolved := fact.Problem:
+        opening += (
+            f"\n\nThe problem: {_neutralize_sentence(add_text(resolved).Text, resolved.Quote)}."
+        )
     return opening
 
 
-def _tell_finding(finding: RecordedFact) -> str:
+def _format_finding(finding: RecordedFact) -> str:
     command = f"\n→ {finding.Command}" if finding.Command else ""
-    return f"\n\nAlso: {disarm(finding.Text)}.{command}"
+    return f"\n\nAlso: {neutralize_markup(finding.Text)}.{command}"
 
 
-def _disarm_sentence(sentence: str, quote: str) -> str:
+def _neutralize_sentence(sentence: str, quote: str) -> str:
     if not quote:
-        return disarm(sentence)
-    return disarm(sentence).replace(disarm(quote), _disarm_foreign(quote))
+        return neutralize_markup(sentence)
+    return neutralize_markup(sentence).replace(neutralize_markup(quote), _neutralize_output(quote))
 
 
-def _join(opening: str, lines: Sequence[str], command: str) -> str:
+def _join_parts(opening: str, lines: Sequence[str], command: str) -> str:
     parts = [opening]
     if lines:
-        block = "\n".join(map(_disarm_foreign, lines))
+        block = "\n".join(map(_neutralize_output, lines))
         parts.append(f"Its last log lines:\n{_FENCE}\n{block}\n{_FENCE}")
     if command:
         parts.append(f"→ {command}")

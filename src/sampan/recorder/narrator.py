@@ -20,37 +20,38 @@ from sampan.lib.labels import ALERTS, TRASH
 from sampan.lib.units import NANOS
 from sampan.logs.jsonfile import JsonLogRecord
 from sampan.recorder import facts
-from sampan.recorder.facts import clean, find_subject, make_command
+from sampan.recorder.facts import find_subject, make_command, sanitize_line
 from sampan.runtime.restart import decide_at_daemon_start
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import format_bytes, format_span
 
-BACKUP = "the backup"
-RESTORE_TEST = "the restore test"
-_SOON_NS = 30 * NANOS  # an exit this soon after a signal or OOM event is attributed to it
-_STOP_NS = 3600 * NANOS  # an older stop signal counts as ignored
+BACKUP_SUBJECT = "the backup"
+RESTORE_TEST_SUBJECT = "the restore test"
+# An exit this soon after a signal or OOM event is attributed to it.
+_ATTRIBUTION_WINDOW_NS = 30 * NANOS
+_MAX_STOP_NS = 3600 * NANOS  # an older stop signal counts as ignored
 _SHORT_RUN_S = 10  # repeated shorter runs are a crash loop with any status
-_KILLED = 128 + signal.SIGKILL
-_ENDING_SIGNALS = {signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM}
+_SIGKILL_EXIT_CODE = 128 + signal.SIGKILL
+_TERMINATING_SIGNALS = {signal.SIGINT, signal.SIGQUIT, signal.SIGKILL, signal.SIGTERM}
 _MAX_DATA_LENGTH = 1000  # of the text that lists a failed update's volumes and snapshots
-_NEW = " (the new container)"
+_NEW_CONTAINER_SUFFIX = " (the new container)"
 _START_ERROR_PREFIX = re.compile(r"^.*(start container process|on endpoint \S+ \(\w+\)): ")
-_NO_WISH = {HEALTH_CHECK, SHUTDOWN}
-_PLAIN = {
+_ENGINE_STOP_REASONS = {HEALTH_CHECK, SHUTDOWN}
+_SIMPLE_ACTIONS = {
     "start": (facts.STARTED, "was started"),
     "destroy": (facts.REMOVED, "was removed"),
     "update": (facts.CHANGED, "had its limits changed"),
     "pause": (facts.OTHER, "was paused"),
     "unpause": (facts.OTHER, "was resumed"),
 }
-_BACKUP_WORDS = {
+_BACKUP_SUMMARIES = {
     "save": "was completed",
     "test": "passed",
     "missed": "was missed",
     "prune-failed": "couldn't remove old backups",
 }
 
-_Told = tuple[str, str, str]  # kind, what, detail
+_Description = tuple[str, str, str]  # kind, what, detail
 # Given a new container and the ID of an earlier one: did a rollback replace the earlier one?
 RollbackCheck = Callable[[Container, str], bool]
 
@@ -77,12 +78,14 @@ class FactEntry(Struct, frozen=True):
     is_swarm_update: bool = False  # the fact is a swarm service's failed update
 
 
-def read_version(container: Container) -> ImageVersion:
+def read_image_version(container: Container) -> ImageVersion:
     label = container.labels.get("org.opencontainers.image.version", "")
-    return ImageVersion(container.image_name, container.image_id, clean(label, 40), container.id)
+    return ImageVersion(
+        container.image_name, container.image_id, sanitize_line(label, 40), container.id
+    )
 
 
-def name_change(old: ImageVersion, new: ImageVersion, *, is_rollback: bool = False) -> str:
+def format_image_change(old: ImageVersion, new: ImageVersion, *, is_rollback: bool = False) -> str:
     """Return "from 1.4.1 to 1.5.0", by the shortest names that distinguish two images.
 
     Two builds with the same name have only their IDs: "to a new image of shop-web (d84b45eeb8e4)".
@@ -118,10 +121,10 @@ class EventTranslator:
         # the last signal to each container's current run
         self._signals: dict[str, EngineEvent] = {}
         self._stop_timeouts: dict[str, EventNote] = {}  # of runs that are about to be killed
-        self._job_ends: dict[str, RecordedFact] = {}  # of each job's last container
-        self._checked: set[str] = set()  # updates' new containers that had a health check
+        self._job_exits: dict[str, RecordedFact] = {}  # of each job's last container
+        self._health_checked: set[str] = set()  # updates' new containers that had a health check
 
-    def tell(self, note: EventNote) -> FactEntry | None:
+    def translate(self, note: EventNote) -> FactEntry | None:
         """Return the timeline fact for a note, or None if it has none.
 
         Pass notes in order: signals, stop timeouts and images are remembered for later notes.
@@ -129,7 +132,7 @@ class EventTranslator:
         event = note.event
         container = note.container
         if container is None:
-            fact = self._tell_other(event)
+            fact = self._translate_non_container(event)
             is_quiet = event.attributes.get("alerts") == "false"
             is_update = event.action == "update_failed"
             return FactEntry(fact, is_quiet, is_swarm_update=is_update) if fact else None
@@ -138,32 +141,32 @@ class EventTranslator:
             return None
         subject = find_subject(container)
         timeout = self._stop_timeouts.pop(container.id, None) if note.end else None
-        told = (
-            self._tell_end(container, note.end, timeout)
+        description = (
+            self._describe_exit(container, note.end, timeout)
             if note.end
-            else self._tell_event(subject, container, event)
+            else self._describe_event(subject, container, event)
         )
-        if told is None:
+        if description is None:
             return None
-        is_update = told[0] == facts.UPDATE_FAILED  # whose log lines are the new container's
+        is_update = description[0] == facts.UPDATE_FAILED  # whose log lines are the new container's
         fact = RecordedFact(
             Subject=subject,
-            Kind=told[0],
+            Kind=description[0],
             Time=event.time_ns / NANOS,
-            What=told[1],
-            Detail=told[2],
-            Quote=self._find_quote(note, told[0]),
+            What=description[1],
+            Detail=description[2],
+            Quote=self._find_quote(note, description[0]),
             Container=facts.get_name(container),
             ContainerId=event.attributes.get("new", "") if is_update else container.id,
-            Former=_find_former(container, event),
+            Former=_find_previous_subject(container, event),
             Command=make_command("why", subject),
             Diagnosis=(timeout or note).diagnosis,
             IsAutoRemoved=container.auto_remove,
         )
         if fact.Former:
-            self._swap_image(subject, read_version(container))
+            self._swap_image(subject, read_image_version(container))
         if note.end and container.kind is JOB_RUN:
-            self._job_ends[subject] = fact
+            self._job_exits[subject] = fact
         return FactEntry(
             fact,
             self._is_quiet(container, fact, note),
@@ -174,35 +177,40 @@ class EventTranslator:
     def _find_quote(self, note: EventNote, kind: str) -> str:
         """Return the part of a fact's detail that may hold a health check's output."""
         container = note.container
-        given = note.event.attributes
+        attributes = note.event.attributes
         if container and kind == facts.UNHEALTHY:
-            return _read_output(container, given)
+            return _read_health_output(container, attributes)
         if container and kind == facts.TRIAL and container.state.health:
-            self._checked.add(container.id)
-        if kind == facts.UPDATE_FAILED and given.get("new") in self._checked:
-            self._checked.remove(given["new"])
-            return clean(given["reason"])
+            self._health_checked.add(container.id)
+        if kind == facts.UPDATE_FAILED and attributes.get("new") in self._health_checked:
+            self._health_checked.remove(attributes["new"])
+            return sanitize_line(attributes["reason"])
         return ""
 
     def _is_quiet(self, container: Container, fact: RecordedFact, note: EventNote) -> bool:
         """Return whether the fact must neither open nor resolve a problem."""
         if fact.Kind == facts.STOPPED:  # a stop by the engine doesn't resolve a problem
-            sent = self._signals.get(container.id)
-            return bool(container.succession or (sent and sent.cause.reason in _NO_WISH))
+            kill_event = self._signals.get(container.id)
+            return bool(
+                container.succession
+                or (kill_event and kill_event.cause.reason in _ENGINE_STOP_REASONS)
+            )
         if fact.Kind == facts.START_FAILED and note.event.cause.reason != RESTART_POLICY:
             is_service = container.project and container.kind is ORDINARY
             if not is_service:  # such as a mistyped `run`, whose user has seen the error
                 return True
-        is_attended = note.end is not None and note.end.is_attended
+        is_foreground = note.end is not None and note.end.is_attended
         is_silenced = container.control_labels.get(ALERTS) == "false"
-        return fact.Kind in facts.FAULTS and (
-            not container.kind.is_alerted or is_attended or is_silenced
+        return fact.Kind in facts.FAILURE_KINDS and (
+            not container.kind.is_alerted or is_foreground or is_silenced
         )
 
-    def _tell_event(self, subject: str, container: Container, event: EngineEvent) -> _Told | None:
+    def _describe_event(
+        self, subject: str, container: Container, event: EngineEvent
+    ) -> _Description | None:
         """Return kind, summary and detail of a container event, or None; track its signals."""
         action = event.action
-        given = event.attributes
+        attributes = event.attributes
         if action == "kill":
             self._signals[container.id] = event
         elif action in {"start", "destroy"}:
@@ -211,53 +219,65 @@ class EventTranslator:
         if container.kind is JOB_RUN or (container.auto_remove and action != "start_failed"):
             return None
         if not event.number:
-            return _tell_note(container, event)
-        by = f" by {clean(event.cause.describe())}"
+            return _describe_note(container, event)
+        actor_text = f" by {sanitize_line(event.cause.describe())}"
         if action == "create":
-            return self._tell_creation(subject, container, by)
-        if action == "rename" and not given["oldName"].endswith(f"_{container.name}"):
-            return facts.OTHER, "was renamed", f" from {given['oldName'][1:]}{by}"
+            return self._describe_creation(subject, container, actor_text)
+        if action == "rename" and not attributes["oldName"].endswith(f"_{container.name}"):
+            return facts.OTHER, "was renamed", f" from {attributes['oldName'][1:]}{actor_text}"
         if action == "stop" and container.id not in self._signals:  # stopped between two runs
-            return facts.STOPPED, "was stopped", by
+            return facts.STOPPED, "was stopped", actor_text
         if action == "start" and event.cause.reason == RESTART_POLICY:
-            return facts.RESTARTED, "was started", by
+            return facts.RESTARTED, "was started", actor_text
         if action == "oom":
-            return facts.MEMORY, "ran out of memory", _name_limit(container)
-        return (*_PLAIN[action], by) if action in _PLAIN and not container.succession else None
+            return facts.MEMORY, "ran out of memory", _format_memory_limit(container)
+        return (
+            (*_SIMPLE_ACTIONS[action], actor_text)
+            if action in _SIMPLE_ACTIONS and not container.succession
+            else None
+        )
 
-    def _tell_creation(self, subject: str, container: Container, by: str) -> _Told:
+    def _describe_creation(
+        self, subject: str, container: Container, actor_text: str
+    ) -> _Description:
         """Describe a creation as rollback, update or plain creation; store the new image."""
-        new = read_version(container)
+        new = read_image_version(container)
         old = self._swap_image(subject, new)
         if old and container.kind is not RESTORE_TEST:
             if self._is_rollback(container, old.container_id):
-                change = name_change(old, new, is_rollback=True)
-                return facts.UPDATED, "was rolled back", f" {change}{by}"
+                change = format_image_change(old, new, is_rollback=True)
+                return facts.UPDATED, "was rolled back", f" {change}{actor_text}"
             if old.id != new.id:
-                return facts.UPDATED, "was updated", f" {name_change(old, new)}{by}"
-        return facts.CREATED, "was created", f" from {new.name}{by}"
+                return facts.UPDATED, "was updated", f" {format_image_change(old, new)}{actor_text}"
+        return facts.CREATED, "was created", f" from {new.name}{actor_text}"
 
-    def _tell_end(
+    def _describe_exit(
         self, container: Container, end: ContainerRunExit, timeout: EventNote | None
-    ) -> _Told:
+    ) -> _Description:
         """Describe an exit as requested, unobserved or unexpected: kind, summary and detail."""
         code = end.status.code
-        now_ns = end.status.exited_ns
-        sent = self._signals.get(container.id)
-        number = int(sent.attributes["signal"]) if sent else 0
+        exited_ns = end.status.exited_ns
+        kill_event = self._signals.get(container.id)
+        signal_number = int(kill_event.attributes["signal"]) if kill_event else 0
         is_new = container.succession and container.succession.role != ROLE_RETIRED
-        age_ns = now_ns - sent.time_ns if sent else 0
-        is_signalled = age_ns < _SOON_NS and (
-            number in _ENDING_SIGNALS or (number and code == 128 + number)
+        age_ns = exited_ns - kill_event.time_ns if kill_event else 0
+        is_signalled = age_ns < _ATTRIBUTION_WINDOW_NS and (
+            signal_number in _TERMINATING_SIGNALS or (signal_number and code == 128 + signal_number)
         )
-        if is_signalled or (end.is_asked and age_ns < _STOP_NS):
-            by = f" by {clean(sent.cause.describe())}" if sent else " on request"
-            what = "was killed" if number == signal.SIGKILL else "was stopped"
-            if timeout and code == _KILLED:
+        if is_signalled or (end.is_asked and age_ns < _MAX_STOP_NS):
+            actor_text = (
+                f" by {sanitize_line(kill_event.cause.describe())}" if kill_event else " on request"
+            )
+            summary = "was killed" if signal_number == signal.SIGKILL else "was stopped"
+            if timeout and code == _SIGKILL_EXIT_CODE:
                 seconds = timeout.event.attributes["seconds"]
-                what = "was stopped"
-                by += f", and was killed because it did not exit within {seconds} s"
-            return (facts.TRIAL, what, by + _NEW) if is_new else (facts.STOPPED, what, by)
+                summary = "was stopped"
+                actor_text += f", and was killed because it did not exit within {seconds} s"
+            return (
+                (facts.TRIAL, summary, actor_text + _NEW_CONTAINER_SUFFIX)
+                if is_new
+                else (facts.STOPPED, summary, actor_text)
+            )
         if not end.is_seen:
             decision = decide_at_daemon_start(
                 container.host.RestartPolicy,
@@ -268,106 +288,114 @@ class EventTranslator:
             )
             detail = ": its exit wasn't recorded, as happens when the machine goes down"
             return facts.OTHER if decision.restart else facts.EXITED, "was found down", detail
-        kind, what, detail = _tell_exit(container, end)
+        kind, summary, detail = _describe_unrequested_exit(container, end)
         if container.succession:
-            return facts.TRIAL, what, detail + (_NEW if is_new else " (the old container)")
-        return kind, what, detail
+            return (
+                facts.TRIAL,
+                summary,
+                detail + (_NEW_CONTAINER_SUFFIX if is_new else " (the old container)"),
+            )
+        return kind, summary, detail
 
-    def _tell_other(self, event: EngineEvent) -> RecordedFact | None:
+    def _translate_non_container(self, event: EngineEvent) -> RecordedFact | None:
         """Return the fact about a backup, job, swarm service or other component, or None."""
         action = event.action
-        given = event.attributes
+        attributes = event.attributes
         subject = event.actor_id
         kind = facts.FAILED if action == "open" else facts.SUCCEEDED
-        what = given.get("what", "failed" if action == "open" else "succeeded")
-        reason = given.get("error") or given.get("detail", "")
-        command = given.get("command", "")
+        summary = attributes.get("what", "failed" if action == "open" else "succeeded")
+        reason = attributes.get("error") or attributes.get("detail", "")
+        command = attributes.get("command", "")
         if event.type == "backup" and (reason or action in {"save", "test"}):
-            subject = RESTORE_TEST if "test" in action else BACKUP
+            subject = RESTORE_TEST_SUBJECT if "test" in action else BACKUP_SUBJECT
             command = "sampan backup ls"
             kind = facts.FAILED if reason else kind
-            what = _word_backup(action, given.get("result", ""))
-            reason = given.get("reason", reason)
+            summary = _summarize_backup(action, attributes.get("result", ""))
+            reason = attributes.get("reason", reason)
         elif event.type == "job":
             subject = f"job {subject}"
             command = make_command("why", subject)
-            run = self._job_ends.pop(subject, None)
-            if "status" in given:
-                is_known = run and run.ContainerId == given["container"]
-                told = run.What + run.Detail if run and is_known else ""
-                reason = f"it {told or 'exited with status ' + given['status']}"
+            run = self._job_exits.pop(subject, None)
+            if "status" in attributes:
+                is_known = run and run.ContainerId == attributes["container"]
+                exit_text = run.What + run.Detail if run and is_known else ""
+                reason = f"it {exit_text or 'exited with status ' + attributes['status']}"
         elif event.type == "service" and action == "update_failed":
-            kind = facts.SWARM_FAULT
+            kind = facts.SWARM_FAILURE
             command = make_command("service ps --no-trunc", subject)
         elif event.type != "problem":
             return None
         return RecordedFact(
-            Subject=clean(subject),
+            Subject=sanitize_line(subject),
             Kind=kind,
             Time=event.time_ns / NANOS,
-            What=what,
-            Detail=reason and f": {clean(reason)}",
-            ContainerId=given.get("container", ""),
+            What=summary,
+            Detail=reason and f": {sanitize_line(reason)}",
+            ContainerId=attributes.get("container", ""),
             Command=command,
         )
 
 
-def _find_former(container: Container, event: EngineEvent) -> str:
+def _find_previous_subject(container: Container, event: EngineEvent) -> str:
     """Return a standalone container's previous subject if the event is a `rename`, or ""."""
     if event.action != "rename" or find_subject(container) != container.name:
         return ""
     return event.attributes["oldName"].removeprefix("/")
 
 
-def _word_backup(action: str, result: str) -> str:
+def _summarize_backup(action: str, result: str) -> str:
     """Return what a backup or its test did."""
     if result == "incomplete":
         return "was left incomplete"
-    return _BACKUP_WORDS.get(action, "failed")
+    return _BACKUP_SUMMARIES.get(action, "failed")
 
 
-def _tell_note(container: Container, event: EngineEvent) -> _Told | None:
+def _describe_note(container: Container, event: EngineEvent) -> _Description | None:
     """Describe a wait, failed start, failed update or health change; None for other notes."""
-    given = event.attributes
+    attributes = event.attributes
     if event.action == "wait" and container.kind is not TASK:  # the node always awaits tasks
         return facts.AWAITED, "", ""
     if event.action == "start_failed":
-        return _tell_failed_start(container, given)
+        return _describe_failed_start(container, attributes)
     if event.action == "update_failed":
-        old = read_version(container)
-        new = ImageVersion(given.get("image", old.name), given.get("image_id", ""))
-        change = "" if new.name == old.name and not new.id else f" {name_change(old, new)}"
-        state = "the service was left down" if given.get("down") else "the old version was kept"
-        detail = f": {clean(given['reason'])}; {state}"
-        if given.get("data"):
-            detail += f"; data after the update: {clean(given['data'], _MAX_DATA_LENGTH)}"
+        old = read_image_version(container)
+        new = ImageVersion(attributes.get("image", old.name), attributes.get("image_id", ""))
+        change = "" if new.name == old.name and not new.id else f" {format_image_change(old, new)}"
+        state = (
+            "the service was left down" if attributes.get("down") else "the old version was kept"
+        )
+        detail = f": {sanitize_line(attributes['reason'])}; {state}"
+        if attributes.get("data"):
+            detail += (
+                f"; data after the update: {sanitize_line(attributes['data'], _MAX_DATA_LENGTH)}"
+            )
         return facts.UPDATE_FAILED, f"failed to update{change}", detail
     if event.action != "health" or container.succession or container.state.manually_stopped:
         return None
-    if given["status"] != HEALTH_UNHEALTHY:
+    if attributes["status"] != HEALTH_UNHEALTHY:
         return facts.HEALTHY, "became healthy", ""
-    output = _read_output(container, given)
-    detail = f": its health check said “{output}”" if output else facts.FAILING_CHECK
+    output = _read_health_output(container, attributes)
+    detail = f": its health check said “{output}”" if output else facts.FAILING_CHECK_DETAIL
     return facts.UNHEALTHY, "became unhealthy", detail
 
 
-def _tell_failed_start(container: Container, given: Mapping[str, str]) -> _Told:
-    reason = _START_ERROR_PREFIX.sub("", given["reason"]).removesuffix(": unknown")
-    detail = f": {clean(reason)}"
-    if hint := given.get("hint"):
-        detail += f" ({clean(hint)})"
+def _describe_failed_start(container: Container, attributes: Mapping[str, str]) -> _Description:
+    reason = _START_ERROR_PREFIX.sub("", attributes["reason"]).removesuffix(": unknown")
+    detail = f": {sanitize_line(reason)}"
+    if hint := attributes.get("hint"):
+        detail += f" ({sanitize_line(hint)})"
     if container.succession:
-        return facts.TRIAL, "failed to start", detail + _NEW
+        return facts.TRIAL, "failed to start", detail + _NEW_CONTAINER_SUFFIX
     return facts.START_FAILED, "failed to start", detail
 
 
-def _read_output(container: Container, given: Mapping[str, str]) -> str:
+def _read_health_output(container: Container, attributes: Mapping[str, str]) -> str:
     """Return a health check's output, or "" if the container opts out of the trash."""
     is_private = container.control_labels.get(TRASH) == "false"
-    return "" if is_private else clean(given["output"].strip(), 200)
+    return "" if is_private else sanitize_line(attributes["output"].strip(), 200)
 
 
-def _tell_exit(container: Container, end: ContainerRunExit) -> _Told:
+def _describe_unrequested_exit(container: Container, end: ContainerRunExit) -> _Description:
     """Return kind, summary and detail of an exit that was not requested."""
     status = end.status
     code = end.status.code
@@ -379,13 +407,16 @@ def _tell_exit(container: Container, end: ContainerRunExit) -> _Told:
     detail = f" with status {code}"
     with suppress(ValueError):
         detail += f" ({signal.Signals(code - 128).name})"
-    if status.oom_killed and status.exited_ns - (status.oom_ns or status.exited_ns) < _SOON_NS:
+    if (
+        status.oom_killed
+        and status.exited_ns - (status.oom_ns or status.exited_ns) < _ATTRIBUTION_WINDOW_NS
+    ):
         limit = container.host.Memory
-        if code != _KILLED:
+        if code != _SIGKILL_EXIT_CODE:
             return (
                 facts.OOM,
                 "exited",
-                f"{detail} after running out of memory{_name_limit(container)}",
+                f"{detail} after running out of memory{_format_memory_limit(container)}",
             )
         if limit and status.oom_at_limit:
             detail = f" for exceeding its memory limit of {format_bytes(limit)}"
@@ -393,12 +424,12 @@ def _tell_exit(container: Container, end: ContainerRunExit) -> _Told:
         return (
             facts.OOM,
             "was killed",
-            f" because memory ran out{_name_limit(container)}",
+            f" because memory ran out{_format_memory_limit(container)}",
         )
     age = f"{format_span(run_s)} after its start" if run_s >= 1 else "right after its start"
     return facts.EXITED, "exited", f"{detail}, {age}"
 
 
-def _name_limit(container: Container) -> str:
+def _format_memory_limit(container: Container) -> str:
     limit = container.host.Memory
     return f" (its limit is {format_bytes(limit)})" if limit else " (it has no limit of its own)"

@@ -18,14 +18,14 @@ from sampan.engine.containers.record import HEALTH_HEALTHY, Container
 from sampan.lib.labels import HEALTH_ON_FAILURE
 from sampan.lib.units import NANOS
 from sampan.recorder import facts
-from sampan.recorder.facts import ENDINGS, Problem
+from sampan.recorder.facts import ENDING_KINDS, Problem
 from sampan.recorder.narrator import FactEntry
 from sampan.recorder.settings import RecorderSettings
 from sampan.wire.recorder.records import RecordedFact
 from sampan.wire.recorder.wording import format_span
 
-REMINDER_S = 86400
-_MOST_TOLD = 10
+REMINDER_INTERVAL_S = 86400
+_MAX_ANNOUNCED_FAILURES = 10
 
 
 class Problems:
@@ -33,14 +33,14 @@ class Problems:
         self.open: dict[str, Problem] = {}  # includes dismissed problems
         self._settings = settings
         self._opened_s: dict[str, float] = {}
-        self._well_s: dict[str, tuple[bool, float]] = {}  # (is running, since when)
+        self._healthy_since: dict[str, tuple[bool, float]] = {}  # (is running, since when)
         self._awaited: set[str] = set()  # containers whose exit a client waits for
 
-    def list_shown(self) -> dict[str, Problem]:
+    def list_visible(self) -> dict[str, Problem]:
         """Return the problems that weren't dismissed, by subject."""
         return {key: problem for key, problem in self.open.items() if not problem.is_dismissed}
 
-    def take(self, entry: FactEntry, now_s: float) -> bool:
+    def apply(self, entry: FactEntry, now_s: float) -> bool:
         """Open or update the subject's problem; return whether to record the fact."""
         fact = entry.fact
         if fact.Kind == facts.AWAITED:
@@ -48,59 +48,65 @@ class Problems:
             return False
         if fact.Former:
             self._follow_rename(fact)
-        if fact.Kind in facts.FAULTS and not entry.is_quiet:
-            return self._take_fault(entry, now_s)
+        if fact.Kind in facts.FAILURE_KINDS and not entry.is_quiet:
+            return self._apply_failure(entry, now_s)
         problem = self.open.get(fact.Subject)
         if problem and not entry.is_quiet:
-            self._take_change(problem, fact)
+            self._apply_change(problem, fact)
         if fact.Kind == facts.REMOVED:
             self._awaited.discard(fact.ContainerId)
         return fact.Kind != facts.SUCCEEDED or bool(fact.Command)
 
-    def _take_fault(self, entry: FactEntry, now_s: float) -> bool:
+    def _apply_failure(self, entry: FactEntry, now_s: float) -> bool:
         """Open or escalate a problem; return False if the failure is only a repetition."""
-        fault = entry.fact
-        subject = fault.Subject
-        known = self.open.get(subject)
-        if known and entry.watch and known.fault.What == fault.What:
+        failure = entry.fact
+        subject = failure.Subject
+        existing = self.open.get(subject)
+        if existing and entry.watch and existing.fault.What == failure.What:
             # A lasting finding keeps the time at which it was found.
-            fault = replace(fault, Time=known.fault.Time)
+            failure = replace(failure, Time=existing.fault.Time)
             refreshed = replace(
-                known, fault=fault, ending=None, watch=entry.watch, concerns=entry.concerns
+                existing, fault=failure, ending=None, watch=entry.watch, concerns=entry.concerns
             )
-            if refreshed != known:
+            if refreshed != existing:
                 self.open[subject] = refreshed
             return False
-        problem = known if known and not known.is_dismissed else Problem(fault, fault.Time, 0)
-        if problem.is_announced and problem.is_worsened_by(fault, is_down=entry.is_down):
+        problem = (
+            existing
+            if existing and not existing.is_dismissed
+            else Problem(failure, failure.Time, 0)
+        )
+        if problem.is_announced and problem.is_worsened_by(failure, is_down=entry.is_down):
             problem = replace(problem, is_announced=False)
         if entry.is_swarm_update:  # nothing else reports that the release isn't live
-            problem = replace(problem, is_announced=False, failed_update=fault)
+            problem = replace(problem, is_announced=False, failed_update=failure)
         self.open[subject] = replace(
             problem,
-            fault=fault,
-            crashes=problem.crashes + (fault.Kind in facts.CRASHES),
+            fault=failure,
+            crashes=problem.crashes + (failure.Kind in facts.CRASH_KINDS),
             ending=None,
             is_superseded=False,
             watch=entry.watch,
             concerns=entry.concerns,
-            gravity=max(problem.gravity, facts.weigh(fault, is_down=entry.is_down)),
+            gravity=max(problem.gravity, facts.rate_severity(failure, is_down=entry.is_down)),
         )
-        if problem is not known:
+        if problem is not existing:
             self._opened_s[subject] = now_s
-        self._well_s.pop(subject, None)
+        self._healthy_since.pop(subject, None)
         # Components repeat a failure while it lasts, and the kernel repeats OOM events.
-        if not known or fault.Kind not in {facts.FAILED, facts.MEMORY}:
+        if not existing or failure.Kind not in {facts.FAILED, facts.MEMORY}:
             return True
-        before = known.fault
-        return fault.Time - before.Time > 3600 or replace(before, Time=fault.Time) != fault
+        previous = existing.fault
+        return (
+            failure.Time - previous.Time > 3600 or replace(previous, Time=failure.Time) != failure
+        )
 
-    def _take_change(self, problem: Problem, fact: RecordedFact) -> None:
+    def _apply_change(self, problem: Problem, fact: RecordedFact) -> None:
         """Apply a stop, removal, replacement, start or success of a subject that has a problem."""
         is_removal = fact.Kind == facts.REMOVED and fact.ContainerId == problem.fault.ContainerId
         if is_removal and self._is_awaited(problem):
             self._forget(fact.Subject)  # the client has seen the status: it was a foreground run
-        elif fact.Kind in ({facts.SUCCEEDED} if _is_reported(problem) else ENDINGS):
+        elif fact.Kind in ({facts.SUCCEEDED} if _is_reported(problem) else ENDING_KINDS):
             self.open[fact.Subject] = replace(problem, ending=fact)
         elif facts.is_superseded_by(problem.fault, fact):
             self.open[fact.Subject] = replace(problem, is_superseded=True)
@@ -123,31 +129,32 @@ class Problems:
         opened_s = self._opened_s.get(fact.Former, 0)
         self._forget(fact.Former)
         command = facts.make_command("why", fact.Subject)
-        fault = replace(problem.fault, Subject=fact.Subject, Command=command)
-        self.open[fact.Subject] = replace(problem, fault=fault, ending=None)
+        failure = replace(problem.fault, Subject=fact.Subject, Command=command)
+        self.open[fact.Subject] = replace(problem, fault=failure, ending=None)
         self._opened_s[fact.Subject] = opened_s
 
-    def announce_due(self, now_s: float, day_time_s: float = 0) -> list[RecordedFact]:
+    def announce_due(self, now_s: float, wall_time_s: float = 0) -> list[RecordedFact]:
         """Mark the problems that have settled as announced, and return them."""
         due = []
-        updates = self.list_untold_updates()
+        updates = self.list_unannounced_updates()
         for subject, problem in self.open.items():
             service = next((name for name in problem.concerns if name in updates), "")
-            teller = service or subject
-            waited_s = now_s - self._opened_s.get(teller, 0)
-            has_settled = waited_s >= self._choose_delay_s(self.open[teller])
-            is_over = bool(service and problem.ending)  # so `status` must not show it any longer
-            if problem.is_announced or not (has_settled or is_over):
+            alert_subject = service or subject
+            waited_s = now_s - self._opened_s.get(alert_subject, 0)
+            has_settled = waited_s >= self._choose_delay_s(self.open[alert_subject])
+            # So `status` must not show it any longer.
+            is_resolved = bool(service and problem.ending)
+            if problem.is_announced or not (has_settled or is_resolved):
                 continue
-            told = (*problem.told, problem.fault.What)[-_MOST_TOLD:]
+            announced = (*problem.told, problem.fault.What)[-_MAX_ANNOUNCED_FAILURES:]
             self.open[subject] = replace(
-                problem, is_announced=True, told=told, told_s=day_time_s, told_with=service
+                problem, is_announced=True, told=announced, told_s=wall_time_s, told_with=service
             )
             if not service:
                 due.append(problem.summarize())
         return due
 
-    def list_untold_updates(self) -> set[str]:
+    def list_unannounced_updates(self) -> set[str]:
         """Return the services whose failed update is about to be announced."""
         return {
             subject
@@ -155,28 +162,28 @@ class Problems:
             if problem.fault.Kind == facts.UPDATE_FAILED and not problem.is_announced
         }
 
-    def _is_told_with_other(self, problem: Problem) -> bool:
+    def _is_covered_by_other(self, problem: Problem) -> bool:
         """Return whether another, undismissed problem's alerts include this problem."""
-        teller = self.open.get(problem.told_with)
-        return teller is not None and not teller.is_dismissed
+        covering = self.open.get(problem.told_with)
+        return covering is not None and not covering.is_dismissed
 
     def _choose_delay_s(self, problem: Problem) -> float:
         """Return how long to wait between opening and announcing the problem."""
         if _is_reported(problem):
             return 0
         if self._is_awaited(problem):  # its client may fetch logs and files before it removes it
-            return max(self._settings.settle_s, self._settings.calm_s / 5)
-        return self._settings.settle_s
+            return max(self._settings.alert_delay_s, self._settings.calm_s / 5)
+        return self._settings.alert_delay_s
 
-    def remind_due(self, day_time_s: float) -> list[RecordedFact]:
+    def remind_due(self, wall_time_s: float) -> list[RecordedFact]:
         """Return the problems whose last alert is a day old, and reset their reminder time."""
         due = []
-        for subject, problem in self.list_shown().items():
-            age_s = day_time_s - problem.told_s
+        for subject, problem in self.list_visible().items():
+            age_s = wall_time_s - problem.told_s
             is_unknown = not problem.told_s or age_s < 0  # an older release, or a corrected clock
-            if problem.is_announced and (is_unknown or age_s >= REMINDER_S):
-                self.open[subject] = replace(problem, told_s=day_time_s)
-                if not (is_unknown or self._is_told_with_other(problem)):
+            if problem.is_announced and (is_unknown or age_s >= REMINDER_INTERVAL_S):
+                self.open[subject] = replace(problem, told_s=wall_time_s)
+                if not (is_unknown or self._is_covered_by_other(problem)):
                     due.append(problem.summarize())
         return due
 
@@ -186,7 +193,7 @@ class Problems:
             if problem.is_dismissed and problem.watch == watch:
                 self._forget(subject)
 
-    def dismiss(self, subject: str, who: str) -> RecordedFact:
+    def dismiss(self, subject: str, actor: str) -> RecordedFact:
         """Hide a problem until it next happens, and return the fact that says so."""
         problem = self.open[subject]
         self.open[subject] = replace(problem, is_announced=True, is_dismissed=True)
@@ -196,106 +203,114 @@ class Problems:
             Ending=facts.DISMISSED,
             Time=0,
             What="was dismissed",
-            Detail=f" by {who}",
-            Problem=problem.summarize(is_over=True),
+            Detail=f" by {actor}",
+            Problem=problem.summarize(is_resolved=True),
         )
 
-    def drop_quotes(self, is_doomed: Callable[[str], bool]) -> None:
+    def drop_quotes(self, is_selected: Callable[[str], bool]) -> None:
         """Remove the health check output of the containers whose id `is_selected`."""
         for subject, problem in self.open.items():
-            if is_doomed(problem.fault.ContainerId):
+            if is_selected(problem.fault.ContainerId):
                 self.open[subject] = replace(problem, fault=facts.drop_quote(problem.fault))
 
-    def list_followers(self) -> set[str]:
+    def list_covered(self) -> set[str]:
         """Return the subjects whose resolution needs no alert: their service's alert covers it."""
-        return {key for key, problem in self.open.items() if self._is_told_with_other(problem)}
+        return {key for key, problem in self.open.items() if self._is_covered_by_other(problem)}
 
-    def end_reported(self) -> list[RecordedFact]:
+    def resolve_reported(self) -> list[RecordedFact]:
         """Resolve announced problems that a `succeeded` followed; return the resolutions."""
-        ends = []
+        resolutions = []
         for problem in list(self.open.values()):
             if problem.is_announced and _is_reported(problem) and problem.ending:
-                ends += self._end(problem, problem.ending)
-        return ends
+                resolutions += self._resolve(problem, problem.ending)
+        return resolutions
 
-    def end_succeeded(self, successes: Sequence[RecordedFact]) -> list[RecordedFact]:
+    def resolve_succeeded(self, successes: Sequence[RecordedFact]) -> list[RecordedFact]:
         """Resolve announced problems of swarm jobs that succeeded since; return the resolutions."""
-        ends = []
+        resolutions = []
         for success in successes:
             problem = self.open.get(success.Subject)
             if problem and problem.is_announced and success.Time > problem.fault.Time:
-                ends += self._end(problem, success)
-        return ends
+                resolutions += self._resolve(problem, success)
+        return resolutions
 
-    def review(
+    def resolve_recovered(
         self,
         containers: Sequence[Container],
         swarm: Mapping[str, object] | None,
         now_s: float,
-        held: Collection[str] = (),
+        pinned: Collection[str] = (),
     ) -> list[RecordedFact]:
         """Resolve problems whose subjects were healthy long enough; return the resolutions.
 
         `swarm` has the swarm's subjects with their outages; it is None unless this is a manager.
         The problems of `pinned` subjects remain open, and so do those that a finding concerns.
         """
-        held = set(held).union(*(problem.concerns for problem in self.open.values()))
-        self._awaited &= {container.id for container in containers} | self._list_faulty()
+        pinned = set(pinned).union(*(problem.concerns for problem in self.open.values()))
+        self._awaited &= {container.id for container in containers} | self._list_failed_containers()
         members = facts.group_by_subject(containers if self.open else ())
-        ends = []
+        resolutions = []
         for subject, problem in list(self.open.items()):
             if _is_reported(problem) or not problem.is_announced:
                 continue
             ending = self._find_ending(problem, members[subject], swarm)
-            if ending is None or subject in held or (swarm and swarm.get(subject)):
-                self._well_s.pop(subject, None)
+            if ending is None or subject in pinned or (swarm and swarm.get(subject)):
+                self._healthy_since.pop(subject, None)
                 continue
-            is_calm = ending.Kind not in ENDINGS
-            if self._well_s.get(subject, (None,))[0] != is_calm:
-                self._well_s[subject] = is_calm, now_s
-            if now_s - self._well_s[subject][1] >= self._settings.calm_s / (1 if is_calm else 5):
-                ends += self._end(problem, ending)
-        return ends
+            is_recovered = ending.Kind not in ENDING_KINDS
+            if self._healthy_since.get(subject, (None,))[0] != is_recovered:
+                self._healthy_since[subject] = is_recovered, now_s
+            if now_s - self._healthy_since[subject][1] >= self._settings.calm_s / (
+                1 if is_recovered else 5
+            ):
+                resolutions += self._resolve(problem, ending)
+        return resolutions
 
-    def _list_faulty(self) -> set[str]:
+    def _list_failed_containers(self) -> set[str]:
         return {problem.fault.ContainerId for problem in self.open.values()}
 
     def _find_ending(
         self, problem: Problem, members: Sequence[Container], swarm: Mapping[str, object] | None
     ) -> RecordedFact | None:
         """Return the fact that would resolve the problem in this state; None if still failing."""
-        if any(is_unwell(member, problem.since_s) for member in members):
+        if any(is_failing(member, problem.since_s) for member in members):
             return None
-        fault = problem.fault
-        ending = replace(fault, Kind=facts.RECOVERED, Time=0, What="recovered", Detail="", Quote="")
-        if any(member.state.running for member in members) or fault.Subject in (swarm or ()):
-            old = " with its old version" if facts.is_update_owed(fault, members) else ""
-            calm = format_span(self._settings.calm_s)
-            return replace(ending, Detail=f"{old}, after {calm} without a failure")
+        failure = problem.fault
+        ending = replace(
+            failure, Kind=facts.RECOVERED, Time=0, What="recovered", Detail="", Quote=""
+        )
+        if any(member.state.running for member in members) or failure.Subject in (swarm or ()):
+            version_note = (
+                " with its old version" if facts.is_update_pending(failure, members) else ""
+            )
+            cooldown_text = format_span(self._settings.calm_s)
+            return replace(
+                ending, Detail=f"{version_note}, after {cooldown_text} without a failure"
+            )
         if problem.ending:
             return problem.ending
         # A stop after a crash emits no event, and a killed daemon may have lost one.
-        if members and all(_is_stopped(member, fault) for member in members):
+        if members and all(_is_stopped(member, failure) for member in members):
             return replace(ending, Kind=facts.STOPPED, What="was found stopped")
         is_task = any(member.kind is TASK for member in members)
-        if swarm is None and (is_task or fault.Kind == facts.SWARM_FAULT):
-            what = "was left to the swarm's managers"
-            return replace(ending, Kind=facts.OTHER, What=what)
+        if swarm is None and (is_task or failure.Kind == facts.SWARM_FAILURE):
+            summary = "was left to the swarm's managers"
+            return replace(ending, Kind=facts.OTHER, What=summary)
         is_gone = is_task or not members
         return replace(ending, Kind=facts.REMOVED, What="was gone") if is_gone else None
 
-    def _end(self, problem: Problem, ending: RecordedFact) -> list[RecordedFact]:
+    def _resolve(self, problem: Problem, ending: RecordedFact) -> list[RecordedFact]:
         """Remove a problem; return its resolution fact, unless it was dismissed."""
         self._forget(ending.Subject)
         if problem.is_dismissed:
             return []
-        ended = problem.summarize(is_over=True)
-        return [replace(ending, Kind=facts.OVER, Ending=ending.Kind, Command="", Problem=ended)]
+        summary = problem.summarize(is_resolved=True)
+        return [replace(ending, Kind=facts.OVER, Ending=ending.Kind, Command="", Problem=summary)]
 
     def _forget(self, subject: str) -> None:
         del self.open[subject]
         self._opened_s.pop(subject, None)
-        self._well_s.pop(subject, None)
+        self._healthy_since.pop(subject, None)
 
 
 def _is_reported(problem: Problem) -> bool:
@@ -303,14 +318,16 @@ def _is_reported(problem: Problem) -> bool:
     return problem.fault.Kind == facts.FAILED
 
 
-def _is_stopped(container: Container, fault: RecordedFact) -> bool:
+def _is_stopped(container: Container, failure: RecordedFact) -> bool:
     """Return whether a user has stopped a container, and not an update or its health check."""
-    is_reaction = container.control_labels.get(HEALTH_ON_FAILURE) == "stop"
-    is_ours = is_reaction or container.succession or fault.Kind == facts.UPDATE_FAILED
-    return container.state.manually_stopped and not is_ours
+    stops_when_unhealthy = container.control_labels.get(HEALTH_ON_FAILURE) == "stop"
+    is_engine_stop = (
+        stops_when_unhealthy or container.succession or failure.Kind == facts.UPDATE_FAILED
+    )
+    return container.state.manually_stopped and not is_engine_stop
 
 
-def is_unwell(container: Container, since_s: float) -> bool:
+def is_failing(container: Container, since_s: float) -> bool:
     """Return whether a container isn't healthy, or has failed since then and wasn't replaced."""
     state = container.state
     if state.running:

@@ -46,14 +46,14 @@ from sampan.wire.recorder.records import RecordedFact
 
 if TYPE_CHECKING:
     from sampan.recorder.sites.watch import SiteWatch
-    from sampan.recorder.story import Stories
+    from sampan.recorder.story import Timelines
 
 log = logging.getLogger(__name__)
 
-GATHER_S, _PAUSE_S = 2.0, 0.1  # batching delay; minimum interval between writes
-_SITES = "sites"  # the watch's name
-_NOTES_AT_ONCE = 500
-_LOOKS_IN_A_SAMPLE = 4
+BATCH_DELAY_S, _MIN_WRITE_INTERVAL_S = 2.0, 0.1  # batching delay; minimum interval between writes
+_SITES_WATCH = "sites"  # the watch's name
+_MAX_PENDING_NOTES = 500
+_POLLS_PER_SAMPLE = 4
 
 
 class Recorder(ContainerOperation, kw_only=True, dict=True):
@@ -63,11 +63,11 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
     trash: Trash
     histories: ProjectHistories
     read_backup_webhook: Callable[[], Awaitable[str]]
-    _noted: asyncio.Event = field(default_factory=asyncio.Event)
+    _has_notes: asyncio.Event = field(default_factory=asyncio.Event)
     _urgent: asyncio.Event = field(default_factory=asyncio.Event)
-    _writing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _write_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     _is_restored: bool = False
-    _looks: int = 0
+    _poll_count: int = 0
     _sites: "SiteWatch | None" = None  # created for the first domain
 
     def __post_init__(self) -> None:
@@ -81,24 +81,27 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             root / "alerts.json",
             self.workers,
             self.background,
-            self._hurry,
+            self._wake_now,
             self.read_backup_webhook,
             self.swarm.send_once,
         )
-        opened = self.problems.open
+        open_problems = self.problems.open
         self.disks = disks.DiskWatch(
-            **self._get_shared(), settings=self.settings, trash=self.trash, problems=opened
+            **self._get_shared(), settings=self.settings, trash=self.trash, problems=open_problems
         )
         self.machine = MachineWatch(
-            settings=self.settings, workers=self.workers, store=self.journal.store, problems=opened
+            settings=self.settings,
+            workers=self.workers,
+            store=self.journal.store,
+            problems=open_problems,
         )
-        own = [
+        builtin_watches = [
             ProblemWatch("recorder", self._find_damage, "was removed"),
             self.disks.make_watch(),
             self.machine.make_watch(),
-            ProblemWatch(_SITES, self._find_outages, self._word_outages_end),
+            ProblemWatch(_SITES_WATCH, self._find_outages, self._format_outage_resolution),
         ]
-        self.watches = Watches(own, self.events.watches, self.background)
+        self.watches = Watches(builtin_watches, self.events.watches, self.background)
 
     def _get_shared(self) -> OperationDependencies:
         return cast(
@@ -108,61 +111,70 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
 
     async def run(self) -> None:
         """Record and alert until cancelled."""
-        self.events.note_observers.append(self._hear)
-        look_s = 0.0
+        self.events.note_observers.append(self._handle_note)
+        next_poll_s = 0.0
         while True:
-            self._noted.clear()
+            self._has_notes.clear()
             self._urgent.clear()
-            is_due = time.monotonic() >= look_s
-            look_s = time.monotonic() + self.settings.look_s if is_due else look_s
+            is_due = time.monotonic() >= next_poll_s
+            next_poll_s = (
+                time.monotonic() + self.settings.poll_interval_s if is_due else next_poll_s
+            )
             try:
-                if is_due or self.problems.list_untold_updates():  # their alerts include findings
-                    await self._ask_watches()
-                await self.background.run_to_completion(self._work(looks=is_due), what="recorder")
+                # Their alerts include findings.
+                if is_due or self.problems.list_unannounced_updates():
+                    await self._poll_watches()
+                await self.background.run_to_completion(
+                    self._run_cycle(should_poll=is_due), what="recorder"
+                )
             except Exception:  # task boundary: the next iteration may succeed
                 log.exception("recorder failed")
-            await asyncio.sleep(_PAUSE_S)
+            await asyncio.sleep(_MIN_WRITE_INTERVAL_S)
             is_settling = not all(problem.is_announced for problem in self.problems.open.values())
-            await _wait(self._noted, 0 if is_settling else look_s - time.monotonic())
-            await _wait(self._urgent, min(GATHER_S, look_s - time.monotonic()))
+            await _wait_with_timeout(
+                self._has_notes, 0 if is_settling else next_poll_s - time.monotonic()
+            )
+            await _wait_with_timeout(
+                self._urgent, min(BATCH_DELAY_S, next_poll_s - time.monotonic())
+            )
 
-    def _hear(self, note: EventNote) -> None:
+    def _handle_note(self, note: EventNote) -> None:
         """Schedule a write. Events of images, networks and `--rm` runs wait for the next poll."""
         event = note.event
         end = note.end
-        is_passing = note.container.auto_remove if note.container else event.number
-        is_fault = end.status.code and not end.is_asked if end else not event.number
+        can_wait = note.container.auto_remove if note.container else event.number
+        is_failure = end.status.code and not end.is_asked if end else not event.number
         if event.action == "wait":  # sent for each foreground run
-            is_fault = False
+            is_failure = False
         if (
-            len(self.events.notes) > _NOTES_AT_ONCE
+            len(self.events.notes) > _MAX_PENDING_NOTES
             or event.type == "backup"
-            or (is_fault and not is_passing)
+            or (is_failure and not can_wait)
         ):
-            self._hurry()
-        elif not is_passing:
-            self._noted.set()
+            self._wake_now()
+        elif not can_wait:
+            self._has_notes.set()
 
-    def _hurry(self) -> None:
+    def _wake_now(self) -> None:
         """Wake the main loop without the batching delay."""
-        self._noted.set()
+        self._has_notes.set()
         self._urgent.set()
 
     async def flush(self) -> None:
         """Apply pending notes to the problems and write them; a write error is not raised."""
-        async with self._writing:
-            await self._take_notes()
+        async with self._write_lock:
+            await self._process_notes()
             await self._write()
 
     async def refresh(self) -> None:
         """Poll the watches now, and announce or resolve their problems."""
-        await self._ask_watches()
-        await self.background.run_to_completion(self._work(looks=False), what="recorder")
+        await self._poll_watches()
+        await self.background.run_to_completion(self._run_cycle(should_poll=False), what="recorder")
 
-    async def _ask_watches(self) -> None:
+    async def _poll_watches(self) -> None:
         # They read the problems.
         await self.background.run_to_completion(self.flush(), what="recorder")
-        await self.watches.ask()
+        await self.watches.poll()
         self.swarm.poll()
 
     async def dismiss(self, text: str) -> RecordedFact:
@@ -170,21 +182,25 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
 
         Returns the recorded fact. Raises NotFound, or InvalidArgument if `text` is ambiguous.
         """
-        async with self._writing:
-            await self._take_notes()
-            shown = self.problems.list_shown()
-            endings = f"/{text}", f" {text}"
-            matches = [text] if text in shown else [key for key in shown if key.endswith(endings)]
+        async with self._write_lock:
+            await self._process_notes()
+            visible = self.problems.list_visible()
+            suffixes = f"/{text}", f" {text}"
+            matches = (
+                [text] if text in visible else [key for key in visible if key.endswith(suffixes)]
+            )
             if not matches:
                 raise NotFound(f"{text} has no open problem", hint="`sampan status` lists them")
             if matches[1:]:
                 raise InvalidArgument(f"{text} may mean {' or '.join(matches)}")
-            fact = self.problems.dismiss(matches[0], facts.clean(get_current_cause().describe()))
+            fact = self.problems.dismiss(
+                matches[0], facts.sanitize_line(get_current_cause().describe())
+            )
             fact = replace(fact, Time=time.time())
             self.journal.add(FactEntry(fact))
             await self._write()
         for watch in self.events.watches:
-            if watch.on_dismiss and watch.name == shown[matches[0]].watch:
+            if watch.on_dismiss and watch.name == visible[matches[0]].watch:
                 await watch.on_dismiss(matches[0])
         return fact
 
@@ -192,54 +208,54 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         """Flush, record a clean shutdown, and close the request log and the database."""
         await self.flush()
         with suppress(Unavailable):
-            await self.workers.run(self.machine.note_end)
+            await self.workers.run(self.machine.record_shutdown)
         if self._sites:
             self._sites.log.close()
         await self.workers.run(self.journal.store.close)
 
-    async def forget_logs(self, identifiers: Sequence[str] | None) -> None:
+    async def delete_logs(self, identifiers: Sequence[str] | None) -> None:
         """Delete the log lines and health check output of containers; None means all removed ones.
 
         This covers the history, the open problems and the queued messages. Raises Unavailable.
         """
-        present = {container.id for container in self.registry.list_all()}
+        existing = {container.id for container in self.registry.list_all()}
 
-        def is_doomed(identifier: str) -> bool:
-            return identifier not in present if identifiers is None else identifier in identifiers
+        def is_selected(identifier: str) -> bool:
+            return identifier not in existing if identifiers is None else identifier in identifiers
 
-        async with self._writing:
-            await self._take_notes()
-            self.problems.drop_quotes(is_doomed)
-            self.alerts.drop_foreign_text(is_doomed)
+        async with self._write_lock:
+            await self._process_notes()
+            self.problems.drop_quotes(is_selected)
+            self.alerts.drop_container_output(is_selected)
             await self._write()
-            await self.workers.run(self.journal.forget_output, is_doomed)
+            await self.workers.run(self.journal.delete_output, is_selected)
 
-    async def _work(self, *, looks: bool) -> None:
+    async def _run_cycle(self, *, should_poll: bool) -> None:
         """Process notes, announce and resolve problems, store the state, and start deliveries.
 
         With `should_poll`, also run the periodic poll and send reminders.
         """
-        async with self._writing:
-            await self._take_notes()
+        async with self._write_lock:
+            await self._process_notes()
             await self._write()  # alerts are built from the database
-            ends = await self._look() if looks else []
-            ends += self.problems.end_succeeded(self.swarm.list_successes())
-            news = self.problems.announce_due(time.monotonic(), time.time())
-            followers = self.problems.list_followers()
-            for ending in ends + self.problems.end_reported():
-                end = replace(ending, Time=ending.Time or time.time())
-                self.journal.add(FactEntry(end))
-                if end.Subject not in followers:
-                    news.append(end)
-            for fact in news:
+            resolutions = await self._poll() if should_poll else []
+            resolutions += self.problems.resolve_succeeded(self.swarm.list_successes())
+            to_alert = self.problems.announce_due(time.monotonic(), time.time())
+            covered = self.problems.list_covered()
+            for ending in resolutions + self.problems.resolve_reported():
+                resolution = replace(ending, Time=ending.Time or time.time())
+                self.journal.add(FactEntry(resolution))
+                if resolution.Subject not in covered:
+                    to_alert.append(resolution)
+            for fact in to_alert:
                 await self._alert(fact)
-            for fact in self.problems.remind_due(time.time()) if looks else ():
+            for fact in self.problems.remind_due(time.time()) if should_poll else ():
                 await self._alert(fact, is_reminder=True)
             await self._write()
-        self.alerts.deliver()
+        self.alerts.start_delivery()
 
-    async def _take_notes(self) -> None:
-        """Apply pending notes and findings to problems and journal. Hold `_writing`.
+    async def _process_notes(self) -> None:
+        """Apply pending notes and findings to problems and journal. Hold `_write_lock`.
 
         The first call loads the stored state. Backup errors are queued for the backup webhook.
         """
@@ -248,44 +264,44 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             containers = [
                 failed.pop(container.id, container) for container in self.registry.list_all()
             ]
-            self._catch_up(containers, await self.workers.run(self._restore, containers))
+            self._catch_up(containers, await self.workers.run(self._load_state, containers))
         notes = self.events.notes
         batch = [notes.popleft() for _ in range(len(notes))]
-        for entry in await self.workers.run(self.journal.narrate, batch) if batch else ():
-            self._take(entry)
+        for entry in await self.workers.run(self.journal.translate, batch) if batch else ():
+            self._apply_entry(entry)
         for note in batch:
             event = note.event
             if note.container and note.end and note.end.status.oom_at_limit:
-                self.sampler.note_limit_reached(note.container)
+                self.sampler.record_limit_reached(note.container)
             if event.type == "backup" and event.action == "restore-failed":
                 self.problems.forget_dismissed("restore")  # it has happened again
             if event.type == "backup" and "error" in event.attributes:
                 notice = make_notice(event.attributes["error"], event.action, event.actor_id)
-                await self.alerts.put_backup_failure(notice)
-        for entry in self.watches.take_news(self.problems.open):
-            self._take(entry)
-        for entry in self.swarm.take_news(self.problems.open):
-            self._take(entry)
+                await self.alerts.enqueue_backup_failure(notice)
+        for entry in self.watches.take_entries(self.problems.open):
+            self._apply_entry(entry)
+        for entry in self.swarm.take_entries(self.problems.open):
+            self._apply_entry(entry)
 
-    def _take(self, entry: FactEntry) -> None:
-        if self.problems.take(entry, time.monotonic()):
+    def _apply_entry(self, entry: FactEntry) -> None:
+        if self.problems.apply(entry, time.monotonic()):
             self.journal.add(entry)
 
-    def _restore(self, containers: Sequence[Container]) -> set[str]:
+    def _load_state(self, containers: Sequence[Container]) -> set[str]:
         """Load the state.
 
         Return the containers whose exit a killed daemon didn't record. Blocks.
         """
         with suppress(Unavailable):
             problems, messages = self.journal.load_state()
-            if full := problems.get(disks.DATA_DISK):  # older releases had no watches
-                problems[disks.DATA_DISK] = replace(full, watch=disks.WATCH)
+            if disk_problem := problems.get(disks.DATA_DISK):  # older releases had no watches
+                problems[disks.DATA_DISK] = replace(disk_problem, watch=disks.WATCH_NAME)
             self.problems.open.update(problems)
-            self.alerts.waiting.update(messages)
+            self.alerts.queued.update(messages)
             with suppress(Unavailable):  # a full disk
-                if reboot := self.machine.note_start():
+                if reboot := self.machine.record_start():
                     self.journal.add(FactEntry(reboot))
-            return self.journal.meet(containers)
+            return self.journal.reconcile(containers)
         return set()
 
     def _catch_up(self, containers: Sequence[Container], unrecorded: set[str]) -> None:
@@ -307,28 +323,30 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
                 self.record_note(container, "health", status=HEALTH_UNHEALTHY, output=output)
 
     async def _write(self) -> None:
-        state: dict[str, object] = {**self.problems.open, **self.alerts.waiting}
-        if self.journal.is_behind(state):
+        state: dict[str, object] = {**self.problems.open, **self.alerts.queued}
+        if self.journal.needs_write(state):
             await self.workers.run(self.journal.write, state)
 
     async def _alert(self, fact: RecordedFact, *, is_reminder: bool = False) -> None:
         """Log the fact, and queue its alert if there are receivers."""
         log.warning("%s", facts.add_text(facts.drop_quote(fact)).Text)  # the log is never purged
         if await self.alerts.has_receivers():
-            self.alerts.put(await self.open_stories().make_message(fact, is_reminder=is_reminder))
+            self.alerts.enqueue(
+                await self.open_timelines().make_message(fact, is_reminder=is_reminder)
+            )
 
-    def _is_rollback(self, container: Container, former_id: str) -> bool:
+    def _is_rollback(self, container: Container, previous_id: str) -> bool:
         change = find_replacing_change(
-            self.histories.list_changes(container.history_key), former_id
+            self.histories.list_changes(container.history_key), previous_id
         )
         return change is not None and change.Command == "rollback"
 
-    def open_stories(self) -> "Stories":
-        from sampan.recorder.story import Stories  # loaded on first use
+    def open_timelines(self) -> "Timelines":
+        from sampan.recorder.story import Timelines  # loaded on first use
 
-        return Stories(
+        return Timelines(
             self.journal.store,
-            self.problems.list_shown(),
+            self.problems.list_visible(),
             self.logs,
             self.trash,
             self.histories,
@@ -336,7 +354,7 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
 
     # --- polls ------------------------------------------------------------------------------------
 
-    async def _look(self) -> list[RecordedFact]:
+    async def _poll(self) -> list[RecordedFact]:
         """Measure the load, reload receivers, probe sites, and return problem resolutions."""
         tasks = self.live.tasks
         containers = self.registry.list_all()
@@ -346,20 +364,22 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             if container.id in tasks
         ]
         await self.workers.run(self._measure, runs, containers)
-        await self.alerts.reread()
-        swarm = self.swarm.map_outages() or None
-        held = self.swarm.list_held(self.problems.open)
+        await self.alerts.reload()
+        outages = self.swarm.map_outages() or None
+        pinned = self.swarm.list_pinned(self.problems.open)
         if self._sites:
-            await self._sites.look()
-            held |= self._sites.list_ailing()
-        return self.problems.review(self.registry.list_all(), swarm, time.monotonic(), held)
+            await self._sites.poll()
+            pinned |= self._sites.list_failing_services()
+        return self.problems.resolve_recovered(
+            self.registry.list_all(), outages, time.monotonic(), pinned
+        )
 
     def _measure(self, runs: list[tuple[Container, str]], containers: Sequence[Container]) -> None:
         """Poll the load; periodically store a sample and expire old records. Blocks."""
-        self.sampler.look(runs)
-        self._looks += 1
+        self.sampler.poll(runs)
+        self._poll_count += 1
         with suppress(Unavailable):  # the next write reports the error
-            if self._looks % _LOOKS_IN_A_SAMPLE == 0:
+            if self._poll_count % _POLLS_PER_SAMPLE == 0:
                 self.journal.add_samples(self.sampler.take_samples())
             self.journal.expire(containers)
 
@@ -369,7 +389,9 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             has_domain = any(
                 DOMAIN in container.control_labels for container in self.registry.list()
             )
-            has_problem = any(problem.watch == _SITES for problem in self.problems.open.values())
+            has_problem = any(
+                problem.watch == _SITES_WATCH for problem in self.problems.open.values()
+            )
             if not (has_domain or has_problem):
                 return []
             from sampan.recorder.sites.watch import open_site_watch
@@ -377,11 +399,11 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
             self._sites = await open_site_watch(
                 self._get_shared(), self.settings, self.journal.store, self.problems.open
             )
-        return self._sites.find()
+        return self._sites.find_problems()
 
-    def _word_outages_end(self, subject: str) -> str:
+    def _format_outage_resolution(self, subject: str) -> str:
         assert self._sites is not None  # it exists whenever a site has a problem
-        return self._sites.word_end(subject)
+        return self._sites.format_resolution(subject)
 
     async def _find_damage(self) -> list[ProblemFinding]:
         """Return a finding while corrupt databases that were moved aside still exist."""
@@ -395,8 +417,8 @@ class Recorder(ContainerOperation, kw_only=True, dict=True):
         return [ProblemFinding("the recorder's file", "was found damaged", detail, command)]
 
 
-async def _wait(event: asyncio.Event, limit_s: float) -> None:
+async def _wait_with_timeout(event: asyncio.Event, timeout_s: float) -> None:
     """Wait for the event, and return without an error after `timeout_s`."""
     with suppress(TimeoutError):
-        async with asyncio.timeout(limit_s):
+        async with asyncio.timeout(timeout_s):
             await event.wait()

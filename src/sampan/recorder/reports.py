@@ -18,11 +18,11 @@ from sampan.errors import Unavailable
 from sampan.recorder import facts, traffic
 from sampan.recorder.alert_formats import BACKUP
 from sampan.recorder.disks import measure_disk
-from sampan.recorder.facts import add_text, clean, make_command
+from sampan.recorder.facts import add_text, make_command, sanitize_line
 from sampan.recorder.machine import describe_machine
 from sampan.recorder.recorder import Recorder
-from sampan.recorder.store import STEPS_S
-from sampan.recorder.story import DAY_S, Stories
+from sampan.recorder.store import RETENTION_BY_STEP_S
+from sampan.recorder.story import DAY_S, Timelines
 from sampan.wire.recorder.records import (
     Advice,
     EngineStatus,
@@ -35,21 +35,21 @@ from sampan.wire.recorder.wording import format_span
 
 log = logging.getLogger(__name__)
 
-_ANSWER_S = 3.0  # timeout for other components, which may block on an external disk
-_POINTS = """SELECT name, ?1 + (slot * ?2 - ?1) / ?3 * ?3 AS time, sum(cpu) / sum(count) / 100.0,
+_ADVISER_TIMEOUT_S = 3.0  # timeout for other components, which may block on an external disk
+_SELECT_POINTS = """SELECT name, ?1 + (slot * ?2 - ?1) / ?3 * ?3 AS time, sum(cpu) / sum(count) / 100.0,
     max(cpu_peak) / 100.0, sum(memory) / sum(count) * 1024, max(memory_peak) * 1024,
     max(memory_limit) * 1024, sum(received) / sum(count), sum(sent) / sum(count)
     FROM samples JOIN subjects ON id = subject WHERE step = ?2
     AND slot IN (SELECT value FROM json_each(?4)) {} GROUP BY subject, time"""
-_FIRST = "SELECT min(slot) * ?1 FROM samples WHERE step = ?1"
-_OF_SOME = (
+_SELECT_OLDEST = "SELECT min(slot) * ?1 FROM samples WHERE step = ?1"
+_SUBJECT_FILTER = (
     "AND subject IN (SELECT id FROM subjects WHERE name IN (SELECT value FROM json_each(?5)))"
 )
 
 
 async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineStatus:
     """Return the open problems, advice, recent changes and host metrics."""
-    problems = [problem.summarize() for problem in recorder.problems.list_shown().values()]
+    problems = [problem.summarize() for problem in recorder.problems.list_visible().values()]
     containers = recorder.registry.list()
     running = sum(bool(container.state.pid) for container in containers)
     disk = await recorder.workers.run(measure_disk, recorder.paths.data_root)
@@ -58,22 +58,26 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
     advice = [Advice(f"Nothing is being recorded: {failure}")] if failure else []
     advice += _advise_on_swarm(recorder)
     with suppress(Unavailable):
-        recent, failed = await recorder.workers.run(_read_recent, recorder.open_stories())
+        recent, failed = await recorder.workers.run(_read_recent, recorder.open_timelines())
         members = facts.group_by_subject(containers if failed else ())
         for event in failed:
             is_open = event.Subject in recorder.problems.open
-            if facts.is_update_owed(event, members[event.Subject]) and not is_open:
-                told = f"{format_span(time.time() - event.Time)} ago it {event.What}"
+            if facts.is_update_pending(event, members[event.Subject]) and not is_open:
+                description = f"{format_span(time.time() - event.Time)} ago it {event.What}"
                 advice.append(
-                    Advice(f"{event.Subject} is at its old version: {told}", event.Command)
+                    Advice(f"{event.Subject} is at its old version: {description}", event.Command)
                 )
-    backups, others = await asyncio.gather(
-        _describe_backups(coverage), asyncio.gather(*map(_ask, recorder.events.advisers))
+    backups, extra_advice = await asyncio.gather(
+        _describe_backups(coverage), asyncio.gather(*map(_call_adviser, recorder.events.advisers))
     )
     unsaved = (
         [source.name for source in backups.unsaved if not source.is_excluded] if backups else []
     )
-    advice += [*_advise_on_backups(backups), *await _advise_on_alerts(recorder), *chain(*others)]
+    advice += [
+        *_advise_on_backups(backups),
+        *await _advise_on_alerts(recorder),
+        *chain(*extra_advice),
+    ]
     return EngineStatus(
         Problems=sorted(problems, key=lambda problem: problem.Since),
         Advice=advice,
@@ -91,26 +95,26 @@ async def report_status(recorder: Recorder, coverage: BackupCoverage) -> EngineS
 
 def _advise_on_swarm(recorder: Recorder) -> list[Advice]:
     """Return advice for swarm outages that are too recent to be problems."""
-    faults = recorder.swarm.map_outages().values()
+    outages = recorder.swarm.map_outages().values()
     return [
-        Advice(f"A problem if it persists: {add_text(fault).Text}", fault.Command)
-        for fault in faults
-        if fault and fault.Subject not in recorder.problems.open
+        Advice(f"A problem if it persists: {add_text(outage).Text}", outage.Command)
+        for outage in outages
+        if outage and outage.Subject not in recorder.problems.open
     ]
 
 
 async def _describe_backups(coverage: BackupCoverage) -> BackupStatus | None:
     """Return the backup status, or None if it is unavailable or times out."""
     with suppress(TimeoutError, Unavailable):
-        async with asyncio.timeout(_ANSWER_S):
+        async with asyncio.timeout(_ADVISER_TIMEOUT_S):
             return await coverage.describe()
     return None
 
 
-async def _ask(adviser: Callable[[], Awaitable[Sequence[Advice]]]) -> Sequence[Advice]:
+async def _call_adviser(adviser: Callable[[], Awaitable[Sequence[Advice]]]) -> Sequence[Advice]:
     """Return the adviser's advice; on a failure or timeout, log it and return none."""
     try:
-        async with asyncio.timeout(_ANSWER_S):
+        async with asyncio.timeout(_ADVISER_TIMEOUT_S):
             return await adviser()
     except TimeoutError:
         log.warning("no advice in time")
@@ -119,16 +123,16 @@ async def _ask(adviser: Callable[[], Awaitable[Sequence[Advice]]]) -> Sequence[A
     return []
 
 
-def _read_recent(stories: Stories) -> tuple[list[RecordedFact], list[RecordedFact]]:
+def _read_recent(stories: Timelines) -> tuple[list[RecordedFact], list[RecordedFact]]:
     """Return the last day's updates and resolutions, and each subject's last failed update."""
     kinds = facts.UPDATED, facts.BOOTED, facts.OVER
     recent = stories.read_facts("kind IN (?, ?, ?) AND time > ?", *kinds, time.time() - DAY_S)[
         -100:
     ]
-    for at, event in enumerate(recent):
+    for index, event in enumerate(recent):
         if event.Problem:  # resolved: `why` has the details
             brief = replace(event.Problem, Detail=re.split("[:,]", event.Problem.Detail)[0])
-            recent[at] = replace(event, Problem=brief)
+            recent[index] = replace(event, Problem=brief)
     failed = {fact.Subject: fact for fact in stories.read_facts("kind = ?", facts.UPDATE_FAILED)}
     return [add_text(event) for event in recent], list(failed.values())
 
@@ -136,18 +140,20 @@ def _read_recent(stories: Stories) -> tuple[list[RecordedFact], list[RecordedFac
 def _advise_on_backups(backups: BackupStatus | None) -> list[Advice]:
     if backups is None:
         return [Advice("The backups' state is unknown: a mounted directory isn't responding")]
-    lacking = [source for source in backups.unsaved if not source.is_excluded]
+    unsaved = [source for source in backups.unsaved if not source.is_excluded]
     names = [
         f"volume {source.name if len(source.name) < 64 else source.name[:12]}"
         if source.is_volume
         else source.name
-        for source in lacking[:4]
+        for source in unsaved[:4]
     ]
-    listed = clean(", ".join(names)) + (f" and {len(lacking) - 4} more" if lacking[4:] else "")
+    summary = sanitize_line(", ".join(names)) + (
+        f" and {len(unsaved) - 4} more" if unsaved[4:] else ""
+    )
     if not backups.has_repository:
-        text = "No backup is set up" + (listed and f". Data at risk: {listed}")
+        text = "No backup is set up" + (summary and f". Data at risk: {summary}")
         return [Advice(text, "sampan backup --to DIRECTORY")]
-    return [Advice(f"No backup has {listed}", "sampan backup --dry-run")] if lacking else []
+    return [Advice(f"No backup has {summary}", "sampan backup --dry-run")] if unsaved else []
 
 
 async def _advise_on_alerts(recorder: Recorder) -> list[Advice]:
@@ -180,21 +186,23 @@ async def report_load(
     since_s = max(span_s[0], now_s - recorder.settings.keep_s)
     until_s = min(span_s[1], now_s)
     query = partial(recorder.workers.run, recorder.journal.store.query)
-    firsts = [(await query(_FIRST, step))[0][0] or now_s for step in STEPS_S]
-    # A resolution is usable if its data reaches back to `since`, or as far as the coarsest.
-    kept = [
-        step
-        for step, at in zip(STEPS_S, firsts, strict=True)
-        if at <= max(since_s, firsts[-1] + 3600)
+    oldest_times = [
+        (await query(_SELECT_OLDEST, step))[0][0] or now_s for step in RETENTION_BY_STEP_S
     ]
-    wanted_s = max(60, (until_s - since_s) / points)
-    slot_s = max([point for point in kept if point <= wanted_s] or kept[:1])
-    step_s = slot_s * max(1, math.ceil(wanted_s / slot_s - 0.05))
+    # A resolution is usable if its data reaches back to `since`, or as far as the coarsest.
+    usable_steps = [
+        step
+        for step, at in zip(RETENTION_BY_STEP_S, oldest_times, strict=True)
+        if at <= max(since_s, oldest_times[-1] + 3600)
+    ]
+    target_step_s = max(60, (until_s - since_s) / points)
+    slot_s = max([point for point in usable_steps if point <= target_step_s] or usable_steps[:1])
+    step_s = slot_s * max(1, math.ceil(target_step_s / slot_s - 0.05))
     steps = max(1, round((until_s - since_s) / step_s))
     first_s = (int(until_s) // slot_s + 1) * slot_s - steps * step_s
     slots = json.dumps(list(range(first_s // slot_s, int(until_s) // slot_s + 1)))
     values = first_s, slot_s, step_s, slots, *([json.dumps(subjects)] if subjects else [])
-    statement = _POINTS.format(_OF_SOME if subjects else "")
+    statement = _SELECT_POINTS.format(_SUBJECT_FILTER if subjects else "")
     rows = await query(statement, *values)
     members = facts.group_by_subject(recorder.registry.list())
     points_by_subject: dict[str, list[LoadPoint]] = {name: [] for name in subjects}
@@ -208,14 +216,14 @@ async def report_load(
     ]
     times = range(first_s, int(until_s) + 1, step_s)
     for at, load in enumerate(series if subjects else ()):
-        names = traffic.list_names(load.Subject, members[load.Subject])
-        stories = recorder.open_stories()
+        names = traffic.list_subject_domains(load.Subject, members[load.Subject])
+        stories = recorder.open_timelines()
         series[at] = await recorder.workers.run(_add_traffic, stories, load, names, times, slot_s)
     return LoadReport(first_s, int(until_s), step_s, series)
 
 
 def _add_traffic(
-    stories: Stories, load: LoadSeries, names: Sequence[str], times: range, slot_s: int
+    stories: Timelines, load: LoadSeries, names: Sequence[str], times: range, slot_s: int
 ) -> LoadSeries:
     """Return a subject's load with its domains' requests and its deploys. Blocks."""
     requests = [traffic.read_series(stories.store, name, times, slot_s) for name in names]

@@ -24,7 +24,7 @@ from sampan.engine.events import EngineEvent
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.lib.ids import SHORT_ID_LENGTH
 from sampan.lib.structs import Collaborator
-from sampan.recorder.alert_formats import recognize
+from sampan.recorder.alert_formats import detect_format
 from sampan.recorder.delivery import AlertReceiver
 from sampan.recorder.facts import find_subject
 from sampan.recorder.recorder import Recorder
@@ -33,7 +33,7 @@ from sampan.server.routers.events import parse_moment_ns
 from sampan.server.routes import EngineRoute, answer, with_body
 from sampan.wire.recorder.records import ReceiverRequest
 
-_MOST_POINTS = 1500
+_MAX_POINTS = 1500
 
 
 class RecorderRouter(Collaborator, kw_only=True):
@@ -43,16 +43,16 @@ class RecorderRouter(Collaborator, kw_only=True):
     def routes(self) -> list[EngineRoute]:
         alerts = self.recorder.alerts
 
-        def add(_call: EngineCall, asked: ReceiverRequest) -> object:
-            url = asked.URL.strip()
-            return alerts.add(AlertReceiver(url, asked.Heartbeat, recognize(url)))
+        def add(_call: EngineCall, request: ReceiverRequest) -> object:
+            url = request.URL.strip()
+            return alerts.add(AlertReceiver(url, request.Heartbeat, detect_format(url)))
 
         return [
-            answer("GET /sampan/status", self._tell_status),
-            EngineRoute("GET", "/sampan/subjects", self._send_subjects),
-            answer("GET /sampan/history", self._tell_story),
+            answer("GET /sampan/status", self._get_status),
+            EngineRoute("GET", "/sampan/subjects", self._list_subjects),
+            answer("GET /sampan/history", self._get_timeline),
             answer("GET /sampan/history/log", self._read_log),
-            EngineRoute("GET", "/sampan/load", self._send_load),
+            EngineRoute("GET", "/sampan/load", self._get_load),
             answer("GET /sampan/alerts", lambda _: alerts.describe()),
             answer("POST /sampan/alerts", with_body(ReceiverRequest, add), 201),
             answer("DELETE /sampan/alerts", lambda call: alerts.remove(call.text("id")), 204),
@@ -70,20 +70,22 @@ class RecorderRouter(Collaborator, kw_only=True):
         container = recorder.registry.find(text) if "/" not in text else None
         if container and (text == container.name or len(text) >= SHORT_ID_LENGTH):
             return find_subject(container)
-        from sampan.recorder.names import NothingRecorded, look_up
+        from sampan.recorder.names import NothingRecorded, resolve_subject
 
-        problems = recorder.problems.list_shown()
+        problems = recorder.problems.list_visible()
         if serving := [
             member for member in recorder.registry.list() if text in list_domains(member)
         ]:
-            troubled = (subject for subject in problems if subject.endswith(f" {text}"))
-            return next(troubled, find_subject(serving[0]))
+            with_problems = (subject for subject in problems if subject.endswith(f" {text}"))
+            return next(with_problems, find_subject(serving[0]))
         swarm = recorder.swarm.find_view()
         swarm_subject = swarm.find_subject(text) if swarm else None
         if swarm_subject == text:
             return text
         try:
-            return await recorder.workers.run(look_up, recorder.journal.store, problems, text)
+            return await recorder.workers.run(
+                resolve_subject, recorder.journal.store, problems, text
+            )
         except NothingRecorded:
             if swarm_subject is None:
                 raise
@@ -97,50 +99,50 @@ class RecorderRouter(Collaborator, kw_only=True):
             find_subject(container) if container and is_named else text
         )
 
-    async def _tell_status(self, _call: EngineCall) -> object:
+    async def _get_status(self, _call: EngineCall) -> object:
         from sampan.recorder.reports import report_status
 
         await self.recorder.refresh()
         return await report_status(self.recorder, self.backups)
 
-    async def _send_subjects(self, call: EngineCall) -> web.Response:
+    async def _list_subjects(self, call: EngineCall) -> web.Response:
         from sampan.recorder.subjects import list_subjects
 
         return call.reply_plain(await list_subjects(self.recorder))
 
-    async def _tell_story(self, call: EngineCall) -> object:
+    async def _get_timeline(self, call: EngineCall) -> object:
         from sampan.recorder.names import NothingRecorded
 
         await self.recorder.refresh()  # for the findings that concern the subject
         is_guess = False
         try:
             subject = await self._find_subject(call.text("name"))
-        except NothingRecorded as lack:
-            if not (lack.nearest and call.flag("near")):
+        except NothingRecorded as error:
+            if not (error.nearest and call.flag("near")):
                 raise
-            subject = await self._find_subject(lack.nearest)
+            subject = await self._find_subject(error.nearest)
             is_guess = True
         since_s, until_s = _read_span(call)
-        story = await self.recorder.open_stories().tell(subject, since_s, until_s)
+        timeline = await self.recorder.open_timelines().build(subject, since_s, until_s)
         if not until_s and (swarm := self.recorder.swarm.find_view()):
-            story = swarm.extend_story(story, since_s)
+            timeline = swarm.extend_timeline(timeline, since_s)
         limit = max(1, call.integer("limit") or 200)
-        return replace(story, Facts=story.Facts[-limit:], IsGuess=is_guess)
+        return replace(timeline, Facts=timeline.Facts[-limit:], IsGuess=is_guess)
 
     async def _read_log(self, call: EngineCall) -> object:
         name = call.text("name")
         number = min(abs(call.integer("number") or 0), 2**62)
-        read = self.recorder.open_stories().read_log
+        read = self.recorder.open_timelines().read_log
         return await self.recorder.workers.run(read, await self._find_subject(name), name, number)
 
-    async def _send_load(self, call: EngineCall) -> web.Response:
+    async def _get_load(self, call: EngineCall) -> web.Response:
         from sampan.recorder.names import list_services
         from sampan.recorder.reports import report_load
 
         since_s, until_s = _read_span(call)
         points = call.integer("points") or 60
-        if not 0 < points <= _MOST_POINTS:
-            raise InvalidArgument(f"points must be between 1 and {_MOST_POINTS}")
+        if not 0 < points <= _MAX_POINTS:
+            raise InvalidArgument(f"points must be between 1 and {_MAX_POINTS}")
         subjects = []
         for name in call.texts("name"):
             subject = await self._find_subject(name)
@@ -154,16 +156,18 @@ class RecorderRouter(Collaborator, kw_only=True):
         return call.reply_plain(await report_load(self.recorder, subjects, span_s, points))
 
     async def read_events(
-        self, span_ns: tuple[int, int], first: int
+        self, span_ns: tuple[int, int], first_live_number: int
     ) -> AsyncIterator[list[EngineEvent]]:
         """Yield a time span's recorded events, except this daemon's from `first_live_number` on."""
         recorder = self.recorder
-        after = -1
+        after_id = -1
         await recorder.flush()
         with suppress(Unavailable):  # clients still get the newer events
-            while after:
+            while after_id:
                 read = recorder.journal.read_events
-                after, events = await recorder.workers.run(read, after, span_ns, first)
+                after_id, events = await recorder.workers.run(
+                    read, after_id, span_ns, first_live_number
+                )
                 yield events
 
 

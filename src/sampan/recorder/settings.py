@@ -20,34 +20,34 @@ class RecorderSettings(Struct, frozen=True):
     calm_s: float
 
     @property
-    def look_s(self) -> float:
+    def poll_interval_s(self) -> float:
         """The polling interval for load, disks and open problems."""
         return min(15.0, self.calm_s / 8)
 
     @property
-    def lasting_s(self) -> float:
+    def failure_threshold_s(self) -> float:
         """The time after which a failing site or low memory becomes a problem."""
         return self.calm_s * 2 / 5
 
     @property
-    def settle_s(self) -> float:
+    def alert_delay_s(self) -> float:
         """The delay before an exit's alert, which lets a crash loop become apparent."""
         return min(5.0, self.calm_s / 2)
 
 
-def parse_recording(setting: Mapping[str, str]) -> RecorderSettings:
+def parse_recorder_settings(setting: Mapping[str, str]) -> RecorderSettings:
     """Parse the setting. Raises InvalidArgument."""
-    given = {**_DEFAULTS, **setting}
+    values = {**_DEFAULTS, **setting}
     try:
         keep_s, calm_s = (
-            parse_duration_ns(normalize_duration(given[k])) / 1e9 for k in ("keep", "calm")
+            parse_duration_ns(normalize_duration(values[key])) / 1e9 for key in ("keep", "calm")
         )
-        settings = RecorderSettings(keep_s, parse_size_bytes(given["max"]), calm_s)
+        settings = RecorderSettings(keep_s, parse_size_bytes(values["max"]), calm_s)
     except ValueError:
         settings = None
     if (
         not settings
-        or len(given) > len(_DEFAULTS)
+        or len(values) > len(_DEFAULTS)
         or settings.max_bytes < 10 << 20
         or settings.calm_s < 1
     ):

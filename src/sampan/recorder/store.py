@@ -32,13 +32,13 @@ from sampan.lib.sqlitespare import reserve_wal
 
 log = logging.getLogger(__name__)
 
-VERSION = 1
-STEPS_S = {60: 12 * 3600, 600: 3 * 86400, 3600: 10**10}  # sample step: retention
-_LOG_BYTES = 1 << 20  # reserved, so that the first failures on a full disk are recorded
-_SETUP = f"""
+SCHEMA_VERSION = 1
+RETENTION_BY_STEP_S = {60: 12 * 3600, 600: 3 * 86400, 3600: 10**10}  # sample step: retention
+_WAL_RESERVE_BYTES = 1 << 20  # reserved, so that the first failures on a full disk are recorded
+_PRAGMAS = f"""
 PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL; PRAGMA secure_delete = ON; PRAGMA cache_size = -128;
-PRAGMA wal_autocheckpoint = 100; PRAGMA journal_size_limit = {_LOG_BYTES}
+PRAGMA wal_autocheckpoint = 100; PRAGMA journal_size_limit = {_WAL_RESERVE_BYTES}
 """
 _SCHEMA = f"""
 BEGIN;
@@ -51,11 +51,11 @@ CREATE TABLE subjects (id INTEGER PRIMARY KEY, name TEXT UNIQUE, first REAL, las
 CREATE TABLE samples (step, slot, subject, count, cpu, cpu_peak, memory, memory_peak, memory_limit,
     received, sent, PRIMARY KEY (step, slot, subject)) WITHOUT ROWID;
 CREATE TABLE state (key TEXT PRIMARY KEY, body BLOB);
-PRAGMA user_version = {VERSION};
+PRAGMA user_version = {SCHEMA_VERSION};
 COMMIT
 """
 # Releases that don't know these tables ignore them, so the schema version is unchanged.
-_ADDITIONS = """
+_OPTIONAL_SCHEMA = """
 CREATE TABLE IF NOT EXISTS marks (key TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS requests (step, slot, domain, count, errors, milliseconds,
     PRIMARY KEY (step, slot, domain)) WITHOUT ROWID
@@ -63,15 +63,15 @@ CREATE TABLE IF NOT EXISTS requests (step, slot, domain, count, errors, millisec
 _ADD_REQUESTS = """INSERT INTO requests VALUES (?1, ?2 / ?1, ?3, ?4, ?5, ?6) ON CONFLICT
     DO UPDATE SET count = count + ?4, errors = errors + ?5, milliseconds = milliseconds + ?6"""
 _ADD_RECORD = "INSERT INTO records VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)"
-_TOUCH = """INSERT INTO subjects VALUES (NULL, ?1, ?2, ?2, ?3) ON CONFLICT (name)
+_TOUCH_SUBJECT = """INSERT INTO subjects VALUES (NULL, ?1, ?2, ?2, ?3) ON CONFLICT (name)
     DO UPDATE SET last = ?2, image = coalesce(?3, image)"""
 _ADD_SAMPLE = """INSERT INTO samples
     SELECT ?1, ?2 / ?1, id, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11 FROM subjects WHERE name = ?3
     ON CONFLICT DO UPDATE SET count = count + ?4, cpu = cpu + ?5, cpu_peak = max(cpu_peak, ?6),
     memory = memory + ?7, memory_peak = max(memory_peak, ?8), memory_limit = ?9,
     received = received + ?10, sent = sent + ?11"""
-_DAMAGE = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
-_ASIDE = ".damaged-"  # followed by the time
+_CORRUPTION_ERRORS = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
+_DAMAGED_SUFFIX = ".damaged-"  # followed by the time
 
 Row = tuple[object, ...]
 Stored = TypeVar("Stored")
@@ -90,12 +90,12 @@ class RecorderStore:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.saved: Mapping[str, object] = {}
+        self.saved_state: Mapping[str, object] = {}
         self._lock = RLock()
         self._connection: sqlite3.Connection | None = None
 
     @contextmanager
-    def using(self) -> Iterator[sqlite3.Connection]:
+    def transaction(self) -> Iterator[sqlite3.Connection]:
         """Lock and yield the connection for one transaction, opening it if needed.
 
         Raises Unavailable for any database error, after moving a corrupt file aside.
@@ -105,24 +105,24 @@ class RecorderStore:
                 with self._connection or self._connect() as connection:
                     yield connection
             except (sqlite3.Error, OSError, msgspec.DecodeError, zlib.error) as error:
-                if getattr(error, "sqlite_errorname", "").startswith(_DAMAGE):
+                if getattr(error, "sqlite_errorname", "").startswith(_CORRUPTION_ERRORS):
                     log.error(fields("recorder.damaged", path=self.path, why=error))
                     with suppress(OSError):  # the next use tries again
                         self._move_aside()
                 raise Unavailable(f"the recorder's file {self.path}: {error}") from error
 
     def _move_aside(self) -> None:
-        stamp = datetime.now().astimezone().strftime("%Y%m%d-%H%M%S.%f")
-        aside = f"{self.path}{_ASIDE}{stamp}"
+        timestamp = datetime.now().astimezone().strftime("%Y%m%d-%H%M%S.%f")
+        target = f"{self.path}{_DAMAGED_SUFFIX}{timestamp}"
         with suppress(FileNotFoundError):  # first: a new database must never see the old WAL
-            Path(f"{self.path}-wal").rename(f"{aside}-wal")
-        self.path.rename(aside)
+            Path(f"{self.path}-wal").rename(f"{target}-wal")
+        self.path.rename(target)
         self.close()  # last: SQLite would checkpoint the WAL and delete it
-        self.saved = {}
+        self.saved_state = {}
 
     def list_damaged(self) -> list[Path]:
         """Return the files that were moved aside."""
-        return sorted(self.path.parent.glob(f"{self.path.name}{_ASIDE}*"))
+        return sorted(self.path.parent.glob(f"{self.path.name}{_DAMAGED_SUFFIX}*"))
 
     def _connect(self) -> sqlite3.Connection:
         """Open or create the database with an exclusive lock. Raises OSError if it is too new."""
@@ -131,13 +131,13 @@ class RecorderStore:
         try:
             self._connection.execute("PRAGMA locking_mode = EXCLUSIVE")  # before the first read
             version = self._connection.execute("PRAGMA user_version").fetchone()[0]
-            if version > VERSION:
+            if version > SCHEMA_VERSION:
                 raise OSError("it was written by a newer version of Sampan")  # noqa: TRY301 - closed below
-            self._connection.executescript(_SETUP)
+            self._connection.executescript(_PRAGMAS)
             if not version:
                 self._connection.executescript(_SCHEMA)
-            self._connection.executescript(_ADDITIONS)
-            reserve_wal(self.path, _LOG_BYTES)
+            self._connection.executescript(_OPTIONAL_SCHEMA)
+            reserve_wal(self.path, _WAL_RESERVE_BYTES)
         except BaseException:
             self.close()
             raise
@@ -151,51 +151,57 @@ class RecorderStore:
 
     # Any: SQLite's values.
     def query(self, statement: str, *values: object) -> list[Any]:
-        with self.using() as connection:
+        with self.transaction() as connection:
             return connection.execute(statement, values).fetchall()
 
     def write(
         self, records: Sequence[Row], images: Sequence[Row], state: Mapping[str, object]
     ) -> None:
         """Add records and subjects' images, and update the stored state, in one transaction."""
-        with self.using() as connection:
+        with self.transaction() as connection:
             connection.executemany(_ADD_RECORD, records)
             names = dict.fromkeys(row[0] for row in records) | {row[0]: row[1] for row in images}
-            connection.executemany(_TOUCH, [(key, time.time(), names[key]) for key in names])
-            changed = [key for key in state if state[key] is not self.saved.get(key)]
+            connection.executemany(
+                _TOUCH_SUBJECT, [(key, time.time(), names[key]) for key in names]
+            )
+            changed = [key for key in state if state[key] is not self.saved_state.get(key)]
             bodies = [(key, msgspec.json.encode(state[key])) for key in changed]
             connection.executemany("INSERT OR REPLACE INTO state VALUES (?, ?)", bodies)
-            gone = zip(self.saved.keys() - state.keys(), strict=True)
-            connection.executemany("DELETE FROM state WHERE key = ?", gone)
-        self.saved = state
+            removed = zip(self.saved_state.keys() - state.keys(), strict=True)
+            connection.executemany("DELETE FROM state WHERE key = ?", removed)
+        self.saved_state = state
 
     def add_samples(self, now_s: float, samples: Mapping[str, Sequence[int]]) -> None:
         """Add each subject's sums and peaks, in column order, to the current slots."""
-        rows = [(step, int(now_s), name, *samples[name]) for step in STEPS_S for name in samples]
-        with self.using() as connection:
-            connection.executemany(_TOUCH, [(name, now_s, None) for name in samples])
+        rows = [
+            (step, int(now_s), name, *samples[name])
+            for step in RETENTION_BY_STEP_S
+            for name in samples
+        ]
+        with self.transaction() as connection:
+            connection.executemany(_TOUCH_SUBJECT, [(name, now_s, None) for name in samples])
             connection.executemany(_ADD_SAMPLE, rows)
 
     def add_requests(self, sums: Sequence[Row]) -> None:
         """Add rows of a time, a domain, and its count, errors and milliseconds to their slots."""
-        with self.using() as connection:
-            for step in STEPS_S:
+        with self.transaction() as connection:
+            for step in RETENTION_BY_STEP_S:
                 connection.executemany(_ADD_REQUESTS, [(step, *row) for row in sums])
 
     def read_marks(self) -> dict[str, str]:
         return dict(self.query("SELECT * FROM marks"))
 
     def write_marks(self, marks: Mapping[str, str]) -> None:
-        with self.using() as connection:
+        with self.transaction() as connection:
             connection.executemany("INSERT OR REPLACE INTO marks VALUES (?, ?)", marks.items())
 
-    def delete_logs(self, is_doomed: Callable[[str], bool]) -> None:
+    def delete_logs(self, is_selected: Callable[[str], bool]) -> None:
         """Delete the saved log lines of the containers whose id `is_selected`, leaving no trace."""
         with self._lock:
             rows = self.query("SELECT id, container FROM records WHERE log NOT NULL")
-            with self.using() as connection:
-                doomed = [(key,) for key, container in rows if is_doomed(container)]
-                connection.executemany("UPDATE records SET log = NULL WHERE id = ?", doomed)
+            with self.transaction() as connection:
+                selected = [(key,) for key, container in rows if is_selected(container)]
+                connection.executemany("UPDATE records SET log = NULL WHERE id = ?", selected)
             # The WAL still contains the deleted lines. Truncating it also frees the reserved space.
             self.query("PRAGMA wal_checkpoint(TRUNCATE)")
-            reserve_wal(self.path, _LOG_BYTES)
+            reserve_wal(self.path, _WAL_RESERVE_BYTES)

@@ -8,14 +8,14 @@ from sampan.engine.domains.routes import list_routes
 from sampan.engine.domains.targets import list_domains, list_shown_ports
 from sampan.errors import Unavailable
 from sampan.recorder.facts import find_subject
-from sampan.recorder.narrator import read_version
+from sampan.recorder.narrator import read_image_version
 from sampan.recorder.recorder import Recorder
 from sampan.wire.recorder.subjects import SubjectContainer, SubjectView
 
-_WITH_FACTS = """SELECT name, first, last FROM subjects WHERE EXISTS
+_SELECT_WITH_FACTS = """SELECT name, first, last FROM subjects WHERE EXISTS
     (SELECT 1 FROM records WHERE number = 0 AND subject = subjects.name)
     ORDER BY last DESC LIMIT ?"""
-_MOST_GONE = 200
+_MAX_REMOVED_SUBJECTS = 200
 
 
 async def list_subjects(recorder: Recorder) -> list[SubjectView]:
@@ -25,10 +25,10 @@ async def list_subjects(recorder: Recorder) -> list[SubjectView]:
     subjects = dict[str, SubjectView]()
     with suppress(Unavailable):  # `status` reports the error
         query = recorder.journal.store.query
-        most = len(containers) + _MOST_GONE
-        for name, first_s, last_s in await recorder.workers.run(query, _WITH_FACTS, most):
+        limit = len(containers) + _MAX_REMOVED_SUBJECTS
+        for name, first_s, last_s in await recorder.workers.run(query, _SELECT_WITH_FACTS, limit):
             subjects[name] = SubjectView(name, first_s, last_s, [])
-    updated = {half.replacement_state.other for half in recorder.registry.list_hidden()}
+    updated = {hidden.replacement_state.other for hidden in recorder.registry.list_hidden()}
     for container in containers:
         if container.state.running or container.kind not in {TASK, JOB_RUN}:
             name = find_subject(container)
@@ -45,7 +45,7 @@ def _describe(container: Container, *, is_updated: bool) -> SubjectContainer:
         State="updating" if is_updated else state.status,
         Health=state.health.status if state.health and state.pid else "",
         Image=container.image_name,
-        Version=read_version(container).version,
+        Version=read_image_version(container).version,
         Domains=list(list_domains(container)),
         Ports=[port.host_port for port in list_shown_ports(container)],
         Sites=[route.name + route.path for route in list_routes(container)],

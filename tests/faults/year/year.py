@@ -31,7 +31,7 @@ from faults.year.services import (
 from faults.year.step import Step, let_meet
 from faults.year.turn import Alerts, Turn, await_calmly
 from sampan.recorder.disks import DATA_DISK
-from sampan.recorder.machine import MACHINE, MEMORY
+from sampan.recorder.machine import MACHINE_SUBJECT, MEMORY_SUBJECT
 
 
 class Year:
@@ -168,7 +168,7 @@ class Year:
         The machine's memory and disks aren't this engine's doing. Caddy has the true clock, so its
         certificates look old to an engine that is far ahead.
         """
-        if subject in {MACHINE, MEMORY, DATA_DISK} or subject.startswith("disk "):
+        if subject in {MACHINE_SUBJECT, MEMORY_SUBJECT, DATA_DISK} or subject.startswith("disk "):
             return False
         if release_rules.WIKI in subject:  # its rule judges it
             return False

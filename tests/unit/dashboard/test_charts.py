@@ -43,6 +43,6 @@ def test_facts_that_lie_close_share_the_mark_of_the_worst():
 
 
 def test_the_signs_know_the_recorder_s_kinds():
-    assert set(charts.MARKER_CLASSES["fault"].split()) == facts.FAULTS | {facts.CRASH_LOOP}
+    assert set(charts.MARKER_CLASSES["fault"].split()) == facts.FAILURE_KINDS | {facts.CRASH_LOOP}
     known = {value for value in vars(facts).values() if isinstance(value, str)}
     assert set(" ".join(charts.MARKER_CLASSES.values()).split()) <= known

@@ -7,7 +7,7 @@ from sampan.engine.containers.io.logs import ContainerLogs
 from sampan.engine.containers.live import BackgroundTasks
 from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 from sampan.recorder.recorder import Recorder
-from sampan.recorder.settings import parse_recording
+from sampan.recorder.settings import parse_recorder_settings
 
 
 class EmptyTrash:
@@ -27,7 +27,7 @@ async def open_recorder(shared, webhook="", **setting):
     background = BackgroundTasks()
     recorder = Recorder(
         **{**shared, "background": background},
-        settings=parse_recording(setting),
+        settings=parse_recorder_settings(setting),
         layout=CgroupLayout(CgroupVersion.V2, {}, None),
         logs=ContainerLogs(**shared, journal=None),
         trash=EmptyTrash(),
@@ -44,4 +44,4 @@ async def open_recorder(shared, webhook="", **setting):
 
 def list_titles(recorder):
     """Return the titles of the waiting messages, without the host."""
-    return [message.title.partition(": ")[2] for message in recorder.alerts.waiting.values()]
+    return [message.title.partition(": ")[2] for message in recorder.alerts.queued.values()]

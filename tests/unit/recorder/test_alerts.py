@@ -26,8 +26,8 @@ def alerts(tmp_path):
 
 def put(alerts, *texts):
     for text in texts:
-        alerts.put(QueuedMessage(text=text, title=text, event="problem", id=text))
-    alerts.deliver()
+        alerts.enqueue(QueuedMessage(text=text, title=text, event="problem", id=text))
+    alerts.start_delivery()
 
 
 async def until(holds):
@@ -63,7 +63,7 @@ async def test_the_lack_of_apprise_is_named(alerts, monkeypatch):
 
 
 async def test_a_receiver_that_is_away_delays_no_other_and_gets_all_in_order(alerts, monkeypatch):
-    monkeypatch.setattr(module, "FIRST_RETRY_S", 0.01)
+    monkeypatch.setattr(module, "MIN_RETRY_DELAY_S", 0.01)
     with Inbox() as away, Inbox() as there:
         away.status = 302  # a redirect isn't a delivery
         for inbox in (away, there):
@@ -73,7 +73,7 @@ async def test_a_receiver_that_is_away_delays_no_other_and_gets_all_in_order(ale
         put(alerts, "1", "2")
         await until(lambda: len(there.messages) == 2 and away.calls)
         away.status = 200
-        await until(lambda: not alerts.waiting)
+        await until(lambda: not alerts.queued)
     assert [message["text"] for message in away.messages] == ["1", "2"]
 
 
@@ -82,19 +82,19 @@ async def test_a_message_that_is_refused_does_not_block_the_next(alerts):
         inbox.status = 413
         await alerts.add(AlertReceiver(inbox.url))
         put(alerts, "1", "2")
-        await until(lambda: not alerts.waiting)
+        await until(lambda: not alerts.queued)
     assert [receiver.Error[:8] for receiver in await alerts.describe()] == ["HTTP 413"]
 
 
 async def test_the_heartbeat_goes_on_until_its_removal(alerts, monkeypatch):
-    monkeypatch.setattr(module, "HEARTBEAT_S", 0.01)
+    monkeypatch.setattr(module, "HEARTBEAT_INTERVAL_S", 0.01)
     with Inbox() as inbox:
         await alerts.add(AlertReceiver(inbox.url, is_heartbeat=True))
         put(alerts, "not for it")
         await until(lambda: len(inbox.calls) > 2)
         await alerts.remove(inbox.url)
         await alerts.background.aclose()
-    assert (set(inbox.calls), alerts.waiting) == ({("GET", "/hook")}, {})
+    assert (set(inbox.calls), alerts.queued) == ({("GET", "/hook")}, {})
 
 
 async def test_a_damaged_list_is_named_and_never_overwritten(alerts):

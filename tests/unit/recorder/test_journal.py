@@ -12,11 +12,11 @@ from sampan.errors import Unavailable
 from sampan.recorder import trimming
 from sampan.recorder.facts import Problem
 from sampan.recorder.journal import RecorderJournal
-from sampan.recorder.settings import parse_recording
+from sampan.recorder.settings import parse_recorder_settings
 from sampan.recorder.store import RecorderStore
 from sampan.wire.recorder.records import RecordedFact
 
-SETTINGS = parse_recording({"max": "10m"})
+SETTINGS = parse_recorder_settings({"max": "10m"})
 DAY_S = 86400
 
 
@@ -32,7 +32,7 @@ def add(store, subjects, *, size=20_000, image=None, age_s=0, log=None):
         for subject in subjects
     ]
     store.write(rows, [(subject, image) for subject in subjects], {})
-    trimming.make_room(store, SETTINGS)
+    trimming.trim_to_limit(store, SETTINGS)
 
 
 def count(store, subject):
@@ -73,7 +73,7 @@ def test_samples_leave_half_of_the_file_to_the_records(store):
     add(store, ["shop/web"] * 100)
     for minute in range(130):
         store.add_samples(time.time() + 60 * minute, {f"s{n}": [10**6] * 8 for n in range(600)})
-    trimming.make_room(store, SETTINGS)
+    trimming.trim_to_limit(store, SETTINGS)
     assert count(store, "shop/web") == 100
     assert store.query("SELECT count(*) FROM samples WHERE step = 60")[0][0] < 130 * 600
 
@@ -99,7 +99,7 @@ def test_a_damaged_file_is_moved_aside_and_the_open_problems_outlive_it(store):
     with pytest.raises(Unavailable):
         store.query("SELECT * FROM records")
     assert [file.read_bytes() for file in store.path.parent.iterdir()] == [damaged]
-    assert journal.is_behind(STATE)
+    assert journal.needs_write(STATE)
     journal.write(STATE)
     assert journal.load_state() == (STATE, {})
 
@@ -110,7 +110,7 @@ def test_no_other_error_deletes_anything(store):
     store.query("INSERT INTO state VALUES ('db', ?)", b'{"renamed": 1}')
     with pytest.raises(Unavailable):
         store.query("SELECT slip FROM records")
-    with pytest.raises(Unavailable), store.using():
+    with pytest.raises(Unavailable), store.transaction():
         zlib.decompress(b"damaged")
     assert journal.load_state() == (STATE, {})
     journal.write({})
@@ -124,17 +124,17 @@ def test_a_burst_of_events_never_swells_the_file(store, labels, monkeypatch):
     journal = RecorderJournal(store, SETTINGS)
     events = EventLog()
     sizes = []
-    make_room = trimming.make_room
+    make_room = trimming.trim_to_limit
 
     def measure_and_make_room(*arguments):
         sizes.append(sum(file.stat().st_size for file in store.path.parent.iterdir()))
         make_room(*arguments)
 
-    monkeypatch.setattr(trimming, "make_room", measure_and_make_room)
+    monkeypatch.setattr(trimming, "trim_to_limit", measure_and_make_room)
     for _ in range(3):
         for _ in range(500):
             events.publish("container", "archive-path", "1", {**labels, "name": "web"})
-        journal.narrate(events.notes)
+        journal.translate(events.notes)
         events.notes.clear()
         journal.write({})
         assert max(sizes) <= 10 << 20

@@ -22,7 +22,7 @@ GB = 1 << 30
 
 
 async def refresh_until(recorder, count):
-    while len(recorder.alerts.waiting) < count:
+    while len(recorder.alerts.queued) < count:
         await recorder.refresh()
         await asyncio.sleep(0.02)
 
@@ -56,13 +56,13 @@ async def test_only_a_reboot_without_a_shutdown_is_a_problem(
     (tmp_path / "boot_id").write_text("1")
     with monkeypatch.context() as patch:
         if not is_orderly:
-            patch.setattr(machine.MachineWatch, "note_end", lambda _: None)
+            patch.setattr(machine.MachineWatch, "record_shutdown", lambda _: None)
         async with open_recorder(shared) as recorder:
             await recorder.refresh()
     (tmp_path / "boot_id").write_text(boot)
     async with open_recorder(shared) as recorder:
         await recorder.refresh()
-        story = await recorder.open_stories().tell("the machine")
+        story = await recorder.open_timelines().build("the machine")
     assert list(recorder.problems.open) == problems
     assert [fact.Kind for fact in story.Facts] == facts
 
@@ -134,7 +134,7 @@ async def test_a_disk_that_was_taken_away_with_its_folder_is_no_problem(
 
 async def test_a_silent_disk_that_was_mounted_later_is_a_problem(shared, monkeypatch, tmp_path):
     folder = tmp_path / "media"
-    find_place = disks._find_place
+    find_place = disks._find_writable_mount
 
     def fail_on_media(source):
         if source == str(folder / "photos"):
@@ -142,6 +142,6 @@ async def test_a_silent_disk_that_was_mounted_later_is_a_problem(shared, monkeyp
         return find_place(source)
 
     async with watching_second_disk(shared, monkeypatch, folder, "1s") as recorder:
-        monkeypatch.setattr(disks, "_find_place", fail_on_media)
+        monkeypatch.setattr(disks, "_find_writable_mount", fail_on_media)
         await refresh_until(recorder, 1)
     assert list_titles(recorder) == [f"disk {folder}/photos stopped answering"]

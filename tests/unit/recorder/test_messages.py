@@ -104,9 +104,9 @@ async def deliver(alerts, respond, form, *messages):  # noqa: F811
     async with TestServer(application) as server:
         await alerts.add(AlertReceiver(str(server.make_url("/s3cret-token")), form=form))
         for message in messages:
-            alerts.put(message)
-        alerts.deliver()
-        await until(lambda: not alerts.waiting)
+            alerts.enqueue(message)
+        alerts.start_delivery()
+        await until(lambda: not alerts.queued)
 
 
 @pytest.mark.parametrize("url", SERVICES)
@@ -117,7 +117,7 @@ async def test_a_pasted_url_gets_what_its_service_takes(alerts, url):  # noqa: F
         requests.append((body, headers))
         return web.Response(status=204)
 
-    await deliver(alerts, respond, alert_formats.recognize(url), make_alert(LONG_LINES, "<b>"))
+    await deliver(alerts, respond, alert_formats.detect_format(url), make_alert(LONG_LINES, "<b>"))
     [request] = requests
     text = SERVICES[url](*request)
     assert "shop/web became unhealthy" in text
@@ -177,9 +177,9 @@ async def test_what_a_service_refuses_through_apprise_holds_back_nothing(alerts)
     with Inbox() as inbox:
         inbox.status = 403
         await alerts.add(AlertReceiver(f"json://{inbox.host}/hook"))
-        alerts.put(make_alert())
-        alerts.deliver()
-        await until(lambda: not alerts.waiting)
+        alerts.enqueue(make_alert())
+        alerts.start_delivery()
+        await until(lambda: not alerts.queued)
     assert "error=403" in (await alerts.describe())[0].Refusal
 
 
@@ -199,7 +199,7 @@ async def test_the_backups_webhook_keeps_its_body_waits_and_says_why(shared):
             assert (view.Kind, view.Waiting, view.Error[:8]) == ("backup", 1, "HTTP 503")
         inbox.status = 200
         async with open_recorder(shared, inbox.url) as recorder:
-            await recorder.alerts.reread()
+            await recorder.alerts.reload()
             await recorder.refresh()
             await until(lambda: inbox.messages)
     [body] = inbox.messages

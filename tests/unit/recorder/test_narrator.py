@@ -7,7 +7,7 @@ from sampan.engine.causes import HEALTH_CHECK, Cause
 from sampan.engine.containers.record import ROLE_STOP_FIRST, ReplacementState, RunState
 from sampan.engine.events import ContainerRunExit, EngineEvent, EventNote
 from sampan.recorder.facts import find_subject, make_command
-from sampan.recorder.narrator import EventTranslator, ImageVersion, name_change
+from sampan.recorder.narrator import EventTranslator, ImageVersion, format_image_change
 from sampan.runtime.task_spec import ExitStatus
 from sampan.wire.containers import HostSettings
 from unit.engine.containers.samples import container
@@ -24,9 +24,9 @@ def tell(code, *, sent=None, box=BOX, is_asked=False, **status):
         number, age_s, cause = sent
         facts = {"signal": str(number)}
         kill = EngineEvent("container", "kill", box.id, facts, "local", NOW - age_s * S, cause, 1)
-        narrator.tell(EventNote(kill, box))
+        narrator.translate(EventNote(kill, box))
     end = ContainerRunExit(ExitStatus(code, NOW, **status), is_asked)
-    return narrator.tell(EventNote(EngineEvent("container", "end", box.id), box, end))
+    return narrator.translate(EventNote(EngineEvent("container", "end", box.id), box, end))
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_a_label_stays_text_in_a_command():
     ],
 )
 def test_versions_get_the_shortest_names_that_differ(old, new, words):
-    assert name_change(ImageVersion(*old), ImageVersion(*new)) == words
+    assert format_image_change(ImageVersion(*old), ImageVersion(*new)) == words
 
 
 @pytest.mark.parametrize(
@@ -113,5 +113,5 @@ def test_versions_get_the_shortest_names_that_differ(old, new, words):
 )
 def test_a_failed_update_is_told_in_words_that_stay_true_after_a_good_one(down, words):
     event = EngineEvent("container", "update_failed", BOX.id, {"reason": "it ended", "down": down})
-    entry = EventTranslator(lambda *_: None, lambda *_: False).tell(EventNote(event, BOX))
+    entry = EventTranslator(lambda *_: None, lambda *_: False).translate(EventNote(event, BOX))
     assert entry.fact.Detail == f": it ended; {words}"

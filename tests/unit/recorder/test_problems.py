@@ -7,7 +7,7 @@ from sampan.engine.containers.record import RunState
 from sampan.errors import InvalidArgument
 from sampan.recorder.narrator import FactEntry
 from sampan.recorder.problems import Problems
-from sampan.recorder.settings import parse_recording
+from sampan.recorder.settings import parse_recorder_settings
 from sampan.recorder.story import choose_headline
 from sampan.wire.recorder.records import RecordedFact
 from unit.engine.containers.samples import container
@@ -21,9 +21,9 @@ def fact(kind, at_s=0.0, what="did", **more):
 
 
 def make_problems(*kinds):
-    problems = Problems(parse_recording({}))
+    problems = Problems(parse_recorder_settings({}))
     for kind in kinds:
-        problems.take(FactEntry(fact(kind)), 0)
+        problems.apply(FactEntry(fact(kind)), 0)
     return problems
 
 
@@ -31,18 +31,21 @@ def test_a_crash_loop_is_one_problem_that_ends_after_five_calm_minutes():
     problems = make_problems("exited", "started", "oom", "started", "exited")
     assert problems.announce_due(1) == []
     assert [fact.Kind for fact in problems.announce_due(5)] == ["crash-loop"]
-    assert problems.review([RUNS], None, 10) == []
-    problems.take(FactEntry(fact("exited")), 300)
-    assert problems.announce_due(310) == problems.review([RUNS], None, 310) == []
-    assert problems.review([RUNS], None, 609) == []
-    assert [fact.What for fact in problems.review([RUNS], None, 610)] == ["recovered"]
+    assert problems.resolve_recovered([RUNS], None, 10) == []
+    problems.apply(FactEntry(fact("exited")), 300)
+    assert problems.announce_due(310) == problems.resolve_recovered([RUNS], None, 310) == []
+    assert problems.resolve_recovered([RUNS], None, 609) == []
+    assert [fact.What for fact in problems.resolve_recovered([RUNS], None, 610)] == ["recovered"]
     assert problems.open == {}
 
 
 def test_a_running_replica_does_not_make_up_for_a_dead_one():
     problems = make_problems("exited")
     problems.announce_due(5)
-    assert [problems.review([RUNS, DEAD], None, now_s) for now_s in (10, 1000)] == [[], []]
+    assert [problems.resolve_recovered([RUNS, DEAD], None, now_s) for now_s in (10, 1000)] == [
+        [],
+        [],
+    ]
 
 
 @pytest.mark.parametrize(("reaction", "ends"), [("none", ["was found stopped"]), ("stop", [])])
@@ -51,25 +54,29 @@ def test_a_stop_whose_record_was_lost_ends_the_problem_if_a_user_made_it(reactio
     stopped = container(state=state, Labels={"org.sampan.health-on-failure": reaction})
     problems = make_problems("unhealthy")
     problems.announce_due(5)
-    assert problems.review([stopped], None, 10) == []
-    assert [fact.What for fact in problems.review([stopped], None, 70)] == ends
+    assert problems.resolve_recovered([stopped], None, 10) == []
+    assert [fact.What for fact in problems.resolve_recovered([stopped], None, 70)] == ends
 
 
 def test_the_gap_of_a_recreation_is_no_removal():
     problems = make_problems("exited", "removed")
     problems.announce_due(5)
-    assert problems.review([], None, 10) == []
-    problems.take(FactEntry(fact("started")), 20)
-    assert [problems.review([RUNS], None, now_s) for now_s in (25, 100)] == [[], []]
+    assert problems.resolve_recovered([], None, 10) == []
+    problems.apply(FactEntry(fact("started")), 20)
+    assert [problems.resolve_recovered([RUNS], None, now_s) for now_s in (25, 100)] == [[], []]
 
 
 def test_another_parts_problem_is_recorded_once_and_ends_only_when_it_says_so():
     problems = make_problems("failed")
-    assert not problems.take(FactEntry(fact("failed", 60)), 60)
+    assert not problems.apply(FactEntry(fact("failed", 60)), 60)
     assert len(problems.announce_due(60)) == 1
-    assert problems.review([], None, 100) == problems.review([], None, 9999) == []
-    assert not problems.take(FactEntry(fact("succeeded", what="was renewed")), 0)
-    assert [fact.What for fact in problems.end_reported()] == ["was renewed"]
+    assert (
+        problems.resolve_recovered([], None, 100)
+        == problems.resolve_recovered([], None, 9999)
+        == []
+    )
+    assert not problems.apply(FactEntry(fact("succeeded", what="was renewed")), 0)
+    assert [fact.What for fact in problems.resolve_reported()] == ["was renewed"]
 
 
 @pytest.mark.parametrize(
@@ -97,19 +104,19 @@ def test_the_headline_is_the_last_fault_unless_that_is_history(kinds, oldest_s, 
 @pytest.mark.parametrize("setting", [{"max": "1m"}, {"keep": "long"}, {"calm": "0"}, {"kep": "1h"}])
 def test_a_wrong_setting_is_refused_by_name(setting):
     with pytest.raises(InvalidArgument, match=f"recorder setting {next(iter(setting))}="):
-        parse_recording(setting)
+        parse_recorder_settings(setting)
 
 
 def test_settings_are_read_as_people_write_them():
-    assert parse_recording({"keep": "7 days", "max": "20MB"}).keep_s == 7 * 86400
-    assert parse_recording({"keep": "0"}).keep_s == 0
+    assert parse_recorder_settings({"keep": "7 days", "max": "20MB"}).keep_s == 7 * 86400
+    assert parse_recorder_settings({"keep": "0"}).keep_s == 0
 
 
 def list_announced(problems, *entries):
     """Return what is announced after each of the facts."""
     announced = []
     for entry in entries:
-        problems.take(entry if isinstance(entry, FactEntry) else FactEntry(entry), 0)
+        problems.apply(entry if isinstance(entry, FactEntry) else FactEntry(entry), 0)
         announced.append([due.What for due in problems.announce_due(999, 1000)])
     return announced
 
@@ -139,9 +146,9 @@ def test_an_open_problem_is_repeated_once_a_day_unless_it_is_dismissed():
     hours = [hour for hour in range(60) if problems.remind_due(1000 + hour * 3600)]
     assert hours == [24, 48]
     problems.dismiss("box", "root")
-    assert (problems.list_shown(), problems.remind_due(10**7)) == ({}, [])
+    assert (problems.list_visible(), problems.remind_due(10**7)) == ({}, [])
     assert list_announced(problems, fact("exited")) == [["did"]]
-    assert list(problems.list_shown()) == ["box"]
+    assert list(problems.list_visible()) == ["box"]
 
 
 def test_a_dismissed_finding_stays_away_while_it_lasts_and_ends_in_silence():
@@ -150,7 +157,7 @@ def test_a_dismissed_finding_stays_away_while_it_lasts_and_ends_in_silence():
     list_announced(problems, entry)
     problems.dismiss("box", "root")
     assert list_announced(problems, entry, fact("succeeded")) == [[], []]
-    assert problems.end_reported() == []
+    assert problems.resolve_reported() == []
     assert list_announced(problems, entry) == [["did"]]
 
 
@@ -160,7 +167,10 @@ def test_a_dismissed_finding_stays_away_while_it_lasts_and_ends_in_silence():
 def test_time_alone_resolves_nothing(members, held):
     problems = make_problems("exited")
     problems.announce_due(5)
-    assert [problems.review(members, None, now_s, held) for now_s in (10, 9999)] == [[], []]
+    assert [problems.resolve_recovered(members, None, now_s, held) for now_s in (10, 9999)] == [
+        [],
+        [],
+    ]
 
 
 @pytest.mark.parametrize("kinds", ["awaited exited", "exited awaited"])
@@ -169,16 +179,16 @@ def test_an_awaited_run_is_a_problem_only_if_it_stays(kinds, is_removed):
     problems = make_problems(*kinds.split())
     assert problems.announce_due(30) == []
     if is_removed:
-        problems.take(FactEntry(fact("removed")), 30)
+        problems.apply(FactEntry(fact("removed")), 30)
     assert len(problems.announce_due(60)) == len(problems.open) == (not is_removed)
 
 
 @pytest.mark.parametrize("kind", ["exited", "update-failed"])
 def test_a_problem_follows_the_rename_of_its_service_s_present_container(kind):
     problems = make_problems()
-    problems.take(FactEntry(fact(kind, ContainerId="another version")), 100)
+    problems.apply(FactEntry(fact(kind, ContainerId="another version")), 100)
     renamed = RecordedFact(Subject="crate", Kind="other", Time=1, What="was renamed", Former="box")
-    problems.take(FactEntry(renamed), 101)
+    problems.apply(FactEntry(renamed), 101)
     assert list(problems.open) == ["crate"]
     assert problems.announce_due(101) == []
     assert [told.Command for told in problems.announce_due(105)] == ["sampan why crate"]
@@ -187,7 +197,7 @@ def test_a_problem_follows_the_rename_of_its_service_s_present_container(kind):
 def test_a_removed_container_s_problem_does_not_follow_a_namesake():
     problems = make_problems("exited", "removed")
     renamed = fact("other", ContainerId="namesake", Former="box")
-    problems.take(FactEntry(replace(renamed, Subject="crate")), 1)
+    problems.apply(FactEntry(replace(renamed, Subject="crate")), 1)
     assert list(problems.open) == ["box"]
 
 

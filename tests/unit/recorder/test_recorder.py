@@ -13,7 +13,7 @@ async def test_a_problem_is_never_stored_as_announced_without_its_message(shared
         write = recorder.journal.write
         recorder.journal.write = lambda state: (written.append(list(state.values())), write(state))
         recorder.events.open_problem("certificate a", "failed to renew", "no answer", "")
-        await recorder._work(looks=False)
+        await recorder._run_cycle(should_poll=False)
     pairs = [
         (
             any(isinstance(problem, Problem) and problem.is_announced for problem in state),

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from sampan.recorder.sites.requests import RequestLog, RequestTally
-from sampan.recorder.sites.verdicts import is_running_out
+from sampan.recorder.sites.verdicts import is_expiring
 
 
 def make_line(moment_s, status=200, host="a.test"):
@@ -42,4 +42,4 @@ def test_each_request_is_counted_once_through_a_roll_a_cut_line_and_a_restart(tm
 def test_a_certificate_runs_out_only_long_after_its_renewal_was_due(life_days, left_days, is_late):
     now = datetime.now(UTC)
     ends = now + timedelta(left_days)
-    assert is_running_out(ends - timedelta(life_days), ends, now) == is_late
+    assert is_expiring(ends - timedelta(life_days), ends, now) == is_late

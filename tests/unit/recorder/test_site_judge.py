@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.engine.sites.checks import CheckedRoute, SiteProbeResult
-from sampan.recorder.settings import parse_recording
+from sampan.recorder.settings import parse_recorder_settings
 from sampan.recorder.sites import judge, replicas
 from sampan.recorder.sites.requests import RequestTally
-from sampan.recorder.sites.verdicts import STOPPED, WELL, Outage, SiteState, fail
+from sampan.recorder.sites.verdicts import HEALTHY, STOPPED, Outage, SiteState, make_failure
 
-SETTINGS = parse_recording({})
+SETTINGS = parse_recorder_settings({})
 NOBODY = RequestTally()
 ERROR = RequestTally(count=1, errors=1)
 SERVED = RequestTally(count=1, served=1)
@@ -30,8 +30,8 @@ class Site:
             for name in statuses
         ]
         self.turns = itertools.cycle(statuses)
-        self.judge = judge.SiteJudge(
-            settings=SETTINGS, workers=None, was_well=False, fails_visitors=False
+        self.judge = judge.SiteChecker(
+            settings=SETTINGS, workers=None, was_healthy=False, fails_visitors=False
         )
         monkeypatch.setattr(judge, "time", SimpleNamespace(monotonic=lambda: self.now_s))
         monkeypatch.setattr(judge, "probe_proxy", self.ask_proxy)
@@ -46,18 +46,18 @@ class Site:
         return SiteProbeResult(self.statuses[container.name])
 
     async def look(self, visits):
-        self.now_s += SETTINGS.look_s
-        return await self.judge.look(self.route, self.members, visits, is_suspect=True)
+        self.now_s += SETTINGS.poll_interval_s
+        return await self.judge.poll(self.route, self.members, visits, is_suspect=True)
 
 
 @pytest.mark.parametrize("check", ["", "/healthz"])
 async def test_a_broken_replica_is_named_at_each_look_until_it_answers(monkeypatch, check):
     site = Site(monkeypatch, {"web-1": 200, "web-2": 500}, check)
-    named = fail(f"at its replica web-2, GET {check or '/'} answers with status 500")
+    named = make_failure(f"at its replica web-2, GET {check or '/'} answers with status 500")
     for visits in (NOBODY, SERVED, NOBODY, ERROR, RequestTally(9, 4, 5), NOBODY):
         assert await site.look(visits) == named
     site.statuses["web-2"] = 200
-    assert await site.look(NOBODY) is WELL
+    assert await site.look(NOBODY) is HEALTHY
 
 
 @pytest.mark.parametrize(
@@ -77,18 +77,18 @@ async def test_seldom_errors_count_if_they_last_and_nobody_is_served(monkeypatch
         if outage is None and verdict.state is SiteState.FAILING:
             outage = Outage(site.now_s, verdict.reason)
         if outage:
-            outage.take(verdict, site.now_s)
-            has_lasted |= outage.has_lasted(SETTINGS.lasting_s, site.now_s)
+            outage.update(verdict, site.now_s)
+            has_lasted |= outage.has_lasted(SETTINGS.failure_threshold_s, site.now_s)
     assert has_lasted == is_down
 
 
 async def test_the_certificate_of_a_site_that_does_not_run_is_read_again(monkeypatch):
     site = Site(monkeypatch, {"web-1": 200})
-    site.judge.proxy = SiteProbeResult(200, certificate=b"since renewed")
-    monkeypatch.setattr(judge.verdicts, "judge_members", lambda _: STOPPED)
+    site.judge.proxy_response = SiteProbeResult(200, certificate=b"since renewed")
+    monkeypatch.setattr(judge.verdicts, "evaluate_containers", lambda _: STOPPED)
     site.now_s += SETTINGS.calm_s
     assert await site.look(NOBODY) is STOPPED
-    assert site.judge.proxy.certificate != b"since renewed"
+    assert site.judge.proxy_response.certificate != b"since renewed"
 
 
 async def test_beyond_the_budget_only_a_failure_or_five_minutes_lead_through_caddy(monkeypatch):
@@ -102,11 +102,11 @@ async def test_beyond_the_budget_only_a_failure_or_five_minutes_lead_through_cad
 
     async def look():
         site.now_s += 30
-        return await site.judge.look(site.route, site.members, NOBODY, is_suspect=False)
+        return await site.judge.poll(site.route, site.members, NOBODY, is_suspect=False)
 
     monkeypatch.setattr(judge, "probe_proxy", ask_proxy)
     monkeypatch.setattr(judge, "probe_upstream", site.ask_container)
-    assert [await look() for _ in range(12)] == [WELL] * 12
+    assert [await look() for _ in range(12)] == [HEALTHY] * 12
     site.statuses["web-1"] = 500
-    assert await look() == fail("GET / answers with status 500")
+    assert await look() == make_failure("GET / answers with status 500")
     assert handshakes_s == [30, 330, 390]

@@ -6,7 +6,7 @@ import pytest
 from sampan.cli.commands.recorder.status import _format_timeline
 from sampan.recorder.narrator import EventTranslator, FactEntry
 from sampan.recorder.problems import Problems
-from sampan.recorder.settings import parse_recording
+from sampan.recorder.settings import parse_recorder_settings
 from sampan.wire.recorder.records import RecordedFact
 
 FAILURE = "update rolled back"
@@ -23,27 +23,27 @@ def failure(shared):
     events.record_note(
         "service", "update_failed", "web", None, what="failed to update", detail=FAILURE
     )
-    return EventTranslator(lambda *_: None, lambda *_: False).tell(events.notes.pop())
+    return EventTranslator(lambda *_: None, lambda *_: False).translate(events.notes.pop())
 
 
 async def test_a_failed_update_is_announced_after_a_crash_was(failure):
-    problems = Problems(parse_recording({}))
-    problems.take(make_crash(), 0)
+    problems = Problems(parse_recorder_settings({}))
+    problems.apply(make_crash(), 0)
     problems.announce_due(5)
-    problems.take(failure, 10)
+    problems.apply(failure, 10)
     assert [fact.What for fact in problems.announce_due(15)] == ["failed to update"]
-    problems.take(make_crash(), 20)
+    problems.apply(make_crash(), 20)
     assert problems.announce_due(30) == []
 
 
 async def test_a_later_crash_and_its_end_name_the_failed_update(failure):
-    problems = Problems(parse_recording({}))
-    problems.take(failure, 0)
-    problems.take(make_crash(), 1)
+    problems = Problems(parse_recorder_settings({}))
+    problems.apply(failure, 0)
+    problems.apply(make_crash(), 1)
     [alert] = problems.announce_due(5)
     assert FAILURE in alert.Text
-    problems.review([], {"web": None}, 10)
-    [end] = problems.review([], {"web": None}, 1000)
+    problems.resolve_recovered([], {"web": None}, 10)
+    [end] = problems.resolve_recovered([], {"web": None}, 1000)
     assert FAILURE in end.Problem.Text
 
 

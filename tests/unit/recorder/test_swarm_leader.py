@@ -22,7 +22,7 @@ async def test_a_lasting_lack_of_a_leader_is_a_problem(shared, monkeypatch):
         await recorder.refresh()
         assert not recorder.problems.open, "an election takes a moment"
         for lasting_s in (0, 75):  # an open problem stays, as after a restart
-            monkeypatch.setattr(swarm_leader, "LASTING_S", lasting_s)
+            monkeypatch.setattr(swarm_leader, "FAILURE_THRESHOLD_S", lasting_s)
             await recorder.refresh()
             assert "the swarm" in recorder.problems.open
         is_leaderless = False
@@ -49,7 +49,7 @@ async def test_a_node_that_stays_shut_out_is_a_problem(shared, monkeypatch):
         recorder.events.watches.append(watch)
         await recorder.refresh()
         assert not recorder.problems.open, "the owner may be about to leave or unlock"
-        monkeypatch.setattr(swarm_leader, "LASTING_S", 0)
+        monkeypatch.setattr(swarm_leader, "FAILURE_THRESHOLD_S", 0)
         for state in ("error", "inactive", "locked", "active"):
             await recorder.refresh()
             assert ("this node" in recorder.problems.open) == (state in {"error", "locked"})
@@ -58,7 +58,7 @@ async def test_a_node_that_stays_shut_out_is_a_problem(shared, monkeypatch):
 async def test_a_restart_does_not_end_the_problem_before_the_swarm_has_started(monkeypatch):
     watch = swarm_leader.make_membership_watch(SwarmInfo, {"this node"})
     assert await watch.find()
-    monkeypatch.setattr(swarm_leader, "STARTING_S", 0)
+    monkeypatch.setattr(swarm_leader, "STARTUP_GRACE_S", 0)
     assert not await watch.find()
 
 
@@ -71,8 +71,8 @@ async def test_a_locked_node_is_advice_until_it_is_a_problem():
 
 @pytest.mark.parametrize("state", ["locked", "error", "pending", "active", "inactive"])
 async def test_a_node_that_cannot_see_a_leader_leaves_the_problem_as_it_is(state, monkeypatch):
-    monkeypatch.setattr(swarm_leader, "STARTING_S", 0)
-    monkeypatch.setattr(swarm_leader, "LASTING_S", 0)
+    monkeypatch.setattr(swarm_leader, "STARTUP_GRACE_S", 0)
+    monkeypatch.setattr(swarm_leader, "FAILURE_THRESHOLD_S", 0)
     standing = SwarmInfo(LocalNodeState=state)
     problems = set()
     watch = swarm_leader.make_leader_watch(lambda: False, lambda: standing, problems)

@@ -9,7 +9,7 @@ from sampan.engine.containers.record import RunState
 from sampan.engine.findings import ProblemFinding, ProblemWatch
 from sampan.recorder import watching
 from sampan.recorder.delivery import AlertReceiver
-from sampan.recorder.problems import REMINDER_S
+from sampan.recorder.problems import REMINDER_INTERVAL_S
 from unit.engine.containers.samples import container
 from unit.recorder.recorders import list_titles, open_recorder
 
@@ -41,7 +41,7 @@ async def test_a_finding_is_one_alert_and_is_resolved_also_after_a_restart(share
 
 
 async def test_a_watch_that_fails_or_hangs_resolves_nothing(shared, monkeypatch):
-    monkeypatch.setattr(watching, "_ANSWER_S", 0.05)
+    monkeypatch.setattr(watching, "_WATCH_TIMEOUT_S", 0.05)
     calls = []
 
     async def find():
@@ -61,7 +61,7 @@ async def test_a_watch_that_fails_or_hangs_resolves_nothing(shared, monkeypatch)
 
 
 async def test_a_status_during_the_recorder_s_own_look_gets_a_new_answer(shared, monkeypatch):
-    monkeypatch.setattr(watching, "_ANSWER_S", 60)
+    monkeypatch.setattr(watching, "_WATCH_TIMEOUT_S", 60)
     findings = []
     asked = asyncio.Event()
 
@@ -100,14 +100,14 @@ async def test_a_failed_update_and_what_it_has_left_are_one_message_and_one_end(
         add_release_watch(recorder, findings)
         await recorder.alerts.add(AlertReceiver("http://127.0.0.1:1/"))
         recorder.record_note(web, "update_failed", reason="its migration exited with status 8")
-        while not recorder.alerts.waiting:
+        while not recorder.alerts.queued:
             await recorder.refresh()
-        [message] = recorder.alerts.waiting.values()
+        [message] = recorder.alerts.queued.values()
         assert list(recorder.problems.open) == ["shop/web", MIXED.subject]
-        for text in (message.text, message.drop_foreign_text().text):
+        for text in (message.text, message.drop_container_output().text):
             assert "exited with status 8" in text
             assert "web is old.\n→ sampan compose -p shop rollback" in text
-        tomorrow_s = time.time() + REMINDER_S
+        tomorrow_s = time.time() + REMINDER_INTERVAL_S
         assert [fact.Subject for fact in recorder.problems.remind_due(tomorrow_s)] == ["shop/web"]
 
         findings.clear()
@@ -128,5 +128,5 @@ async def test_a_story_has_each_finding_once_also_before_a_new_daemon_has_asked(
     async with open_recorder(shared) as recorder:
         await recorder.flush()
         for subject in ("shop/web", "shop/"):
-            story = await recorder.open_stories().tell(subject)
+            story = await recorder.open_timelines().build(subject)
             assert [fact.Subject for fact in story.Related] == [MIXED.subject]

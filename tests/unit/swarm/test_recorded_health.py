@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from sampan.recorder.problems import Problems
-from sampan.recorder.settings import parse_recording
+from sampan.recorder.settings import parse_recorder_settings
 from sampan.recorder.swarm import view as swarm_view
 from sampan.recorder.swarm import watch as swarm_watch
 from sampan.swarm.control.services import start_job
@@ -27,11 +27,11 @@ class Manager:
         monkeypatch.setattr(swarm_watch, "time", clock)
         monkeypatch.setattr(swarm_view, "time", clock)
         self.view = swarm_view.ReplicaView(swarm.store, None)
-        self.problems = Problems(parse_recording({}))
+        self.problems = Problems(parse_recorder_settings({}))
         self.restart()
 
     def restart(self):
-        self.watch = swarm_watch.SwarmWatch(parse_recording({}))
+        self.watch = swarm_watch.SwarmWatch(parse_recorder_settings({}))
         self.watch.find_view = lambda: self.view
 
     async def collect_alerts(self, minutes):
@@ -39,17 +39,19 @@ class Manager:
         for _ in range(minutes * 4):
             await sleep(15)
             self.watch.poll()
-            for entry in self.watch.take_news(self.problems.open):
-                self.problems.take(entry, self.now())
-            held = self.watch.list_held(self.problems.open)
-            alerts += self.problems.review([], self.watch.map_outages(), self.now(), held)
-            alerts += self.problems.end_succeeded(self.watch.list_successes())
+            for entry in self.watch.take_entries(self.problems.open):
+                self.problems.apply(entry, self.now())
+            held = self.watch.list_pinned(self.problems.open)
+            alerts += self.problems.resolve_recovered(
+                [], self.watch.map_outages(), self.now(), held
+            )
+            alerts += self.problems.resolve_succeeded(self.watch.list_successes())
             alerts += self.problems.announce_due(self.now())
         return [alert.What for alert in alerts]
 
     async def explain(self, name):
         await sleep(2)
-        return self.view.extend_story(SubjectStory(Subject=self.view.find_subject(name)), 0)
+        return self.view.extend_timeline(SubjectStory(Subject=self.view.find_subject(name)), 0)
 
 
 @pytest.mark.parametrize("mode", [job(), job(1, 2), GLOBAL_JOB])

@@ -11,7 +11,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.log import FORMATS, LEVELS
 from sampan.logs import drivers as log_drivers
 from sampan.network.options import is_interface_name
-from sampan.recorder.settings import parse_recording
+from sampan.recorder.settings import parse_recorder_settings
 from sampan.registry import settings as registries
 from sampan.runtime import runtimes
 from sampan.wire.services import parse_generic_resource
@@ -33,7 +33,7 @@ def validate_config(config: DaemonConfig) -> None:
     _check_values(config)
     parse_limits(config.trash)
     parse_settings(config.domains)
-    parse_recording(config.recorder)
+    parse_recorder_settings(config.recorder)
     if config.default_runtime not in {"", *runtimes.BUILT_IN, *config.runtimes}:
         raise InvalidArgument(
             f"specified default runtime '{config.default_runtime}' does not exist"

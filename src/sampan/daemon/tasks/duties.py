@@ -27,8 +27,8 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.clock import SystemClock
 from sampan.lib.concurrency.tasks import TaskGroup
 from sampan.lib.log import fields
-from sampan.recorder.swarm.alerts import READ_TOPIC, AskManager, SharedAlerts
-from sampan.recorder.swarm.faults import note_failed_updates
+from sampan.recorder.swarm.alerts import READ_TOPIC, QueryManager, SharedAlerts
+from sampan.recorder.swarm.faults import report_failed_updates
 from sampan.recorder.swarm.view import ReplicaView
 from sampan.swarm.agent.agent import Agent
 from sampan.swarm.agent.link import LocalLink, ManagerLink, PeerManagers
@@ -153,7 +153,7 @@ class SwarmRoles:
         components = [
             Routine("dispatcher", partial(self._run_dispatcher, services)),
             Routine("events", partial(_publish_events, store, self._engine.events)),
-            Routine("failed updates", partial(note_failed_updates, store, self._engine.events)),
+            Routine("failed updates", partial(report_failed_updates, store, self._engine.events)),
         ]
         return ManagerSide(routes, components)
 
@@ -238,7 +238,7 @@ def _list_other_managers(context: ManagerContext, *, up: bool = False) -> list[O
     ]
 
 
-def _list_alert_peers(context: ManagerContext) -> list[AskManager]:
+def _list_alert_peers(context: ManagerContext) -> list[QueryManager]:
     """Return a call to each other manager that isn't known to be down."""
     return [
         partial(context.client.call, node.manager.addr, READ_TOPIC)

@@ -8,35 +8,37 @@ from sampan.engine.sites.checks import CheckedRoute, list_checked_routes, probe_
 from sampan.lib.concurrency.workers import Workers
 
 
-def list_compared(site: str, serving: Sequence[Container]) -> list[tuple[Container, CheckedRoute]]:
+def list_comparable(
+    site: str, serving: Sequence[Container]
+) -> list[tuple[Container, CheckedRoute]]:
     """Return the replicas to probe and their routes, except updating or unhealthy replicas."""
-    compared = []
+    replicas = []
     for container in sorted(serving, key=lambda member: member.name):
         health = container.state.health
         if container.succession or (health and health.status != HEALTH_HEALTHY):
             continue
         routes = list_checked_routes(container)
-        compared += [(container, route) for route in routes if route.site == site]
-    return [(container, route) for container, route in compared if route.is_asked]
+        replicas += [(container, route) for route in routes if route.site == site]
+    return [(container, route) for container, route in replicas if route.is_asked]
 
 
 async def find_failing_replica(
     replicas: Sequence[tuple[Container, CheckedRoute]],
     path: str,
-    limit_s: float,
+    timeout_s: float,
     workers: Workers,
     *,
     is_check: bool,
 ) -> str:
     """Probe each replica at `path`. Return a message if some but not all fail, or else ""."""
-    answers = await asyncio.gather(
+    responses = await asyncio.gather(
         *(
-            probe_container(container, route, path, limit_s, workers)
+            probe_container(container, route, path, timeout_s, workers)
             for container, route in replicas
         )
     )
     failures = []
-    for (container, _), answer in zip(replicas, answers, strict=True):
-        if not (answer.passes_check if is_check else answer.is_healthy):
-            failures.append(f"at its replica {container.name}, {answer.describe(path)}")
+    for (container, _), response in zip(replicas, responses, strict=True):
+        if not (response.passes_check if is_check else response.is_healthy):
+            failures.append(f"at its replica {container.name}, {response.describe(path)}")
     return "; ".join(failures) if len(failures) < len(replicas) else ""

@@ -13,8 +13,8 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-_PIECE_BYTES = 1 << 20
-_ABANDONED = (0, 499)  # the client disconnected before the response
+_CHUNK_BYTES = 1 << 20
+_CLIENT_CLOSED_STATUSES = (0, 499)  # the client disconnected before the response
 
 
 class _Request(Struct, gc=False):
@@ -50,20 +50,24 @@ class RequestLog:
         self.last_s = last_s
         self._path = path
         self._file: int | None = None
-        self._rest = b""
-        self._counted_s = last_s  # counted by an earlier daemon
+        self._partial_line = b""
+        self._resume_after_s = last_s  # counted by an earlier daemon
         self._decoder = msgspec.json.Decoder(_Entry)
 
-    def read(self, names: Collection[str]) -> dict[tuple[int, str], RequestTally]:
+    def read(self, domains: Collection[str]) -> dict[tuple[int, str], RequestTally]:
         """Return the new requests for these domains, keyed by (start of the minute, domain)."""
         tallies: dict[tuple[int, str], RequestTally] = {}
         for entry in self._read_entries():
-            name = entry.request.host
-            if name not in names:
-                name = name.lower().partition(":")[0].removesuffix(".")
-            if name not in names or entry.status in _ABANDONED or entry.ts <= self._counted_s:
+            domain = entry.request.host
+            if domain not in domains:
+                domain = domain.lower().partition(":")[0].removesuffix(".")
+            if (
+                domain not in domains
+                or entry.status in _CLIENT_CLOSED_STATUSES
+                or entry.ts <= self._resume_after_s
+            ):
                 continue
-            key = int(entry.ts) // 60 * 60, name
+            key = int(entry.ts) // 60 * 60, domain
             tally = tallies.get(key) or tallies.setdefault(key, RequestTally())
             tally.count += 1
             tally.errors += entry.status >= 500
@@ -71,21 +75,21 @@ class RequestLog:
             if entry.status != 101:  # a WebSocket is logged when it closes
                 tally.seconds += entry.duration
             self.last_s = entry.ts
-        self._counted_s = 0.0
+        self._resume_after_s = 0.0
         return tallies
 
     def close(self) -> None:
         if self._file is not None:
             os.close(self._file)
         self._file = None
-        self._rest = b""
+        self._partial_line = b""
 
     def _read_entries(self) -> Iterator[_Entry]:
         """Yield the new log entries, following rotation."""
         if self._file is not None:
-            is_present = self._is_present(self._file)  # check first: Caddy may rotate it meanwhile
+            is_current = self._is_current(self._file)  # check first: Caddy may rotate it meanwhile
             yield from self._read_to_end(self._file)
-            if is_present:
+            if is_current:
                 return
             self.close()
         with suppress(OSError):  # Caddy's user owns the directory and could put anything there
@@ -95,17 +99,17 @@ class RequestLog:
             else:
                 self.close()
 
-    def _is_present(self, file: int) -> bool:
+    def _is_current(self, fd: int) -> bool:
         """Return whether the open file is still the one at the log's path."""
         try:
-            return os.path.samestat(os.fstat(file), self._path.lstat())
+            return os.path.samestat(os.fstat(fd), self._path.lstat())
         except FileNotFoundError:
             return False
 
-    def _read_to_end(self, file: int) -> Iterator[_Entry]:
-        while piece := os.read(file, _PIECE_BYTES):
-            lines, _, rest = (self._rest + piece).rpartition(b"\n")
-            self._rest = rest[-_PIECE_BYTES:]
+    def _read_to_end(self, fd: int) -> Iterator[_Entry]:
+        while chunk := os.read(fd, _CHUNK_BYTES):
+            lines, _, rest = (self._partial_line + chunk).rpartition(b"\n")
+            self._partial_line = rest[-_CHUNK_BYTES:]
             try:
                 yield from self._decoder.decode_lines(lines)
             except (msgspec.DecodeError, UnicodeDecodeError):  # a full disk truncated a line

@@ -15,8 +15,8 @@ from sampan.engine.containers.record import (
 )
 from sampan.recorder.sites.requests import RequestTally
 
-_FEWEST_ERRORS = 3  # when visitors' errors are the only evidence
-_LAST_DAYS = timedelta(days=7)
+_MIN_ERRORS = 3  # when visitors' errors are the only evidence
+_EXPIRY_WARNING = timedelta(days=7)
 
 
 class SiteState(Enum):
@@ -31,12 +31,12 @@ class SiteVerdict(Struct, frozen=True):
     reason: str = ""
 
 
-WELL = SiteVerdict(SiteState.WELL)
+HEALTHY = SiteVerdict(SiteState.WELL)
 STOPPED = SiteVerdict(SiteState.STOPPED)
 UNKNOWN = SiteVerdict(SiteState.UNKNOWN)
 
 
-def fail(reason: str) -> SiteVerdict:
+def make_failure(reason: str) -> SiteVerdict:
     return SiteVerdict(SiteState.FAILING, reason)
 
 
@@ -54,7 +54,7 @@ def list_serving(members: Sequence[Container]) -> list[Container]:
     ]
 
 
-def judge_members(members: Sequence[Container]) -> SiteVerdict | None:
+def evaluate_containers(members: Sequence[Container]) -> SiteVerdict | None:
     """Return the verdict if container states decide it; None if the site must be probed."""
     if serving := list_serving(members):
         healths = [member.state.health for member in serving]
@@ -65,64 +65,66 @@ def judge_members(members: Sequence[Container]) -> SiteVerdict | None:
     for member in members:
         state = member.state
         if state.paused:
-            return fail(f"{member.name} is paused")
+            return make_failure(f"{member.name} is paused")
         if state.restarting:
-            return fail(f"{member.name} is restarting")
+            return make_failure(f"{member.name} is restarting")
         if state.started_ns and not state.manually_stopped:
             policy = member.host.RestartPolicy.Name
-            why = ", and has no restart policy" if policy in {"", "no"} else ""
-            return fail(f"{member.name} has exited with status {state.exit_code}{why}")
+            policy_note = ", and has no restart policy" if policy in {"", "no"} else ""
+            return make_failure(
+                f"{member.name} has exited with status {state.exit_code}{policy_note}"
+            )
     return STOPPED
 
 
-def is_mostly_served(visits: RequestTally) -> bool:
-    return visits.served > visits.errors
+def is_mostly_served(requests: RequestTally) -> bool:
+    return requests.served > requests.errors
 
 
-def is_mostly_failing(visits: RequestTally) -> bool:
-    return visits.errors * 2 > visits.count
+def is_mostly_failing(requests: RequestTally) -> bool:
+    return requests.errors * 2 > requests.count
 
 
-class RecentVisits:
+class RecentRequests:
     """A site's request counts from recent polls."""
 
     def __init__(self) -> None:
-        self._looks: list[tuple[float, RequestTally]] = []
+        self._polls: list[tuple[float, RequestTally]] = []
 
-    def add(self, visits: RequestTally, now_s: float, span_s: float) -> None:
+    def add(self, requests: RequestTally, now_s: float, span_s: float) -> None:
         """Add a poll's requests, and drop those older than `span_s`."""
-        self._looks = [look for look in self._looks if now_s - look[0] < span_s]
-        if visits.count:
-            self._looks.append((now_s, visits))
+        self._polls = [poll for poll in self._polls if now_s - poll[0] < span_s]
+        if requests.count:
+            self._polls.append((now_s, requests))
 
-    def sum_up(self) -> RequestTally:
+    def compute_total(self) -> RequestTally:
         total = RequestTally()
-        for _, visits in self._looks:
-            total.add(visits)
+        for _, requests in self._polls:
+            total.add(requests)
         return total
 
 
-def judge_visits(visits: RequestTally, recent: RequestTally) -> SiteVerdict:
+def evaluate_requests(requests: RequestTally, recent: RequestTally) -> SiteVerdict:
     """Evaluate a site from its visitors' requests, when probes are inconclusive.
 
     A scanner's errors look like those of a broken site, so errors count only while no request
     succeeds. If there are too few errors since the last poll, the `recent` requests, which include
     them, decide.
     """
-    if visits.served:
-        return WELL
-    if _has_only_errors(visits) or (visits.errors and _has_only_errors(recent)):
-        return fail("its visitors get only errors (5xx)")
+    if requests.served:
+        return HEALTHY
+    if _has_only_errors(requests) or (requests.errors and _has_only_errors(recent)):
+        return make_failure("its visitors get only errors (5xx)")
     return UNKNOWN
 
 
-def _has_only_errors(visits: RequestTally) -> bool:
-    return not visits.served and visits.errors >= _FEWEST_ERRORS and is_mostly_failing(visits)
+def _has_only_errors(requests: RequestTally) -> bool:
+    return not requests.served and requests.errors >= _MIN_ERRORS and is_mostly_failing(requests)
 
 
-def is_running_out(begins: datetime, ends: datetime, now: datetime) -> bool:
+def is_expiring(not_before: datetime, not_after: datetime, now: datetime) -> bool:
     """Return whether a certificate is far past the time at which it should have been renewed."""
-    return ends - now < min((ends - begins) / 10, _LAST_DAYS)
+    return not_after - now < min((not_after - not_before) / 10, _EXPIRY_WARNING)
 
 
 class Outage(Struct):
@@ -136,7 +138,7 @@ class Outage(Struct):
     is_stopped: bool = False
     is_failing: bool = False  # at the last poll
 
-    def take(self, verdict: SiteVerdict, now_s: float) -> None:
+    def update(self, verdict: SiteVerdict, now_s: float) -> None:
         self.is_failing = verdict.state is SiteState.FAILING
         if self.is_failing:
             self.reason = verdict.reason

@@ -20,32 +20,33 @@ from sampan.errors import Unavailable
 from sampan.lib.labels import ALERTS
 from sampan.recorder import facts
 from sampan.recorder.facts import Problem, find_subject, make_command
-from sampan.recorder.problems import is_unwell
+from sampan.recorder.problems import is_failing
 from sampan.recorder.settings import RecorderSettings
-from sampan.recorder.sites.judge import HANDSHAKES, HandshakeBudget, SiteJudge
+from sampan.recorder.sites.judge import MAX_HANDSHAKES, HandshakeBudget, SiteChecker
 from sampan.recorder.sites.requests import RequestLog, RequestTally
 from sampan.recorder.sites.verdicts import (
     UNKNOWN,
     Outage,
     SiteState,
     SiteVerdict,
-    is_running_out,
-    judge_members,
+    evaluate_containers,
+    is_expiring,
     list_serving,
 )
 from sampan.recorder.store import RecorderStore
 from sampan.wire.recorder.wording import format_moment
 
-_LOG = "domains/caddy/run/requests.log"
-_COUNTED = "requests"  # the mark with the time of the last request that was counted
-_PROXY, _PROXYS_OWN = "the proxy", "proxy Caddy"  # the second comes from the domains watch
-_DOMAINS = "sampan domains"
+_REQUEST_LOG_PATH = "domains/caddy/run/requests.log"
+_LAST_REQUEST_MARK = "requests"  # the mark with the time of the last request that was counted
+# The second comes from the domains watch.
+_PROXY_SUBJECT, _CADDY_SUBJECT = "the proxy", "proxy Caddy"
+_DOMAINS_COMMAND = "sampan domains"
 
 
 class _Site(Struct):
     route: CheckedRoute
     members: list[Container]
-    judge: SiteJudge
+    judge: SiteChecker
     visits: RequestTally = field(default_factory=RequestTally)  # since last poll
     outage: Outage | None = None
     was_stopped: bool = False  # at the end of its last outage
@@ -71,26 +72,26 @@ class SiteWatch(ContainerOperation, kw_only=True):
     _gone_s: dict[str, float] = field(default_factory=dict)  # since when they have no container
     _silent_s: float | None = None  # since when Caddy is unresponsive
 
-    async def look(self) -> None:
+    async def poll(self) -> None:
         """Record new requests, and start a background check of each site that has none running."""
-        self._list_sites()
-        names = {site.route.name for site in self._sites.values()}
-        well = {
-            _name_mark(site.route, site.members): ""
+        self._refresh_sites()
+        domains = {site.route.name for site in self._sites.values()}
+        healthy_marks = {
+            _make_healthy_mark(site.route, site.members): ""
             for site in self._sites.values()
-            if site.judge.was_well
+            if site.judge.was_healthy
         }
-        visits = await self.workers.run(self._record, names, well)
-        self._handshakes.left = HANDSHAKES
-        shared = {site.route.name for site in self._sites.values() if site.route.path}
+        requests = await self.workers.run(self._record, domains, healthy_marks)
+        self._handshakes.left = MAX_HANDSHAKES
+        shared_domains = {site.route.name for site in self._sites.values() if site.route.path}
         for site in self._sites.values():
-            name = site.route.name
-            if name in visits and name not in shared:  # the log has no paths
-                site.visits.add(visits[name])
+            domain = site.route.name
+            if domain in requests and domain not in shared_domains:  # the log has no paths
+                site.visits.add(requests[domain])
             if site.looking is None or site.looking.done():
-                site.looking = self.background.spawn(self._look_at(site), what=site.subject)
+                site.looking = self.background.spawn(self._check_site(site), what=site.subject)
 
-    def _list_sites(self) -> None:
+    def _refresh_sites(self) -> None:
         """Rebuild `_sites` from the containers' labels, keeping the state of known sites."""
         routes: dict[str, CheckedRoute] = {}
         groups: dict[str, list[Container]] = {}
@@ -112,101 +113,107 @@ class SiteWatch(ContainerOperation, kw_only=True):
 
     def _make_site(self, route: CheckedRoute, members: list[Container]) -> _Site:
         problem = self.problems.get(f"site {route.site}")  # from an earlier daemon or container
-        judge = SiteJudge(
+        checker = SiteChecker(
             settings=self.settings,
             workers=self.workers,
-            was_well=_name_mark(route, members) in self.marks,
+            was_healthy=_make_healthy_mark(route, members) in self.marks,
             fails_visitors=problem is not None,
             handshakes=self._handshakes,
         )
-        outage = Outage(time.monotonic(), problem.carry_on().detail) if problem else None
-        return _Site(route, members, judge, outage=outage)
+        outage = Outage(time.monotonic(), problem.to_finding().detail) if problem else None
+        return _Site(route, members, checker, outage=outage)
 
-    def _record(self, names: set[str], well: Mapping[str, str]) -> dict[str, RequestTally]:
+    def _record(
+        self, domains: set[str], healthy_marks: Mapping[str, str]
+    ) -> dict[str, RequestTally]:
         """Store the new requests and marks, and return each domain's recent requests. Blocks."""
-        visits: dict[str, RequestTally] = {}
+        requests: dict[str, RequestTally] = {}
         rows = []
-        for (minute_s, name), tally in self.log.read(names).items():
-            rows.append((minute_s, name, tally.count, tally.errors, round(tally.seconds * 1000)))
+        for (minute_s, domain), tally in self.log.read(domains).items():
+            rows.append((minute_s, domain, tally.count, tally.errors, round(tally.seconds * 1000)))
             if minute_s > time.time() - 120:
-                visits.setdefault(name, RequestTally()).add(tally)
-        marks = {key: value for key, value in well.items() if key not in self.marks}
+                requests.setdefault(domain, RequestTally()).add(tally)
+        marks = {key: value for key, value in healthy_marks.items() if key not in self.marks}
         with suppress(Unavailable):  # the recorder's next write reports the error
             if rows and self.settings.keep_s:
                 self.store.add_requests(rows)
-                marks[_COUNTED] = repr(self.log.last_s)
+                marks[_LAST_REQUEST_MARK] = repr(self.log.last_s)
             if marks:
                 self.store.write_marks(marks)
                 self.marks.update(marks)
-        return visits
+        return requests
 
-    async def _look_at(self, site: _Site) -> None:
+    async def _check_site(self, site: _Site) -> None:
         """Check a site with its accumulated requests, reset them, and update its outage."""
-        begun_s = time.monotonic()
-        visits = site.visits
+        start_s = time.monotonic()
+        requests = site.visits
         site.visits = RequestTally()
-        verdict = await site.judge.look(
-            site.route, site.members, visits, is_suspect=site.outage is not None
+        verdict = await site.judge.poll(
+            site.route, site.members, requests, is_suspect=site.outage is not None
         )
         if verdict and verdict.state is SiteState.FAILING:
-            self._list_sites()  # an update may have stopped the container during the request
-            if judge_members(site.members) is UNKNOWN:
+            self._refresh_sites()  # an update may have stopped the container during the request
+            if evaluate_containers(site.members) is UNKNOWN:
                 verdict = UNKNOWN
         if verdict:
-            self._take(site, verdict, begun_s)
+            self._apply_verdict(site, verdict, start_s)
 
-    def _take(self, site: _Site, verdict: SiteVerdict, now_s: float) -> None:
+    def _apply_verdict(self, site: _Site, verdict: SiteVerdict, now_s: float) -> None:
         """Open, update or close the site's outage according to the verdict."""
         if site.outage is None and verdict.state is SiteState.FAILING:
             site.outage = Outage(now_s, verdict.reason)
         if (outage := site.outage) is None:
             return
-        outage.take(verdict, now_s)
-        is_forgotten = now_s - outage.latest_s > self.settings.lasting_s
+        outage.update(verdict, now_s)
+        is_stale = now_s - outage.latest_s > self.settings.failure_threshold_s
         if outage.is_over(self.settings.calm_s / 5, now_s) or (
-            is_forgotten and site.subject not in self.problems
+            is_stale and site.subject not in self.problems
         ):
             site.was_stopped = outage.is_stopped
             site.outage = None
 
-    def list_ailing(self) -> set[str]:
+    def list_failing_services(self) -> set[str]:
         """Return the services whose sites fail, even if no problem is open yet."""
-        ailing: set[str] = set()
+        failing: set[str] = set()
         for site in self._sites.values():
             if site.outage and site.outage.well_since_s is None:
-                ailing.update(map(find_subject, site.members))
-        return ailing
+                failing.update(map(find_subject, site.members))
+        return failing
 
-    def word_end(self, subject: str) -> str:
+    def format_resolution(self, subject: str) -> str:
         """Return the wording for the resolution of a site, certificate or proxy problem."""
         site = self._sites.get(subject)
-        certified = [known for known in self._sites.values() if _name_certificate(known) == subject]
-        if any(known.is_silenced for known in ([site] if site else certified)):
+        certificate_sites = [
+            candidate
+            for candidate in self._sites.values()
+            if _make_certificate_subject(candidate) == subject
+        ]
+        if any(candidate.is_silenced for candidate in ([site] if site else certificate_sites)):
             return "was silenced by its label"
         if site:
             return "was stopped" if site.was_stopped else "answered again"
-        if subject == _PROXY:
+        if subject == _PROXY_SUBJECT:
             return "answered again" if self._sites else "was no longer needed"
-        return "was renewed" if certified else "was removed"
+        return "was renewed" if certificate_sites else "was removed"
 
-    def find(self) -> list[ProblemFinding]:
+    def find_problems(self) -> list[ProblemFinding]:
         """Return the problems of the sites, of their certificates, and of a Caddy that hangs."""
-        self._list_sites()
-        findings = list(self._find_silent_proxy())
+        self._refresh_sites()
+        findings = list(self._find_unresponsive_proxy())
         for site in self._sites.values():
             if not site.is_silenced:
                 findings += [*self._find_outage(site), *self._find_expiry(site)]
         now_s = time.monotonic()
-        gone = [
+        removed = [
             subject
             for subject in self.problems
             if subject.startswith("site ") and subject not in self._sites
         ]
-        for subject in self._gone_s.keys() - gone:
+        for subject in self._gone_s.keys() - removed:
             del self._gone_s[subject]
-        for subject in gone:  # the gap while a container is recreated is not a removal
+        for subject in removed:  # the gap while a container is recreated is not a removal
             if now_s - self._gone_s.setdefault(subject, now_s) < self.settings.calm_s / 5:
-                findings.append(self.problems[subject].carry_on())
+                findings.append(self.problems[subject].to_finding())
         return findings
 
     def _find_outage(self, site: _Site) -> Iterator[ProblemFinding]:
@@ -217,56 +224,59 @@ class SiteWatch(ContainerOperation, kw_only=True):
         if self._is_explained(site):  # once that is fixed, the site gets time to recover
             outage.since_s = now_s
         # Findings are collected just before each poll; without slack the alert is one poll late.
-        span_s = self.settings.lasting_s - self.settings.look_s / 5
+        span_s = self.settings.failure_threshold_s - self.settings.poll_interval_s / 5
         if site.subject in self.problems or outage.has_lasted(span_s, now_s):
             command = make_command("why", find_subject(site.members[0]))
             yield ProblemFinding(site.subject, "was down", outage.reason, command, site.members)
 
     def _is_explained(self, site: _Site) -> bool:
         """Return whether another open problem is the cause of a site's outage."""
-        if self.problems.keys() & {_PROXYS_OWN, _PROXY}:
+        if self.problems.keys() & {_CADDY_SUBJECT, _PROXY_SUBJECT}:
             return True
-        if f"domain {site.route.name}" in self.problems and site.judge.proxy.status == 503:
+        if f"domain {site.route.name}" in self.problems and site.judge.proxy_response.status == 503:
             return True
         for member in site.members:
             problem = self.problems.get(find_subject(member))
-            if problem and max(problem.gravity, facts.weigh(problem.fault)) > 1:
-                is_recent = time.time() - problem.fault.Time < 2 * self.settings.look_s
-                if is_recent or not member.state.pid or is_unwell(member, problem.since_s):
+            if problem and max(problem.gravity, facts.rate_severity(problem.fault)) > 1:
+                is_recent = time.time() - problem.fault.Time < 2 * self.settings.poll_interval_s
+                if is_recent or not member.state.pid or is_failing(member, problem.since_s):
                     return True
         return False
 
     def _find_expiry(self, site: _Site) -> Iterator[ProblemFinding]:
         """Yield a finding if the served certificate has expired or is about to expire."""
-        subject = _name_certificate(site)
+        subject = _make_certificate_subject(site)
         problem = self.problems.get(subject)
-        if not site.judge.proxy.certificate:
-            yield from [problem.carry_on()] if problem else []
+        if not site.judge.proxy_response.certificate:
+            yield from [problem.to_finding()] if problem else []
         elif problem or f"certificate {site.route.name}" not in self.problems:
-            begins, ends = _read_validity(site.judge.proxy.certificate)
+            not_before, not_after = _read_validity(site.judge.proxy_response.certificate)
             now = datetime.now(UTC)
-            if is_running_out(begins, ends, now):
-                what = "had expired" if ends < now else "was about to expire"
-                detail = f"it is valid {format_moment(ends.timestamp(), 'until')}"
-                yield ProblemFinding(subject, what, detail, _DOMAINS)
+            if is_expiring(not_before, not_after, now):
+                summary = "had expired" if not_after < now else "was about to expire"
+                detail = f"it is valid {format_moment(not_after.timestamp(), 'until')}"
+                yield ProblemFinding(subject, summary, detail, _DOMAINS_COMMAND)
 
-    def _find_silent_proxy(self) -> Iterator[ProblemFinding]:
+    def _find_unresponsive_proxy(self) -> Iterator[ProblemFinding]:
         """Yield the problem of a Caddy that hangs. The domains watch reports a stopped Caddy."""
         now_s = time.monotonic()
-        judges = [site.judge for site in self._sites.values() if list_serving(site.members)]
-        connected_s = max((judge.connected_s for judge in judges), default=now_s)
-        is_late = any(judge.proxy.is_late and not judge.proxy.is_connected for judge in judges)
+        checkers = [site.judge for site in self._sites.values() if list_serving(site.members)]
+        connected_s = max((checker.connected_s for checker in checkers), default=now_s)
+        has_timed_out = any(
+            checker.proxy_response.is_late and not checker.proxy_response.is_connected
+            for checker in checkers
+        )
         if self._silent_s is None:
-            self._silent_s = now_s if is_late or _PROXY in self.problems else None
+            self._silent_s = now_s if has_timed_out or _PROXY_SUBJECT in self.problems else None
         elif connected_s > self._silent_s:
             self._silent_s = None
         if self._silent_s is None:
             return
-        if _PROXY in self.problems or (
-            is_late and now_s - self._silent_s >= self.settings.lasting_s
+        if _PROXY_SUBJECT in self.problems or (
+            has_timed_out and now_s - self._silent_s >= self.settings.failure_threshold_s
         ):
             detail = "Caddy is running, but accepts no connections on port 443"
-            yield ProblemFinding(_PROXY, "stopped answering", detail, _DOMAINS)
+            yield ProblemFinding(_PROXY_SUBJECT, "stopped answering", detail, _DOMAINS_COMMAND)
 
 
 async def open_site_watch(
@@ -278,8 +288,8 @@ async def open_site_watch(
     marks = {}
     with suppress(Unavailable):
         marks = await shared["workers"].run(store.read_marks)
-    last_s = min(float(marks.get(_COUNTED, 0)), time.time())
-    log = RequestLog(shared["paths"].data_root / _LOG, last_s)
+    last_s = min(float(marks.get(_LAST_REQUEST_MARK, 0)), time.time())
+    log = RequestLog(shared["paths"].data_root / _REQUEST_LOG_PATH, last_s)
     return SiteWatch(
         **shared, settings=settings, store=store, problems=problems, marks=marks, log=log
     )
@@ -289,12 +299,12 @@ def _rank(container: Container) -> tuple[bool, int]:
     return bool(container.state.pid and not container.succession), container.created_ns
 
 
-def _name_mark(route: CheckedRoute, members: list[Container]) -> str:
+def _make_healthy_mark(route: CheckedRoute, members: list[Container]) -> str:
     """Return the key of the mark which says that this service's front page has answered."""
     return f"well {route.site} {find_subject(members[0])}"
 
 
-def _name_certificate(site: _Site) -> str:
+def _make_certificate_subject(site: _Site) -> str:
     return f"certificate served for {site.route.name}"
 
 

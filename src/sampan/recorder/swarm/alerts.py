@@ -22,7 +22,7 @@ from sampan.errors import SampanError
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.units import NANOS
 from sampan.recorder.messages import PROBLEM, QueuedMessage
-from sampan.recorder.problems import REMINDER_S
+from sampan.recorder.problems import REMINDER_INTERVAL_S
 from sampan.recorder.swarm.watch import SendAlert
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import MANAGERS
@@ -46,7 +46,7 @@ class TopicState(Struct, frozen=True):
     sent: tuple[SentAlert, ...] = ()
 
 
-class _Handled(Struct, frozen=True):
+class _HandledAlert(Struct, frozen=True):
     """An alert that this manager has sent, or another manager's alert that replaced its own."""
 
     topic: AlertTopic
@@ -56,15 +56,15 @@ class _Handled(Struct, frozen=True):
 
 
 READ_TOPIC = PeerMethod("/alerts/topic", AlertTopic, TopicState, MANAGERS, timeout_s=5)
-AskManager = Callable[[AlertTopic], Awaitable[TopicState]]
+QueryManager = Callable[[AlertTopic], Awaitable[TopicState]]
 
 
 class SharedAlerts:
-    def __init__(self, list_managers: Callable[[], Sequence[AskManager]], clock: Clock) -> None:
+    def __init__(self, list_managers: Callable[[], Sequence[QueryManager]], clock: Clock) -> None:
         self._list_managers = list_managers
         self._clock = clock
         self._busy: set[AlertTopic] = set()
-        self._handled: dict[str, _Handled] = {}  # by receiver and message id
+        self._handled: dict[str, _HandledAlert] = {}  # by receiver and message id
 
     def describe(self, topic: AlertTopic) -> TopicState:
         """Return what this manager has sent about a topic in the last day."""
@@ -72,7 +72,7 @@ class SharedAlerts:
         self._handled = {
             key: alert
             for key, alert in self._handled.items()
-            if now_ns - alert.time_ns < REMINDER_S * NANOS
+            if now_ns - alert.time_ns < REMINDER_INTERVAL_S * NANOS
         }
         sent = tuple(
             SentAlert(key, alert.event, now_ns - alert.time_ns)
@@ -87,7 +87,9 @@ class SharedAlerts:
         while True:
             self._busy.add(topic)
             try:
-                states = await asyncio.gather(*(_ask(ask, topic) for ask in self._list_managers()))
+                states = await asyncio.gather(
+                    *(_query_manager(query, topic) for query in self._list_managers())
+                )
                 if duplicate := self._find_duplicate(message, [*states, self.describe(topic)]):
                     self._remember(duplicate.id, topic, message, is_own=False)
                     return True
@@ -103,7 +105,7 @@ class SharedAlerts:
     def _remember(
         self, key: str, topic: AlertTopic, message: QueuedMessage, *, is_own: bool
     ) -> None:
-        self._handled[key] = _Handled(topic, message.event, self._clock.now_ns(), is_own)
+        self._handled[key] = _HandledAlert(topic, message.event, self._clock.now_ns(), is_own)
 
     def _find_duplicate(
         self, message: QueuedMessage, states: Sequence[TopicState]
@@ -124,8 +126,8 @@ class SharedAlerts:
         return duplicate
 
 
-async def _ask(ask: AskManager, topic: AlertTopic) -> TopicState:
+async def _query_manager(query: QueryManager, topic: AlertTopic) -> TopicState:
     try:
-        return await ask(topic)
+        return await query(topic)
     except SampanError:  # the manager is unreachable, or runs an older release
         return TopicState()

@@ -11,7 +11,7 @@ from sampan.engine.events import EventLog
 from sampan.lib.labels import ALERTS, read_labels
 from sampan.lib.units import NANOS
 from sampan.recorder import facts
-from sampan.recorder.facts import SWARM_FAULT, clean, make_command
+from sampan.recorder.facts import SWARM_FAILURE, make_command, sanitize_line
 from sampan.recorder.swarm.placement import explain_pending, is_unschedulable
 from sampan.recorder.swarm.watch import SwarmHealth
 from sampan.swarm.membership.routes import LEFT
@@ -23,40 +23,44 @@ from sampan.swarm.store.interface import Store
 from sampan.swarm.store.tables import Tables, get_place
 from sampan.wire.recorder.records import RecordedFact
 
-_RECENT_NS = 600 * NANOS  # older task failures are ignored
-_TASK_WORDS = {
+_FAILURE_WINDOW_NS = 600 * NANOS  # older task failures are ignored
+_TASK_DESCRIPTIONS = {
     TaskState.RUNNING: (facts.STARTED, "was running"),
     TaskState.COMPLETE: (facts.FINISHED, "finished"),
-    TaskState.FAILED: (SWARM_FAULT, "failed"),
-    TaskState.REJECTED: (SWARM_FAULT, "failed to start"),
-    TaskState.ORPHANED: (SWARM_FAULT, "was lost"),
+    TaskState.FAILED: (SWARM_FAILURE, "failed"),
+    TaskState.REJECTED: (SWARM_FAILURE, "failed to start"),
+    TaskState.ORPHANED: (SWARM_FAILURE, "was lost"),
 }
 
 
-async def note_failed_updates(store: Store, events: EventLog) -> None:
+async def report_failed_updates(store: Store, events: EventLog) -> None:
     """Notify the recorder of each failed update of a service, until cancelled."""
     with store.watch() as commits:
         async for commit in commits:
             for change in commit.events:
                 if isinstance(change.item, Service) and isinstance(change.old, Service):
-                    _note_update(events, change.item, change.old)
+                    _report_if_failed(events, change.item, change.old)
 
 
-def _note_update(events: EventLog, new: Service, old: Service) -> None:
+def _report_if_failed(events: EventLog, new: Service, old: Service) -> None:
     status = new.update_status
-    if status and status.state != old.update_state and _has_failed(new):
-        words = {"what": "failed to update", "detail": status.message, "alerts": _read_switch(new)}
-        events.record_note("service", "update_failed", new.spec.Name, None, **words)
+    if status and status.state != old.update_state and _has_update_failed(new):
+        attributes = {
+            "what": "failed to update",
+            "detail": status.message,
+            "alerts": _read_alerts_label(new),
+        }
+        events.record_note("service", "update_failed", new.spec.Name, None, **attributes)
 
 
-def _has_failed(service: Service) -> bool:
+def _has_update_failed(service: Service) -> bool:
     """Return whether failures stopped an update. A requested rollback keeps the other spec."""
     if service.update_state == "rollback_started":
         return service.previous_spec is None
     return service.update_state in {"paused", "rollback_paused"}
 
 
-def _read_switch(service: Service) -> str:
+def _read_alerts_label(service: Service) -> str:
     """Return the label that silences a service, its own or else its containers'."""
     container = service.spec.TaskTemplate.ContainerSpec
     labels = read_labels(container.Labels if container else None) | read_labels(service.spec.Labels)
@@ -67,19 +71,19 @@ def check_swarm(tables: Tables, now_ns: int) -> dict[str, SwarmHealth]:
     """Return the state of each node and service, by subject. Silenced services count as healthy."""
     states: dict[str, SwarmHealth] = {}
     for node in tables.all(Node):
-        subject = f"node {name_node(node)}"
+        subject = f"node {get_node_name(node)}"
         health = check_node(node)
         if health.outage or subject not in states:  # hostnames aren't unique
             states[subject] = health
     for service in tables.all(Service):
-        is_silenced = _read_switch(service) == "false"
+        is_silenced = _read_alerts_label(service) == "false"
         health = SwarmHealth() if is_silenced else check_service(service, tables, now_ns)
         states[service.spec.Name] = health
     return states
 
 
-def name_node(node: Node) -> str:
-    return clean(node.description.hostname) or node.id
+def get_node_name(node: Node) -> str:
+    return sanitize_line(node.description.hostname) or node.id
 
 
 def check_node(node: Node) -> SwarmHealth:
@@ -88,11 +92,11 @@ def check_node(node: Node) -> SwarmHealth:
     if status.state != NodeState.DOWN or status.message == LEFT or node.spec.Availability == DRAIN:
         return SwarmHealth()
     outage = RecordedFact(
-        Subject=f"node {name_node(node)}",
-        Kind=SWARM_FAULT,
+        Subject=f"node {get_node_name(node)}",
+        Kind=SWARM_FAILURE,
         Time=status.since_ns / NANOS,
         What="went down",
-        Detail=f": {clean(status.message)}",
+        Detail=f": {sanitize_line(status.message)}",
         Command="sampan node ls",
     )
     return SwarmHealth(outage=outage)
@@ -106,7 +110,8 @@ def check_service(service: Service, tables: Tables, now_ns: int) -> SwarmHealth:
     recent = [
         task
         for task in current
-        if task.status.state < TaskState.RUNNING or task.status.timestamp_ns > now_ns - _RECENT_NS
+        if task.status.state < TaskState.RUNNING
+        or task.status.timestamp_ns > now_ns - _FAILURE_WINDOW_NS
     ]
     crash_loop = _find_crash_loop(recent, tables)
     states = [task.status.state for task in tasks if task.desired_state <= TaskState.RUNNING]
@@ -134,15 +139,15 @@ def has_task_failed(task: Task) -> bool:
 def describe_task(task: Task, tables: Tables) -> RecordedFact:
     """Return the last state of a task that is running or has exited."""
     status = task.status
-    kind, what = _TASK_WORDS.get(status.state, (facts.STOPPED, "was stopped"))
+    kind, summary = _TASK_DESCRIPTIONS.get(status.state, (facts.STOPPED, "was stopped"))
     node = tables.find(Node, task.node_id)
-    location = f" on {name_node(node)}" if node else ""
+    location = f" on {get_node_name(node)}" if node else ""
     return RecordedFact(
         Subject=task.service_name,
         Kind=kind,
         Time=status.timestamp_ns / NANOS,
-        What=what,
-        Detail=location + (status.err and f": “{clean(status.err)}”"),
+        What=summary,
+        Detail=location + (status.err and f": “{sanitize_line(status.err)}”"),
         Container=task.name,
         ContainerId=status.container.container_id if status.container else "",
         Command=make_command("service ps --no-trunc", task.service_name),
@@ -156,7 +161,7 @@ def _describe_latest(tasks: Iterable[Task], tables: Tables) -> RecordedFact:
 def _make_outage(service: Service, detail: str, now_ns: int) -> RecordedFact:
     return RecordedFact(
         Subject=service.spec.Name,
-        Kind=SWARM_FAULT,
+        Kind=SWARM_FAILURE,
         Time=now_ns / NANOS,
         What="was missing tasks",
         Detail=f": {detail}",
@@ -167,16 +172,16 @@ def _make_outage(service: Service, detail: str, now_ns: int) -> RecordedFact:
 def _explain_errors(tasks: Sequence[Task], tables: Tables) -> str:
     """Return why a task is pending, or else the newest task's error, or an empty string."""
     if unmet := explain_pending(tasks, tables):
-        return clean(unmet.cause)
+        return sanitize_line(unmet.cause)
     errors = [(task.created_ns, task.status.err) for task in tasks if task.status.err]
-    return f"the last error was “{clean(max(errors)[1])}”" if errors else ""
+    return f"the last error was “{sanitize_line(max(errors)[1])}”" if errors else ""
 
 
 def _find_crash_loop(recent: Sequence[Task], tables: Tables) -> RecordedFact | None:
     """Report repeated failures of the same replica. A reboot fails many replicas, but only once."""
     failed = [task for task in recent if task.status.state == TaskState.FAILED]
     counts = Counter(map(get_place, failed))
-    if max(counts.values(), default=0) < facts.LOOP_CRASHES:
+    if max(counts.values(), default=0) < facts.CRASH_LOOP_THRESHOLD:
         return None
     return replace(_describe_latest(failed, tables), What="failed in a crash loop")
 

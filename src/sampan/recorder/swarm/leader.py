@@ -12,10 +12,10 @@ from sampan.wire.recorder.records import Advice
 from sampan.wire.swarm_views import SwarmInfo
 
 SWARM_SUBJECT = "the swarm"
-LASTING_S = 75.0  # longer than an election, or a manager's restart
-STARTING_S = 30.0  # for a new daemon to start its swarm and hear from a manager
+FAILURE_THRESHOLD_S = 75.0  # longer than an election, or a manager's restart
+STARTUP_GRACE_S = 30.0  # for a new daemon to start its swarm and hear from a manager
 _COMMANDS = {"locked": "sampan swarm unlock", "error": "sampan info"}  # by node state
-_SHUT_OUT = ProblemFinding("this node", "was shut out of its swarm", command="sampan info")
+_EXCLUDED = ProblemFinding("this node", "was shut out of its swarm", command="sampan info")
 _NO_LEADER = ProblemFinding(
     SWARM_SUBJECT,
     "had no leader",
@@ -24,33 +24,33 @@ _NO_LEADER = ProblemFinding(
 )
 
 
-class LastingFault(Collaborator):
+class PersistentFailure(Collaborator):
     """Reports a failure once it persists, and keeps its problem open while a daemon starts."""
 
-    find_now: Callable[[], ProblemFinding | None]
+    find_current: Callable[[], ProblemFinding | None]
     presumed: ProblemFinding  # represents a problem that an earlier daemon left open
     problems: Container[str]  # the subjects of open problems
-    _began_s: float = field(default_factory=time.monotonic)
+    _started_s: float = field(default_factory=time.monotonic)
     _was_seen: bool = False
     _since_s: float | None = None
 
     async def find(self) -> list[ProblemFinding]:
         now_s = time.monotonic()
         is_open = self.presumed.subject in self.problems
-        finding = self.find_now()
+        finding = self.find_current()
         if finding is None:
             self._since_s = None
-            is_unknown = not self._was_seen and now_s - self._began_s < STARTING_S
+            is_unknown = not self._was_seen and now_s - self._started_s < STARTUP_GRACE_S
             return [self.presumed] if is_open and is_unknown else []
         self._was_seen = True
         if self._since_s is None:
             self._since_s = now_s
-        return [finding] if is_open or now_s - self._since_s >= LASTING_S else []
+        return [finding] if is_open or now_s - self._since_s >= FAILURE_THRESHOLD_S else []
 
 
 def make_leader_watch(
     is_leaderless: Callable[[], bool],
-    get_standing: Callable[[], SwarmInfo],
+    get_swarm_info: Callable[[], SwarmInfo],
     problems: Container[str],
 ) -> ProblemWatch:
     """Watch for a manager without a leader.
@@ -58,32 +58,32 @@ def make_leader_watch(
     An open problem persists while the node's state is not `active` or `inactive`.
     """
 
-    def find_now() -> ProblemFinding | None:
+    def find_current() -> ProblemFinding | None:
         is_open = _NO_LEADER.subject in problems
-        stays_open = is_open and get_standing().LocalNodeState not in ("active", "inactive")
+        stays_open = is_open and get_swarm_info().LocalNodeState not in ("active", "inactive")
         return _NO_LEADER if stays_open or is_leaderless() else None
 
-    fault = LastingFault(find_now, _NO_LEADER, problems)
-    return ProblemWatch("swarm's leader", fault.find, "was no longer leaderless")
+    failure = PersistentFailure(find_current, _NO_LEADER, problems)
+    return ProblemWatch("swarm's leader", failure.find, "was no longer leaderless")
 
 
 def make_membership_watch(
-    get_standing: Callable[[], SwarmInfo], problems: Container[str]
+    get_swarm_info: Callable[[], SwarmInfo], problems: Container[str]
 ) -> ProblemWatch:
     """Watch for a node that is locked, was removed from its swarm, or can't take part in it."""
-    fault = LastingFault(lambda: _find_shut_out(get_standing()), _SHUT_OUT, problems)
-    return ProblemWatch("swarm's membership", fault.find, "was no longer shut out")
+    failure = PersistentFailure(lambda: _find_exclusion(get_swarm_info()), _EXCLUDED, problems)
+    return ProblemWatch("swarm's membership", failure.find, "was no longer shut out")
 
 
-async def advise_on_membership(standing: SwarmInfo, problems: Container[str]) -> list[Advice]:
+async def advise_on_membership(info: SwarmInfo, problems: Container[str]) -> list[Advice]:
     """Return advice if this node is shut out, but too recently for an open problem."""
-    finding = _find_shut_out(standing)
+    finding = _find_exclusion(info)
     if finding is None or finding.subject in problems:
         return []
     text = f"A problem if it persists: this node is shut out of its swarm: {finding.detail}"
     return [Advice(text, finding.command)]
 
 
-def _find_shut_out(standing: SwarmInfo) -> ProblemFinding | None:
-    command = _COMMANDS.get(standing.LocalNodeState)
-    return replace(_SHUT_OUT, detail=standing.Error, command=command) if command else None
+def _find_exclusion(info: SwarmInfo) -> ProblemFinding | None:
+    command = _COMMANDS.get(info.LocalNodeState)
+    return replace(_EXCLUDED, detail=info.Error, command=command) if command else None

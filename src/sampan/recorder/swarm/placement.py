@@ -83,22 +83,26 @@ def _measure_free(node: Node, tables: Tables) -> Amounts:
 def _explain_resources(task: Task, free: Sequence[Amounts]) -> UnmetRequirement | None:
     """Name a resource of which no eligible node has enough."""
 
-    def explain(reserved: str, most: str, flag: str, value: str) -> UnmetRequirement:
-        cause = f"a task reserves {reserved}, but no eligible node has more than {most} unreserved"
+    def explain(reserved: str, max_free: str, flag: str, value: str) -> UnmetRequirement:
+        cause = (
+            f"a task reserves {reserved}, but no eligible node has more than {max_free} unreserved"
+        )
         command = make_command("service update", flag, value, task.service_name)
         return UnmetRequirement(cause, Advice("Add a node, or reserve less", command))
 
-    wanted = Amounts.of_task(task)
+    reservation = Amounts.of_task(task)
     memory_bytes = max(0, *(amounts.memory_bytes for amounts in free))
-    if wanted.memory_bytes > memory_bytes:
-        reserved = f"{format_bytes(wanted.memory_bytes)} of memory"
+    if reservation.memory_bytes > memory_bytes:
+        reserved = f"{format_bytes(reservation.memory_bytes)} of memory"
         return explain(reserved, format_bytes(memory_bytes), "--reserve-memory", "SIZE")
     nano_cpus = max(0, *(amounts.nano_cpus for amounts in free))
-    if wanted.nano_cpus > nano_cpus:
-        reserved = f"{wanted.nano_cpus / NANOS:g} CPU{'' if wanted.nano_cpus == NANOS else 's'}"
+    if reservation.nano_cpus > nano_cpus:
+        reserved = (
+            f"{reservation.nano_cpus / NANOS:g} CPU{'' if reservation.nano_cpus == NANOS else 's'}"
+        )
         return explain(reserved, f"{nano_cpus / NANOS:g}", "--reserve-cpu", "CPUS")
-    for kind, count in wanted.kinds.items():
-        most = max(0, *(amounts.kinds.get(kind, 0) for amounts in free))
-        if count > most:
-            return explain(f"{kind}={count}", str(most), "--generic-resource-rm", kind)
+    for kind, count in reservation.kinds.items():
+        max_free = max(0, *(amounts.kinds.get(kind, 0) for amounts in free))
+        if count > max_free:
+            return explain(f"{kind}={count}", str(max_free), "--generic-resource-rm", kind)
     return None

@@ -26,19 +26,19 @@ from sampan.wire.recorder.records import Advice, RecordedFact, SubjectStory
 _BY_TIME = attrgetter("Time")
 
 
-def extend_node_story(story: SubjectStory, node: Node) -> SubjectStory:
-    story = replace(story, Now=f"{node.status.state}, {node.spec.Availability or 'active'}")
+def extend_node_timeline(timeline: SubjectStory, node: Node) -> SubjectStory:
+    timeline = replace(timeline, Now=f"{node.status.state}, {node.spec.Availability or 'active'}")
     outage = check_node(node).outage
-    return _set_headline(story, outage) if outage and not story.IsOpen else story
+    return _set_headline(timeline, outage) if outage and not timeline.IsOpen else timeline
 
 
-def extend_service_story(
-    story: SubjectStory, service: Service, tables: Tables, since_s: float, now_ns: int
+def extend_service_timeline(
+    timeline: SubjectStory, service: Service, tables: Tables, since_s: float, now_ns: int
 ) -> SubjectStory:
     """Add a service's tasks on all nodes, and the reason why tasks are missing."""
     tasks = tables.tasks_of(service.id)
-    recorded_containers = {fact.ContainerId for fact in story.Facts} - {""}
-    recorded_times = {fact.Time for fact in story.Facts}
+    recorded_containers = {fact.ContainerId for fact in timeline.Facts} - {""}
+    recorded_times = {fact.Time for fact in timeline.Facts}
     unrecorded = []
     for task in tasks:
         if task.status.state >= TaskState.RUNNING and task.status.timestamp_ns >= since_s * NANOS:
@@ -49,23 +49,25 @@ def extend_service_story(
 
     unmet = explain_pending(tasks, tables)
     outage = check_service(service, tables, now_ns).outage
-    if outage and (unmet or not story.IsOpen):
-        story = _set_headline(story, outage)
-    elif not story.IsOpen and (headline := _choose_headline(story.Headline, unrecorded)):
-        story = _set_headline(story, headline)
+    if outage and (unmet or not timeline.IsOpen):
+        timeline = _set_headline(timeline, outage)
+    elif not timeline.IsOpen and (headline := _choose_headline(timeline.Headline, unrecorded)):
+        timeline = _set_headline(timeline, headline)
 
     advice = [unmet.fix] if unmet else []
     if any(task.status.state == TaskState.FAILED for task in tasks):
-        advice.append(Advice("Its log", make_command("service logs", story.Subject)))
-    if is_job(service) and story.IsOpen and any(map(has_task_failed, tasks)):
-        advice.append(Advice("Run it again", make_command("service update --force", story.Subject)))
+        advice.append(Advice("Its log", make_command("service logs", timeline.Subject)))
+    if is_job(service) and timeline.IsOpen and any(map(has_task_failed, tasks)):
+        advice.append(
+            Advice("Run it again", make_command("service update --force", timeline.Subject))
+        )
     # The swarm replaces a task that has exited, so starting its container wouldn't help.
     starts = {make_command("start", task.name) for task in tasks}
-    advice += [recorded for recorded in story.Advice if recorded.Command not in starts]
+    advice += [recorded for recorded in timeline.Advice if recorded.Command not in starts]
     return replace(
-        story,
-        Now=_count_tasks(service, tasks),
-        Facts=list(merge(story.Facts, unrecorded, key=_BY_TIME)),
+        timeline,
+        Now=_format_task_count(service, tasks),
+        Facts=list(merge(timeline.Facts, unrecorded, key=_BY_TIME)),
         Advice=advice,
     )
 
@@ -75,21 +77,21 @@ def _choose_headline(
 ) -> RecordedFact | None:
     """Return a task's fact that matters more than the recorded headline. Failures come first."""
     newer = [fact for fact in unrecorded if recorded is None or fact.Time > recorded.Time]
-    if failures := [fact for fact in newer if fact.Kind == facts.SWARM_FAULT]:
+    if failures := [fact for fact in newer if fact.Kind == facts.SWARM_FAILURE]:
         return failures[-1]
     is_recorded_failure = recorded is not None and bool(recorded.Since)
     return newer[-1] if newer and not is_recorded_failure else None
 
 
-def _set_headline(story: SubjectStory, headline: RecordedFact) -> SubjectStory:
+def _set_headline(timeline: SubjectStory, headline: RecordedFact) -> SubjectStory:
     """Replace the headline, and remove the parts that explained the previous headline."""
     advice = [Advice("See", headline.Command)]
     return replace(
-        story, Headline=add_text(headline), Over=None, Context="", Lines=[], Advice=advice
+        timeline, Headline=add_text(headline), Over=None, Context="", Lines=[], Advice=advice
     )
 
 
-def _count_tasks(service: Service, tasks: list[Task]) -> str:
+def _format_task_count(service: Service, tasks: list[Task]) -> str:
     running = sum(map(is_serving, tasks))
     if is_job(service):
         return f"{running} running in the swarm"

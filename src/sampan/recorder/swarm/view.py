@@ -3,12 +3,12 @@
 import time
 from collections.abc import Mapping
 
-from sampan.recorder.facts import SWARM_FAULT
+from sampan.recorder.facts import SWARM_FAILURE
 from sampan.recorder.messages import RESOLVED, QueuedMessage
 from sampan.recorder.swarm.alerts import SharedAlerts
-from sampan.recorder.swarm.faults import check_swarm, name_node
+from sampan.recorder.swarm.faults import check_swarm, get_node_name
 from sampan.recorder.swarm.leader import SWARM_SUBJECT
-from sampan.recorder.swarm.story import extend_node_story, extend_service_story
+from sampan.recorder.swarm.story import extend_node_timeline, extend_service_timeline
 from sampan.recorder.swarm.watch import SendAlert, SwarmHealth
 from sampan.swarm.model import Node, Service
 from sampan.swarm.states import NodeState
@@ -31,12 +31,12 @@ class ReplicaView:
         subject = f"node {name.removeprefix('node ')}"
         return subject if self._find_node(subject) else None
 
-    def extend_story(self, story: SubjectStory, since_s: float) -> SubjectStory:
+    def extend_timeline(self, timeline: SubjectStory, since_s: float) -> SubjectStory:
         tables = self._store.tables
-        if service := tables.find_named(Service, story.Subject):
-            return extend_service_story(story, service, tables, since_s, time.time_ns())
-        node = self._find_node(story.Subject)
-        return extend_node_story(story, node) if node else story
+        if service := tables.find_named(Service, timeline.Subject):
+            return extend_service_timeline(timeline, service, tables, since_s, time.time_ns())
+        node = self._find_node(timeline.Subject)
+        return extend_node_timeline(timeline, node) if node else timeline
 
     async def send_once(self, receiver_id: str, message: QueuedMessage, send: SendAlert) -> bool:
         if not self._is_shared(message):
@@ -49,11 +49,16 @@ class ReplicaView:
         subject = message.subject
         if message.event == RESOLVED and subject in self._alerted:
             return True
-        return message.kind == SWARM_FAULT or subject in {SWARM_SUBJECT, self.find_subject(subject)}
+        return message.kind == SWARM_FAILURE or subject in {
+            SWARM_SUBJECT,
+            self.find_subject(subject),
+        }
 
     def _find_node(self, subject: str) -> Node | None:
         """Return a subject's node. A machine that has joined again also has an old entry."""
         nodes = [
-            node for node in self._store.tables.all(Node) if subject == f"node {name_node(node)}"
+            node
+            for node in self._store.tables.all(Node)
+            if subject == f"node {get_node_name(node)}"
         ]
         return max(nodes, key=lambda node: node.status.state == NodeState.READY, default=None)

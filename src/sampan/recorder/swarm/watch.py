@@ -39,7 +39,7 @@ class ClusterReader(Protocol):
     def find_subject(self, name: str) -> str | None:
         """Return the subject of a service's name or a node's hostname."""
 
-    def extend_story(self, story: SubjectStory, since_s: float) -> SubjectStory:
+    def extend_timeline(self, timeline: SubjectStory, since_s: float) -> SubjectStory:
         """Add the swarm's current state to what this node has recorded."""
 
     async def send_once(self, receiver_id: str, message: QueuedMessage, send: SendAlert) -> bool:
@@ -69,24 +69,24 @@ class SwarmWatch:
             if health.outage
         }
 
-    def take_news(self, problems: Mapping[str, Problem]) -> list[FactEntry]:
+    def take_entries(self, problems: Mapping[str, Problem]) -> list[FactEntry]:
         """Return new failures, each only once, and the outages that have lasted long enough."""
-        news = []
+        entries = []
         for subject, health in self._health.items():
             problem = problems.get(subject)
             if health.failure and self._is_new(health.failure, problem, is_job=health.is_job):
                 # With `is_down`, a later crash on this node doesn't count as a worse problem.
-                news.append(FactEntry(health.failure, is_down=problem is None))
+                entries.append(FactEntry(health.failure, is_down=problem is None))
             elif health.outage and problem is None:
                 lasted_s = time.monotonic() - self._outage_since_s[subject]
                 if lasted_s >= self._settings.calm_s / 4:
-                    news.append(FactEntry(health.outage))
+                    entries.append(FactEntry(health.outage))
         self._seen_failures = {
             subject: health.failure.Time
             for subject, health in self._health.items()
             if health.failure
         }
-        return news
+        return entries
 
     def _is_new(self, failure: RecordedFact, problem: Problem | None, *, is_job: bool) -> bool:
         if self._seen_failures.get(failure.Subject) == failure.Time:
@@ -104,7 +104,7 @@ class SwarmWatch:
     def list_successes(self) -> list[RecordedFact]:
         return [health.success for health in self._health.values() if health.success]
 
-    def list_held(self, problems: Mapping[str, Problem]) -> set[str]:
+    def list_pinned(self, problems: Mapping[str, Problem]) -> set[str]:
         """Return the subjects whose problems must not be resolved by time alone."""
         if SWARM_SUBJECT in problems:  # without a leader, the replica is out of date
             return set(self._health)
