@@ -12,29 +12,29 @@ from contextvars import ContextVar
 from sampan.wire.versions import REPORTED_VERSION
 
 ENGINE_AGENT = f"docker/{REPORTED_VERSION} os/linux"
-_LONGEST_CLIENT = 256
+_MAX_CLIENT_AGENT_CHARS = 256
 
 # The list is cleared when the API call returns, because the tasks that it spawned may outlive it.
-_clients: ContextVar[list[str] | None] = ContextVar("client_agent", default=None)
+_client_agents: ContextVar[list[str] | None] = ContextVar("client_agent", default=None)
 
 
 @contextmanager
-def asking_for(client_agent: str) -> Iterator[None]:
+def use_client_agent(client_agent: str) -> Iterator[None]:
     """Add the client's User-Agent to the registry requests that the block makes."""
     clients = [client_agent] if client_agent else []
-    token = _clients.set(clients)
+    token = _client_agents.set(clients)
     try:
         yield
     finally:
-        _clients.reset(token)
+        _client_agents.reset(token)
         clients.clear()
 
 
-def format_agent() -> str:
+def format_user_agent() -> str:
     """Return the User-Agent for a request of the running task."""
-    clients = _clients.get()
+    clients = _client_agents.get()
     if not clients:
         return ENGINE_AGENT
-    printable = re.sub(r"[^ -~]", "?", clients[0][:_LONGEST_CLIENT])
+    printable = re.sub(r"[^ -~]", "?", clients[0][:_MAX_CLIENT_AGENT_CHARS])
     escaped = re.sub(r"[();\\]", r"\\\g<0>", printable)
     return f"{ENGINE_AGENT} UpstreamClient({escaped})"

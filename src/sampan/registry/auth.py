@@ -18,24 +18,26 @@ from msgspec import field
 
 from sampan.lib.concurrency.locks import KeyedLocks
 from sampan.registry.failures import (
-    ErrorAnswer,
     ErrorItem,
+    ErrorResponse,
     NoBasicCredentials,
     is_temporary,
-    pause,
     read_error,
+    sleep_backoff,
 )
 from sampan.registry.keychain import Credentials
-from sampan.registry.transport import Transport, read_capped
+from sampan.registry.transport import Transport, read_limited
 
 CLIENT_ID = "sampan"
-LIFETIME_S = 60  # the default token lifetime, and the protocol's minimum
-MARGIN_S = 10  # a token this close to expiry is no longer used
-TOKENS = 256  # maximum number of cached tokens
-TOKEN_BYTES = 1 << 20  # maximum size of a token response
+MIN_TOKEN_LIFETIME_S = 60  # the default token lifetime, and the protocol's minimum
+EXPIRY_MARGIN_S = 10  # a token this close to expiry is no longer used
+MAX_CACHED_TOKENS = 256  # maximum number of cached tokens
+MAX_TOKEN_RESPONSE_BYTES = 1 << 20  # maximum size of a token response
 
-_PARAMETER = re.compile(r'\s*([A-Za-z0-9_-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))\s*,?')
-_SCHEME = re.compile(r"\s*([A-Za-z][A-Za-z0-9_-]*)(?:[\s,]+|$)(?!=)")
+_PARAMETER_PATTERN = re.compile(
+    r'\s*([A-Za-z0-9_-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))\s*,?'
+)
+_SCHEME_PATTERN = re.compile(r"\s*([A-Za-z][A-Za-z0-9_-]*)(?:[\s,]+|$)(?!=)")
 
 
 class Challenge(msgspec.Struct, frozen=True):
@@ -51,13 +53,13 @@ def parse_challenges(values: Iterable[str], host: str = "") -> tuple[Challenge, 
     challenges: list[Challenge] = []
     for value in values:
         position = 0
-        while match := _SCHEME.match(value, position):
+        while match := _SCHEME_PATTERN.match(value, position):
             position = match.end()
             parameters: dict[str, str] = {}
-            while parameter := _PARAMETER.match(value, position):
+            while parameter := _PARAMETER_PATTERN.match(value, position):
                 quoted = parameter[2]
-                plain = parameter[3]
-                text = plain if quoted is None else re.sub(r"\\(.)", r"\1", quoted)
+                unquoted = parameter[3]
+                text = unquoted if quoted is None else re.sub(r"\\(.)", r"\1", quoted)
                 parameters[parameter[1].lower()] = text
                 position = parameter.end()
             challenges.append(Challenge(match[1].lower(), parameters, host))
@@ -71,21 +73,21 @@ def read_challenges(response: aiohttp.ClientResponse) -> tuple[Challenge, ...]:
     return parse_challenges(values, host) if response.status == 401 else ()
 
 
-def repository_scope(name: str, actions: str) -> str:
+def format_repository_scope(name: str, actions: str) -> str:
     return f"repository:{name}:{actions}"
 
 
-def add_demanded_scopes(scopes: Sequence[str], challenges: Iterable[Challenge]) -> tuple[str, ...]:
+def add_challenge_scopes(scopes: Sequence[str], challenges: Iterable[Challenge]) -> tuple[str, ...]:
     """Return `scopes`, preceded by any additional scopes that the challenges demand.
 
     ACR has a separate action for listing tags, and gateways know repositories by other names.
     Some token servers read only the first scope.
     """
-    demanded = [
+    required = [
         scope for challenge in challenges for scope in challenge.parameters.get("scope", "").split()
     ]
-    had = _split_actions(scopes)
-    return (*(scope for scope in demanded if not _split_actions([scope]) <= had), *scopes)
+    covered = _split_actions(scopes)
+    return (*(scope for scope in required if not _split_actions([scope]) <= covered), *scopes)
 
 
 def _split_actions(scopes: Iterable[str]) -> set[tuple[str, str]]:
@@ -100,7 +102,7 @@ class _TokenRequest(msgspec.Struct, frozen=True):
     body: bytes | None = None
 
 
-class _TokenAnswer(msgspec.Struct, frozen=True):
+class _TokenResponse(msgspec.Struct, frozen=True):
     token: str | None = None
     access_token: str | None = None
     expires_in: int | None = None
@@ -126,7 +128,7 @@ class Authorizer:
         self._tokens: dict[tuple[str, ...], Token] = {}
         self._locks = KeyedLocks()
 
-    async def header(
+    async def build_header(
         self,
         challenges: Sequence[Challenge],
         *,
@@ -138,20 +140,20 @@ class Authorizer:
         """Return the Authorization value that answers the challenges; None if none is needed.
 
         Fetches a token unless one is cached; `fresh` bypasses a token that was just refused.
-        `request` (method, URL) is for error messages. Raises ErrorAnswer, Unreachable,
+        `request` (method, URL) is for error messages. Raises ErrorResponse, Unreachable,
         NoBasicCredentials.
         """
-        offered = {challenge.scheme: challenge for challenge in reversed(challenges)}
-        if not offered:
+        by_scheme = {challenge.scheme: challenge for challenge in reversed(challenges)}
+        if not by_scheme:
             return None
         if credentials.registry_token:
             return f"Bearer {credentials.registry_token}"
-        if "bearer" in offered:
-            token = await self._ensure_token(offered["bearer"], scopes, credentials, fresh=fresh)
+        if "bearer" in by_scheme:
+            token = await self._ensure_token(by_scheme["bearer"], scopes, credentials, fresh=fresh)
             return f"Bearer {token.value}"
-        if "basic" in offered and not credentials.username:
+        if "basic" in by_scheme and not credentials.username:
             raise NoBasicCredentials(method=request[0], url=request[1])
-        return basic(credentials) if "basic" in offered else None
+        return format_basic_auth(credentials) if "basic" in by_scheme else None
 
     async def fetch_token(
         self,
@@ -164,24 +166,24 @@ class Authorizer:
     ) -> Token:
         """Fetch a new token from the token server, bypassing the cache.
 
-        Raises Unreachable, or ErrorAnswer, also if credentials would be sent over plain HTTP to a
+        Raises Unreachable, or ErrorResponse, also if credentials would be sent over plain HTTP to a
         host that isn't configured as insecure.
         """
         realm = challenge.parameters.get("realm", "")
         if not realm.startswith(("http://", "https://")):
-            raise _make_refusal(f"invalid token server address {realm!r}")
-        if (credentials.username or credentials.identity_token) and not self._transport.may_use(
-            realm
-        ):
-            raise _make_refusal(f"credentials aren't sent to {realm}: it isn't encrypted")
+            raise _make_auth_error(f"invalid token server address {realm!r}")
+        if (
+            credentials.username or credentials.identity_token
+        ) and not self._transport.is_url_allowed(realm):
+            raise _make_auth_error(f"credentials aren't sent to {realm}: it isn't encrypted")
         query = [("service", service)] if (service := challenge.parameters.get("service")) else []
         query += [("client_id", client_id)]
         if credentials.identity_token:
             try:
-                return await self._exchange(
-                    _make_post(realm, scopes, credentials, query), challenge
+                return await self._request_token(
+                    _make_oauth_request(realm, scopes, credentials, query), challenge
                 )
-            except ErrorAnswer as error:
+            except ErrorResponse as error:
                 if error.status not in {404, 405}:  # not every token server speaks OAuth2
                     raise
             name = credentials.username or "<token>"
@@ -189,7 +191,9 @@ class Authorizer:
             credentials = Credentials(name, credentials.password or secret)
         if offline:
             query.append(("offline_token", "true"))
-        return await self._exchange(_make_get(realm, scopes, credentials, query), challenge)
+        return await self._request_token(
+            _make_get_request(realm, scopes, credentials, query), challenge
+        )
 
     async def _ensure_token(
         self,
@@ -208,51 +212,53 @@ class Authorizer:
             credentials.identity_token,
             *sorted(set(scopes)),
         )
-        refused = self._tokens.get(key) if fresh else None
+        rejected = self._tokens.get(key) if fresh else None
         async with self._locks.hold("\n".join(key)):
             token = self._tokens.get(key)
-            if token and token is not refused and token.expires_s > self._clock():
+            if token and token is not rejected and token.expires_s > self._clock():
                 return token
             token = await self.fetch_token(challenge, list(dict.fromkeys(scopes)), credentials)
             self._tokens[key] = token
-            while len(self._tokens) > TOKENS:
+            while len(self._tokens) > MAX_CACHED_TOKENS:
                 del self._tokens[next(iter(self._tokens))]
             return token
 
-    async def _exchange(self, asked: _TokenRequest, challenge: Challenge) -> Token:
-        """Request a token, retrying temporary errors. Raises ErrorAnswer, Unreachable."""
+    async def _request_token(self, request: _TokenRequest, challenge: Challenge) -> Token:
+        """Request a token, retrying temporary errors. Raises ErrorResponse, Unreachable."""
         attempts = self._transport.settings.max_attempts
         for attempt in range(1, attempts + 1):
             try:
-                return await self._exchange_once(asked, challenge)
-            except ErrorAnswer as error:
+                return await self._request_token_once(request, challenge)
+            except ErrorResponse as error:
                 error.is_final = attempt == attempts
                 if not is_temporary(error):
                     raise
-                await pause(attempt, error)
+                await sleep_backoff(attempt, error)
         raise AssertionError("no attempt was made")
 
-    async def _exchange_once(self, asked: _TokenRequest, challenge: Challenge) -> Token:
-        method = "POST" if asked.body else "GET"
+    async def _request_token_once(self, request: _TokenRequest, challenge: Challenge) -> Token:
+        method = "POST" if request.body else "GET"
         async with self._transport.request(
-            method, asked.url, headers=asked.headers, body=asked.body, registry=challenge.host
+            method, request.url, headers=request.headers, body=request.body, registry=challenge.host
         ) as response:
             if response.status >= 400:
                 raise await read_error(response)
             try:
-                answer = msgspec.json.decode(
-                    await read_capped(response, TOKEN_BYTES), type=_TokenAnswer
+                parsed = msgspec.json.decode(
+                    await read_limited(response, MAX_TOKEN_RESPONSE_BYTES), type=_TokenResponse
                 )
             except msgspec.MsgspecError as error:
-                raise _make_refusal(f"unable to decode token response: {error}") from error
-        value = answer.token or answer.access_token
+                raise _make_auth_error(f"unable to decode token response: {error}") from error
+        value = parsed.token or parsed.access_token
         if not value:
-            raise _make_refusal("authorization server did not include a token in the response")
-        lifetime_s = max(answer.expires_in or LIFETIME_S, LIFETIME_S) - MARGIN_S
-        return Token(value, self._clock() + lifetime_s, answer.refresh_token or "")
+            raise _make_auth_error("authorization server did not include a token in the response")
+        lifetime_s = (
+            max(parsed.expires_in or MIN_TOKEN_LIFETIME_S, MIN_TOKEN_LIFETIME_S) - EXPIRY_MARGIN_S
+        )
+        return Token(value, self._clock() + lifetime_s, parsed.refresh_token or "")
 
 
-def _make_get(
+def _make_get_request(
     realm: str, scopes: Sequence[str], credentials: Credentials, query: list[tuple[str, str]]
 ) -> _TokenRequest:
     """Build the GET token request, which every token server supports."""
@@ -260,11 +266,11 @@ def _make_get(
     headers = {}
     if credentials.username:
         query.append(("account", credentials.username))
-        headers["Authorization"] = basic(credentials)
+        headers["Authorization"] = format_basic_auth(credentials)
     return _TokenRequest(f"{realm}{'&' if '?' in realm else '?'}{urlencode(query)}", headers)
 
 
-def _make_post(
+def _make_oauth_request(
     realm: str, scopes: Sequence[str], credentials: Credentials, query: list[tuple[str, str]]
 ) -> _TokenRequest:
     """Make the OAuth2 request that exchanges an identity token for a token."""
@@ -273,11 +279,11 @@ def _make_post(
     return _TokenRequest(realm, {"Content-Type": "application/x-www-form-urlencoded"}, form)
 
 
-def basic(credentials: Credentials) -> str:
+def format_basic_auth(credentials: Credentials) -> str:
     """Return the Authorization value for HTTP Basic authentication."""
     pair = f"{credentials.username}:{credentials.password}"
     return f"Basic {base64.b64encode(pair.encode()).decode()}"
 
 
-def _make_refusal(text: str) -> ErrorAnswer:
-    return ErrorAnswer(status=0, items=(ErrorItem("", text),), reason="")
+def _make_auth_error(text: str) -> ErrorResponse:
+    return ErrorResponse(status=0, items=(ErrorItem("", text),), reason="")

@@ -29,38 +29,38 @@ from sampan.oci.reference import Reference
 from sampan.registry.auth import (
     Authorizer,
     Challenge,
-    add_demanded_scopes,
+    add_challenge_scopes,
+    format_repository_scope,
     read_challenges,
-    repository_scope,
 )
 from sampan.registry.failures import (
-    ErrorAnswer,
+    ErrorResponse,
     NoBasicCredentials,
     Unreachable,
     is_temporary,
-    pause,
     read_error,
+    sleep_backoff,
 )
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.settings import (
     RegistryEndpoint,
     RegistrySettings,
+    get_registry_host,
     list_endpoints,
-    registry_host,
 )
-from sampan.registry.transport import SILENCE_S, Body, Transport, resolve_location
+from sampan.registry.transport import READ_TIMEOUT_S, Body, Transport, resolve_location
 
-PULL = "pull"
-PUSH = "pull,push"
-MIRROR_FAILURES = (ErrorAnswer, Unreachable, NoBasicCredentials, DataLoss)  # try the next source
+PULL_ACTIONS = "pull"
+PUSH_ACTIONS = "pull,push"
+MIRROR_ERRORS = (ErrorResponse, Unreachable, NoBasicCredentials, DataLoss)  # try the next source
 
-DISCOVERY_LIFETIME_S = 300.0
+DISCOVERY_TTL_S = 300.0
 # Response timeouts. Some registries copy and hash a whole layer at the end of an upload, and
 # pull-through caches fetch the image first. Docker has no timeout.
-_PATIENCE_S = {"HEAD": 600.0, "GET": 600.0, "POST": 3600.0, "PATCH": 3600.0, "PUT": 3600.0}
+_RESPONSE_TIMEOUTS_S = {"HEAD": 600.0, "GET": 600.0, "POST": 3600.0, "PATCH": 3600.0, "PUT": 3600.0}
 
 
-class Discovered(Struct, frozen=True):
+class DiscoveryResult(Struct, frozen=True):
     """The challenges of an endpoint's `/v2/`, and when they expire from the cache."""
 
     challenges: tuple[Challenge, ...]
@@ -76,7 +76,7 @@ class Registries:
         self.transport = Transport(settings)
         self.authorizer = Authorizer(self.transport, clock=clock)
         self._clock = clock
-        self._discovered: dict[str, Discovered] = {}
+        self._discovery_cache: dict[str, DiscoveryResult] = {}
 
     @property
     def settings(self) -> RegistrySettings:
@@ -85,38 +85,38 @@ class Registries:
     def reconfigure(self, settings: RegistrySettings) -> None:
         """Apply new settings after a reload, and clear the discovery cache."""
         self.transport.reconfigure(settings)
-        self._discovered.clear()
+        self._discovery_cache.clear()
 
     async def close(self) -> None:
         await self.transport.close()
 
     @asynccontextmanager
-    async def trusting(self, domain: str) -> AsyncIterator["Registries"]:
+    async def allow_insecure(self, domain: str) -> AsyncIterator["Registries"]:
         """Yield a temporary client that treats `domain` as insecure; `self` if it is ""."""
         if not domain:
             yield self
             return
-        insecure = (*self.settings.insecure, registry_host(self.settings, domain))
-        other = Registries(replace(self.settings, insecure=insecure), clock=self._clock)
+        insecure = (*self.settings.insecure, get_registry_host(self.settings, domain))
+        client = Registries(replace(self.settings, insecure=insecure), clock=self._clock)
         try:
-            yield other
+            yield client
         finally:
-            await other.close()
+            await client.close()
 
     async def discover(self, endpoint: RegistryEndpoint) -> tuple[Challenge, ...]:
         """Return an endpoint's challenges, cached; empty if it has none. Raises Unreachable."""
-        known = self._discovered.get(endpoint.base)
-        if known is None or not self.is_remembered(endpoint):
+        cached = self._discovery_cache.get(endpoint.base)
+        if cached is None or not self.is_discovery_cached(endpoint):
             async with self.transport.request("GET", f"{endpoint.base}/v2/") as response:
                 challenges = read_challenges(response)
-            known = Discovered(challenges, self._clock() + DISCOVERY_LIFETIME_S)
-            self._discovered[endpoint.base] = known
-        return known.challenges
+            cached = DiscoveryResult(challenges, self._clock() + DISCOVERY_TTL_S)
+            self._discovery_cache[endpoint.base] = cached
+        return cached.challenges
 
-    def is_remembered(self, endpoint: RegistryEndpoint) -> bool:
+    def is_discovery_cached(self, endpoint: RegistryEndpoint) -> bool:
         """Return whether the endpoint's discovery result is cached and not yet expired."""
-        known = self._discovered.get(endpoint.base)
-        return known is not None and known.expires_s >= self._clock()
+        cached = self._discovery_cache.get(endpoint.base)
+        return cached is not None and cached.expires_s >= self._clock()
 
     async def rediscover(
         self, endpoint: RegistryEndpoint
@@ -130,18 +130,18 @@ class Registries:
         if not endpoint.mirror:
             endpoints = list_endpoints(self.settings, endpoint.host, pull=False)
         for candidate in endpoints:
-            self._discovered.pop(candidate.base, None)
+            self._discovery_cache.pop(candidate.base, None)
         for candidate in endpoints[:-1]:
             with suppress(Unreachable):
                 return candidate, await self.discover(candidate)
         return endpoints[-1], await self.discover(endpoints[-1])
 
-    async def reconsider(self, endpoint: RegistryEndpoint) -> list[RegistryEndpoint]:
+    async def list_insecure_fallbacks(self, endpoint: RegistryEndpoint) -> list[RegistryEndpoint]:
         """After a TLS failure, mark a host in an insecure network as insecure.
 
         Returns the additional endpoints to try, or none if nothing changed.
         """
-        if endpoint.insecure or not await self.transport.learn_insecure(endpoint.host):
+        if endpoint.insecure or not await self.transport.detect_insecure(endpoint.host):
             return []
         if endpoint.mirror:
             return [replace(endpoint, insecure=True)]
@@ -153,7 +153,7 @@ class Registries:
         credentials: Credentials,
         *,
         actions: str,
-        without: Collection[str] = (),
+        skip_mirrors: Collection[str] = (),
     ) -> AsyncIterator["Repository"]:
         """Yield the repository at each endpoint that responds, mirrors first.
 
@@ -162,37 +162,37 @@ class Registries:
         doesn't respond.
         """
         failure: SampanError | None = None
-        answered: set[str] = set()
-        waiting = list_endpoints(self.settings, reference.domain, pull=actions == PULL)
-        while waiting:
-            endpoint = waiting.pop(0)
-            if endpoint.base in without if endpoint.mirror else endpoint.host in answered:
+        responded: set[str] = set()
+        pending = list_endpoints(self.settings, reference.domain, pull=actions == PULL_ACTIONS)
+        while pending:
+            endpoint = pending.pop(0)
+            if endpoint.base in skip_mirrors if endpoint.mirror else endpoint.host in responded:
                 continue
-            remembered = self.is_remembered(endpoint)
+            may_be_stale = self.is_discovery_cached(endpoint)
             try:
                 challenges = await self.discover(endpoint)
-            except (Unreachable, ErrorAnswer, InvalidArgument) as error:
+            except (Unreachable, ErrorResponse, InvalidArgument) as error:
                 if not (endpoint.mirror or isinstance(error, Unreachable)):
                     raise
                 failure = error
-                waiting[:0] = await self.reconsider(endpoint)
+                pending[:0] = await self.list_insecure_fallbacks(endpoint)
                 continue
             if not endpoint.mirror:
-                answered.add(endpoint.host)
-            own = ANONYMOUS if endpoint.mirror else credentials
+                responded.add(endpoint.host)
+            endpoint_credentials = ANONYMOUS if endpoint.mirror else credentials
             yield Repository(
                 self,
                 endpoint,
                 reference.path,
-                credentials=own,
+                credentials=endpoint_credentials,
                 actions=actions,
                 challenges=challenges,
-                remembered=remembered,
+                may_be_stale=may_be_stale,
             )
-        if failure is not None and not answered:
+        if failure is not None and not responded:
             raise failure
 
-    async def repository(
+    async def open_repository(
         self, reference: Reference, credentials: Credentials, *, actions: str
     ) -> "Repository":
         """Return the repository at the first endpoint that responds. Raises Unreachable."""
@@ -215,17 +215,17 @@ class Repository:
         credentials: Credentials,
         actions: str,
         challenges: Sequence[Challenge],
-        remembered: bool = False,
+        may_be_stale: bool = False,
     ) -> None:
         """`may_be_stale` means that the endpoint and challenges came from the cache."""
         self._registries = registries
         self.endpoint = endpoint
         self.name = name
         self._credentials = credentials
-        self._scopes: tuple[str, ...] = (repository_scope(name, actions),)
+        self._scopes: tuple[str, ...] = (format_repository_scope(name, actions),)
         self._challenges = tuple(challenges)
-        self._remembered = remembered
-        self._renewing = asyncio.Lock()
+        self._may_be_stale = may_be_stale
+        self._renew_lock = asyncio.Lock()
         self._renewals = 0
         self._max_downloads = registries.settings.max_downloads
 
@@ -261,24 +261,24 @@ class Repository:
 
         Raises ErrorResponse for a status not in `expect`, Unreachable and NoBasicCredentials.
         """
-        exchange = _Exchange(
+        request = _Request(
             method, path, dict(headers or {}), body, frozenset(expect), tuple(scopes)
         )
         async with AsyncExitStack() as stack:
-            yield await self._send_with_retries(stack, exchange, self.max_attempts if retry else 1)
+            yield await self._send_with_retries(stack, request, self.max_attempts if retry else 1)
 
     async def _send_with_retries(
-        self, stack: AsyncExitStack, exchange: "_Exchange", attempts: int
+        self, stack: AsyncExitStack, request: "_Request", attempts: int
     ) -> aiohttp.ClientResponse:
         for attempt in range(1, attempts + 1):
             try:
-                response = await self._send_with_renewal(stack, exchange)
+                response = await self._send_with_renewal(stack, request)
             except Unreachable:
                 if attempt == attempts:
                     raise
-                await pause(attempt)
+                await sleep_backoff(attempt)
                 continue
-            if response.status in exchange.expect:
+            if response.status in request.expect:
                 return response
             error = await read_error(response)
             # some mirrors report a cache miss as 500
@@ -286,94 +286,98 @@ class Repository:
             if attempt == attempts or is_miss or not is_temporary(error):
                 raise error
             response.release()
-            await pause(attempt, error)
+            await sleep_backoff(attempt, error)
         raise AssertionError("no attempt was made")
 
     async def _send_with_renewal(
-        self, stack: AsyncExitStack, exchange: "_Exchange"
+        self, stack: AsyncExitStack, request: "_Request"
     ) -> aiohttp.ClientResponse:
         """Send the request; on failure, retry once if cached discovery results were stale."""
         renewals = self._renewals
         try:
-            return await self._send(stack, exchange)
-        except (Unreachable, ErrorAnswer, NoBasicCredentials):
-            if not await self._renew(renewals):
+            return await self._send(stack, request)
+        except (Unreachable, ErrorResponse, NoBasicCredentials):
+            if not await self._renew_discovery(renewals):
                 raise
-        return await self._send(stack, exchange)
+        return await self._send(stack, request)
 
-    async def _renew(self, seen: int) -> bool:
+    async def _renew_discovery(self, seen_renewals: int) -> bool:
         """Refresh cached challenges, once; return whether they changed since `seen_renewals`."""
-        async with self._renewing:
-            if self._remembered:
-                self._remembered = False
-                before = self.endpoint.base, self._challenges
+        async with self._renew_lock:
+            if self._may_be_stale:
+                self._may_be_stale = False
+                previous = self.endpoint.base, self._challenges
                 self.endpoint, self._challenges = await self._registries.rediscover(self.endpoint)
-                self._renewals += before != (self.endpoint.base, self._challenges)
-            return self._renewals > seen
+                self._renewals += previous != (self.endpoint.base, self._challenges)
+            return self._renewals > seen_renewals
 
-    async def _send(self, stack: AsyncExitStack, exchange: "_Exchange") -> aiohttp.ClientResponse:
+    async def _send(self, stack: AsyncExitStack, request: "_Request") -> aiohttp.ClientResponse:
         """Send the request with authorization, and once more with a fresh token after a 401.
 
         Other origins get only anonymous tokens. New challenges and scopes are kept for later
         requests.
         """
-        url = self.build_url(exchange.path)
-        scopes = (*self._scopes, *exchange.scopes)
-        is_own = self._is_own_url(url)
-        authorize = partial(self._registries.authorizer.header, request=(exchange.method, url))
-        value = None
-        if is_own:
-            value = await authorize(self._challenges, scopes=scopes, credentials=self._credentials)
-        response = await self._send_once(stack, exchange, url, value)
+        url = self.build_url(request.path)
+        scopes = (*self._scopes, *request.scopes)
+        is_registry = self._is_registry_url(url)
+        authorize = partial(self._registries.authorizer.build_header, request=(request.method, url))
+        authorization = None
+        if is_registry:
+            authorization = await authorize(
+                self._challenges, scopes=scopes, credentials=self._credentials
+            )
+        response = await self._send_once(stack, request, url, authorization)
         if response.status != 401:
             return response
         challenges = read_challenges(response)
-        is_own = is_own and is_same_origin(response.url, URL(url))
-        offered = (challenges or self._challenges) if is_own else challenges
+        is_registry = is_registry and is_same_origin(response.url, URL(url))
+        offered = (challenges or self._challenges) if is_registry else challenges
         has_bearer = any(challenge.scheme == "bearer" for challenge in offered)
-        if not has_bearer and (value or not is_own):
+        if not has_bearer and (authorization or not is_registry):
             return response  # the same name and password again won't help
         response.release()
-        if not is_own:
-            scopes = add_demanded_scopes((), challenges) or scopes
-            value = await authorize(challenges, scopes=scopes, credentials=ANONYMOUS)
-            return await self._send_once(stack, exchange, str(response.url), value)
+        if not is_registry:
+            scopes = add_challenge_scopes((), challenges) or scopes
+            authorization = await authorize(challenges, scopes=scopes, credentials=ANONYMOUS)
+            return await self._send_once(stack, request, str(response.url), authorization)
         self._challenges = offered
-        scopes = add_demanded_scopes(scopes, challenges)
-        value = await authorize(offered, scopes=scopes, credentials=self._credentials, fresh=True)
-        response = await self._send_once(stack, exchange, url, value)
-        if response.ok and not exchange.scopes:
+        scopes = add_challenge_scopes(scopes, challenges)
+        authorization = await authorize(
+            offered, scopes=scopes, credentials=self._credentials, fresh=True
+        )
+        response = await self._send_once(stack, request, url, authorization)
+        if response.ok and not request.scopes:
             self._scopes = scopes
         return response
 
     async def _send_once(
-        self, stack: AsyncExitStack, exchange: "_Exchange", url: str, authorization: str | None
+        self, stack: AsyncExitStack, request: "_Request", url: str, authorization: str | None
     ) -> aiohttp.ClientResponse:
-        headers = exchange.headers | ({"Authorization": authorization} if authorization else {})
+        headers = request.headers | ({"Authorization": authorization} if authorization else {})
         response = await stack.enter_async_context(
             self._registries.transport.request(
-                exchange.method,
+                request.method,
                 url,
                 headers=headers,
-                body=exchange.body,
-                answer_s=self._choose_timeout_s(exchange.method),
+                body=request.body,
+                response_timeout_s=self._choose_timeout_s(request.method),
             )
         )
-        self._remembered = False
+        self._may_be_stale = False
         return response
 
     def _choose_timeout_s(self, method: str) -> float:
         """Return the timeout for response headers, which is short for mirrors."""
         if self.endpoint.mirror:
-            return SILENCE_S
-        return _PATIENCE_S.get(method, SILENCE_S)
+            return READ_TIMEOUT_S
+        return _RESPONSE_TIMEOUTS_S.get(method, READ_TIMEOUT_S)
 
-    def _is_own_url(self, url: str) -> bool:
+    def _is_registry_url(self, url: str) -> bool:
         """Return whether a URL belongs to the endpoint; only those get credentials."""
         return url.startswith(f"{self.endpoint.base}/")
 
 
-class _Exchange(Struct, frozen=True):
+class _Request(Struct, frozen=True):
     """The parameters of a request, which may be sent several times."""
 
     method: str
@@ -384,7 +388,7 @@ class _Exchange(Struct, frozen=True):
     scopes: tuple[str, ...]
 
 
-def is_missing(error: ErrorAnswer) -> bool:
-    return error.status == 404 or error.has(
+def is_missing(error: ErrorResponse) -> bool:
+    return error.status == 404 or error.has_code(
         "MANIFEST_UNKNOWN", "NAME_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"
     )

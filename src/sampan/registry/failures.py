@@ -1,8 +1,8 @@
 """Registry errors, worded as Docker clients expect, and the retry policy.
 
 `Unreachable` means that there was no HTTP response, so the next endpoint may be tried;
-`ErrorAnswer` is an error response. Backoff grows from 0.25 to 8 seconds. Retry-After is honored up
-to 30 seconds; a longer one fails immediately.
+`ErrorResponse` is an error response. Backoff grows from 0.25 to 8 seconds. Retry-After is honored
+up to 30 seconds; a longer one fails immediately.
 """
 
 import asyncio
@@ -17,12 +17,13 @@ from sampan.errors import DataLoss, Internal
 from sampan.lib.web.bodies import read_up_to
 from sampan.lib.web.failures import describe_failure
 
-CAP_BYTES = 64 * 1024  # the rest isn't read
-PAUSE_S = 0.25  # before the second attempt; doubled for each further one
-MAX_PAUSE_S = 8.0
+MAX_ERROR_BODY_BYTES = 64 * 1024  # the rest isn't read
+INITIAL_BACKOFF_S = 0.25  # before the second attempt; doubled for each further one
+MAX_BACKOFF_S = 8.0
 MAX_RETRY_AFTER_S = 30.0
 
-_TEMPORARY = frozenset({408, 429, 499, 500, 502, 503, 504, *range(520, 525)})  # 52x: Cloudflare's
+# 52x: Cloudflare's.
+_TEMPORARY_STATUSES = frozenset({408, 429, 499, 500, 502, 503, 504, *range(520, 525)})
 
 
 class ErrorItem(msgspec.Struct, frozen=True):
@@ -32,11 +33,11 @@ class ErrorItem(msgspec.Struct, frozen=True):
     message: str
 
     def __str__(self) -> str:
-        words = self.code.lower().replace("_", " ")
-        return f"{words}: {self.message}" if words else self.message
+        label = self.code.lower().replace("_", " ")
+        return f"{label}: {self.message}" if label else self.message
 
 
-class ErrorAnswer(Internal):
+class ErrorResponse(Internal):
     """The registry responded with an error status, possibly with a Retry-After."""
 
     def __init__(
@@ -56,7 +57,7 @@ class ErrorAnswer(Internal):
         self.retry_after_s = retry_after_s
         self.is_final = False  # retries are exhausted, so callers must not retry
 
-    def has(self, *codes: str) -> bool:
+    def has_code(self, *codes: str) -> bool:
         return any(item.code in codes for item in self.items)
 
 
@@ -82,23 +83,23 @@ class BlobCorrupt(DataLoss):
         super().__init__(f"filesystem layer verification failed for digest {digest}")
 
 
-class _Entry(msgspec.Struct, frozen=True):
+class _ErrorEntry(msgspec.Struct, frozen=True):
     code: str = ""
     message: str = ""
 
 
 class _ErrorBody(msgspec.Struct, frozen=True):
-    errors: list[_Entry] = []
+    errors: list[_ErrorEntry] = []
     details: str = ""  # token servers
     message: str = ""
 
 
-async def read_error(response: aiohttp.ClientResponse) -> ErrorAnswer:
+async def read_error(response: aiohttp.ClientResponse) -> ErrorResponse:
     """Build the error of a response with an error status, whatever its body is."""
     items: tuple[ErrorItem, ...] = ()
     body = b""
     try:
-        body = await read_up_to(response, CAP_BYTES)
+        body = await read_up_to(response, MAX_ERROR_BODY_BYTES)
         parsed = msgspec.json.decode(body, type=_ErrorBody)
         items = tuple(ErrorItem(entry.code, entry.message) for entry in parsed.errors)
         if not items and (parsed.details or parsed.message):
@@ -110,7 +111,7 @@ async def read_error(response: aiohttp.ClientResponse) -> ErrorAnswer:
         items = (ErrorItem("DENIED", denied),)
     elif not items and response.status == 401:
         items = (ErrorItem("UNAUTHORIZED", "authentication required"),)
-    return ErrorAnswer(
+    return ErrorResponse(
         status=response.status,
         items=items,
         reason=response.reason or "",
@@ -132,34 +133,36 @@ def _find_denial(response: aiohttp.ClientResponse) -> str:
     """Return the reason of an `insufficient_scope` challenge (RFC 6750); "" without one."""
     for value in response.headers.getall("WWW-Authenticate", []):
         if value[:7].lower() == "bearer " and 'error="insufficient_scope"' in value:
-            said = value.partition('error_description="')[2].partition('"')[0]
-            return said or "requested access to the resource is denied"
+            description = value.partition('error_description="')[2].partition('"')[0]
+            return description or "requested access to the resource is denied"
     return ""
 
 
-def unreachable(method: str, url: str, error: BaseException) -> Unreachable:
+def make_unreachable(method: str, url: str, error: BaseException) -> Unreachable:
     """Build an Unreachable worded like Go's net errors, which users search for."""
     return Unreachable(method=method, url=url, reason=describe_failure(error))
 
 
-def is_temporary(error: ErrorAnswer) -> bool:
+def is_temporary(error: ErrorResponse) -> bool:
     """Return whether a prompt retry may succeed."""
     if error.is_final or "no space left" in error.message:
         return False
-    return error.status in _TEMPORARY and (error.retry_after_s or 0.0) <= MAX_RETRY_AFTER_S
+    return error.status in _TEMPORARY_STATUSES and (error.retry_after_s or 0.0) <= MAX_RETRY_AFTER_S
 
 
-def is_transfer_retryable(error: ErrorAnswer) -> bool:
+def is_transfer_retryable(error: ErrorResponse) -> bool:
     """Return whether to restart a blob transfer after this error.
 
     True for temporary errors and for a lost upload session.
     """
-    return is_temporary(error) or error.has("BLOB_UPLOAD_UNKNOWN", "BLOB_UPLOAD_INVALID")
+    return is_temporary(error) or error.has_code("BLOB_UPLOAD_UNKNOWN", "BLOB_UPLOAD_INVALID")
 
 
-async def pause(attempt: int, error: ErrorAnswer | None = None) -> None:
+async def sleep_backoff(attempt: int, error: ErrorResponse | None = None) -> None:
     """Sleep for the Retry-After of `error`, or else an exponential backoff with jitter."""
-    seconds = min(PAUSE_S * 2 ** (attempt - 1), MAX_PAUSE_S) * random.uniform(0.75, 1.25)  # noqa: S311 - no secret
+    seconds = min(INITIAL_BACKOFF_S * 2 ** (attempt - 1), MAX_BACKOFF_S) * random.uniform(
+        0.75, 1.25
+    )  # noqa: S311 - no secret
     if error is not None and error.retry_after_s is not None:
         seconds = min(error.retry_after_s, MAX_RETRY_AFTER_S)
     await asyncio.sleep(seconds)

@@ -21,11 +21,11 @@ from sampan.oci.descriptor import Descriptor
 from sampan.registry.client import Repository, is_missing
 from sampan.registry.failures import (
     BlobCorrupt,
-    ErrorAnswer,
+    ErrorResponse,
     Unreachable,
     is_transfer_retryable,
-    pause,
-    unreachable,
+    make_unreachable,
+    sleep_backoff,
 )
 
 _CONTENT_RANGE = re.compile(r"bytes (\d+)-\d+/(\d+|\*)")
@@ -38,30 +38,30 @@ async def stream_blob(
     """Yield a blob's bytes from `start` on, resuming after interruptions.
 
     Any received byte resets the attempt count, so a download that progresses is never abandoned.
-    Raises ErrorAnswer, Unreachable after the last attempt, BlobCorrupt for a wrong length.
+    Raises ErrorResponse, Unreachable after the last attempt, BlobCorrupt for a wrong length.
     """
     offset = start
     attempt = 0
-    ranged = True
+    use_range = True
     sources = [f"blobs/{descriptor.digest}", *(descriptor.urls or ())]
     while offset < descriptor.size or offset == 0:
         attempt += 1
         try:
-            chunks = _read(repository, sources[0], descriptor, offset, ranged=ranged)
+            chunks = _read_once(repository, sources[0], descriptor, offset, use_range=use_range)
             async with aclosing(chunks):
                 async for chunk in chunks:
                     offset += len(chunk)
                     attempt = 0
                     yield chunk
             return
-        except ErrorAnswer as error:
-            if error.status == _RANGE_NOT_SATISFIABLE and ranged and offset:
-                ranged = False
+        except ErrorResponse as error:
+            if error.status == _RANGE_NOT_SATISFIABLE and use_range and offset:
+                use_range = False
             elif is_missing(error) and len(sources) > 1:
                 del sources[0]
-                ranged = True
+                use_range = True
             elif is_transfer_retryable(error) and attempt < repository.max_attempts:
-                await pause(attempt, error)
+                await sleep_backoff(attempt, error)
                 continue
             else:
                 raise
@@ -69,45 +69,45 @@ async def stream_blob(
         except Unreachable:
             if attempt >= repository.max_attempts:
                 raise
-            await pause(max(attempt, 1))
+            await sleep_backoff(max(attempt, 1))
 
 
-async def _read(
-    repository: Repository, source: str, descriptor: Descriptor, offset: int, *, ranged: bool
+async def _read_once(
+    repository: Repository, source: str, descriptor: Descriptor, offset: int, *, use_range: bool
 ) -> AsyncGenerator[bytes, None]:
     """Yield a blob's bytes from `offset` on, with one request."""
-    headers = AS_STORED | ({"Range": f"bytes={offset}-"} if offset and ranged else {})
+    headers = AS_STORED | ({"Range": f"bytes={offset}-"} if offset and use_range else {})
     async with repository.request(
         "GET", source, headers=headers, expect=(200, 206), retry=False
     ) as response:
-        start, total_bytes = _parse_range(response)
-        is_packed = is_gzipped(response) and total_bytes != descriptor.size
-        if is_packed and start:  # the range counts compressed bytes
-            raise ErrorAnswer(status=_RANGE_NOT_SATISFIABLE, items=(), reason="")
+        start, total_bytes = _parse_content_range(response)
+        is_encoded = is_gzipped(response) and total_bytes != descriptor.size
+        if is_encoded and start:  # the range counts compressed bytes
+            raise ErrorResponse(status=_RANGE_NOT_SATISFIABLE, items=(), reason="")
         skip = offset - start
         if skip < 0 or (start and total_bytes not in {None, descriptor.size}):
             raise BlobCorrupt(digest=descriptor.digest)
-        left = descriptor.size - offset
+        remaining = descriptor.size - offset
         try:
-            async for chunk in read_chunks(response) if is_packed else response.content.iter_any():
-                fresh = chunk[skip:] if skip else chunk
+            async for chunk in read_chunks(response) if is_encoded else response.content.iter_any():
+                new_bytes = chunk[skip:] if skip else chunk
                 skip -= min(skip, len(chunk))
-                left -= len(fresh)
-                if left < 0:
+                remaining -= len(new_bytes)
+                if remaining < 0:
                     raise BlobCorrupt(digest=descriptor.digest)
-                if fresh:
-                    yield fresh
+                if new_bytes:
+                    yield new_bytes
         except (aiohttp.ClientError, OSError) as error:
-            raise unreachable("GET", repository.build_url(source), error) from error
-        if left and response.content_length is None:  # an interruption would look like EOF
+            raise make_unreachable("GET", repository.build_url(source), error) from error
+        if remaining and response.content_length is None:  # an interruption would look like EOF
             raise Unreachable(
                 method="GET", url=repository.build_url(source), reason="unexpected EOF"
             )
-        if left:  # complete but too short: a retry would return the same
+        if remaining:  # complete but too short: a retry would return the same
             raise BlobCorrupt(digest=descriptor.digest)
 
 
-def _parse_range(response: aiohttp.ClientResponse) -> tuple[int, int | None]:
+def _parse_content_range(response: aiohttp.ClientResponse) -> tuple[int, int | None]:
     """Return the offset of a response's first byte, and the total length if it is known."""
     match = _CONTENT_RANGE.match(response.headers.get("Content-Range", ""))
     if response.status != 206 or match is None:  # the server ignored Range

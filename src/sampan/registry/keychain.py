@@ -25,7 +25,7 @@ class Credentials(msgspec.Struct, frozen=True):
     server_address: str = ""
 
     @property
-    def anonymous(self) -> bool:
+    def is_anonymous(self) -> bool:
         return not (self.username or self.identity_token or self.registry_token)
 
     def __repr__(self) -> str:  # keeps secrets out of logs
@@ -44,41 +44,43 @@ class _AuthConfig(msgspec.Struct, frozen=True):
     registrytoken: str | None = None
 
 
-def from_header(value: str | None) -> Credentials:
+def parse_auth_header(value: str | None) -> Credentials:
     """Decode `X-Registry-Auth`; anonymous when there is none or it can't be read."""
     try:
-        return from_auth_config(msgspec.json.decode(_decode_base64(value or ""), type=_AuthConfig))
+        return convert_auth_config(
+            msgspec.json.decode(_decode_base64(value or ""), type=_AuthConfig)
+        )
     except (ValueError, msgspec.MsgspecError):
         return ANONYMOUS
 
 
-def from_config_header(value: str | None) -> dict[str, Credentials]:
+def parse_config_header(value: str | None) -> dict[str, Credentials]:
     """Decode `X-Registry-Config` (build) into credentials by host; {} if it is invalid."""
     try:
         decoded = msgspec.json.decode(_decode_base64(value or ""), type=dict[str, _AuthConfig])
     except (ValueError, msgspec.MsgspecError):
         return {}
-    return {parse_server(server): from_auth_config(config) for server, config in decoded.items()}
+    return {parse_server(server): convert_auth_config(config) for server, config in decoded.items()}
 
 
 class _ConfigFile(msgspec.Struct, frozen=True):
     auths: dict[str, _AuthConfig] = {}
 
 
-def from_config_file(data: bytes) -> dict[str, Credentials]:
+def parse_config_file(data: bytes) -> dict[str, Credentials]:
     """Parse a client's config.json into credentials by registry. Raises ValueError."""
     decoded = msgspec.json.decode(data, type=_ConfigFile)
     return {
-        parse_server(server): from_auth_config(entry) for server, entry in decoded.auths.items()
+        parse_server(server): convert_auth_config(entry) for server, entry in decoded.auths.items()
     }
 
 
-def for_domain(keychain: Mapping[str, Credentials], domain: str) -> Credentials:
+def select_credentials(keychain: Mapping[str, Credentials], domain: str) -> Credentials:
     """Return the credentials for a registry; anonymous ones if there are none."""
     return keychain.get(domain, ANONYMOUS)
 
 
-def from_auth_config(config: Any) -> Credentials:
+def convert_auth_config(config: Any) -> Credentials:
     """Convert an object with Docker's AuthConfig fields. Raises ValueError for a bad `auth`."""
     username = config.username or ""
     password = config.password or ""

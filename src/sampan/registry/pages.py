@@ -11,13 +11,13 @@ from urllib.parse import urlencode
 import msgspec
 
 from sampan.errors import DataLoss
-from sampan.registry.client import MIRROR_FAILURES, Repository
-from sampan.registry.failures import ErrorAnswer
-from sampan.registry.transport import read_capped
+from sampan.registry.client import MIRROR_ERRORS, Repository
+from sampan.registry.failures import ErrorResponse
+from sampan.registry.transport import read_limited
 
-PAGE_ENTRIES = 1000
-MOST_PAGES = 10_000
-MOST_BYTES = 128 << 20  # total of all pages
+PAGE_SIZE = 1000
+MAX_PAGES = 10_000
+MAX_LIST_BYTES = 128 << 20  # total of all pages
 
 
 class ListPage(msgspec.Struct, frozen=True):
@@ -28,7 +28,7 @@ class ListPage(msgspec.Struct, frozen=True):
     etag: str
 
 
-class _Tags(msgspec.Struct, frozen=True):
+class _TagList(msgspec.Struct, frozen=True):
     tags: list[str] | None = None
 
 
@@ -37,7 +37,7 @@ async def read_pages(
     path: str,
     *,
     scopes: Sequence[str] = (),
-    known: Mapping[str, ListPage] | None = None,
+    cached_pages: Mapping[str, ListPage] | None = None,
 ) -> AsyncIterator[tuple[str, ListPage]]:
     """Yield (URL, page) for each page; `cached_pages`, by URL, are revalidated by ETag.
 
@@ -45,34 +45,34 @@ async def read_pages(
     InvalidArgument beyond MAX_LIST_BYTES.
     """
     url = repository.build_url(path)
-    left_bytes = MOST_BYTES
+    remaining_bytes = MAX_LIST_BYTES
     seen = set[str]()
     while url:
-        if url in seen or len(seen) == MOST_PAGES:
+        if url in seen or len(seen) == MAX_PAGES:
             raise DataLoss(
                 f"the list at {repository.build_url(path)} is still incomplete after {len(seen)} pages"
             )
         seen.add(url)
-        page = known.get(url) if known else None
+        page = cached_pages.get(url) if cached_pages else None
         headers = {"If-None-Match": page.etag} if page else {}
         async with repository.request(
             "GET", url, headers=headers, expect=(200, 304) if page else (200,), scopes=scopes
         ) as response:
             if page is None or response.status == 200:
-                body = await read_capped(response, left_bytes)
+                body = await read_limited(response, remaining_bytes)
                 page = ListPage(body, "", response.headers.get("ETag", ""))
             if link := response.links.get("next"):
                 page = ListPage(page.body, str(link["url"]), page.etag)
         yield url, page
         url = page.following
-        left_bytes = left_bytes - len(page.body)
+        remaining_bytes = remaining_bytes - len(page.body)
 
 
 async def list_tags(
     sources: AsyncIterator[Repository],
     *,
-    known: Mapping[str, ListPage] | None = None,
-    note: Callable[[str, ListPage], None] = lambda *_: None,
+    cached_pages: Mapping[str, ListPage] | None = None,
+    on_page: Callable[[str, ListPage], None] = lambda *_: None,
 ) -> list[str]:
     """Return a repository's tags, calling `on_page` per page. Raises as `read_pages` does.
 
@@ -83,43 +83,43 @@ async def list_tags(
     try:
         async for repository in sources:
             if not repository.endpoint.mirror:
-                return await _read_tags(repository, known, note)
+                return await _read_tags(repository, cached_pages, on_page)
             mirrors.append(repository)
-    except MIRROR_FAILURES as error:
-        is_busy = isinstance(error, ErrorAnswer) and (error.status == 429 or error.status >= 500)
+    except MIRROR_ERRORS as error:
+        is_busy = isinstance(error, ErrorResponse) and (error.status == 429 or error.status >= 500)
         for mirror in () if is_busy else mirrors:
-            with suppress(*MIRROR_FAILURES):
-                return await _read_tags(mirror, known, note)
+            with suppress(*MIRROR_ERRORS):
+                return await _read_tags(mirror, cached_pages, on_page)
         raise
     raise AssertionError("a domain without endpoints")
 
 
 async def _read_tags(
     repository: Repository,
-    known: Mapping[str, ListPage] | None,
-    note: Callable[[str, ListPage], None],
+    cached_pages: Mapping[str, ListPage] | None,
+    on_page: Callable[[str, ListPage], None],
 ) -> list[str]:
     """Read all pages of tags. After a full page without a next link, continue with `last`."""
     seen_tags: dict[str, None] = {}
-    query = urlencode({"n": PAGE_ENTRIES})
-    for _ in range(MOST_PAGES):
-        before = len(seen_tags)
+    query = urlencode({"n": PAGE_SIZE})
+    for _ in range(MAX_PAGES):
+        previous_count = len(seen_tags)
         tags = list[str]()
         try:
             path = f"tags/list?{query}".removesuffix("?")
-            async for url, page in read_pages(repository, path, known=known):
-                tags = msgspec.json.decode(page.body, type=_Tags).tags or []
+            async for url, page in read_pages(repository, path, cached_pages=cached_pages):
+                tags = msgspec.json.decode(page.body, type=_TagList).tags or []
                 seen_tags |= dict.fromkeys(tags)
-                note(url, page)
+                on_page(url, page)
         except msgspec.MsgspecError as error:
             host = repository.endpoint.host
             raise DataLoss(f"{host} sent an invalid list of tags: {error}") from error
-        except ErrorAnswer as error:
+        except ErrorResponse as error:
             if error.status not in {400, 405} or not query:
                 raise
             query = ""  # the registry has a lower page limit, or doesn't support `last`
             continue
-        if len(tags) != PAGE_ENTRIES or len(seen_tags) == before or not query:
+        if len(tags) != PAGE_SIZE or len(seen_tags) == previous_count or not query:
             return list(seen_tags)
-        query = urlencode({"n": PAGE_ENTRIES, "last": tags[-1]})
-    raise DataLoss(f"the list of tags is still incomplete after {MOST_PAGES} pages")
+        query = urlencode({"n": PAGE_SIZE, "last": tags[-1]})
+    raise DataLoss(f"the list of tags is still incomplete after {MAX_PAGES} pages")

@@ -16,17 +16,22 @@ import aiohttp
 from sampan.errors import Internal
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci.digest import Digest
-from sampan.registry.auth import repository_scope
-from sampan.registry.client import PULL, Repository, is_missing
-from sampan.registry.failures import ErrorAnswer, Unreachable, is_transfer_retryable, pause
-from sampan.registry.resolver import ACCEPT
+from sampan.registry.auth import format_repository_scope
+from sampan.registry.client import PULL_ACTIONS, Repository, is_missing
+from sampan.registry.failures import (
+    ErrorResponse,
+    Unreachable,
+    is_transfer_retryable,
+    sleep_backoff,
+)
+from sampan.registry.resolver import ACCEPT_HEADER
 from sampan.registry.transport import resolve_location
 
 CHUNK_BYTES = 256 * 1024
-_DONE = (200, 201, 202, 204)  # registries differ: ECR answers a PATCH with 201
+_SUCCESS_STATUSES = (200, 201, 202, 204)  # registries differ: ECR answers a PATCH with 201
 
-Chunks = Callable[[], AsyncGenerator[bytes, None]]
-LateDigest = Digest | Callable[[], Digest]
+ChunkSource = Callable[[], AsyncGenerator[bytes, None]]
+LazyDigest = Digest | Callable[[], Digest]
 Progress = Callable[[int], None]  # bytes sent so far
 
 
@@ -46,13 +51,13 @@ class BlobPusher:
         return await self._exists(f"blobs/{digest}", {})
 
     async def has_manifest(self, digest: Digest) -> bool:
-        return await self._exists(f"manifests/{digest}", ACCEPT)
+        return await self._exists(f"manifests/{digest}", ACCEPT_HEADER)
 
     async def _exists(self, path: str, headers: dict[str, str]) -> bool:
         try:
             async with self._repository.request("HEAD", path, headers=headers):
                 return True
-        except ErrorAnswer as error:
+        except ErrorResponse as error:
             # Artifactory returns 403 for missing content, and some registries don't support HEAD.
             # If access is really denied, the upload reports why; a HEAD response has no body.
             if is_missing(error) or error.status in {403, 405}:
@@ -68,37 +73,37 @@ class BlobPusher:
                 f"blobs/uploads/?{query}",
                 headers={"Content-Length": "0"},
                 expect=(201, 202),
-                scopes=(repository_scope(source, PULL),),
+                scopes=(format_repository_scope(source, PULL_ACTIONS),),
                 retry=False,
             ) as response:
                 if response.status == 201:
                     return True
                 location = _read_location(response)
-        except (ErrorAnswer, Unreachable):
+        except (ErrorResponse, Unreachable):
             return False  # no access to the source, or broken mounts: upload instead
-        await self._cancel(location)
+        await self._cancel_session(location)
         return False
 
     async def upload(
-        self, digest: Digest, size_bytes: int, source: Callable[[], BinaryIO], progress: Progress
+        self, digest: Digest, size_bytes: int, open_blob: Callable[[], BinaryIO], progress: Progress
     ) -> None:
-        """Send a blob. Raises ErrorAnswer, Unreachable after the last attempt."""
+        """Send a blob. Raises ErrorResponse, Unreachable after the last attempt."""
 
         async def chunks() -> AsyncGenerator[bytes, None]:
             with ExitStack() as stack:  # closes the file even if the open is cancelled
-                file = await self._workers.run(lambda: stack.enter_context(source()))
+                file = await self._workers.run(lambda: stack.enter_context(open_blob()))
                 while chunk := await self._workers.run(file.read, CHUNK_BYTES):
                     yield chunk
 
         await self.upload_stream(digest, size_bytes, chunks, progress)
 
     async def upload_stream(
-        self, digest: LateDigest, size_bytes: int | None, chunks: Chunks, progress: Progress
+        self, digest: LazyDigest, size_bytes: int | None, chunks: ChunkSource, progress: Progress
     ) -> None:
         """Upload a blob with retries; `chunks` is called again for each attempt.
 
         For a blob that is generated while uploading, pass no size, and a function as `digest`.
-        Raises ErrorAnswer, Unreachable.
+        Raises ErrorResponse, Unreachable.
         """
         attempts = self._repository.max_attempts
         for attempt in range(1, attempts):
@@ -106,11 +111,11 @@ class BlobPusher:
                 await self._upload_once(digest, size_bytes, chunks, progress)
                 return
             except Unreachable:
-                await pause(attempt)
-            except ErrorAnswer as error:
+                await sleep_backoff(attempt)
+            except ErrorResponse as error:
                 if not is_transfer_retryable(error):
                     raise
-                await pause(attempt, error)
+                await sleep_backoff(attempt, error)
         await self._upload_once(digest, size_bytes, chunks, progress)
 
     async def put_manifest(self, target: str, data: bytes, media_type: str) -> None:
@@ -120,28 +125,28 @@ class BlobPusher:
             f"manifests/{target}",
             headers={"Content-Type": media_type},
             body=data,
-            expect=_DONE,
+            expect=_SUCCESS_STATUSES,
         ):
             pass
 
     async def _upload_once(
-        self, digest: LateDigest, size_bytes: int | None, chunks: Chunks, progress: Progress
+        self, digest: LazyDigest, size_bytes: int | None, chunks: ChunkSource, progress: Progress
     ) -> None:
         """Upload the blob in one session; delete the session on failure or cancellation."""
         location = await self._open_session()
-        failures: list[Exception] = []  # aiohttp would report them as connection errors
+        source_errors: list[Exception] = []  # aiohttp would report them as connection errors
 
         async def body() -> AsyncIterator[bytes]:
             yield b""  # sends the headers now: a proxy may close a connection that stays idle
-            sent = 0
+            sent_bytes = 0
             try:
                 async with aclosing(chunks()) as source:
                     async for chunk in source:
                         yield chunk
-                        sent += len(chunk)
-                        progress(sent)
+                        sent_bytes += len(chunk)
+                        progress(sent_bytes)
             except Exception as error:
-                failures.append(error)
+                source_errors.append(error)
                 raise
 
         headers = {"Content-Type": "application/octet-stream"}
@@ -153,25 +158,29 @@ class BlobPusher:
                 location,
                 headers=headers,
                 body=b"" if size_bytes == 0 else body,
-                expect=_DONE,
+                expect=_SUCCESS_STATUSES,
                 retry=False,
             ) as response:
                 location = _read_location(response)
-            await self._finish(location, digest() if callable(digest) else digest)
+            await self._complete_session(location, digest() if callable(digest) else digest)
         except BaseException as error:
-            await self._cancel(location)
-            if failures and size_bytes is None and isinstance(error, Unreachable):
-                raise failures[0] from None
+            await self._cancel_session(location)
+            if source_errors and size_bytes is None and isinstance(error, Unreachable):
+                raise source_errors[0] from None
             raise
 
     async def _open_session(self) -> str:
         """Start a blob upload, and return its URL."""
         async with self._repository.request(
-            "POST", "blobs/uploads/", headers={"Content-Length": "0"}, expect=_DONE, retry=False
+            "POST",
+            "blobs/uploads/",
+            headers={"Content-Length": "0"},
+            expect=_SUCCESS_STATUSES,
+            retry=False,
         ) as response:
             return _read_location(response)
 
-    async def _finish(self, location: str, digest: Digest) -> None:
+    async def _complete_session(self, location: str, digest: Digest) -> None:
         """Complete the upload session with the blob's digest."""
         separator = "&" if "?" in location else "?"
         async with self._repository.request(
@@ -183,9 +192,9 @@ class BlobPusher:
         ):
             pass
 
-    async def _cancel(self, location: str) -> None:
+    async def _cancel_session(self, location: str) -> None:
         """Delete an upload session, ignoring failures: registries expire stale sessions."""
-        with suppress(ErrorAnswer, Unreachable):
+        with suppress(ErrorResponse, Unreachable):
             async with self._repository.request(
                 "DELETE", location, expect=range(200, 500), retry=False
             ):

@@ -11,7 +11,7 @@ from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.manifest import Index, encode
 from sampan.registry.client import Repository, is_missing
-from sampan.registry.failures import ErrorAnswer
+from sampan.registry.failures import ErrorResponse
 from sampan.registry.pages import read_pages
 from sampan.registry.resolver import fetch_manifest
 
@@ -27,33 +27,33 @@ class _Page(msgspec.Struct, frozen=True):
     manifests: tuple[Descriptor, ...]
 
 
-def name_listing(digest: str) -> str:
+def format_fallback_tag(digest: str) -> str:
     """Return the fallback tag of the index that lists the digest's referrers."""
     algorithm, _, encoded = digest.partition(":")
     return f"{algorithm[:32]}-{encoded[:64]}"
 
 
 async def list_referrers(repository: Repository, digest: str) -> Referrers:
-    """Return a manifest's referrers, by the API or the fallback tag. Raises ErrorAnswer."""
+    """Return a manifest's referrers, by the API or the fallback tag. Raises ErrorResponse."""
     referrers: tuple[Descriptor, ...] = ()
     try:
         async for _, page in read_pages(repository, f"referrers/{digest}"):
             referrers += msgspec.json.decode(page.body, type=_Page).manifests
-    except ErrorAnswer as error:
+    except ErrorResponse as error:
         if error.status >= 500 and error.status != 501:
             raise
-        return Referrers(await _read_listing(repository, digest), by_tag=True)
+        return Referrers(await _read_fallback_index(repository, digest), by_tag=True)
     except msgspec.MsgspecError:  # some servers respond to any path with an HTML page
-        return Referrers(await _read_listing(repository, digest), by_tag=True)
+        return Referrers(await _read_fallback_index(repository, digest), by_tag=True)
     return Referrers(referrers)
 
 
-async def _read_listing(repository: Repository, digest: str) -> tuple[Descriptor, ...]:
+async def _read_fallback_index(repository: Repository, digest: str) -> tuple[Descriptor, ...]:
     """Return the referrers of `digest` from the index under its fallback tag, if any."""
     try:
-        listing = await fetch_manifest(repository, name_listing(digest))
-        return msgspec.json.decode(listing.data, type=_Page).manifests
-    except ErrorAnswer as error:
+        index_blob = await fetch_manifest(repository, format_fallback_tag(digest))
+        return msgspec.json.decode(index_blob.data, type=_Page).manifests
+    except ErrorResponse as error:
         if is_missing(error):
             return ()
         raise
@@ -65,15 +65,15 @@ async def add_referrers(
     repository: Repository, digest: str, entries: tuple[Descriptor, ...]
 ) -> None:
     """Add the entries to the fallback tag's index, unless the registry has the referrers API."""
-    there = await list_referrers(repository, digest)
-    known = {entry.digest for entry in there.entries}
-    missing = tuple(entry for entry in entries if entry.digest not in known)
-    if not (missing and there.by_tag):
+    existing = await list_referrers(repository, digest)
+    existing_digests = {entry.digest for entry in existing.entries}
+    missing = tuple(entry for entry in entries if entry.digest not in existing_digests)
+    if not (missing and existing.by_tag):
         return
-    index = Index(mediaType=mediatypes.OCI_INDEX, manifests=there.entries + missing)
+    index = Index(mediaType=mediatypes.OCI_INDEX, manifests=existing.entries + missing)
     async with repository.request(
         "PUT",
-        f"manifests/{name_listing(digest)}",
+        f"manifests/{format_fallback_tag(digest)}",
         headers={"Content-Type": mediatypes.OCI_INDEX},
         body=encode(index),
         expect=(200, 201, 202),

@@ -21,30 +21,30 @@ from sampan.oci.digest import Digest, InvalidDigest, parse_digest, sha256_of
 from sampan.oci.manifest import Index, Manifest, parse_manifest
 from sampan.oci.platform import host_platform, select_manifest
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
-from sampan.registry.client import MIRROR_FAILURES, PULL, Repository, is_missing
-from sampan.registry.failures import ErrorAnswer, Unreachable
+from sampan.registry.client import MIRROR_ERRORS, PULL_ACTIONS, Repository, is_missing
+from sampan.registry.failures import ErrorResponse, Unreachable
 from sampan.registry.keychain import Credentials
 from sampan.registry.pages import list_tags
-from sampan.registry.transport import read_capped
+from sampan.registry.transport import read_limited
 
 MAX_MANIFEST_BYTES = 4 << 20  # registries commonly refuse larger ones
-ACCEPT = {"Accept": ", ".join(mediatypes.ACCEPTED)}
+ACCEPT_HEADER = {"Accept": ", ".join(mediatypes.ACCEPTED)}
 
 
 class ManifestMissing(NotFound):
-    def __init__(self, *, reference: Reference, error: ErrorAnswer) -> None:
+    def __init__(self, *, reference: Reference, error: ErrorResponse) -> None:
         super().__init__(f"manifest for {reference.familiar} not found: {error.message}")
 
 
 class RepositoryMissing(NotFound):
-    def __init__(self, *, reference: Reference, error: ErrorAnswer) -> None:
+    def __init__(self, *, reference: Reference, error: ErrorResponse) -> None:
         super().__init__(f"repository {reference.familiar_name} not found: {error.message}")
 
 
 class PullDenied(NotFound):
     """Access was denied. A NotFound, since private and missing repositories look the same."""
 
-    def __init__(self, *, reference: Reference, error: ErrorAnswer) -> None:
+    def __init__(self, *, reference: Reference, error: ErrorResponse) -> None:
         super().__init__(
             f"pull access denied for {reference.familiar_name}, repository does not exist or may "
             f"require 'docker login': {error.message}"
@@ -73,7 +73,7 @@ class ResolvedManifest(msgspec.Struct, frozen=True):
     manifest: Manifest
 
 
-FindStored = Callable[[Digest], Awaitable[ManifestBlob | None]]
+StoredManifestLookup = Callable[[Digest], Awaitable[ManifestBlob | None]]
 
 
 class RepositorySources(Protocol):
@@ -85,7 +85,7 @@ class RepositorySources(Protocol):
         credentials: Credentials,
         *,
         actions: str,
-        without: Collection[str] = (),
+        skip_mirrors: Collection[str] = (),
     ) -> AsyncIterator[Repository]: ...
 
 
@@ -99,8 +99,8 @@ class ManifestResolver:
         *,
         credentials: Credentials,
         platform: Platform | None = None,
-        without: Collection[str] = (),
-        stored: FindStored | None = None,
+        skip_mirrors: Collection[str] = (),
+        find_stored: StoredManifestLookup | None = None,
     ) -> ResolvedManifest:
         """Fetch a reference's manifest for a platform, by default the host's.
 
@@ -108,25 +108,25 @@ class ManifestResolver:
         manifests. Raises NotFound, Unreachable, ErrorResponse, and Unsupported for an artifact that
         isn't an image.
         """
-        failed = set(without)
+        failed = set(skip_mirrors)
         while True:
-            repository, top = await self.top(
-                reference, credentials=credentials, without=failed, stored=stored
+            repository, root = await self.fetch_root(
+                reference, credentials=credentials, skip_mirrors=failed, find_stored=find_stored
             )
             try:
-                return await _select(reference, repository, top, platform, stored)
-            except MIRROR_FAILURES:
+                return await _select_manifest(reference, repository, root, platform, find_stored)
+            except MIRROR_ERRORS:
                 if not repository.endpoint.mirror:
                     raise
                 failed.add(repository.endpoint.base)
 
-    async def top(
+    async def fetch_root(
         self,
         reference: Reference,
         *,
         credentials: Credentials,
-        without: Collection[str] = (),
-        stored: FindStored | None = None,
+        skip_mirrors: Collection[str] = (),
+        find_stored: StoredManifestLookup | None = None,
     ) -> tuple[Repository, ManifestBlob]:
         """Fetch the manifest or index that a reference names, with its repository.
 
@@ -135,94 +135,102 @@ class ManifestResolver:
         target = reference.digest or reference.tag or "latest"
         failure: Exception | None = None
         candidates = self._registries.iter_repositories(
-            reference, credentials, actions=PULL, without=without
+            reference, credentials, actions=PULL_ACTIONS, skip_mirrors=skip_mirrors
         )
         async for repository in candidates:
             try:
-                digest = stored and await ask_digest(repository, target)
-                here = await stored(digest) if stored and digest else None
-                return repository, here or await fetch_manifest(repository, target)
-            except MIRROR_FAILURES as error:
+                digest = find_stored and await head_manifest(repository, target)
+                local = await find_stored(digest) if find_stored and digest else None
+                return repository, local or await fetch_manifest(repository, target)
+            except MIRROR_ERRORS as error:
                 failure = error
                 if not repository.endpoint.mirror:
                     break
-        if isinstance(failure, ErrorAnswer):
-            raise translate(failure, reference) from failure
+        if isinstance(failure, ErrorResponse):
+            raise translate_registry_error(failure, reference) from failure
         if failure is None:
             raise Unreachable(method="GET", url=reference.familiar, reason="no source is left")
         raise failure
 
-    async def index(
+    async def fetch_platforms(
         self, reference: Reference, *, credentials: Credentials
     ) -> tuple[Descriptor, list[Platform]]:
         """Return the descriptor that a reference names, and the platforms that it offers."""
-        repository, top = await self.top(reference, credentials=credentials)
-        document = _parse(top)
+        repository, root = await self.fetch_root(reference, credentials=credentials)
+        document = _parse_blob(root)
         if isinstance(document, Index):
             platforms = [entry.platform for entry in document.manifests if entry.platform]
-            return top.descriptor, platforms
-        config = await fetch_small(repository, document.config)
+            return root.descriptor, platforms
+        config = await fetch_small_blob(repository, document.config)
         try:
-            return top.descriptor, [msgspec.json.decode(config, type=Platform)]
+            return root.descriptor, [msgspec.json.decode(config, type=Platform)]
         except msgspec.MsgspecError:
-            return top.descriptor, []
+            return root.descriptor, []
 
-    async def tags(self, reference: Reference, *, credentials: Credentials) -> list[str]:
+    async def list_tags(self, reference: Reference, *, credentials: Credentials) -> list[str]:
         """Return all tags of a repository, sorted."""
-        sources = self._registries.iter_repositories(reference, credentials, actions=PULL)
+        sources = self._registries.iter_repositories(reference, credentials, actions=PULL_ACTIONS)
         try:
             return sorted(await list_tags(sources))  # older registries don't sort
-        except ErrorAnswer as error:
-            raise translate(error, reference) from error
+        except ErrorResponse as error:
+            raise translate_registry_error(error, reference) from error
 
 
-async def _select(
+async def _select_manifest(
     reference: Reference,
     repository: Repository,
-    top: ManifestBlob,
+    root: ManifestBlob,
     platform: Platform | None,
-    stored: FindStored | None,
+    find_stored: StoredManifestLookup | None,
 ) -> ResolvedManifest:
-    """Follow indexes from `top` down to the image manifest for the platform, or the host's."""
-    document = _parse(top)
-    blob = top
+    """Follow indexes from `root` down to the image manifest for the platform, or the host's."""
+    document = _parse_blob(root)
+    blob = root
     while isinstance(document, Index):  # an index of indexes is legal; digests can't loop
         entry = select_manifest(document, platform or host_platform())
-        if stored and (here := await stored(entry.digest)) and len(here.data) == entry.size:
-            blob = ManifestBlob(replace(here.descriptor, platform=entry.platform), here.data)
+        if (
+            find_stored
+            and (local := await find_stored(entry.digest))
+            and len(local.data) == entry.size
+        ):
+            blob = ManifestBlob(replace(local.descriptor, platform=entry.platform), local.data)
         else:
             blob = await fetch_manifest(repository, entry.digest, expected=entry)
-        document = _parse(blob)
-    if (kind := document.config.mediaType) not in mediatypes.CONFIGS | mediatypes.LEGACY_CONFIGS:
-        raise Unsupported(f"unsupported media type {kind}: it isn't a container image")
-    return ResolvedManifest(reference, repository, top, blob, document)
+        document = _parse_blob(blob)
+    if (
+        config_type := document.config.mediaType
+    ) not in mediatypes.CONFIGS | mediatypes.LEGACY_CONFIGS:
+        raise Unsupported(f"unsupported media type {config_type}: it isn't a container image")
+    return ResolvedManifest(reference, repository, root, blob, document)
 
 
-async def ask_digest(repository: Repository, target: str, *, insist: bool = False) -> Digest | None:
+async def head_manifest(
+    repository: Repository, target: str, *, strict: bool = False
+) -> Digest | None:
     """Resolve a tag or digest with HEAD; None if a GET is needed for the digest or error.
 
     Raises Unreachable and authorization errors. With `strict`, error statuses are retried and
     raised, except those that mean HEAD is unsupported.
     """
     path = f"manifests/{target}"
-    expect = (200, 405, 501) if insist else range(200, 600)
-    async with repository.request("HEAD", path, headers=ACCEPT, expect=expect) as response:
-        named = target if ":" in target else response.headers.get("Docker-Content-Digest", "")
-        return _try_parse_digest(named) if response.status == 200 else None
+    expect = (200, 405, 501) if strict else range(200, 600)
+    async with repository.request("HEAD", path, headers=ACCEPT_HEADER, expect=expect) as response:
+        digest = target if ":" in target else response.headers.get("Docker-Content-Digest", "")
+        return _try_parse_digest(digest) if response.status == 200 else None
 
 
 async def fetch_manifest(
     repository: Repository, target: str, *, expected: Descriptor | None = None
 ) -> ManifestBlob:
-    """Fetch a manifest by tag or digest, and verify it. Raises ErrorAnswer, ManifestCorrupt."""
-    async with repository.request("GET", f"manifests/{target}", headers=ACCEPT) as response:
-        data = await read_capped(response, MAX_MANIFEST_BYTES)
+    """Fetch a manifest by tag or digest, and verify it. Raises ErrorResponse, ManifestCorrupt."""
+    async with repository.request("GET", f"manifests/{target}", headers=ACCEPT_HEADER) as response:
+        data = await read_limited(response, MAX_MANIFEST_BYTES)
         media_type = response.headers.get("Content-Type", "").partition(";")[0].strip()
-        promised = response.headers.get("Docker-Content-Digest", "")
+        header_digest = response.headers.get("Docker-Content-Digest", "")
     digest = sha256_of(data)
-    wanted = target if ":" in target else _try_parse_digest(promised) or digest
-    if digest != wanted or (expected is not None and expected.size != len(data)):
-        raise ManifestCorrupt(digest=wanted)
+    expected_digest = target if ":" in target else _try_parse_digest(header_digest) or digest
+    if digest != expected_digest or (expected is not None and expected.size != len(data)):
+        raise ManifestCorrupt(digest=expected_digest)
     if media_type not in mediatypes.INDEXES | mediatypes.MANIFESTS | mediatypes.SCHEMA1:
         media_type = _read_media_type(data) or mediatypes.DOCKER_MANIFEST
     platform = expected.platform if expected else None
@@ -230,33 +238,33 @@ async def fetch_manifest(
     return ManifestBlob(descriptor, data)
 
 
-async def fetch_small(
+async def fetch_small_blob(
     repository: Repository, descriptor: Descriptor, *, limit: int = MAX_MANIFEST_BYTES
 ) -> bytes:
     """Fetch a blob into memory, and verify its digest.
 
-    Raises ErrorAnswer, Unreachable, DataLoss, or InvalidArgument if it exceeds `limit`.
+    Raises ErrorResponse, Unreachable, DataLoss, or InvalidArgument if it exceeds `limit`.
     """
     if descriptor.size > limit:
         raise InvalidArgument(f"blob {descriptor.digest} is too large: {descriptor.size} bytes")
     async with repository.request("GET", f"blobs/{descriptor.digest}") as response:
-        data = await read_capped(response, limit)
+        data = await read_limited(response, limit)
     if sha256_of(data) != descriptor.digest:
         raise DataLoss(f"image config verification failed for digest {descriptor.digest}")
     return data
 
 
-def translate(error: ErrorAnswer, reference: Reference) -> Exception:
+def translate_registry_error(error: ErrorResponse, reference: Reference) -> Exception:
     """Convert a registry error to Docker's error for this image; return others unchanged."""
     if reference.domain == DEFAULT_DOMAIN and error.status == 401:
         return PullDenied(reference=reference, error=error)
-    if error.status == 403 or error.has("DENIED"):
+    if error.status == 403 or error.has_code("DENIED"):
         return PullDenied(reference=reference, error=error)
-    if error.has("NAME_UNKNOWN"):
+    if error.has_code("NAME_UNKNOWN"):
         return RepositoryMissing(reference=reference, error=error)
     if is_missing(error):
-        named = reference if reference.digest is None else replace(reference, tag=None)
-        return ManifestMissing(reference=named, error=error)
+        reported = reference if reference.digest is None else replace(reference, tag=None)
+        return ManifestMissing(reference=reported, error=error)
     return error
 
 
@@ -277,5 +285,5 @@ def _read_media_type(data: bytes) -> str | None:
         return None
 
 
-def _parse(blob: ManifestBlob) -> Manifest | Index:
+def _parse_blob(blob: ManifestBlob) -> Manifest | Index:
     return parse_manifest(blob.data, blob.descriptor.mediaType, skip_unsupported=True)

@@ -26,9 +26,9 @@ from sampan.lib.web.proxies import Proxies, split_port
 HUB_DOMAIN = "docker.io"
 HUB_REGISTRY = "registry-1.docker.io"
 HUB_INDEX = "https://index.docker.io/v1/"
-LOOPBACK = ("127.0.0.0/8", "::1/128")
+LOOPBACK_NETWORKS = ("127.0.0.0/8", "::1/128")
 
-_HOST = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9.-]+)(:[0-9]{1,5})?")
+_HOST_PATTERN = re.compile(r"(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9.-]+)(:[0-9]{1,5})?")
 
 
 class RegistrySettings(Struct, frozen=True):
@@ -58,11 +58,11 @@ class RegistryEndpoint(Struct, frozen=True):
     mirror: bool = False
 
 
-def check(settings: RegistrySettings) -> None:
+def check_registry_settings(settings: RegistrySettings) -> None:
     """Raise InvalidArgument for an invalid mirror or registry name."""
     for mirror in (
         *settings.mirrors,
-        *(mirror for of in settings.mirrors_of.values() for mirror in of),
+        *(mirror for mirrors in settings.mirrors_of.values() for mirror in mirrors),
     ):
         check_mirror(mirror)
     for name in settings.mirrors_of:
@@ -87,7 +87,7 @@ def check_mirror(mirror: str) -> None:
 
 def check_host(name: str) -> None:
     """Raise InvalidArgument unless the name is HOST or HOST:PORT."""
-    if not _HOST.fullmatch(name):
+    if not _HOST_PATTERN.fullmatch(name):
         raise InvalidArgument(f'invalid registry "{name}": it must be HOST or HOST:PORT')
 
 
@@ -96,26 +96,26 @@ def is_insecure(settings: RegistrySettings, host: str) -> bool:
     name, _ = split_port(host)
     if name == "localhost" or host in settings.insecure or name in settings.insecure:
         return True
-    return is_within(name, (*LOOPBACK, *settings.insecure))
+    return is_in_networks(name, (*LOOPBACK_NETWORKS, *settings.insecure))
 
 
-def is_within(address: str, networks: Iterable[str]) -> bool:
+def is_in_networks(address: str, networks: Iterable[str]) -> bool:
     """Return whether a literal address lies in one of the networks; host names never match."""
     try:
         literal = ipaddress.ip_address(address)
     except ValueError:
         return False
-    return any(_holds(network, literal) for network in networks)
+    return any(_network_contains(network, literal) for network in networks)
 
 
-def registry_host(settings: RegistrySettings, domain: str) -> str:
+def get_registry_host(settings: RegistrySettings, domain: str) -> str:
     """Return the host that serves the images of `domain`."""
     return (settings.default or HUB_REGISTRY) if domain == HUB_DOMAIN else domain
 
 
-def mirrors_of(settings: RegistrySettings, domain: str) -> tuple[str, ...]:
-    own = settings.mirrors_of.get(domain, ())
-    return (*settings.mirrors, *own) if domain == HUB_DOMAIN else own
+def list_mirrors(settings: RegistrySettings, domain: str) -> tuple[str, ...]:
+    mirrors = settings.mirrors_of.get(domain, ())
+    return (*settings.mirrors, *mirrors) if domain == HUB_DOMAIN else mirrors
 
 
 def list_endpoints(
@@ -123,11 +123,11 @@ def list_endpoints(
 ) -> list[RegistryEndpoint]:
     """Return the URLs to try for a registry, in order; mirrors only for a `pull`."""
     endpoints = []
-    for mirror in mirrors_of(settings, domain) if pull else ():
+    for mirror in list_mirrors(settings, domain) if pull else ():
         host = urlsplit(mirror).netloc
         insecure = is_insecure(settings, host)
         endpoints.append(RegistryEndpoint(mirror.rstrip("/"), host, insecure, mirror=True))
-    host = registry_host(settings, domain)
+    host = get_registry_host(settings, domain)
     insecure = is_insecure(settings, host)
     endpoints.append(RegistryEndpoint(f"https://{host}", host, insecure))
     if insecure:
@@ -135,7 +135,7 @@ def list_endpoints(
     return endpoints
 
 
-def _holds(network: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+def _network_contains(network: str, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
     """Return whether the CIDR `network` contains the address; False if it is no network."""
     try:
         return address in ipaddress.ip_network(network, strict=False)

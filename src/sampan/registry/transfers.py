@@ -16,45 +16,45 @@ from sampan.lib.concurrency.workers import shield
 Result = TypeVar("Result")
 Progress = TypeVar("Progress")
 
-Watch = Callable[[Progress], None]
-Work = Callable[[Watch[Progress], AsyncExitStack], Awaitable[Result]]
+ProgressWatcher = Callable[[Progress], None]
+TransferFunction = Callable[[ProgressWatcher[Progress], AsyncExitStack], Awaitable[Result]]
 
 
 class SharedTransfer(Generic[Progress, Result]):
     """One transfer and its waiters; created only by `Transfers.join`."""
 
     def __init__(self) -> None:
-        self.held = AsyncExitStack()
-        self.users = 0
-        self._watchers: list[Watch[Progress]] = []
-        self._last: list[Progress] = []
+        self.resources = AsyncExitStack()
+        self.ref_count = 0
+        self._watchers: list[ProgressWatcher[Progress]] = []
+        self._last_progress: list[Progress] = []
         self._task: asyncio.Task[Result] | None = None
 
-    def start(self, work: Work[Progress, Result]) -> None:
+    def start(self, work: TransferFunction[Progress, Result]) -> None:
         async def run() -> Result:
-            return await work(self.publish, self.held)
+            return await work(self.publish, self.resources)
 
         self._task = asyncio.create_task(run())  # the last user awaits it in `stop`
 
     @property
-    def done(self) -> bool:
+    def is_done(self) -> bool:
         return self._task is not None and self._task.done()
 
     def publish(self, progress: Progress) -> None:
-        self._last = [progress]
+        self._last_progress = [progress]
         for watcher in self._watchers:
             watcher(progress)
 
-    def watch(self, watcher: Watch[Progress]) -> None:
+    def watch(self, watcher: ProgressWatcher[Progress]) -> None:
         """Subscribe to progress, and immediately replay the latest update."""
         self._watchers.append(watcher)
-        for progress in self._last:
+        for progress in self._last_progress:
             watcher(progress)
 
-    def unwatch(self, watcher: Watch[Progress]) -> None:
+    def unwatch(self, watcher: ProgressWatcher[Progress]) -> None:
         self._watchers.remove(watcher)
 
-    async def result(self) -> Result:
+    async def wait(self) -> Result:
         """Wait for the transfer's result; cancelling the wait doesn't cancel the transfer."""
         assert self._task is not None
         return await shield(self._task)
@@ -65,7 +65,7 @@ class SharedTransfer(Generic[Progress, Result]):
         self._task.cancel()
         with suppress(asyncio.CancelledError, Exception):  # waiters already got the error
             await self._task
-        await self.held.aclose()
+        await self.resources.aclose()
 
 
 class Transfers(Generic[Progress, Result]):
@@ -76,32 +76,32 @@ class Transfers(Generic[Progress, Result]):
 
     @asynccontextmanager
     async def join(
-        self, key: str, work: Work[Progress, Result], watcher: Watch[Progress]
+        self, key: str, work: TransferFunction[Progress, Result], watcher: ProgressWatcher[Progress]
     ) -> AsyncIterator[SharedTransfer[Progress, Result]]:
         """Start the transfer for `key`, or join the running one.
 
         The last caller to leave the block cancels the transfer and releases its resources.
         """
         transfer = self._active.get(key)
-        if transfer is None or transfer.done:
+        if transfer is None or transfer.is_done:
             transfer = SharedTransfer()
             transfer.start(work)
             self._active[key] = transfer
-        transfer.users += 1
+        transfer.ref_count += 1
         transfer.watch(watcher)
         try:
             yield transfer
         finally:
             transfer.unwatch(watcher)
-            transfer.users -= 1
-            if transfer.users == 0:
+            transfer.ref_count -= 1
+            if transfer.ref_count == 0:
                 if self._active.get(key) is transfer:
                     del self._active[key]
-                await _uninterrupted(transfer.stop())
+                await _run_uncancellable(transfer.stop())
             # otherwise the work continues for the remaining callers
 
 
-async def _uninterrupted(action: Awaitable[None]) -> None:
+async def _run_uncancellable(action: Awaitable[None]) -> None:
     """Run `action` to completion even if the caller is cancelled, then re-raise that."""
     task = asyncio.ensure_future(action)
     try:

@@ -25,23 +25,29 @@ from sampan.lib.tls import make_client_context
 from sampan.lib.web.bodies import AS_STORED, open_session, read_chunks
 from sampan.lib.web.download import MAX_REDIRECTS, REDIRECT_STATUSES, is_same_origin, parse_url
 from sampan.lib.web.proxies import split_port
-from sampan.registry.agent import format_agent
-from sampan.registry.failures import ErrorAnswer, ErrorItem, unreachable
-from sampan.registry.settings import LOOPBACK, RegistrySettings, is_insecure, is_within
+from sampan.registry.agent import format_user_agent
+from sampan.registry.failures import ErrorItem, ErrorResponse, make_unreachable
+from sampan.registry.settings import (
+    LOOPBACK_NETWORKS,
+    RegistrySettings,
+    is_in_networks,
+    is_insecure,
+)
 
-CONNECT_S = 30.0
-SILENCE_S = 60.0  # read timeout within a response, and the default before it
-CONNECTIONS = 64  # at the same time
-_KEEP_METHOD = frozenset({307, 308})  # other redirects are followed only for GET and HEAD
+CONNECT_TIMEOUT_S = 30.0
+READ_TIMEOUT_S = 60.0  # read timeout within a response, and the default before it
+MAX_CONNECTIONS_PER_HOST = 64  # at the same time
+# Other redirects are followed only for GET and HEAD.
+_METHOD_PRESERVING_REDIRECTS = frozenset({307, 308})
 
 # A replayable body: bytes, or a function that reopens the stream.
 Body = bytes | Callable[[], AsyncIterator[bytes]] | None
-_Tls = tuple[
+_CachedTlsContext = tuple[
     Mapping[Path, int], ssl.SSLContext | bool
 ]  # the certificate files' mtimes, and the context built from them
 
 
-class GuardedResolver(AbstractResolver):
+class PinningResolver(AbstractResolver):
     """A resolver that pins a host name to the insecure networks that exempted it from TLS.
 
     DNS records can change at any time, and must not send plain HTTP to other networks.
@@ -49,49 +55,49 @@ class GuardedResolver(AbstractResolver):
 
     def __init__(self) -> None:
         self._inner: AbstractResolver | None = None
-        self._networks: dict[str, Sequence[str]] = {}
+        self._pinned_networks: dict[str, Sequence[str]] = {}
 
-    async def trust(self, name: str, networks: Sequence[str]) -> bool:
+    async def try_pin(self, name: str, networks: Sequence[str]) -> bool:
         """Pin `name` to `networks` if it has an address there; return whether it has."""
         try:
-            addresses = await self._open().resolve(name, 0, socket.AF_UNSPEC)
+            addresses = await self._ensure_resolver().resolve(name, 0, socket.AF_UNSPEC)
         except OSError:
             return False
-        if not any(is_within(address["host"], networks) for address in addresses):
+        if not any(is_in_networks(address["host"], networks) for address in addresses):
             return False
-        self._networks[name] = tuple(networks)
+        self._pinned_networks[name] = tuple(networks)
         return True
 
-    def forget(self) -> None:
+    def clear_pins(self) -> None:
         """Drop all restrictions of host names to insecure networks."""
-        self._networks.clear()
+        self._pinned_networks.clear()
 
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
     ) -> list[ResolveResult]:
         """Resolve a host; for a pinned host, return only allowed addresses or raise OSError."""
-        addresses = await self._open().resolve(host, port, family)
-        networks = self._networks.get(host)
+        addresses = await self._ensure_resolver().resolve(host, port, family)
+        networks = self._pinned_networks.get(host)
         if networks is None:
             return addresses
-        inside = [address for address in addresses if is_within(address["host"], networks)]
-        if not inside:
+        allowed = [address for address in addresses if is_in_networks(address["host"], networks)]
+        if not allowed:
             raise OSError(None, f"{host} is no longer in a network listed in insecure-registries")
-        return inside
+        return allowed
 
     async def close(self) -> None:
         if self._inner is not None:
             await self._inner.close()
             self._inner = None
 
-    def _open(self) -> AbstractResolver:
+    def _ensure_resolver(self) -> AbstractResolver:
         """Return the system resolver, created lazily because it binds to the running loop."""
         if self._inner is None:
             self._inner = DefaultResolver()
         return self._inner
 
 
-class _Sending(Struct, frozen=True):
+class _Request(Struct, frozen=True):
     """A request that is resent for each redirect, without Authorization for other origins."""
 
     method: str
@@ -108,16 +114,16 @@ class Transport:
         self.settings = settings
         self._session: aiohttp.ClientSession | None = None
         self._connector: aiohttp.TCPConnector | None = None
-        self._resolver = GuardedResolver()
-        self._contexts: dict[tuple[str, ...], _Tls] = {}  # by host and files
+        self._resolver = PinningResolver()
+        self._tls_contexts: dict[tuple[str, ...], _CachedTlsContext] = {}  # by host and files
 
     def reconfigure(self, settings: RegistrySettings) -> None:
         """Use new settings for the next requests."""
         self.settings = settings
-        self._contexts.clear()
-        self._resolver.forget()
+        self._tls_contexts.clear()
+        self._resolver.clear_pins()
 
-    async def learn_insecure(self, host: str) -> bool:
+    async def detect_insecure(self, host: str) -> bool:
         """Mark a host as insecure if it resolves into an insecure network.
 
         Returns whether the settings changed, which is never the case behind a proxy. This costs a
@@ -128,11 +134,11 @@ class Transport:
         proxied = map(settings.proxies.find, (f"https://{host}/", f"http://{host}/"))
         if is_insecure(settings, host) or any(proxied):
             return False
-        if not await self._resolver.trust(name, (*LOOPBACK, *settings.insecure)):
+        if not await self._resolver.try_pin(name, (*LOOPBACK_NETWORKS, *settings.insecure)):
             return False
         if self._connector is not None:
             self._connector.clear_dns_cache()
-        self._contexts.clear()
+        self._tls_contexts.clear()
         self.settings = replace(settings, insecure=(*settings.insecure, host))
         return True
 
@@ -150,38 +156,46 @@ class Transport:
         *,
         headers: Mapping[str, str] | None = None,
         body: Body = None,
-        answer_s: float = SILENCE_S,
+        response_timeout_s: float = READ_TIMEOUT_S,
         registry: str = "",
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Send a request, following redirects, and yield the response with its body unread.
 
-        `answer_s` limits the wait for the response headers; SILENCE_S applies to the body. The
-        certificates of `registry`, or else of the URL's host, are also used for other hosts. Raises
-        Unreachable, or ErrorAnswer for too many redirects or a downgrade to plain HTTP.
+        `response_timeout_s` limits the wait for the response headers; READ_TIMEOUT_S applies to the
+        body. The certificates of `registry`, or else of the URL's host, are also used for other
+        hosts. Raises Unreachable, or ErrorResponse for too many redirects or a downgrade to plain
+        HTTP.
         """
         async with AsyncExitStack() as stack:
-            own = {"User-Agent": format_agent(), **(AS_STORED if method == "HEAD" else {})}
+            default_headers = {
+                "User-Agent": format_user_agent(),
+                **(AS_STORED if method == "HEAD" else {}),
+            }
             registry = registry or urlsplit(url).netloc
-            sending = _Sending(method, {**own, **(headers or {})}, body, answer_s, registry)
-            yield await self._follow(stack, url, sending)
+            request = _Request(
+                method, {**default_headers, **(headers or {})}, body, response_timeout_s, registry
+            )
+            yield await self._follow_redirects(stack, url, request)
 
-    async def _follow(
-        self, stack: AsyncExitStack, url: str, sending: "_Sending"
+    async def _follow_redirects(
+        self, stack: AsyncExitStack, url: str, request: "_Request"
     ) -> aiohttp.ClientResponse:
         """Send the request, following redirects; other origins get no token."""
-        followed = REDIRECT_STATUSES if sending.method in {"GET", "HEAD"} else _KEEP_METHOD
+        redirect_statuses = (
+            REDIRECT_STATUSES if request.method in {"GET", "HEAD"} else _METHOD_PRESERVING_REDIRECTS
+        )
         for _ in range(MAX_REDIRECTS):
-            response = await self._send(stack, url, sending)
+            response = await self._send(stack, url, request)
             location = response.headers.get("Location")
-            if response.status not in followed or location is None:
+            if response.status not in redirect_statuses or location is None:
                 return response
             target = resolve_location(url, location)
             self._check_downgrade(url, target)
             if not is_same_origin(URL(url), URL(target)):
-                sending.headers.pop("Authorization", None)
+                request.headers.pop("Authorization", None)
             response.release()
             url = target
-        raise ErrorAnswer(
+        raise ErrorResponse(
             status=response.status,
             items=(ErrorItem("", f"stopped after {MAX_REDIRECTS} redirects"),),
             reason="",
@@ -189,14 +203,14 @@ class Transport:
 
     def _check_downgrade(self, url: str, target: str) -> None:
         """Refuse a redirect from TLS to plain HTTP, except to insecure registries."""
-        if url.startswith("https://") and not self.may_use(target):
-            raise ErrorAnswer(
+        if url.startswith("https://") and not self.is_url_allowed(target):
+            raise ErrorResponse(
                 status=0,
                 items=(ErrorItem("", f"redirect to {target} refused: it isn't encrypted"),),
                 reason="",
             )
 
-    def may_use(self, url: str) -> bool:
+    def is_url_allowed(self, url: str) -> bool:
         """Return whether a URL uses TLS, or plain HTTP to an insecure registry."""
         parts = urlsplit(url)
         return parts.scheme == "https" or (
@@ -204,37 +218,37 @@ class Transport:
         )
 
     async def _send(
-        self, stack: AsyncExitStack, url: str, sending: "_Sending"
+        self, stack: AsyncExitStack, url: str, request: "_Request"
     ) -> aiohttp.ClientResponse:
         target = URL(url, encoded=True)
-        body = sending.body
+        body = request.body
         proxy = self.settings.proxies.find(url)
         try:
             response = await stack.enter_async_context(
-                self._open().request(
-                    sending.method,
+                self._ensure_session().request(
+                    request.method,
                     target,
-                    headers=sending.headers,
+                    headers=request.headers,
                     data=body() if callable(body) else body,
                     allow_redirects=False,
-                    ssl=self._choose_tls(target, proxy, sending.registry),
+                    ssl=self._choose_tls(target, proxy, request.registry),
                     proxy=proxy,
                     timeout=aiohttp.ClientTimeout(
-                        total=None, sock_connect=CONNECT_S, sock_read=sending.answer_s
+                        total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=request.answer_s
                     ),
                 )
             )
         except (aiohttp.ClientError, OSError, TimeoutError, UnicodeError) as error:
-            raise unreachable(sending.method, url, error) from error
-        _expect_body(response)
+            raise make_unreachable(request.method, url, error) from error
+        _set_body_timeout(response)
         return response
 
-    def _open(self) -> aiohttp.ClientSession:
+    def _ensure_session(self) -> aiohttp.ClientSession:
         """Return the HTTP session, creating it on first use."""
         if self._session is None:
             # No total limit, because stalled hosts would exhaust it.
             self._connector = aiohttp.TCPConnector(
-                limit=0, limit_per_host=CONNECTIONS, resolver=self._resolver
+                limit=0, limit_per_host=MAX_CONNECTIONS_PER_HOST, resolver=self._resolver
             )
             self._session = open_session(self._connector)
         return self._session
@@ -247,21 +261,24 @@ class Transport:
         files = _list_certificates(self.settings.certs_dir / host)
         if registry != host:
             files |= _list_certificates(self.settings.certs_dir / registry)
-        known = self._contexts.get(key := (host, *map(str, files)))
-        if known is None or known[0] != files:  # new certificates apply without a restart
-            known = self._contexts[key] = files, _context(self.settings, host, list(files))
-        return known[1]
+        cached = self._tls_contexts.get(key := (host, *map(str, files)))
+        if cached is None or cached[0] != files:  # new certificates apply without a restart
+            cached = self._tls_contexts[key] = (
+                files,
+                _build_tls_context(self.settings, host, list(files)),
+            )
+        return cached[1]
 
 
-def _expect_body(response: aiohttp.ClientResponse) -> None:
+def _set_body_timeout(response: aiohttp.ClientResponse) -> None:
     """Set the read timeout to READ_TIMEOUT_S once the response headers have arrived."""
     connection = response.connection  # None if the response is already complete
     if connection is not None and connection.protocol is not None:
-        connection.protocol.read_timeout = SILENCE_S
+        connection.protocol.read_timeout = READ_TIMEOUT_S
         connection.protocol.start_timeout()
 
 
-async def read_capped(response: aiohttp.ClientResponse, limit: int) -> bytes:
+async def read_limited(response: aiohttp.ClientResponse, limit: int) -> bytes:
     """Read and decode a whole response body.
 
     Raises InvalidArgument beyond `limit` bytes, and Unreachable.
@@ -275,27 +292,29 @@ async def read_capped(response: aiohttp.ClientResponse, limit: int) -> bytes:
             if size > limit:
                 raise InvalidArgument(f"the registry's response is larger than {limit} bytes")
     except (aiohttp.ClientError, OSError) as error:
-        raise unreachable(response.method, str(response.url), error) from error
+        raise make_unreachable(response.method, str(response.url), error) from error
     return b"".join(parts)
 
 
 def resolve_location(url: str, location: str) -> str:
     """Resolve a response's Location header against the request's `url`."""
     target = parse_url(url).join(parse_url(location))
-    if is_same_origin(target, own := parse_url(url)):  # keep our spelling, which certs.d uses
-        return f"{url.partition('/')[0]}//{own.raw_authority}{target.raw_path_qs}"
+    if is_same_origin(target, base := parse_url(url)):  # keep our spelling, which certs.d uses
+        return f"{url.partition('/')[0]}//{base.raw_authority}{target.raw_path_qs}"
     return str(target)
 
 
-def _list_certificates(folder: Path) -> dict[Path, int]:
+def _list_certificates(directory: Path) -> dict[Path, int]:
     """Return the files of a certs.d directory with their mtimes."""
     try:
-        return {path: path.stat().st_mtime_ns for path in sorted(folder.iterdir())}
+        return {path: path.stat().st_mtime_ns for path in sorted(directory.iterdir())}
     except (FileNotFoundError, NotADirectoryError):
         return {}
 
 
-def _context(settings: RegistrySettings, host: str, files: list[Path]) -> ssl.SSLContext | bool:
+def _build_tls_context(
+    settings: RegistrySettings, host: str, files: list[Path]
+) -> ssl.SSLContext | bool:
     """Build the host's TLS context from certificate `files`; False if the host is insecure."""
     if is_insecure(settings, host):
         return False

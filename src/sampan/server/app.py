@@ -29,7 +29,7 @@ from sampan.errors import SampanError, Unavailable
 from sampan.lib import features
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.spans import span
-from sampan.registry.agent import asking_for
+from sampan.registry.agent import use_client_agent
 from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
 from sampan.server.connection import ClientConnection, Hangups, NoResponse
 from sampan.server.errors import PageNotFound, convert_error, find_status, make_error_response
@@ -197,7 +197,7 @@ class ApiServer:
             with (
                 span(f"{request.method} {request.rel_url.raw_path}"),
                 caused_by_client(connection.find_cause),
-                asking_for(request.headers.get("User-Agent", "")),
+                use_client_agent(request.headers.get("User-Agent", "")),
             ):
                 response = await self._answer(request)
         except ConnectionError:

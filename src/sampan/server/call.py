@@ -137,11 +137,11 @@ class EngineCall(Struct, frozen=True):
 
     def credentials(self) -> Credentials:
         """Return the credentials in X-Registry-Auth; an unreadable header counts as anonymous."""
-        return keychain.from_header(self.request.headers.get("X-Registry-Auth"))
+        return keychain.parse_auth_header(self.request.headers.get("X-Registry-Auth"))
 
     def registry_keychain(self) -> dict[str, Credentials]:
         """Return the credentials in a build's X-Registry-Config, by registry domain."""
-        return keychain.from_config_header(self.request.headers.get("X-Registry-Config"))
+        return keychain.parse_config_header(self.request.headers.get("X-Registry-Config"))
 
     def platform(self) -> Platform | None:
         """Return the query's `platform`, given as `os/arch[/variant]` or (API 1.48) as JSON."""

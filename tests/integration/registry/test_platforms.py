@@ -12,7 +12,7 @@ from sampan.oci.manifest import Index, encode
 from sampan.oci.mediatypes import DOCKER_INDEX, DOCKER_MANIFEST, OCI_MANIFEST
 from sampan.oci.platform import host_platform, parse_platform
 from sampan.oci.reference import parse_reference
-from sampan.registry.client import PUSH
+from sampan.registry.client import PUSH_ACTIONS
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.pusher import BlobPusher
 from sampan.store.attestations import find_statements
@@ -38,7 +38,9 @@ async def test_an_index_gives_the_image_of_the_platform(registry, make_engine):
     unknown = Platform(os="unknown", architecture="unknown")
     attestation = replace(entries[0], mediaType=OCI_MANIFEST, platform=unknown)
     index = encode(Index(mediaType=DOCKER_INDEX, manifests=(attestation, *entries)))
-    repository = await engine.registries.repository(parse_reference(name), ANONYMOUS, actions=PUSH)
+    repository = await engine.registries.open_repository(
+        parse_reference(name), ANONYMOUS, actions=PUSH_ACTIONS
+    )
     await BlobPusher(repository, engine.workers).put_manifest("all", index, DOCKER_INDEX)
     await pulled(engine, name, "all")
     assert engine.images.resolve(f"{name}:all").id == ids["mine"]

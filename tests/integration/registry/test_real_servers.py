@@ -91,7 +91,7 @@ def front(request, fronts, site, monkeypatch):
         monkeypatch.delenv(name, raising=False)
     for name, value in front.environment.items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setattr("sampan.registry.failures.PAUSE_S", 0.001)
+    monkeypatch.setattr("sampan.registry.failures.INITIAL_BACKOFF_S", 0.001)
     site.status = 200
     site.posted = []
     return front

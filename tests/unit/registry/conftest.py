@@ -4,7 +4,7 @@ from functools import wraps
 import pytest
 
 from sampan.oci.reference import parse_reference
-from sampan.registry.client import PULL, Registries
+from sampan.registry.client import PULL_ACTIONS, Registries
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.settings import RegistrySettings
 from unit.registry.registry_double import RegistryDouble
@@ -12,7 +12,7 @@ from unit.registry.registry_double import RegistryDouble
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch):
-    monkeypatch.setattr("sampan.registry.failures.PAUSE_S", 0.0)
+    monkeypatch.setattr("sampan.registry.failures.INITIAL_BACKOFF_S", 0.0)
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def connect(start_double, make_registries):
     """
 
     async def open_repository(
-        handler, credentials=ANONYMOUS, actions=PULL, greeting=None, **settings
+        handler, credentials=ANONYMOUS, actions=PULL_ACTIONS, greeting=None, **settings
     ):
         async def answer(request):
             return greeting() if greeting and request.path == "/v2/" else await handler(request)
@@ -67,6 +67,6 @@ def connect(start_double, make_registries):
         server = await start_double(answer)
         reference = parse_reference(f"{server.host}/a/b:tag")
         registries = make_registries(RegistrySettings(**settings))
-        return await registries.repository(reference, credentials, actions=actions), server
+        return await registries.open_repository(reference, credentials, actions=actions), server
 
     return open_repository

@@ -5,7 +5,7 @@ from aiohttp import web
 
 from sampan.errors import InvalidArgument
 from sampan.registry.auth import Authorizer, Challenge, parse_challenges
-from sampan.registry.failures import ErrorAnswer, NoBasicCredentials
+from sampan.registry.failures import ErrorResponse, NoBasicCredentials
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.settings import RegistrySettings
 from sampan.registry.transport import Transport
@@ -55,7 +55,7 @@ def token_server(start_double):
 
 def get_header(authorizer, challenge, credentials=ANONYMOUS, **more):
     more |= {"scopes": ["repository:a:pull"], "request": ("GET", "http://reg/v2/x")}
-    return authorizer.header([challenge], credentials=credentials, **more)
+    return authorizer.build_header([challenge], credentials=credentials, **more)
 
 
 async def test_a_token_is_kept_until_it_expires_and_is_shared(authorizer, token_server):
@@ -97,9 +97,9 @@ async def test_refused_and_unreadable_tokens_are_errors(authorizer, token_server
     refusal = {"status": 401, "text": '{"details": "incorrect username or password"}'}
     refusal["content_type"] = "application/json"
     challenge, server = await token_server(in_turn(refusal, {"text": "not json"}))
-    with pytest.raises(ErrorAnswer, match="incorrect username or password"):
+    with pytest.raises(ErrorResponse, match="incorrect username or password"):
         await authorizer.fetch_token(challenge, [], Credentials("me", "x"))
-    with pytest.raises(ErrorAnswer, match="unable to decode token response"):
+    with pytest.raises(ErrorResponse, match="unable to decode token response"):
         await authorizer.fetch_token(challenge, [], ANONYMOUS)
     assert ["account=me" in path for _, path, _ in server.requests] == [True, False]
 
@@ -112,7 +112,7 @@ async def test_basic_without_credentials_says_so(authorizer):
 async def test_credentials_are_not_sent_in_the_open(authorizer):
     challenge = Challenge("bearer", {"realm": "http://token.example/t", "service": "s"})
     for credentials in (Credentials("me", "secret"), Credentials(identity_token="t")):
-        with pytest.raises(ErrorAnswer, match="isn't encrypted"):
+        with pytest.raises(ErrorResponse, match="isn't encrypted"):
             await authorizer.fetch_token(challenge, ["x"], credentials)
 
 

@@ -7,8 +7,13 @@ from aiohttp import web
 
 from sampan.oci.reference import parse_reference
 from sampan.registry import client, transport
-from sampan.registry.client import PULL, Discovered
-from sampan.registry.failures import ErrorAnswer, NoBasicCredentials, Unreachable, parse_retry_after
+from sampan.registry.client import PULL_ACTIONS, DiscoveryResult
+from sampan.registry.failures import (
+    ErrorResponse,
+    NoBasicCredentials,
+    Unreachable,
+    parse_retry_after,
+)
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.settings import RegistrySettings, is_insecure
 from sampan.registry.transport import Transport
@@ -58,7 +63,7 @@ async def test_who_has_to_wait_for_long_hears_it_at_once(connect, after, request
     handler = refuse(429, "TOOMANYREQUESTS", "pull rate limit", headers={"Retry-After": after})
 
     repository, server = await connect(handler, greeting=web.Response)
-    with pytest.raises(ErrorAnswer, match="toomanyrequests: pull rate limit"):
+    with pytest.raises(ErrorResponse, match="toomanyrequests: pull rate limit"):
         await ask(repository)
     assert len(server.requests) == 1 + requests
 
@@ -69,8 +74,8 @@ def test_a_date_in_retry_after_is_waited_for():
 
 
 async def test_a_registry_may_store_for_longer_than_it_may_be_silent(connect, monkeypatch):
-    monkeypatch.setattr(client, "SILENCE_S", 0.1)
-    monkeypatch.setattr(client, "_PATIENCE_S", {"PUT": 10.0})
+    monkeypatch.setattr(client, "READ_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(client, "_RESPONSE_TIMEOUTS_S", {"PUT": 10.0})
 
     async def handler(request):
         if request.path != "/v2/":
@@ -85,7 +90,7 @@ async def test_a_registry_may_store_for_longer_than_it_may_be_silent(connect, mo
 
 
 async def test_an_answer_that_stops_in_the_middle_is_given_up(connect, monkeypatch):
-    monkeypatch.setattr(transport, "SILENCE_S", 0.1)
+    monkeypatch.setattr(transport, "READ_TIMEOUT_S", 0.1)
 
     async def handler(request):
         response = web.StreamResponse(headers={"Content-Length": "10"})
@@ -113,7 +118,9 @@ async def test_a_registry_that_wants_no_password_now_is_asked_anew(make_registri
     reference = parse_reference(f"{server.host}/a/b")
 
     async def pull(credentials=ANONYMOUS):
-        return await ask(await registries.repository(reference, credentials, actions=PULL))
+        return await ask(
+            await registries.open_repository(reference, credentials, actions=PULL_ACTIONS)
+        )
 
     assert await pull(Credentials("me", "secret")) == b"in"
     with pytest.raises(NoBasicCredentials):
@@ -122,26 +129,26 @@ async def test_a_registry_that_wants_no_password_now_is_asked_anew(make_registri
     assert await pull() == b"in"
     # the token server that it had is gone, too
     wanted.append(f'Bearer realm="http://{server.host}/nowhere"')
-    with pytest.raises(ErrorAnswer):
+    with pytest.raises(ErrorResponse):
         await pull()
     wanted.clear()
     assert await pull() == b"in"
     # and several requests at once find that out together, as a push begins
     wanted.append("Basic realm=r")
-    registries._discovered.clear()
+    registries._discovery_cache.clear()
     with pytest.raises(NoBasicCredentials):
         await pull()
     wanted.clear()
-    repository = await registries.repository(reference, ANONYMOUS, actions=PULL)
+    repository = await registries.open_repository(reference, ANONYMOUS, actions=PULL_ACTIONS)
     assert await asyncio.gather(*(ask(repository) for _ in range(4))) == [b"in"] * 4
 
 
 async def test_a_registry_that_has_given_up_tls_is_found(make_registries, start_double):
     server = await start_double(always(text="in"))
     registries = make_registries(RegistrySettings())
-    registries._discovered[f"https://{server.host}"] = Discovered((), float("inf"))
+    registries._discovery_cache[f"https://{server.host}"] = DiscoveryResult((), float("inf"))
     reference = parse_reference(f"{server.host}/a/b")
-    repository = await registries.repository(reference, ANONYMOUS, actions=PULL)
+    repository = await registries.open_repository(reference, ANONYMOUS, actions=PULL_ACTIONS)
     assert await ask(repository) == b"in"
 
 
@@ -149,14 +156,14 @@ async def test_lasting_errors_arent_tried_again_and_keep_their_text(connect):
     handler = refuse(404, "MANIFEST_UNKNOWN", "manifest unknown")
 
     repository, server = await connect(handler, greeting=web.Response)
-    with pytest.raises(ErrorAnswer, match=r"^manifest unknown: manifest unknown$"):
+    with pytest.raises(ErrorResponse, match=r"^manifest unknown: manifest unknown$"):
         await ask(repository)
     assert len(server.requests) == 2
 
 
 async def test_a_huge_error_body_isnt_read_whole(connect):
     repository, _ = await connect(always(status=500, body=b"x" * (8 << 20)), greeting=web.Response)
-    with pytest.raises(ErrorAnswer, match="received unexpected HTTP status: 500"):
+    with pytest.raises(ErrorResponse, match="received unexpected HTTP status: 500"):
         await ask(repository)
 
 
@@ -177,7 +184,9 @@ async def test_expired_token_is_renewed_once(connect):
 async def test_nobody_listening_is_named_as_go_names_it(make_registries):
     registries = make_registries(RegistrySettings())
     with pytest.raises(Unreachable) as caught:
-        await registries.repository(parse_reference("127.0.0.1:1/x"), ANONYMOUS, actions=PULL)
+        await registries.open_repository(
+            parse_reference("127.0.0.1:1/x"), ANONYMOUS, actions=PULL_ACTIONS
+        )
     assert caught.value.message == (
         'Get "http://127.0.0.1:1/v2/": dial tcp 127.0.0.1:1: connect: connection refused'
     )
@@ -189,15 +198,15 @@ def test_what_began_encrypted_is_not_redirected_into_the_open():
         checked._check_downgrade("https://reg.example/v2/", target)
     checked._check_downgrade("http://127.0.0.1:5000/v2/", "http://storage.example/x")
     for target in ("http://storage.example/x", "ftp://127.0.0.1/x"):
-        with pytest.raises(ErrorAnswer, match="isn't encrypted"):
+        with pytest.raises(ErrorResponse, match="isn't encrypted"):
             checked._check_downgrade("https://reg.example/v2/", target)
 
 
 async def test_a_registry_is_trusted_without_tls_for_a_while(make_registries):
     registries = make_registries(RegistrySettings())
-    async with registries.trusting("reg.example:5000") as others:
+    async with registries.allow_insecure("reg.example:5000") as others:
         assert is_insecure(others.settings, "reg.example:5000")
         assert not is_insecure(others.settings, "other.example")
-    async with registries.trusting("") as same:
+    async with registries.allow_insecure("") as same:
         assert same is registries
     assert not is_insecure(registries.settings, "reg.example:5000")

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
-from sampan.registry.failures import BlobCorrupt, ErrorAnswer, Unreachable
+from sampan.registry.failures import BlobCorrupt, ErrorResponse, Unreachable
 from sampan.registry.fetcher import stream_blob
 from unit.registry.registry_double import always, ask_for_token, in_turn
 
@@ -63,7 +63,7 @@ async def test_a_download_that_fails_at_first_is_whole(fetch, answers):
 
 @pytest.mark.parametrize("status", [500, 503])
 async def test_a_registry_that_stays_ill_is_asked_as_often_as_configured(fetch, status):
-    with pytest.raises(ErrorAnswer):
+    with pytest.raises(ErrorResponse):
         await fetch(always(status=status))
     assert len(list_ranges(fetch)) == 3
 
@@ -108,7 +108,7 @@ async def test_foreign_layers_are_taken_from_their_own_address(fetch, start_doub
     other = await start_double(always(body=DATA))
     foreign = replace(BLOB, urls=(f"{other.base}/layer",))
     assert await fetch(always(status=404), foreign) == DATA
-    with pytest.raises(ErrorAnswer):
+    with pytest.raises(ErrorResponse):
         await fetch(always(status=404))
 
 
@@ -122,6 +122,6 @@ async def test_a_token_server_that_stays_busy_is_asked_no_more_often_for_a_blob(
     async def handler(request):
         return web.Response(status=503) if request.path == "/token" else ask_for_token(request)
 
-    with pytest.raises(ErrorAnswer, match="503"):
+    with pytest.raises(ErrorResponse, match="503"):
         await fetch(handler, greeting=None)
     assert sum(path.startswith("/token") for _, path, _ in fetch.server.requests) == 3

@@ -4,7 +4,7 @@ import asyncio
 
 from aiohttp import web
 
-from sampan.registry.agent import ENGINE_AGENT, asking_for, format_agent
+from sampan.registry.agent import ENGINE_AGENT, format_user_agent, use_client_agent
 from sampan.registry.keychain import Credentials
 from sampan.registry.pages import read_pages
 from unit.registry.registry_double import always, ask_for_token
@@ -30,7 +30,7 @@ async def test_each_page_behind_a_gateway_gets_an_anonymous_token(connect, start
 
 
 async def test_the_registry_sees_the_client_that_asked(connect):
-    with asking_for("Docker-Client/29.1 (linux)\udcff"):
+    with use_client_agent("Docker-Client/29.1 (linux)\udcff"):
         _, server = await connect(always())
     agent = server.headers[0]["User-Agent"]
     assert agent.startswith("docker/")
@@ -39,8 +39,8 @@ async def test_the_registry_sees_the_client_that_asked(connect):
 
 async def test_a_task_that_outlives_a_call_names_no_client():
     async def format_later():
-        return format_agent()
+        return format_user_agent()
 
-    with asking_for("Docker-Client/29.1"):
+    with use_client_agent("Docker-Client/29.1"):
         task = asyncio.create_task(format_later())
     assert await task == ENGINE_AGENT

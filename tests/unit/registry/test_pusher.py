@@ -5,8 +5,8 @@ from aiohttp import web
 
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci.digest import sha256_of
-from sampan.registry.client import PUSH
-from sampan.registry.failures import ErrorAnswer
+from sampan.registry.client import PUSH_ACTIONS
+from sampan.registry.failures import ErrorResponse
 from sampan.registry.keychain import Credentials
 from sampan.registry.pusher import BlobPusher, NoUploadLocation
 from sampan.store.trees.members import NoSpace
@@ -19,7 +19,7 @@ DIGEST = sha256_of(DATA)
 @pytest.fixture
 def open_pusher(connect):
     async def start(handler):
-        options = {"actions": PUSH, "greeting": ask_for_password, "max_attempts": 3}
+        options = {"actions": PUSH_ACTIONS, "greeting": ask_for_password, "max_attempts": 3}
         repository, server = await connect(handler, Credentials("me", "x"), **options)
         return BlobPusher(repository, Workers()), server
 
@@ -114,7 +114,7 @@ async def test_which_uploads_are_begun_anew(open_pusher, status, code, message, 
         return await refuse(status, code, message)(request)
 
     pusher, _ = await open_pusher(handler)
-    with pytest.raises(ErrorAnswer):
+    with pytest.raises(ErrorResponse):
         await upload(pusher)
     assert methods.count("POST") == sessions
 
@@ -127,7 +127,7 @@ async def test_a_refusal_isnt_repeated(open_pusher):
         return await refuse(400, "DIGEST_INVALID", "no")(request)
 
     pusher, server = await open_pusher(handler)
-    with pytest.raises(ErrorAnswer, match="digest invalid: no"):
+    with pytest.raises(ErrorResponse, match="digest invalid: no"):
         await upload(pusher)
     assert [m for m, *_ in server.requests[1:]] == ["POST", "PATCH", "DELETE"]
 

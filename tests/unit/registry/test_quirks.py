@@ -14,8 +14,8 @@ from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import sha256_of
 from sampan.oci.reference import parse_reference
 from sampan.registry.auth import parse_challenges
-from sampan.registry.client import PUSH
-from sampan.registry.failures import BlobCorrupt, ErrorAnswer
+from sampan.registry.client import PUSH_ACTIONS
+from sampan.registry.failures import BlobCorrupt, ErrorResponse
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.pusher import BlobPusher
@@ -192,7 +192,7 @@ async def test_uploads_take_each_status_that_registries_give(connect, post, patc
         status = {"POST": post, "PATCH": patch, "PUT": put}[request.method]
         return web.Response(status=status, headers={"Location": "/upload"})
 
-    repository, server = await connect(answer, actions=PUSH, greeting=web.Response)
+    repository, server = await connect(answer, actions=PUSH_ACTIONS, greeting=web.Response)
     pusher = BlobPusher(repository, Workers())
     await pusher.upload_stream(BLOB.digest, BLOB.size, partial(once, LAYER), lambda _: None)
     assert [method for method, *_ in server.requests[1:]] == ["POST", "PATCH", "PUT"]
@@ -200,12 +200,14 @@ async def test_uploads_take_each_status_that_registries_give(connect, post, patc
 
 @pytest.mark.parametrize("status", [403, 405])
 async def test_what_a_head_cannot_find_is_uploaded(connect, status):
-    repository, _ = await connect(always(status=status), actions=PUSH, greeting=web.Response)
+    repository, _ = await connect(
+        always(status=status), actions=PUSH_ACTIONS, greeting=web.Response
+    )
     assert not await BlobPusher(repository, Workers()).has_manifest(BLOB.digest)
 
 
 async def test_a_mount_that_fails_leaves_the_upload(connect):
-    repository, _ = await connect(always(status=500), actions=PUSH, greeting=web.Response)
+    repository, _ = await connect(always(status=500), actions=PUSH_ACTIONS, greeting=web.Response)
     assert not await BlobPusher(repository, Workers()).mount(BLOB.digest, "other")
 
 
@@ -243,7 +245,7 @@ def resolve(start_double, make_registries):
             parse_reference(f"{server.host}/app{target}"),
             credentials=ANONYMOUS,
             platform=Platform(os="linux", architecture="arm64"),
-            stored=find,
+            find_stored=find,
         )
         assert (resolved.top.data, resolved.manifest_blob.data) == (TOP.data, IMAGE.data)
         return [method for method, *_ in server.requests[1:]]
@@ -309,7 +311,9 @@ def list_tags(start_double, make_registries):
         server = await start_double(registry)
         mirrors = {server.host: ((await start_double(mirror)).base,)} if mirror else {}
         resolver = ManifestResolver(make_registries(RegistrySettings(mirrors_of=mirrors)))
-        tags = await resolver.tags(parse_reference(f"{server.host}/app"), credentials=ANONYMOUS)
+        tags = await resolver.list_tags(
+            parse_reference(f"{server.host}/app"), credentials=ANONYMOUS
+        )
         return tags, len(server.requests) - 1
 
     return run
@@ -352,5 +356,5 @@ async def test_a_mirror_lists_tags_only_where_the_registry_does_not(list_tags):
     all_tags = make_tags(3)
     assert (await list_tags(paginate(all_tags), cached))[0] == all_tags
     assert (await list_tags(always(status=404), cached))[0] == all_tags[:1]
-    with pytest.raises(ErrorAnswer, match="503"):
+    with pytest.raises(ErrorResponse, match="503"):
         await list_tags(always(status=503), cached)

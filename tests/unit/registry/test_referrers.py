@@ -8,7 +8,7 @@ from sampan.errors import SampanError
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import sha256_of
 from sampan.oci.mediatypes import OCI_INDEX, OCI_MANIFEST
-from sampan.registry.client import PUSH
+from sampan.registry.client import PUSH_ACTIONS
 from sampan.registry.referrers import add_referrers, list_referrers
 from unit.registry.registry_double import always
 
@@ -28,7 +28,9 @@ def answer(entries):
 @pytest.fixture
 def ask(connect):
     async def run(handler, use, *more):
-        repository, _ = await connect(handler, actions=PUSH, greeting=web.Response, max_attempts=2)
+        repository, _ = await connect(
+            handler, actions=PUSH_ACTIONS, greeting=web.Response, max_attempts=2
+        )
         return await use(repository, IMAGE, *more)
 
     return run

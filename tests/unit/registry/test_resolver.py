@@ -12,7 +12,7 @@ from sampan.oci.reference import parse_reference
 from sampan.registry import resolver as module
 from sampan.registry.client import Registries
 from sampan.registry.keychain import ANONYMOUS, Credentials
-from sampan.registry.resolver import ManifestCorrupt, ManifestResolver, fetch_small
+from sampan.registry.resolver import ManifestCorrupt, ManifestResolver, fetch_small_blob
 from sampan.registry.settings import RegistrySettings
 from unit.registry.registry_double import RegistryDouble, always, refuse
 
@@ -128,7 +128,7 @@ def test_an_endless_manifest_isnt_read_whole(monkeypatch):
 
 def test_a_small_blob_is_checked():
     async def use(resolved):
-        return await fetch_small(resolved.repository, resolved.manifest.config)
+        return await fetch_small_blob(resolved.repository, resolved.manifest.config)
 
     config = sha256_of(CONFIG)
     assert resolve(serve({"tag": MANIFEST, config: CONFIG}), use=use) == CONFIG
@@ -166,7 +166,7 @@ async def test_a_mirror_that_fails_in_any_way_is_passed_over(make_registries, st
     resolved = await resolver.resolve(reference, credentials=Credentials("me", "secret"))
     assert not resolved.repository.endpoint.mirror
     assert resolved.top.data == MANIFEST
-    assert await resolver.tags(reference, credentials=ANONYMOUS) == ["tag"]
+    assert await resolver.list_tags(reference, credentials=ANONYMOUS) == ["tag"]
     assert first.requests
     assert all(given is None for *_, given in first.requests)
 

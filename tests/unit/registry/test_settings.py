@@ -3,7 +3,12 @@ from functools import partial
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.registry.settings import RegistrySettings, check, is_insecure, list_endpoints
+from sampan.registry.settings import (
+    RegistrySettings,
+    check_registry_settings,
+    is_insecure,
+    list_endpoints,
+)
 
 
 def test_only_loopback_is_insecure_without_being_configured():
@@ -19,7 +24,7 @@ def test_configured_hosts_and_networks_are_insecure(name):
 
 
 def bases(domain, *, pull=True, **settings):
-    check(RegistrySettings(**settings))
+    check_registry_settings(RegistrySettings(**settings))
     return [
         endpoint.base
         for endpoint in list_endpoints(RegistrySettings(**settings), domain, pull=pull)
@@ -63,4 +68,4 @@ def test_a_default_registry_stands_in_for_docker_hub():
 )
 def test_check_refuses_malformed_addresses(settings):
     with pytest.raises(InvalidArgument):
-        check(settings)
+        check_registry_settings(settings)

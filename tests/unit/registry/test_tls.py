@@ -12,11 +12,11 @@ from sampan.errors import InvalidArgument
 from sampan.lib.web.proxies import Proxies
 from sampan.oci.reference import parse_reference
 from sampan.registry import transport
-from sampan.registry.client import PULL
+from sampan.registry.client import PULL_ACTIONS
 from sampan.registry.failures import Unreachable
 from sampan.registry.keychain import ANONYMOUS
 from sampan.registry.settings import RegistrySettings
-from sampan.registry.transport import GuardedResolver
+from sampan.registry.transport import PinningResolver
 from unit.registry.registry_double import always, in_turn
 
 AUTHORITY = trustme.CA()
@@ -32,7 +32,7 @@ def name_on_loopback(monkeypatch):
         return real("127.0.0.1" if host == NAME else host, *arguments, **options)
 
     monkeypatch.setattr(socket, "getaddrinfo", find)
-    monkeypatch.setattr(transport, "LOOPBACK", ())  # as if it were elsewhere
+    monkeypatch.setattr(transport, "LOOPBACK_NETWORKS", ())  # as if it were elsewhere
 
 
 def issue(days=1):
@@ -62,7 +62,9 @@ def find(make_registries, tmp_path):
     async def run(port, host=NAME, **settings):
         registries = make_registries(RegistrySettings(certs_dir=tmp_path, **settings))
         reference = parse_reference(f"{host}:{port}/x")
-        return (await registries.repository(reference, ANONYMOUS, actions=PULL)).endpoint
+        return (
+            await registries.open_repository(reference, ANONYMOUS, actions=PULL_ACTIONS)
+        ).endpoint
 
     return run
 
@@ -92,8 +94,10 @@ async def test_certs_d_is_honoured_and_read_anew(tmp_path, serve, make_registrie
     registries = make_registries(RegistrySettings(certs_dir=tmp_path))
 
     def ask():
-        registries._discovered.clear()
-        return registries.repository(parse_reference(f"{NAME}:{port}/x"), ANONYMOUS, actions=PULL)
+        registries._discovery_cache.clear()
+        return registries.open_repository(
+            parse_reference(f"{NAME}:{port}/x"), ANONYMOUS, actions=PULL_ACTIONS
+        )
 
     with pytest.raises(Unreachable, match="unknown authority"):
         await ask()
@@ -122,7 +126,7 @@ async def test_a_registry_s_authority_counts_for_its_token_server_and_storage_on
     answers = in_turn({"status": 401, "headers": ask}, {"status": 307, "headers": moved})
     trust(tmp_path, port := (await start_double(answers, tls)).port)
     registries = make_registries(RegistrySettings(certs_dir=tmp_path))
-    open_at = partial(registries.repository, credentials=ANONYMOUS, actions=PULL)
+    open_at = partial(registries.open_repository, credentials=ANONYMOUS, actions=PULL_ACTIONS)
     async with (await open_at(parse_reference(f"{NAME}:{port}/x"))).request("GET", "blobs/x"):
         assert [path[:5] for _, path, _ in other.requests] == ["/toke", "/blob"]
     with pytest.raises(Unreachable, match="unknown authority"):
@@ -153,10 +157,10 @@ async def test_a_name_that_leaves_those_networks_is_not_followed():
         async def resolve(self, host, port=0, family=0):
             return [{"hostname": host, "host": address, "port": port} for address in addresses]
 
-    resolver = GuardedResolver()
+    resolver = PinningResolver()
     resolver._inner = Names()
-    assert not await resolver.trust(NAME, ["192.168.0.0/16"])
-    assert await resolver.trust(NAME, ["10.0.0.0/8"])
+    assert not await resolver.try_pin(NAME, ["192.168.0.0/16"])
+    assert await resolver.try_pin(NAME, ["10.0.0.0/8"])
     addresses.append("198.51.100.1")
     assert [address["host"] for address in await resolver.resolve(NAME)] == ["10.1.2.3"]
     assert len(await resolver.resolve("other.example")) == 2
@@ -167,5 +171,5 @@ async def test_a_name_that_leaves_those_networks_is_not_followed():
 
 def test_cas_made_by_dockers_recipe_are_believed():
     """Python 3.13 would want a key usage in them."""
-    context = transport._context(RegistrySettings(), NAME, [])
+    context = transport._build_tls_context(RegistrySettings(), NAME, [])
     assert not context.verify_flags & ssl.VERIFY_X509_STRICT

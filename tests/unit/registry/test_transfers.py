@@ -7,7 +7,7 @@ from sampan.registry.transfers import Transfers
 
 async def join(transfers, work, watcher=lambda _: None):
     async with transfers.join("k", work, watcher) as transfer:
-        return await transfer.result()
+        return await transfer.wait()
 
 
 async def test_concurrent_joiners_share_one_run_and_its_progress():
@@ -62,7 +62,7 @@ async def test_what_the_work_holds_is_kept_until_the_last_has_left():
 
     transfers = Transfers()
     async with transfers.join("k", work, print) as transfer:
-        await transfer.result()
+        await transfer.wait()
         assert released == []
     assert released == [1]
 

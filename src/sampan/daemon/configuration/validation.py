@@ -63,7 +63,7 @@ def validate_config(config: DaemonConfig) -> None:
     for registry in config.insecure_registries:
         if re.search(r"[\s]|://", registry):
             raise InvalidArgument(f"insecure registry {registry} is not valid")
-    registries.check(
+    registries.check_registry_settings(
         registries.RegistrySettings(
             mirrors=config.registry_mirrors,
             mirrors_of=config.registries,

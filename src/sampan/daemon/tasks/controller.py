@@ -132,7 +132,7 @@ class ContainerController(Collaborator):
         if not is_present and not has_id and await self.engine.shared.fetch(self.task, reference):
             return ""
         credentials = self.dependencies.credentials(self.task.service_id)
-        login = keychain.from_header(credentials or None)
+        login = keychain.parse_auth_header(credentials or None)
         pull = self.engine.shared.puller.pull_reference(reference, platform=None, credentials=login)
         try:
             await finish_pull(pull)

@@ -30,11 +30,11 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import parse_digest
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.client import Repository
-from sampan.registry.failures import ErrorAnswer, Unreachable
+from sampan.registry.failures import ErrorResponse, Unreachable
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.resolver import ManifestResolver
 from sampan.registry.settings import RegistryEndpoint
-from sampan.registry.transport import SILENCE_S, Body
+from sampan.registry.transport import READ_TIMEOUT_S, Body
 from sampan.store.content import ContentStore
 from sampan.store.images import ImageStore
 from sampan.swarm.agent.container_spec import get_container_spec
@@ -308,12 +308,12 @@ class _PeerRepository(Repository):
                 self.build_url(path),
                 headers=headers,
                 server=self._node.node,
-                silence_s=SILENCE_S,
+                silence_s=READ_TIMEOUT_S,
             ) as response:
                 if response.status not in expect:
                     reason = faults.decode(await response.read()).message
                     log.debug(fields("task.image_refused", node=self._node.node, why=reason))
-                    raise ErrorAnswer(status=response.status, items=(), reason=reason)
+                    raise ErrorResponse(status=response.status, items=(), reason=reason)
                 yield response
         except PeerUnreachable as error:
             url = f"{self.endpoint.base}{self.build_url(path)}"

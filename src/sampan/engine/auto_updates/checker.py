@@ -26,7 +26,7 @@ from sampan.oci.digest import Digest
 from sampan.oci.platform import Platform
 from sampan.oci.reference import Reference
 from sampan.oci.tags import diagnose_rule, list_allowed_tags
-from sampan.registry.failures import ErrorAnswer
+from sampan.registry.failures import ErrorResponse
 from sampan.registry.keychain import Credentials
 from sampan.registry.resolver import ManifestMissing
 from sampan.store.images import Image, ImageStore
@@ -282,7 +282,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
         pinned = watched.reference.without_tag().with_digest(release.digest)
         try:
             await self.pull_named(pinned, platform)
-        except ErrorAnswer as error:
+        except ErrorResponse as error:
             self.releases.record_rate_limit(pinned.domain, error)
             raise
         except ManifestMissing:

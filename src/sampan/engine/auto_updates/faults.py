@@ -11,7 +11,7 @@ from sampan.engine.updates.readiness import UpdateCancelled
 from sampan.engine.updates.replacer import AlreadyReplacing
 from sampan.engine.updates.undo import ReplaceFailed
 from sampan.errors import SampanError, Unavailable
-from sampan.registry.failures import ErrorAnswer, Unreachable
+from sampan.registry.failures import ErrorResponse, Unreachable
 from sampan.store.image_rows import NoSuchImage
 from sampan.store.trees.members import NoSpace, is_full
 
@@ -37,7 +37,7 @@ def classify_error(error: SampanError) -> UpdateErrorKind:
             return UpdateErrorKind.PASSING
         case HoldInterrupted() | DataClaimed():  # a user's command has invalidated the snapshot
             return UpdateErrorKind.PASSING
-        case ErrorAnswer() if error.status == 429 or error.status >= 500:
+        case ErrorResponse() if error.status == 429 or error.status >= 500:
             return UpdateErrorKind.PASSING
         case _:
             return UpdateErrorKind.LASTING

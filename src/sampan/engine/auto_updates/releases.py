@@ -17,11 +17,11 @@ from sampan.errors import InvalidArgument, Unavailable
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference
 from sampan.registry import keychain
-from sampan.registry.client import MIRROR_FAILURES, PULL, Registries
-from sampan.registry.failures import ErrorAnswer
+from sampan.registry.client import MIRROR_ERRORS, PULL_ACTIONS, Registries
+from sampan.registry.failures import ErrorResponse
 from sampan.registry.keychain import Credentials
 from sampan.registry.pages import ListPage, list_tags
-from sampan.registry.resolver import ask_digest, fetch_manifest, translate
+from sampan.registry.resolver import fetch_manifest, head_manifest, translate_registry_error
 
 RESPONSE_TIMEOUT_S = 180.0  # for a digest or one page of tags, including the delays between retries
 INITIAL_BACKOFF_S = 60.0  # after a 429 without Retry-After; doubled up to MAX_BACKOFF_S
@@ -45,12 +45,14 @@ class ReleaseFetcher:
         """Return the digest that the reference's tag has now, at the first mirror that has it."""
         tag = reference.tag or ""
         async with self._guard_request(reference):
-            sources = self._registries.iter_repositories(reference, credentials, actions=PULL)
+            sources = self._registries.iter_repositories(
+                reference, credentials, actions=PULL_ACTIONS
+            )
             async for repository in sources:
                 try:
-                    digest = await ask_digest(repository, tag, insist=True)
+                    digest = await head_manifest(repository, tag, strict=True)
                     return digest or (await fetch_manifest(repository, tag)).descriptor.digest
-                except MIRROR_FAILURES:
+                except MIRROR_ERRORS:
                     if not repository.endpoint.mirror:
                         raise
         raise AssertionError("a domain without endpoints")
@@ -65,8 +67,12 @@ class ReleaseFetcher:
                 pages[url] = page
 
         async with self._guard_request(reference) as timeout:
-            sources = self._registries.iter_repositories(reference, credentials, actions=PULL)
-            tags = await list_tags(sources, known=self._pages.get(reference.name), note=on_page)
+            sources = self._registries.iter_repositories(
+                reference, credentials, actions=PULL_ACTIONS
+            )
+            tags = await list_tags(
+                sources, cached_pages=self._pages.get(reference.name), on_page=on_page
+            )
         self._pages[reference.name] = pages
         return tags
 
@@ -84,11 +90,11 @@ class ReleaseFetcher:
                 yield timeout
         except TimeoutError:
             raise Unavailable(f"{domain} didn't answer within {RESPONSE_TIMEOUT_S:.0f} s") from None
-        except ErrorAnswer as error:
+        except ErrorResponse as error:
             self.record_rate_limit(domain, error)
-            raise translate(error, reference) from error
+            raise translate_registry_error(error, reference) from error
 
-    def record_rate_limit(self, domain: str, error: ErrorAnswer) -> None:
+    def record_rate_limit(self, domain: str, error: ErrorResponse) -> None:
         """Back off from a registry if it responded with 429, unless a backoff is in effect."""
         now_s = self._clock()
         last = self._backoffs.get(domain, _Backoff())
@@ -104,7 +110,7 @@ class ReleaseFetcher:
 def read_credentials(file: Path, domain: str) -> Credentials:
     """Return a registry's login from a client's config.json; anonymous without one. Blocks."""
     try:
-        return keychain.for_domain(keychain.from_config_file(file.read_bytes()), domain)
+        return keychain.select_credentials(keychain.parse_config_file(file.read_bytes()), domain)
     except FileNotFoundError:
         return keychain.ANONYMOUS
     except (OSError, ValueError) as error:

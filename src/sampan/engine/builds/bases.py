@@ -16,7 +16,7 @@ from sampan.lib.structs import Collaborator
 from sampan.oci import image_config
 from sampan.oci.platform import Platform, PlatformMismatch, is_compatible
 from sampan.oci.reference import Reference, parse_reference
-from sampan.registry.keychain import Credentials, for_domain
+from sampan.registry.keychain import Credentials, select_credentials
 from sampan.store.images import Image, ImageStore
 
 
@@ -37,7 +37,7 @@ class RequestCredentials:
         self._keychain = keychain
 
     async def for_domain(self, domain: str) -> Credentials:
-        return for_domain(self._keychain, domain)
+        return select_credentials(self._keychain, domain)
 
 
 class BaseImageResolver(Collaborator, kw_only=True):

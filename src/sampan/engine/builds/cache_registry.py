@@ -31,10 +31,10 @@ from sampan.oci.image_config import ImageSpec
 from sampan.oci.manifest import Index, Manifest, parse_manifest
 from sampan.oci.platform import host_platform, select_manifest
 from sampan.oci.reference import Reference
-from sampan.registry.client import PUSH, Registries, Repository
+from sampan.registry.client import PUSH_ACTIONS, Registries, Repository
 from sampan.registry.keychain import Credentials
 from sampan.registry.pusher import BlobPusher
-from sampan.registry.resolver import ManifestResolver, fetch_manifest, fetch_small
+from sampan.registry.resolver import ManifestResolver, fetch_manifest, fetch_small_blob
 from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
 from sampan.store.storage import StoreUser
@@ -66,7 +66,9 @@ class RegistryCaches(StoreUser, kw_only=True):
 
         `encode_document` is called with the pushed blobs by diff id.
         """
-        repository = await self.registries.repository(reference, credentials, actions=PUSH)
+        repository = await self.registries.open_repository(
+            reference, credentials, actions=PUSH_ACTIONS
+        )
         pusher = LayerPusher(
             **self.stores,
             reference=reference,
@@ -93,7 +95,7 @@ class RegistryCaches(StoreUser, kw_only=True):
 
         Raises registry errors, BadCacheDocument, or UnsupportedCacheFormat for a BuildKit cache.
         """
-        repository, blob = await ManifestResolver(self.registries).top(
+        repository, blob = await ManifestResolver(self.registries).fetch_root(
             reference, credentials=credentials
         )
         cache_manifest = parse_manifest(blob.data, blob.descriptor.mediaType, skip_unsupported=True)
@@ -109,7 +111,7 @@ class RegistryCaches(StoreUser, kw_only=True):
             )
         if not isinstance(cache_manifest, Manifest):
             return None
-        config = await fetch_small(repository, cache_manifest.config, limit=MAX_BYTES)
+        config = await fetch_small_blob(repository, cache_manifest.config, limit=MAX_BYTES)
         blobs = _RegistryLayers(**self.stores, repository=repository, fetcher=self.fetcher)
         if cache_manifest.config.mediaType == CONFIG_TYPE:
             return DocumentCache(decode(config), blobs)

@@ -11,7 +11,7 @@ from sampan.lib.concurrency.thread_streams import BlockingSource, stream_to_thre
 from sampan.lib.tar.reader import CHUNK, Bytes
 from sampan.oci.digest import ChainId, Digest, compute_chain_ids
 from sampan.oci.image_config import History, ImageSpec, RootFS, encode
-from sampan.registry.failures import ErrorAnswer, Unreachable
+from sampan.registry.failures import ErrorResponse, Unreachable
 from sampan.store.images import Image
 from sampan.store.ingest import IngestedLayer, LayerIngest
 from sampan.store.leases import Lease
@@ -36,7 +36,7 @@ async def open_layer_ingest(
     try:
         await workers.run(begin)
         yield ingests[0]
-    except (asyncio.CancelledError, ErrorAnswer, Unreachable):
+    except (asyncio.CancelledError, ErrorResponse, Unreachable):
         for ingest in ingests:
             await workers.run(ingest.suspend)
         raise

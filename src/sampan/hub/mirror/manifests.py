@@ -24,7 +24,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.registry.client import is_missing
-from sampan.registry.failures import BlobCorrupt, ErrorAnswer, NoBasicCredentials, Unreachable
+from sampan.registry.failures import BlobCorrupt, ErrorResponse, NoBasicCredentials, Unreachable
 
 log = logging.getLogger(__name__)
 
@@ -55,15 +55,15 @@ def is_missing_or_forbidden(error: SampanError) -> bool:
     """Return whether upstream answered that the content is missing or forbidden."""
     if isinstance(error, NoBasicCredentials):
         return True
-    return isinstance(error, ErrorAnswer) and (is_missing(error) or error.status in {401, 403})
+    return isinstance(error, ErrorResponse) and (is_missing(error) or error.status in {401, 403})
 
 
 def convert_upstream_error(upstream: Upstream, error: SampanError | TimeoutError) -> SampanError:
     """Log upstream's failure, and return the error that the client gets instead."""
     log.warning(fields("mirror: upstream failed", upstream=upstream.name, reason=error))
-    if isinstance(error, ErrorAnswer) and error.status == 429:
+    if isinstance(error, ErrorResponse) and error.status == 429:
         return UpstreamRateLimited(upstream.name, error.retry_after_s)
-    if isinstance(error, (ErrorAnswer, Unreachable, TimeoutError)):
+    if isinstance(error, (ErrorResponse, Unreachable, TimeoutError)):
         return UpstreamFailed(upstream.name)
     return error
 

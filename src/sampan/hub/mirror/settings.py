@@ -13,8 +13,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.registry.keychain import ANONYMOUS, Credentials, from_config_file
-from sampan.registry.settings import HUB_DOMAIN, RegistrySettings, check_mirror, registry_host
+from sampan.registry.keychain import ANONYMOUS, Credentials, parse_config_file
+from sampan.registry.settings import HUB_DOMAIN, RegistrySettings, check_mirror, get_registry_host
 
 _NAME_PATTERN = re.compile(r"[a-z0-9]+(?:[.-][a-z0-9]+)*")
 
@@ -39,7 +39,7 @@ def parse_upstream(text: str) -> Upstream:
     if not equals:
         if "." not in name:
             raise InvalidArgument(f"--mirror: the URL of {name} is unknown: use {name}=URL")
-        url = f"https://{registry_host(RegistrySettings(), name)}"
+        url = f"https://{get_registry_host(RegistrySettings(), name)}"
     try:
         check_mirror(url)
     except InvalidArgument as error:
@@ -59,13 +59,13 @@ def parse_upstreams(texts: Iterable[str]) -> tuple[Upstream, ...]:
 def add_credentials(upstreams: Iterable[Upstream], file: Path) -> tuple[Upstream, ...]:
     """Return the registries with their credentials from a config.json. Raises InvalidArgument."""
     try:
-        by_registry = from_config_file(file.read_bytes())
+        by_registry = parse_config_file(file.read_bytes())
     except (OSError, ValueError) as error:
         raise InvalidArgument(f"--mirror-credentials: can't use {file}: {error}") from error
     authenticated = []
     for upstream in upstreams:
         credentials = by_registry.get(upstream.name) or by_registry.get(upstream.host)
-        if credentials is not None and credentials.anonymous:
+        if credentials is not None and credentials.is_anonymous:
             raise InvalidArgument(
                 f"--mirror-credentials: {file} has no password for {upstream.name}"
             )

@@ -14,10 +14,10 @@ from sampan.lib.web.proxies import Proxies
 from sampan.oci import mediatypes
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import parse_digest
-from sampan.registry.client import PULL, Registries, Repository
-from sampan.registry.resolver import ACCEPT, MAX_MANIFEST_BYTES, ask_digest
+from sampan.registry.client import PULL_ACTIONS, Registries, Repository
+from sampan.registry.resolver import ACCEPT_HEADER, MAX_MANIFEST_BYTES, head_manifest
 from sampan.registry.settings import RegistryEndpoint, RegistrySettings
-from sampan.registry.transport import read_capped
+from sampan.registry.transport import read_limited
 
 MAX_ATTEMPTS = 2  # clients also retry
 MAX_LIST_BYTES = 16 << 20
@@ -45,22 +45,24 @@ class UpstreamClient:
             endpoint,
             name,
             credentials=upstream.credentials,
-            actions=PULL,
+            actions=PULL_ACTIONS,
             challenges=await self._registries.discover(endpoint),
         )
 
     async def resolve_digest(self, upstream: Upstream, name: str, tag: str) -> str:
         """Return a tag's digest, or "" if unknown. Uses HEAD, which doesn't count as a pull."""
         repository = await self.open_repository(upstream, name)
-        return await ask_digest(repository, tag, insist=True) or ""
+        return await head_manifest(repository, tag, strict=True) or ""
 
     async def read_manifest(
         self, upstream: Upstream, name: str, reference: str
     ) -> tuple[bytes, str, str]:
         """Return a manifest's bytes, its media type, and the digest that upstream names, or ""."""
         repository = await self.open_repository(upstream, name)
-        async with repository.request("GET", f"manifests/{reference}", headers=ACCEPT) as response:
-            payload = await read_capped(response, MAX_MANIFEST_BYTES)
+        async with repository.request(
+            "GET", f"manifests/{reference}", headers=ACCEPT_HEADER
+        ) as response:
+            payload = await read_limited(response, MAX_MANIFEST_BYTES)
             media_type = response.headers.get("Content-Type", "").partition(";")[0]
             if media_type not in mediatypes.ACCEPTED:  # served from the web UI's origin
                 raise InvalidArgument(
@@ -72,7 +74,7 @@ class UpstreamClient:
         """Return a page of tags or referrers, and the query for the next page, or ""."""
         repository = await self.open_repository(upstream, name)
         async with repository.request("GET", path) as response:
-            payload = await read_capped(response, MAX_LIST_BYTES)
+            payload = await read_limited(response, MAX_LIST_BYTES)
             next_link = response.links.get("next")
             return payload, URL(str(next_link["url"])).raw_query_string if next_link else ""
 

@@ -12,11 +12,11 @@ from sampan.hub.retention.retention import find_subject_digest
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci.descriptor import Descriptor
 from sampan.registry.client import Repository, is_missing
-from sampan.registry.failures import ErrorAnswer
+from sampan.registry.failures import ErrorResponse
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.pusher import BlobPusher
-from sampan.registry.referrers import Referrers, add_referrers, list_referrers, name_listing
-from sampan.registry.resolver import ManifestBlob, ask_digest, fetch_manifest
+from sampan.registry.referrers import Referrers, add_referrers, format_fallback_tag, list_referrers
+from sampan.registry.resolver import ManifestBlob, fetch_manifest, head_manifest
 
 _MAX_DEPTH = 4  # nesting of indexes and referrers
 _COSIGN_SUFFIXES = (".sig", ".att", ".sbom")
@@ -46,10 +46,10 @@ class ImageReplicator:
     async def copy_tag(self, tag: str) -> bool:
         """Copy a tag with its signatures; return False if the target already had the tag.
 
-        Raises ErrorAnswer, Unreachable or DataLoss.
+        Raises ErrorResponse, Unreachable or DataLoss.
         """
         subject = find_subject_digest(tag)
-        if subject and name_listing(subject) == tag:  # the target may have a list of its own
+        if subject and format_fallback_tag(subject) == tag:  # the target may have a list of its own
             referrers = await list_referrers(self._source, subject)
             if referrers.by_tag and referrers.entries:
                 return await self._copy_referrers(subject, referrers, _MAX_DEPTH)
@@ -128,8 +128,8 @@ class ImageReplicator:
 async def _resolve_digest(repository: Repository, tag: str) -> str:
     """Return a tag's digest, or "" if unknown. Uses HEAD, which doesn't count as a pull."""
     try:
-        return await ask_digest(repository, tag, insist=True) or ""
-    except ErrorAnswer as error:
+        return await head_manifest(repository, tag, strict=True) or ""
+    except ErrorResponse as error:
         if is_missing(error) or error.status == 403:  # Artifactory uses 403 for "not found"
             return ""
         raise

@@ -37,9 +37,9 @@ from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.lib.web.proxies import Proxies
 from sampan.oci.reference import Reference
-from sampan.registry.client import PULL, PUSH, Registries, Repository
+from sampan.registry.client import PULL_ACTIONS, PUSH_ACTIONS, Registries, Repository
 from sampan.registry.keychain import ANONYMOUS, Credentials
-from sampan.registry.pages import PAGE_ENTRIES, read_pages
+from sampan.registry.pages import PAGE_SIZE, read_pages
 from sampan.registry.resolver import ManifestResolver
 from sampan.registry.settings import RegistrySettings
 
@@ -143,8 +143,8 @@ class ReplicationRunner(Collaborator):
     ) -> None:
         """Copy the selected tags of one repository; a failing tag doesn't stop the others."""
         reference = self._make_reference(rule.source, source)
-        remote_tags = await ManifestResolver(registries).tags(
-            reference, credentials=self._make_credentials(rule, rule.source, source, PULL)
+        remote_tags = await ManifestResolver(registries).list_tags(
+            reference, credentials=self._make_credentials(rule, rule.source, source, PULL_ACTIONS)
         )
         selected = [tag for tag in remote_tags if is_tag_selected(rule.tags, tag)]
         if not selected:
@@ -152,8 +152,8 @@ class ReplicationRunner(Collaborator):
             return
         local_name = source if rule.source.is_local else target
         copier = ImageReplicator(
-            await self._open_repository(registries, rule, rule.source, source, PULL),
-            await self._open_repository(registries, rule, rule.target, target, PUSH),
+            await self._open_repository(registries, rule, rule.source, source, PULL_ACTIONS),
+            await self._open_repository(registries, rule, rule.target, target, PUSH_ACTIONS),
             self._workers,
             lambda digest: self.database.read(_list_children, local_name, digest),
         )
@@ -180,9 +180,11 @@ class ReplicationRunner(Collaborator):
 
     async def _read_catalog(self, registries: Registries, rule: ReplicationRule) -> list[str]:
         """Return the names of all repositories in the rule's source registry."""
-        repository = await self._open_repository(registries, rule, rule.source, "catalog", PULL)
+        repository = await self._open_repository(
+            registries, rule, rule.source, "catalog", PULL_ACTIONS
+        )
         names: list[str] = []
-        path = f"/v2/_catalog?n={PAGE_ENTRIES}"
+        path = f"/v2/_catalog?n={PAGE_SIZE}"
         try:
             async for _, page in read_pages(repository, path, scopes=(_CATALOG_SCOPE,)):
                 names += msgspec.json.decode(page.body, type=_Catalog).repositories or []
@@ -203,7 +205,7 @@ class ReplicationRunner(Collaborator):
     ) -> Repository:
         """Return a client for the repository `name` at `side`, authorised for `actions`."""
         credentials = self._make_credentials(rule, side, name, actions)
-        return await registries.repository(
+        return await registries.open_repository(
             self._make_reference(side, name), credentials, actions=actions
         )
 

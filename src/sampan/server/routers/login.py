@@ -9,6 +9,6 @@ from sampan.wire.system import AuthConfig, AuthResult
 
 def make_login_routes(logins: RegistryLogins) -> list[EngineRoute]:
     async def log_in(_call: EngineCall, auth: AuthConfig) -> AuthResult:
-        return AuthResult(IdentityToken=await logins.login(keychain.from_auth_config(auth)))
+        return AuthResult(IdentityToken=await logins.login(keychain.convert_auth_config(auth)))
 
     return [answer("POST /auth", with_body(AuthConfig, log_in))]

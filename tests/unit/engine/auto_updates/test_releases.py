@@ -73,7 +73,7 @@ async def test_a_registry_that_answers_429_is_left_alone():
 
 
 async def test_one_passing_429_is_tried_again(monkeypatch):
-    monkeypatch.setattr("sampan.registry.failures.PAUSE_S", 0.0)
+    monkeypatch.setattr("sampan.registry.failures.INITIAL_BACKOFF_S", 0.0)
     good = {"text": '{"tags": ["1"]}', "headers": {"Docker-Content-Digest": DIGEST}}
     answers = cycle([{"status": 429, "text": "retry-after: 331µs, allowed: 44000/minute"}, good])
     async with serve(lambda _: web.Response(**next(answers))) as (releases, reference, _):
@@ -82,7 +82,7 @@ async def test_one_passing_429_is_tried_again(monkeypatch):
 
 
 async def test_the_pause_grows_while_429_lasts_and_is_short_again_later(monkeypatch):
-    monkeypatch.setattr("sampan.registry.failures.PAUSE_S", 0.0)
+    monkeypatch.setattr("sampan.registry.failures.INITIAL_BACKOFF_S", 0.0)
     now_s = 0.0
     async with serve(lambda _: web.Response(status=429), lambda: now_s) as (releases, reference, _):
         for wait_s, pause_s in [(0, 60), (60, 120), (3600, 240), (86400, 60)]:

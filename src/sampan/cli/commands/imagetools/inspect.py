@@ -24,7 +24,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.client import Repository
-from sampan.registry.resolver import ManifestBlob, fetch_manifest, fetch_small
+from sampan.registry.resolver import ManifestBlob, fetch_manifest, fetch_small_blob
 
 Document = dict[str, Any]
 
@@ -226,7 +226,7 @@ class _ImageDetailsLoader:
             digest=Digest(descriptor["digest"]),
             size=descriptor["size"],
         )
-        document: Document = decode(await fetch_small(self._repository, blob_descriptor))
+        document: Document = decode(await fetch_small_blob(self._repository, blob_descriptor))
         return document
 
 

@@ -22,10 +22,15 @@ from sampan.oci.manifest import Index, parse_manifest
 from sampan.oci.mediatypes import MANIFESTS
 from sampan.oci.platform import normalize_platform
 from sampan.oci.reference import Reference
-from sampan.registry.client import PUSH, Registries, Repository
+from sampan.registry.client import PUSH_ACTIONS, Registries, Repository
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.pusher import BlobPusher
-from sampan.registry.resolver import ManifestBlob, ManifestResolver, fetch_manifest, fetch_small
+from sampan.registry.resolver import (
+    ManifestBlob,
+    ManifestResolver,
+    fetch_manifest,
+    fetch_small_blob,
+)
 from sampan.registry.settings import RegistrySettings
 
 
@@ -39,7 +44,7 @@ class RemoteImages:
     async def resolve(self, reference: Reference) -> tuple[Repository, ManifestBlob]:
         """Fetch a reference's manifest or index. Raises NotFound or a registry error."""
         resolver = ManifestResolver(self._registries)
-        return await resolver.top(
+        return await resolver.fetch_root(
             reference, credentials=find_credentials(self._context.config, reference)
         )
 
@@ -69,7 +74,7 @@ class RemoteImages:
         if isinstance(parsed, Index):
             return {}
         try:
-            config = decode(await fetch_small(repository, parsed.config))
+            config = decode(await fetch_small_blob(repository, parsed.config))
         except NotJson:
             return {}
         return config if isinstance(config, dict) else {}
@@ -89,7 +94,9 @@ class RemoteImages:
 
     async def _open_pusher(self, target: Reference) -> BlobPusher:
         credentials = find_credentials(self._context.config, target)
-        repository = await self._registries.repository(target, credentials, actions=PUSH)
+        repository = await self._registries.open_repository(
+            target, credentials, actions=PUSH_ACTIONS
+        )
         return BlobPusher(repository, Workers())
 
 

@@ -33,7 +33,7 @@ from sampan.oci.digest import sha256_of
 from sampan.oci.manifest import Index, parse_manifest
 from sampan.oci.reference import Reference, parse_reference
 from sampan.registry.client import Repository
-from sampan.registry.resolver import ManifestBlob, fetch_manifest, fetch_small
+from sampan.registry.resolver import ManifestBlob, fetch_manifest, fetch_small_blob
 
 _INSECURE_HELP = "Allow communication with an insecure registry"
 
@@ -68,7 +68,7 @@ async def _make_list_entry(
     if isinstance(parsed, Index):
         raise InvalidArgument(f"{name} is a manifest list")
     if platform is None:
-        config = await fetch_small(repository, parsed.config)
+        config = await fetch_small_blob(repository, parsed.config)
         with suppress(msgspec.MsgspecError):  # an artifact's config has no platform
             platform = msgspec.json.decode(config, type=Platform)
     descriptor = msgspec.structs.replace(blob.descriptor, platform=platform or Platform())

@@ -11,7 +11,7 @@ from sampan.errors import SampanError
 from sampan.lib.concurrency.workers import Workers
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.manifest import Manifest, parse_manifest
-from sampan.registry.resolver import ResolvedManifest, fetch_manifest, fetch_small
+from sampan.registry.resolver import ResolvedManifest, fetch_manifest, fetch_small_blob
 from sampan.store.attestations import list_attestation_entries
 from sampan.store.content import ContentStore
 from sampan.store.leases import Lease
@@ -41,7 +41,7 @@ async def fetch_attestations(
             for part in (document.config, *document.layers):
                 lease.add_content(part.digest)
                 limit = MAX_STATEMENT_BYTES
-                await store(await fetch_small(resolved.repository, part, limit=limit), part)
+                await store(await fetch_small_blob(resolved.repository, part, limit=limit), part)
         await store(blob.data, entry)  # last, so that a stored manifest implies stored blobs
 
     with suppress(SampanError):

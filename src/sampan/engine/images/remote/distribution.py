@@ -13,7 +13,9 @@ class DistributionInspector:
     async def inspect(self, name: str, *, credentials: Credentials) -> DistributionInspect:
         """Fetch an image's descriptor and platforms. Raises NotFound, Unreachable."""
         reference = parse_reference(name).with_default_tag()
-        descriptor, platforms = await self._resolver.index(reference, credentials=credentials)
+        descriptor, platforms = await self._resolver.fetch_platforms(
+            reference, credentials=credentials
+        )
         return DistributionInspect(
             Descriptor=OciDescriptor(
                 mediaType=descriptor.mediaType, digest=descriptor.digest, size=descriptor.size

@@ -76,7 +76,7 @@ class LayerFetcher(StoreUser, kw_only=True):
     ) -> FetchedLayer:
         """Download and extract a layer, or join its download; keep it until `stack` is closed.
 
-        Raises ErrorAnswer, Unreachable, BlobCorrupt, StorageFailed and BadLayer.
+        Raises ErrorResponse, Unreachable, BlobCorrupt, StorageFailed and BadLayer.
         """
 
         async def work(
@@ -86,7 +86,7 @@ class LayerFetcher(StoreUser, kw_only=True):
 
         key = f"{repository.endpoint.base} {layer.digest}"
         transfer = await stack.enter_async_context(self._transfers.join(key, work, on_state))
-        return await transfer.result()
+        return await transfer.wait()
 
     async def _run_transfer(
         self,

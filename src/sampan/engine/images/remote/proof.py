@@ -17,7 +17,7 @@ from sampan.oci import image_config
 from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import SHA256_PREFIX, Digest
 from sampan.registry.fetcher import stream_blob
-from sampan.registry.resolver import ResolvedManifest, fetch_small
+from sampan.registry.resolver import ResolvedManifest, fetch_small_blob
 from sampan.store.content import BlobWriter
 from sampan.store.leases import Lease
 from sampan.store.snapshots import check_depth
@@ -37,14 +37,14 @@ class ImageSourceVerifier(StoreUser, kw_only=True):
         """Download all layers and check them against the config's diff IDs.
 
         Does nothing if the image is known to come from this repository. `lease` protects the blobs.
-        Raises ErrorAnswer, Unreachable, DataLoss, StorageFailed.
+        Raises ErrorResponse, Unreachable, DataLoss, StorageFailed.
         """
         if await self.workers.run(self._is_from_repository, resolved):
             return
         repository = resolved.repository
         manifest = resolved.manifest
         check_depth(len(manifest.layers))
-        spec = image_config.decode(await fetch_small(repository, manifest.config))
+        spec = image_config.decode(await fetch_small_blob(repository, manifest.config))
         diff_ids = []
         for layer in manifest.layers:
             report(make_status("Verifying", shorten_id(layer.digest)))

@@ -45,7 +45,7 @@ from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest, InvalidDigest, parse_digest
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.reference import Reference, parse_reference
-from sampan.registry.client import MIRROR_FAILURES
+from sampan.registry.client import MIRROR_ERRORS
 from sampan.registry.keychain import Credentials
 from sampan.registry.resolver import (
     MAX_MANIFEST_BYTES,
@@ -53,7 +53,7 @@ from sampan.registry.resolver import (
     ManifestMissing,
     ManifestResolver,
     ResolvedManifest,
-    fetch_small,
+    fetch_small_blob,
 )
 from sampan.registry.transfers import Transfers
 from sampan.store.images import Image, NoSuchImage
@@ -95,7 +95,7 @@ class Puller(StoreUser, kw_only=True):
         """Pull an image, or all tags if none is named, yielding progress; closing stops it.
 
         With `verify_source`, local layers count only if the registry has them too (proof.py).
-        Publishes a "pull" event. Raises InvalidReference, NotFound, Unreachable, ErrorAnswer.
+        Publishes a "pull" event. Raises InvalidReference, NotFound, Unreachable, ErrorResponse.
         """
         reference = _parse_pull_name(name, tag)
         return self.pull_reference(
@@ -136,7 +136,7 @@ class Puller(StoreUser, kw_only=True):
         """Return the reference itself, or one for each tag of the repository if it has none."""
         if reference.tag is not None or reference.digest is not None:
             return [reference]
-        tags = await self.resolver.tags(reference, credentials=credentials)
+        tags = await self.resolver.list_tags(reference, credentials=credentials)
         return [reference.with_tag(tag) for tag in tags]
 
     async def _pull_one(
@@ -159,8 +159,8 @@ class Puller(StoreUser, kw_only=True):
                     reference,
                     credentials=credentials,
                     platform=platform,
-                    without=failed,
-                    stored=stored,
+                    skip_mirrors=failed,
+                    find_stored=stored,
                 )
             except ManifestMissing as error:
                 if reference.tag == "latest" and not reference.digest and resolver is self.resolver:
@@ -176,7 +176,7 @@ class Puller(StoreUser, kw_only=True):
                     pulled = await self._fetch_and_name(resolved, lease, report)
                 report(make_status(f"Digest: {resolved.top.descriptor.digest}"))
                 return pulled
-            except MIRROR_FAILURES:
+            except MIRROR_ERRORS:
                 if not resolved.repository.endpoint.mirror:
                     raise
                 failed.append(resolved.repository.endpoint.base)
@@ -185,7 +185,7 @@ class Puller(StoreUser, kw_only=True):
         """Return a hint with some tags of a repository, or an empty string if none are known."""
         try:
             async with asyncio.timeout(_TAG_LIST_TIMEOUT_S):
-                all_tags = await self.resolver.tags(reference, credentials=credentials)
+                all_tags = await self.resolver.list_tags(reference, credentials=credentials)
         except (SampanError, TimeoutError):
             return ""
         # Tags that begin with "sha256-" are signatures and attestations, not images.
@@ -268,12 +268,12 @@ class Puller(StoreUser, kw_only=True):
 
         key = f"{resolved.repository.endpoint.base} {resolved.manifest_blob.descriptor.digest}"
         transfer = await stack.enter_async_context(self._pulls.join(key, work, report))
-        return await transfer.result()
+        return await transfer.wait()
 
     async def _fetch_image(
         self, resolved: ResolvedManifest, report: ProgressReporter, lease: Lease
     ) -> Image:
-        config = await fetch_small(resolved.repository, resolved.manifest.config)
+        config = await fetch_small_blob(resolved.repository, resolved.manifest.config)
         spec = image_config.decode(config)
         _check_config(spec, resolved.manifest.layers)
         try:

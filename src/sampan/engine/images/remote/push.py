@@ -26,8 +26,8 @@ from sampan.engine.images.remote.pushed_blobs import PushedBlobs
 from sampan.errors import InvalidArgument, NotFound
 from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.reference import Reference, parse_reference
-from sampan.registry.client import PUSH, Registries
-from sampan.registry.failures import ErrorAnswer, NoBasicCredentials
+from sampan.registry.client import PUSH_ACTIONS, Registries
+from sampan.registry.failures import ErrorResponse, NoBasicCredentials
 from sampan.registry.keychain import Credentials
 from sampan.registry.pusher import BlobPusher
 from sampan.store.images import NamedImage
@@ -51,17 +51,17 @@ class NoSuchTag(NotFound):
 
 
 def suggest_push_fix(
-    error: ErrorAnswer | NoBasicCredentials, reference: Reference, credentials: Credentials
+    error: ErrorResponse | NoBasicCredentials, reference: Reference, credentials: Credentials
 ) -> str:
     """Return a hint for a push that the registry has refused, or an empty string."""
-    status_code = error.status if isinstance(error, ErrorAnswer) else HTTPStatus.UNAUTHORIZED
-    is_explained = isinstance(error, ErrorAnswer) and bool(error.items)  # by the registry itself
+    status_code = error.status if isinstance(error, ErrorResponse) else HTTPStatus.UNAUTHORIZED
+    is_explained = isinstance(error, ErrorResponse) and bool(error.items)  # by the registry itself
     if status_code == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and not is_explained:
         return (
             "the registry or its reverse proxy limits the size of uploads: "
             "for nginx, set `client_max_body_size 0;`"
         )
-    if status_code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN} and credentials.anonymous:
+    if status_code in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN} and credentials.is_anonymous:
         return f"log in first: sampan login {reference.domain}"
     return ""
 
@@ -110,7 +110,9 @@ class Pusher(StoreUser, kw_only=True):
 
         `insecure` allows plain HTTP and any certificate. `record_digest` records the pushed digest.
         """
-        async with self.registries.trusting(reference.domain if insecure else "") as registries:
+        async with self.registries.allow_insecure(
+            reference.domain if insecure else ""
+        ) as registries:
             async for item in self._push(
                 reference,
                 lambda: [(reference, named_image)],
@@ -135,7 +137,9 @@ class Pusher(StoreUser, kw_only=True):
             report(make_status(f"The push refers to repository [{reference.name}]"))
             try:
                 tagged = await self.workers.run(find)
-                repository = await registries.repository(reference, credentials, actions=PUSH)
+                repository = await registries.open_repository(
+                    reference, credentials, actions=PUSH_ACTIONS
+                )
                 for tag, named_image in tagged:
                     with self.leases.hold() as lease:
                         pusher = NewPusher(
@@ -151,7 +155,7 @@ class Pusher(StoreUser, kw_only=True):
                             pusher, named_image, registries, credentials, record_digest
                         )
                     self.events.publish_transfer("push", tag, named_image.image)
-            except (ErrorAnswer, NoBasicCredentials) as error:
+            except (ErrorResponse, NoBasicCredentials) as error:
                 error.hint = error.hint or suggest_push_fix(error, reference, credentials)
                 raise
             except OSError as error:

@@ -20,7 +20,7 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index, Manifest, parse_manifest
 from sampan.oci.reference import Reference
-from sampan.registry.client import PULL, Registries, Repository
+from sampan.registry.client import PULL_ACTIONS, Registries, Repository
 from sampan.registry.fetcher import stream_blob
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.resolver import fetch_manifest
@@ -79,7 +79,9 @@ class BlobOrigins(Struct, frozen=True):
         """Yield each of the known repositories that can be opened for pulling."""
         for origin in origins:
             with suppress(SampanError):
-                yield await self.registries.repository(origin, credentials, actions=PULL)
+                yield await self.registries.open_repository(
+                    origin, credentials, actions=PULL_ACTIONS
+                )
 
 
 class PublishedPusher(LayerPusher, kw_only=True):

@@ -5,12 +5,12 @@ from urllib.parse import urlencode, urlsplit
 import msgspec
 
 from sampan.errors import Internal, InvalidArgument, Unsupported
-from sampan.registry.auth import basic
+from sampan.registry.auth import format_basic_auth
 from sampan.registry.client import Registries
 from sampan.registry.failures import Unreachable, read_error
 from sampan.registry.keychain import Credentials
 from sampan.registry.settings import HUB_DOMAIN, HUB_INDEX, RegistryEndpoint, list_endpoints
-from sampan.registry.transport import read_capped
+from sampan.registry.transport import read_limited
 from sampan.wire.filters import Filters, InvalidFilter
 from sampan.wire.images import SearchResult
 
@@ -60,7 +60,7 @@ class ImageSearch:
                 )
             except Unreachable as error:
                 failure = error
-                endpoints[:0] = await self._registries.reconsider(endpoint)
+                endpoints[:0] = await self._registries.list_insecure_fallbacks(endpoint)
                 continue
             results = _parse_results(body, endpoint.host)
             return [result for result in results if _matches_filters(result, filters, min_stars)]
@@ -81,14 +81,18 @@ class ImageSearch:
         transport = self._registries.transport
         if credentials.registry_token:
             headers["Authorization"] = f"Bearer {credentials.registry_token}"
-        elif credentials.username and transport.may_use(url) and not self._is_docker_hub(domain):
-            headers["Authorization"] = basic(credentials)
+        elif (
+            credentials.username
+            and transport.is_url_allowed(url)
+            and not self._is_docker_hub(domain)
+        ):
+            headers["Authorization"] = format_basic_auth(credentials)
         async with transport.request("GET", url, headers=headers) as response:
             if response.status == 404:
                 raise SearchUnsupported(registry=urlsplit(url).netloc)
             if response.status != 200:
                 raise await read_error(response)
-            return await read_capped(response, _MAX_RESPONSE_BYTES)
+            return await read_limited(response, _MAX_RESPONSE_BYTES)
 
 
 def _split_term(term: str) -> tuple[str, str]:
