@@ -8,7 +8,7 @@ from sampan.client.buildkit.calls import ResponseMessage, run_grpc_call
 from sampan.client.transport import dial
 from sampan.errors import Unsupported
 from sampan.rpc.calls import CallFailed
-from sampan.rpc.jobs import SERVICE
+from sampan.rpc.jobs import JOBS_SERVICE
 from sampan.wire.buildkit.common import Code
 from sampan.wire.buildkit.protobuf import Message
 
@@ -25,7 +25,9 @@ def call_jobs(
         with closing(dial(client.endpoint)) as stream:
             hijacked = Hijacked(stream, b"", "")
             asyncio.run(
-                run_grpc_call(hijacked, SERVICE + method, request, response_type, responses.append)
+                run_grpc_call(
+                    hijacked, JOBS_SERVICE + method, request, response_type, responses.append
+                )
             )
     except CallFailed as error:
         if error.status.code == Code.UNIMPLEMENTED:

@@ -72,7 +72,7 @@ class SessionLost(Unavailable):
         super().__init__("the client's session has ended")
 
 
-def failure(code: Code, message: str, details: Sequence[AnyValue] = ()) -> CallFailed:
+def make_call_error(code: Code, message: str, details: Sequence[AnyValue] = ()) -> CallFailed:
     """Return an error that ends a call with exactly this status."""
     return CallFailed(Status(code, message, list(details)))
 
@@ -86,7 +86,9 @@ def make_status(error: SampanError) -> Status:
     return Status(code, message)
 
 
-async def ask(caller: GrpcCaller, method: str, message: bytes, metadata: Metadata = ()) -> bytes:
+async def call_unary(
+    caller: GrpcCaller, method: str, message: bytes, metadata: Metadata = ()
+) -> bytes:
     """Make a unary call; return the reply, or b"" if none. Raises CallFailed or SessionLost."""
     async with caller.call(method, metadata) as exchange:
         await exchange.send(message)

@@ -34,7 +34,7 @@ from h2.settings import SettingCodes
 from sampan.errors import Cancelled, Internal, SampanError
 from sampan.rpc.calls import Metadata, SessionLost, make_status
 from sampan.rpc.framing import Headers, make_trailers
-from sampan.rpc.inflow import FlowControlExceeded, Inflow
+from sampan.rpc.inflow import DataFrameSplitter, FlowControlExceeded
 from sampan.rpc.streams import GrpcStream
 from sampan.wire.buildkit.common import Code, Status
 
@@ -42,19 +42,21 @@ log = logging.getLogger(__name__)
 
 Handler = Callable[[GrpcStream], Awaitable[None]]
 
-Unexpected = Callable[[Exception, str], SampanError]  # gets the method's path
+UnexpectedErrorHandler = Callable[[Exception, str], SampanError]  # gets the method's path
 
-SWITCH = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
+SWITCHING_PROTOCOLS_RESPONSE = (
+    b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
+)
 CONTENT_TYPE = "application/grpc"
 STREAM_WINDOW_BYTES = 4 << 20
 CONNECTION_WINDOW_BYTES = 16 << 20
-FRAME_BYTES = 256 << 10  # maximum incoming frame size
-HEADER_LIST_BYTES = 1 << 20
+MAX_FRAME_BYTES = 256 << 10  # maximum incoming frame size
+MAX_HEADER_LIST_BYTES = 1 << 20
 
 # hpack's debug log would contain every header, including credentials.
 logging.getLogger("hpack").setLevel(logging.WARNING)
 
-_START_WINDOW_BYTES = 65_535  # HTTP/2's initial window size
+_INITIAL_WINDOW_BYTES = 65_535  # HTTP/2's initial window size
 _PREFACE_BYTES = 24  # what a client sends before its first frame
 
 
@@ -90,47 +92,47 @@ class GrpcConnection(asyncio.Protocol):
         self,
         connection: UpgradedSocket,
         *,
-        calls_out: bool,
+        is_client: bool,
         methods: Mapping[str, Handler],
         greeting: bytes = b"",
-        unexpected: Unexpected = _log_unexpected,
+        on_unexpected: UnexpectedErrorHandler = _log_unexpected,
         headers: Callable[[], Metadata] = tuple,
     ) -> None:
-        self._headers = headers
+        self._get_response_headers = headers
         self._connection = connection
         self._methods = methods
-        self._unexpected = unexpected
+        self._on_unexpected = on_unexpected
         self._streams: dict[int, GrpcStream] = {}
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._writable = asyncio.Event()
         self._writable.set()
-        self._windows = asyncio.Event()
+        self._window_changed = asyncio.Event()
         self._closed = asyncio.Event()
-        self._h2 = _start_h2(calls_out)
-        self._inflow = Inflow(
-            begin_bytes=0 if calls_out else _PREFACE_BYTES,
-            frame_bytes=FRAME_BYTES,
+        self._h2 = _start_h2(is_client)
+        self._inflow = DataFrameSplitter(
+            preface_bytes=0 if is_client else _PREFACE_BYTES,
+            max_frame_bytes=MAX_FRAME_BYTES,
             window_bytes=STREAM_WINDOW_BYTES,
         )
-        self._transport, early, ended = connection.take_over(self)
+        self._transport, buffered, is_eof = connection.take_over(self)
         if greeting:
             self._transport.write(greeting)
         self._flush()
-        if early:
-            self.data_received(early)
-        if ended:
+        if buffered:
+            self.data_received(buffered)
+        if is_eof:
             self._transport.close()
 
     async def run(self) -> None:
         """Serve until a disconnect or server stop, then close, and cancel and await all calls."""
         closed = asyncio.ensure_future(self._closed.wait())
-        waited: set[asyncio.Future[Any]] = {closed, self._connection.disconnected}
+        futures: set[asyncio.Future[Any]] = {closed, self._connection.disconnected}
         try:
-            await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
         finally:
             closed.cancel()
             self._transport.close()
-            self._lose()
+            self._mark_lost()
             tasks = list(self._tasks.values())
             for task in tasks:
                 task.cancel()
@@ -138,7 +140,7 @@ class GrpcConnection(asyncio.Protocol):
                 await asyncio.wait(tasks)
 
     @property
-    def lost(self) -> bool:
+    def is_lost(self) -> bool:
         return self._closed.is_set()
 
     def close(self) -> None:
@@ -149,7 +151,7 @@ class GrpcConnection(asyncio.Protocol):
     @asynccontextmanager
     async def call(self, method: str, metadata: Metadata = ()) -> AsyncIterator[GrpcStream]:
         """Open a call to the peer; leaving the block early resets it. Raises SessionLost."""
-        if self.lost:
+        if self.is_lost:
             raise SessionLost
         stream_id = self._h2.get_next_available_stream_id()
         stream = self._streams[stream_id] = GrpcStream(self, stream_id)
@@ -166,7 +168,7 @@ class GrpcConnection(asyncio.Protocol):
         try:
             yield stream
         finally:
-            self._drop(stream_id)
+            self._remove_stream(stream_id)
             self._reset(stream_id)
 
     # --- called by streams ------------------------------------------------------------------
@@ -178,7 +180,7 @@ class GrpcConnection(asyncio.Protocol):
         """
         while True:
             await self._writable.wait()
-            if self.lost:
+            if self.is_lost:
                 raise SessionLost
             try:
                 size = self._h2.local_flow_control_window(stream_id)
@@ -186,8 +188,8 @@ class GrpcConnection(asyncio.Protocol):
                 raise Cancelled("the call was cancelled") from None
             if size > 0:
                 return min(size, self._h2.max_outbound_frame_size)
-            self._windows.clear()
-            await self._windows.wait()
+            self._window_changed.clear()
+            await self._window_changed.wait()
 
     def write_data(self, stream_id: int, data: bytes, *, end: bool) -> None:
         """Send a DATA frame. Raises Cancelled if h2 rejects it, as on a closed stream."""
@@ -207,10 +209,10 @@ class GrpcConnection(asyncio.Protocol):
 
     def acknowledge(self, stream_id: int, size_bytes: int) -> None:
         """Give the peer flow-control credit for bytes that the stream has consumed."""
-        rest, update = self._inflow.settle(stream_id, size_bytes)
+        h2_bytes, update = self._inflow.acknowledge(stream_id, size_bytes)
         with suppress(ProtocolError, KeyError):
-            if rest:
-                self._h2.acknowledge_received_data(rest, stream_id)
+            if h2_bytes:
+                self._h2.acknowledge_received_data(h2_bytes, stream_id)
         self._flush(update)
 
     # --- called by the transport ------------------------------------------------------------
@@ -218,11 +220,11 @@ class GrpcConnection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Dispatch incoming frames. Close the connection on a protocol or flow control error."""
         try:
-            for stream_id, piece in self._inflow.split(data, self._streams.__contains__):
+            for stream_id, chunk in self._inflow.split(data, self._streams.__contains__):
                 if stream_id:
-                    self._streams[stream_id].on_data(piece, len(piece))
+                    self._streams[stream_id].on_data(chunk, len(chunk))
                     continue
-                for event in self._h2.receive_data(piece):
+                for event in self._h2.receive_data(chunk):
                     self._on_event(event)
         except (ProtocolError, FlowControlExceeded) as error:
             log.debug("not HTTP/2: %s", error)
@@ -235,7 +237,7 @@ class GrpcConnection(asyncio.Protocol):
         return False
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._lose()
+        self._mark_lost()
         self._connection.connection_lost(exc)
 
     def pause_writing(self) -> None:
@@ -251,7 +253,7 @@ class GrpcConnection(asyncio.Protocol):
             case RequestReceived():
                 self._accept(event.stream_id, _decode_headers(event.headers))
             case WindowUpdated() | RemoteSettingsChanged():
-                self._windows.set()
+                self._window_changed.set()
             case ConnectionTerminated():
                 self._transport.close()
             case ResponseReceived() | TrailersReceived():
@@ -279,7 +281,7 @@ class GrpcConnection(asyncio.Protocol):
 
     def _on_reset(self, stream_id: int) -> None:
         """Fail the stream with Cancelled, cancel its handler and wake blocked senders."""
-        self._windows.set()
+        self._window_changed.set()
         stream = self._streams.get(stream_id)
         if stream is not None:
             stream.on_failure(Cancelled("the call was cancelled"))
@@ -293,17 +295,17 @@ class GrpcConnection(asyncio.Protocol):
         stream.on_headers(headers)
         task = asyncio.ensure_future(self._serve(stream))
         self._tasks[stream_id] = task
-        task.add_done_callback(lambda _: self._forget(stream_id))
+        task.add_done_callback(lambda _: self._remove_call(stream_id))
 
-    def _forget(self, stream_id: int) -> None:
+    def _remove_call(self, stream_id: int) -> None:
         """Drop a finished call's task and its stream."""
         del self._tasks[stream_id]
-        self._drop(stream_id)
+        self._remove_stream(stream_id)
 
-    def _drop(self, stream_id: int) -> None:
+    def _remove_stream(self, stream_id: int) -> None:
         """Remove the stream, and acknowledge its remaining bytes for flow control."""
-        self._streams.pop(stream_id).settle()
-        self._flush(self._inflow.forget(stream_id))
+        self._streams.pop(stream_id).acknowledge_all()
+        self._flush(self._inflow.remove_stream(stream_id))
 
     async def _serve(self, stream: GrpcStream) -> None:
         """Run the call's handler and send its status; UNIMPLEMENTED for an unknown method."""
@@ -313,13 +315,17 @@ class GrpcConnection(asyncio.Protocol):
             if method is None:
                 service, _, name = path.removeprefix("/").partition("/")
                 status = Status(Code.UNIMPLEMENTED, f"unknown method {name} for service {service}")
-                self._answer(stream, status)
+                self._send_trailers_only(stream, status)
                 return
-            head = [(":status", "200"), ("content-type", CONTENT_TYPE), *self._headers()]
-            self.write_headers(stream.id, head, end=False)
+            headers = [
+                (":status", "200"),
+                ("content-type", CONTENT_TYPE),
+                *self._get_response_headers(),
+            ]
+            self.write_headers(stream.id, headers, end=False)
             status = await self._await_status(path, method(stream))
             self.write_headers(stream.id, make_trailers(status), end=True)
-            if not stream.over:
+            if not stream.is_finished:
                 self._reset(stream.id)
         except (Cancelled, SessionLost) as error:
             log.debug("nobody waits for the answer of %s: %s", path, error)
@@ -331,33 +337,33 @@ class GrpcConnection(asyncio.Protocol):
         except SampanError as error:
             return make_status(error)
         except Exception as error:  # noqa: BLE001 - `on_unexpected` logs it
-            return make_status(self._unexpected(error, path))
+            return make_status(self._on_unexpected(error, path))
         return Status(Code.OK)
 
-    def _answer(self, stream: GrpcStream, status: Status) -> None:
+    def _send_trailers_only(self, stream: GrpcStream, status: Status) -> None:
         """End the call with only a status, in a single header frame."""
-        head = [(":status", "200"), ("content-type", CONTENT_TYPE), *make_trailers(status)]
-        self.write_headers(stream.id, head, end=True)
+        headers = [(":status", "200"), ("content-type", CONTENT_TYPE), *make_trailers(status)]
+        self.write_headers(stream.id, headers, end=True)
 
     def _reset(self, stream_id: int) -> None:
         """Cancel a stream, unless it is closed already."""
-        if self.lost:
+        if self.is_lost:
             return
         with suppress(ProtocolError, KeyError, StreamClosedError):
             if not self._h2.streams[stream_id].closed:
                 self._h2.reset_stream(stream_id, ErrorCodes.CANCEL)
         self._flush()
 
-    def _flush(self, more: bytes = b"") -> None:
-        """Write h2's pending bytes, followed by `more`, unless the transport is closing."""
-        data = self._h2.data_to_send() + more
+    def _flush(self, extra: bytes = b"") -> None:
+        """Write h2's pending bytes, followed by `extra`, unless the transport is closing."""
+        data = self._h2.data_to_send() + extra
         if data and not self._transport.is_closing():
             self._transport.write(data)
 
-    def _lose(self) -> None:
+    def _mark_lost(self) -> None:
         """Mark the connection as lost: fail its streams and cancel the calls being served."""
         self._closed.set()
-        self._windows.set()
+        self._window_changed.set()
         self._writable.set()
         for stream in self._streams.values():
             stream.on_failure(SessionLost())
@@ -365,21 +371,21 @@ class GrpcConnection(asyncio.Protocol):
             task.cancel()
 
 
-def _start_h2(calls_out: bool) -> H2Connection:
-    """Create and initiate an HTTP/2 state machine, as the client if `calls_out`."""
-    engine = H2Connection(
-        H2Configuration(client_side=calls_out, header_encoding="utf-8", logger=None)
+def _start_h2(is_client: bool) -> H2Connection:
+    """Create and initiate an HTTP/2 state machine, as the client if `is_client`."""
+    connection = H2Connection(
+        H2Configuration(client_side=is_client, header_encoding="utf-8", logger=None)
     )
-    engine.initiate_connection()
-    engine.update_settings(
+    connection.initiate_connection()
+    connection.update_settings(
         {
             SettingCodes.INITIAL_WINDOW_SIZE: STREAM_WINDOW_BYTES,
-            SettingCodes.MAX_FRAME_SIZE: FRAME_BYTES,
-            SettingCodes.MAX_HEADER_LIST_SIZE: HEADER_LIST_BYTES,
+            SettingCodes.MAX_FRAME_SIZE: MAX_FRAME_BYTES,
+            SettingCodes.MAX_HEADER_LIST_SIZE: MAX_HEADER_LIST_BYTES,
         }
     )
-    engine.increment_flow_control_window(CONNECTION_WINDOW_BYTES - _START_WINDOW_BYTES)
-    return engine
+    connection.increment_flow_control_window(CONNECTION_WINDOW_BYTES - _INITIAL_WINDOW_BYTES)
+    return connection
 
 
 def _decode_headers(headers: object) -> Headers:

@@ -23,7 +23,7 @@ from sampan.wire.buildkit.protobuf import decode, encode
 from sampan.wire.buildkit.session import Packet, PacketType, Stat
 
 OnProgress = Callable[[int], None]  # bytes so far
-NextPiece = Callable[[Iterator[bytes]], Awaitable[bytes]]  # b"" at the end
+ChunkReader = Callable[[Iterator[bytes]], Awaitable[bytes]]  # b"" at the end
 
 # The file type bits of Go's os.FileMode.
 _MODES = {
@@ -35,12 +35,12 @@ _MODES = {
     TarKind.FIFO: 1 << 25,
 }
 _KINDS = {mode: kind for kind, mode in _MODES.items()}
-_KIND_BITS = 1 << 31 | 1 << 27 | 1 << 26 | 1 << 25 | 1 << 24 | 1 << 21 | 1 << 19
+_TYPE_MASK = 1 << 31 | 1 << 27 | 1 << 26 | 1 << 25 | 1 << 24 | 1 << 21 | 1 << 19
 _SPECIAL_BITS = ((1 << 23, 0o4000), (1 << 22, 0o2000), (1 << 20, 0o1000))
 
-_GATHERED_BYTES = 32 << 10  # a write for each small packet would cost more than the packet
+_BATCH_BYTES = 32 << 10  # a write for each small packet would cost more than the packet
 
-SENDABLE = frozenset({*_MODES, TarKind.HARD_LINK})
+SENDABLE_KINDS = frozenset({*_MODES, TarKind.HARD_LINK})
 
 
 class SenderFailed(InvalidArgument):
@@ -51,7 +51,7 @@ class SenderFailed(InvalidArgument):
 class ReceiverSink(Protocol):
     """The destination of the files that a `FileReceiver` gets."""
 
-    def reuse_cached(self, said: bytes, /) -> bool:
+    def reuse_cached(self, message: bytes, /) -> bool:
         """Return whether the entry in this raw STAT message is cached, with its content.
 
         Called for every message, in order. For an entry that isn't cached, `announce` is called
@@ -59,7 +59,7 @@ class ReceiverSink(Protocol):
         """
         ...
 
-    def announce(self, entry: TarEntry, said: bytes, /) -> int | None:
+    def announce(self, entry: TarEntry, message: bytes, /) -> int | None:
         """Record an entry; return its number if its content is wanted."""
         ...
 
@@ -74,41 +74,41 @@ class FileSender:
         self,
         exchange: GrpcExchange,
         entries: Iterable[TarEntry],
-        content: Callable[[TarEntry], Iterator[bytes]],
-        piece: NextPiece,
+        iter_content: Callable[[TarEntry], Iterator[bytes]],
+        read_chunk: ChunkReader,
     ) -> None:
         self._exchange = exchange
         self._entries = entries
-        self._content = content
-        self._piece = piece
+        self._iter_content = iter_content
+        self._read_chunk = read_chunk
         self._sent: list[TarEntry] = []
-        self._gathered: list[bytes] = []
-        self._gathered_bytes = 0
-        self._wanted: asyncio.Queue[int | None] = asyncio.Queue()
+        self._batch: list[bytes] = []
+        self._batch_bytes = 0
+        self._requests: asyncio.Queue[int | None] = asyncio.Queue()
 
     async def run(self) -> None:
         """Announce all entries and send the requested contents.
 
         Raises SenderFailed with the receiver's reason, SessionLost and CallFailed.
         """
-        reading = asyncio.ensure_future(self._read())
+        reader = asyncio.ensure_future(self._read_requests())
         try:
             for entry in self._entries:
                 self._sent.append(entry)
                 await self._send(Packet(PacketType.STAT, make_stat(entry)))
-            await self._send(Packet(PacketType.STAT), may_wait=False)
-            while (index := await self._wanted.get()) is not None:
+            await self._send(Packet(PacketType.STAT), may_buffer=False)
+            while (index := await self._requests.get()) is not None:
                 await self._send_content(index)
-            await reading
-            await self._send(Packet(PacketType.FIN), may_wait=False)
+            await reader
+            await self._send(Packet(PacketType.FIN), may_buffer=False)
         finally:
-            reading.cancel()
-            await asyncio.wait([reading])
-            if not reading.cancelled():
+            reader.cancel()
+            await asyncio.wait([reader])
+            if not reader.cancelled():
                 # Retrieve the exception, so that asyncio doesn't log it.
-                reading.exception()
+                reader.exception()
 
-    async def _read(self) -> None:
+    async def _read_requests(self) -> None:
         """Queue the receiver's requests until it reports that it has everything."""
         try:
             while (message := await self._exchange.receive()) is not None:
@@ -119,25 +119,25 @@ class FileSender:
                     raise SenderFailed(packet.data.decode("utf-8", "replace"))
                 if not 0 <= packet.ID < len(self._sent):
                     raise SenderFailed(f"there is no file {packet.ID}")
-                self._wanted.put_nowait(packet.ID)
+                self._requests.put_nowait(packet.ID)
             raise SessionLost
         finally:
-            self._wanted.put_nowait(None)
+            self._requests.put_nowait(None)
 
     async def _send_content(self, index: int) -> None:
         """Send a file's content, followed by an empty DATA packet that marks its end."""
-        pieces = self._content(self._sent[index])
-        while piece := await self._piece(pieces):
-            await self._send(Packet(PacketType.DATA, ID=index, data=piece))
-        await self._send(Packet(PacketType.DATA, ID=index), may_wait=not self._wanted.empty())
+        chunks = self._iter_content(self._sent[index])
+        while chunk := await self._read_chunk(chunks):
+            await self._send(Packet(PacketType.DATA, ID=index, data=chunk))
+        await self._send(Packet(PacketType.DATA, ID=index), may_buffer=not self._requests.empty())
 
-    async def _send(self, packet: Packet, *, may_wait: bool = True) -> None:
+    async def _send(self, packet: Packet, *, may_buffer: bool = True) -> None:
         """Send a packet, or with `may_buffer`, batch it with those that follow."""
-        self._gathered.append(message := encode(packet))
-        self._gathered_bytes += len(message)
-        if not may_wait or self._gathered_bytes >= _GATHERED_BYTES:
-            gathered, self._gathered, self._gathered_bytes = self._gathered, [], 0
-            await self._exchange.send(*gathered)
+        self._batch.append(message := encode(packet))
+        self._batch_bytes += len(message)
+        if not may_buffer or self._batch_bytes >= _BATCH_BYTES:
+            batch, self._batch, self._batch_bytes = self._batch, [], 0
+            await self._exchange.send(*batch)
 
 
 class FileReceiver:
@@ -146,21 +146,21 @@ class FileReceiver:
         self._sink = sink
         self._on_progress = on_progress
         self._outgoing: asyncio.Queue[Packet | None] = asyncio.Queue()
-        self._wanted = 0
-        self._announced = False
+        self._pending_files = 0
+        self._is_listing_complete = False
         self._size_bytes = 0
 
     async def run(self) -> None:
         """Receive a tree into the sink. Raises SenderFailed, SessionLost and CallFailed."""
-        sending = asyncio.ensure_future(self._send())
+        sender = asyncio.ensure_future(self._send_queued())
         try:
             await self._receive()
-            await sending
+            await sender
         finally:
-            sending.cancel()
-            await asyncio.wait([sending])
+            sender.cancel()
+            await asyncio.wait([sender])
 
-    async def _send(self) -> None:
+    async def _send_queued(self) -> None:
         """Send the queued packets in batches, until None is queued."""
         while True:
             packets = [await self._outgoing.get()]
@@ -175,53 +175,53 @@ class FileReceiver:
             self._size_bytes += len(message)
             if self._sink.reuse_cached(message):
                 continue
-            finished = self._take(decode(Packet, message), message)
+            finished = self._handle_packet(decode(Packet, message), message)
             self._on_progress(self._size_bytes)
             if finished:
                 return
         raise SessionLost
 
-    def _take(self, packet: Packet, message: bytes) -> bool:
+    def _handle_packet(self, packet: Packet, message: bytes) -> bool:
         """Handle one packet; return whether it was the last."""
         match packet.type:
             case PacketType.STAT:
-                self._announce(packet.stat, message)
+                self._handle_stat(packet.stat, message)
             case PacketType.DATA:
                 if packet.data:
                     self._sink.write(packet.ID, packet.data)
                 else:
                     self._sink.finish_file(packet.ID)
-                    self._wanted -= 1
+                    self._pending_files -= 1
             case PacketType.ERR:
                 raise SenderFailed(packet.data.decode("utf-8", "replace"))
             case PacketType.FIN:
                 self._outgoing.put_nowait(None)
                 return True
-        if self._announced and self._wanted == 0:
-            self._announced = False
+        if self._is_listing_complete and self._pending_files == 0:
+            self._is_listing_complete = False
             self._outgoing.put_nowait(Packet(PacketType.FIN))
         return False
 
-    def _announce(self, stat: Stat | None, said: bytes) -> None:
+    def _handle_stat(self, stat: Stat | None, message: bytes) -> None:
         """Pass a file's stat to the sink and request its content if wanted; None ends the list."""
         if stat is None:
-            self._announced = True
+            self._is_listing_complete = True
             return
-        index = self._sink.announce(convert_stat(stat), said)
+        index = self._sink.announce(convert_stat(stat), message)
         if index is not None:
-            self._wanted += 1
+            self._pending_files += 1
             self._outgoing.put_nowait(Packet(PacketType.REQ, ID=index))
 
 
 def convert_stat(stat: Stat) -> TarEntry:
     """Convert fsutil's description of a file to a tar entry."""
-    kind = _KINDS.get(stat.mode & _KIND_BITS, TarKind.UNKNOWN)
+    kind = _KINDS.get(stat.mode & _TYPE_MASK, TarKind.UNKNOWN)
     if kind is TarKind.REGULAR and stat.linkname:
         kind = TarKind.HARD_LINK
     mode = stat.mode & 0o777
-    for bit, meaning in _SPECIAL_BITS:
-        if stat.mode & bit:
-            mode |= meaning
+    for go_bit, unix_bit in _SPECIAL_BITS:
+        if stat.mode & go_bit:
+            mode |= unix_bit
     return TarEntry(
         name=stat.path,
         kind=kind,
@@ -239,9 +239,9 @@ def convert_stat(stat: Stat) -> TarEntry:
 def make_stat(entry: TarEntry) -> Stat:
     """Convert a tar entry to fsutil's form; a hard link is a regular file with a link name."""
     mode = entry.mode & 0o777 | _MODES.get(entry.kind, 0)
-    for bit, meaning in _SPECIAL_BITS:
-        if entry.mode & meaning:
-            mode |= bit
+    for go_bit, unix_bit in _SPECIAL_BITS:
+        if entry.mode & unix_bit:
+            mode |= go_bit
     return Stat(
         path=entry.name,
         mode=mode,

@@ -15,7 +15,7 @@ from sampan.errors import InvalidArgument
 from sampan.wire.buildkit.common import Code, Status
 from sampan.wire.buildkit.protobuf import BadMessage, decode, encode
 
-MESSAGE_LIMIT_BYTES = 32 << 20
+MAX_MESSAGE_BYTES = 32 << 20
 
 _HEADER = struct.Struct(">BI")
 _PRINTABLE = "".join(chr(code) for code in range(0x20, 0x7F) if chr(code) != "%")
@@ -28,7 +28,7 @@ class BadFrame(InvalidArgument):
         super().__init__(f"invalid gRPC frame: {reason}")
 
 
-def frame(message: bytes) -> bytes:
+def encode_frame(message: bytes) -> bytes:
     """Put gRPC's five-byte length header before the message."""
     return _HEADER.pack(0, len(message)) + message
 
@@ -43,7 +43,7 @@ class Deframer:
         """Add data; return the messages that are complete now. Raises BadFrame."""
         if not self._buffer and len(data) >= _HEADER.size:  # fast path: exactly one message
             compressed, length = _HEADER.unpack_from(data)
-            if not compressed and length + _HEADER.size == len(data) <= MESSAGE_LIMIT_BYTES:
+            if not compressed and length + _HEADER.size == len(data) <= MAX_MESSAGE_BYTES:
                 return [data[_HEADER.size :]]
         self._buffer += data
         messages = []
@@ -52,7 +52,7 @@ class Deframer:
             compressed, length = _HEADER.unpack_from(self._buffer, position)
             if compressed:
                 raise BadFrame("compressed messages were not negotiated")
-            if length > MESSAGE_LIMIT_BYTES:
+            if length > MAX_MESSAGE_BYTES:
                 raise BadFrame(f"a message of {length} bytes is too large")
             end = position + _HEADER.size + length
             if end > len(self._buffer):
@@ -69,23 +69,25 @@ def make_trailers(status: Status) -> Headers:
     if status.message:
         trailers.append(("grpc-message", quote(status.message, safe=_PRINTABLE)))
     if status.details:
-        packed = base64.b64encode(encode(status)).decode().rstrip("=")
-        trailers.append(("grpc-status-details-bin", packed))
+        encoded_details = base64.b64encode(encode(status)).decode().rstrip("=")
+        trailers.append(("grpc-status-details-bin", encoded_details))
     return trailers
 
 
-def read_trailers(headers: Mapping[str, str]) -> Status:
+def parse_trailers(headers: Mapping[str, str]) -> Status:
     """Return the status in a call's trailers; its code is UNKNOWN if they have none."""
     try:
         code = int(headers.get("grpc-status", ""))
     except ValueError:
         code = Code.UNKNOWN
     message = unquote(headers.get("grpc-message", ""))
-    packed = headers.get("grpc-status-details-bin", "")
-    if not packed:
+    encoded_details = headers.get("grpc-status-details-bin", "")
+    if not encoded_details:
         return Status(code, message)
     try:
-        details = decode(Status, base64.b64decode(packed + "=" * (-len(packed) % 4))).details
+        details = decode(
+            Status, base64.b64decode(encoded_details + "=" * (-len(encoded_details) % 4))
+        ).details
     except (binascii.Error, BadMessage):
         details = []
     return Status(code, message, details)

@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterator
 
 from sampan.errors import InvalidArgument
 
-_HEAD = struct.Struct(">HBHI")  # length (two bytes and one), type and flags, stream
-_HEAD_BYTES = 9
-_UPDATE = struct.Struct(">HBBBII")
-_UPDATE_TYPE = 8
+_FRAME_HEADER = struct.Struct(">HBHI")  # length (two bytes and one), type and flags, stream
+_FRAME_HEADER_BYTES = 9
+_WINDOW_UPDATE = struct.Struct(">HBBBII")
+_WINDOW_UPDATE_TYPE = 8
 
 
 class FlowControlExceeded(InvalidArgument):
@@ -21,63 +21,67 @@ class FlowControlExceeded(InvalidArgument):
         super().__init__("the other side doesn't keep to flow control")
 
 
-class Inflow:
+class DataFrameSplitter:
     """Splits the incoming bytes of one connection; `preface_bytes` precede the frames.
 
     The peer may send `max_frame_bytes` in one frame, and `window_bytes` unacknowledged.
     """
 
-    def __init__(self, *, begin_bytes: int, frame_bytes: int, window_bytes: int) -> None:
-        self._begin_bytes = begin_bytes
-        self._frame_bytes = frame_bytes
+    def __init__(self, *, preface_bytes: int, max_frame_bytes: int, window_bytes: int) -> None:
+        self._preface_bytes = preface_bytes
+        self._max_frame_bytes = max_frame_bytes
         self._window_bytes = window_bytes
-        self._rest = b""
-        self._owed: dict[int, int] = {}  # stream id -> unacknowledged bytes
+        self._partial = b""
+        self._unacknowledged: dict[int, int] = {}  # stream id -> unacknowledged bytes
 
     def split(self, data: bytes, is_open: Callable[[int], bool]) -> Iterator[tuple[int, bytes]]:
         """Yield (stream id, payload) for DATA, (0, frames) for h2. Raises FlowControlExceeded."""
-        data = self._rest + data if self._rest else data
-        self._rest = b""
+        data = self._partial + data if self._partial else data
+        self._partial = b""
         end = len(data)
         start = 0  # start of the bytes not yet passed to h2
-        at = min(self._begin_bytes, end)
-        self._begin_bytes -= at
-        while end - at >= _HEAD_BYTES:
-            high, low, kind, stream = _HEAD.unpack_from(data, at)
+        offset = min(self._preface_bytes, end)
+        self._preface_bytes -= offset
+        while end - offset >= _FRAME_HEADER_BYTES:
+            high, low, type_and_flags, stream_id = _FRAME_HEADER.unpack_from(data, offset)
             size = high << 8 | low
-            following = at + _HEAD_BYTES + size
-            if size > self._frame_bytes:  # let h2 report the oversized frame
+            frame_end = offset + _FRAME_HEADER_BYTES + size
+            if size > self._max_frame_bytes:  # let h2 report the oversized frame
                 yield 0, data[start:]
                 return
-            if following > end:
+            if frame_end > end:
                 break
-            if kind == 0 and is_open(stream):
-                if at > start:
-                    yield 0, data[start:at]
-                start = following
-                owed = self._owed[stream] = self._owed.get(stream, 0) + size
-                if owed > self._window_bytes:
+            if type_and_flags == 0 and is_open(stream_id):
+                if offset > start:
+                    yield 0, data[start:offset]
+                start = frame_end
+                unacknowledged = self._unacknowledged[stream_id] = (
+                    self._unacknowledged.get(stream_id, 0) + size
+                )
+                if unacknowledged > self._window_bytes:
                     raise FlowControlExceeded
-                yield stream, data[at + _HEAD_BYTES : following]
-            at = following
-        if at > start:
-            yield 0, data[start:at]
-        self._rest = data[at:]
+                yield stream_id, data[offset + _FRAME_HEADER_BYTES : frame_end]
+            offset = frame_end
+        if offset > start:
+            yield 0, data[start:offset]
+        self._partial = data[offset:]
 
-    def settle(self, stream: int, size_bytes: int) -> tuple[int, bytes]:
+    def acknowledge(self, stream_id: int, size_bytes: int) -> tuple[int, bytes]:
         """Acknowledge bytes; return the count left for h2, and WINDOW_UPDATE frames to send."""
-        owed = self._owed.get(stream, 0)
-        own = min(owed, size_bytes)
-        if not own:
+        unacknowledged = self._unacknowledged.get(stream_id, 0)
+        bypassed = min(unacknowledged, size_bytes)
+        if not bypassed:
             return size_bytes, b""
-        self._owed[stream] = owed - own
-        return size_bytes - own, _encode_window_update(stream, own) + _encode_window_update(0, own)
+        self._unacknowledged[stream_id] = unacknowledged - bypassed
+        return size_bytes - bypassed, _encode_window_update(
+            stream_id, bypassed
+        ) + _encode_window_update(0, bypassed)
 
-    def forget(self, stream: int) -> bytes:
+    def remove_stream(self, stream_id: int) -> bytes:
         """Drop an ended stream; return the frame that acknowledges its remaining bytes."""
-        owed = self._owed.pop(stream, 0)
-        return _encode_window_update(0, owed) if owed else b""
+        unacknowledged = self._unacknowledged.pop(stream_id, 0)
+        return _encode_window_update(0, unacknowledged) if unacknowledged else b""
 
 
-def _encode_window_update(stream: int, size_bytes: int) -> bytes:
-    return _UPDATE.pack(0, 4, _UPDATE_TYPE, 0, stream, size_bytes)
+def _encode_window_update(stream_id: int, size_bytes: int) -> bytes:
+    return _WINDOW_UPDATE.pack(0, 4, _WINDOW_UPDATE_TYPE, 0, stream_id, size_bytes)

@@ -2,12 +2,12 @@
 
     Create, CreateAndRun      NewJob -> JobCreated, JobCreatedAndRun
     Run                       JobStart -> RunReply
-    Inspect, Cancel           JobChoice -> JobCreated (only `job`), RunCancelled
-    Pause, Resume             JobChoice -> Empty
+    Inspect, Cancel           JobSelector -> JobCreated (only `job`), RunCancelled
+    Pause, Resume             JobSelector -> Empty
     Remove                    JobRemoval -> Empty
     List, Prune               JobFilter -> JobList; JobPrune -> JobsPruned
     ListRuns                  RunQuery -> RunPage
-    InspectRun, Wait          RunChoice -> RunReply
+    InspectRun, Wait          RunSelector -> RunReply
 
 Times are Unix nanoseconds, 0 for none. The engine stores `JobInfo` and `JobRun` in this encoding.
 """
@@ -24,7 +24,7 @@ from sampan.wire.buildkit.protobuf import (
     texts,
 )
 
-SERVICE = "/org.mobyproject.extension.jobs.api.v0.Jobs/"
+JOBS_SERVICE = "/org.mobyproject.extension.jobs.api.v0.Jobs/"
 PENDING = "pending"
 RUNNING = "running"
 SUCCEEDED = "succeeded"
@@ -113,7 +113,7 @@ class JobCreatedAndRun(Message):
     created: bool = boolean(3)
 
 
-class JobChoice(Message):
+class JobSelector(Message):
     job_ref: str = text(1)
 
 
@@ -148,7 +148,7 @@ class JobsPruned(Message):
     removed_job_ids: list[str] = texts(1)
 
 
-class RunChoice(Message):
+class RunSelector(Message):
     job_ref: str = text(1)
     run_ref: str = text(2)
     condition: str = text(3)

@@ -13,8 +13,8 @@ from sampan.rpc.calls import GrpcExchange
 from sampan.wire.buildkit.common import BytesMessage
 from sampan.wire.buildkit.protobuf import decode, encode
 
-HIGH_BYTES = 4 << 20  # a longer send queue pauses the protocol
-_PIECE_BYTES = 1 << 20
+HIGH_WATER_BYTES = 4 << 20  # a longer send queue pauses the protocol
+_CHUNK_BYTES = 1 << 20
 
 
 class Tunnel:
@@ -52,7 +52,7 @@ class Tunnel:
         """Return the next bytes, or None at the end."""
         raise NotImplementedError
 
-    async def send(self, piece: bytes) -> None:
+    async def send(self, chunk: bytes) -> None:
         raise NotImplementedError
 
     async def _read(self, transport: "_Transport") -> None:
@@ -64,13 +64,13 @@ class Tunnel:
     async def _write(self, transport: "_Transport") -> None:
         """Send the transport's queued bytes over the carrier until either ends."""
         with suppress(SampanError, OSError):
-            while (data := await transport.next()) is not None:
-                for start in range(0, len(data), _PIECE_BYTES):
-                    await self.send(data[start : start + _PIECE_BYTES])
-                transport.note_sent(len(data))
+            while (data := await transport.get_outgoing()) is not None:
+                for start in range(0, len(data), _CHUNK_BYTES):
+                    await self.send(data[start : start + _CHUNK_BYTES])
+                transport.record_sent(len(data))
 
 
-class Nested(Tunnel):
+class GrpcTunnel(Tunnel):
     def __init__(self, exchange: GrpcExchange) -> None:
         super().__init__()
         self._exchange = exchange
@@ -80,22 +80,22 @@ class Nested(Tunnel):
         message = await self._exchange.receive()
         return None if message is None else decode(BytesMessage, message).data
 
-    async def send(self, piece: bytes) -> None:
+    async def send(self, chunk: bytes) -> None:
         """Send the bytes as one message of the gRPC call that carries the tunnel."""
-        await self._exchange.send(encode(BytesMessage(piece)))
+        await self._exchange.send(encode(BytesMessage(chunk)))
 
 
-class Piped(Tunnel):
+class PipeTunnel(Tunnel):
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         super().__init__()
         self._reader = reader
         self._writer = writer
 
     async def receive(self) -> bytes | None:
-        return await self._reader.read(_PIECE_BYTES) or None
+        return await self._reader.read(_CHUNK_BYTES) or None
 
-    async def send(self, piece: bytes) -> None:
-        self._writer.write(piece)
+    async def send(self, chunk: bytes) -> None:
+        self._writer.write(chunk)
         await self._writer.drain()
 
 
@@ -104,17 +104,17 @@ class _Transport(asyncio.Transport):
         super().__init__()
         self.protocol = protocol
         self._outgoing: asyncio.Queue[bytes | None] = asyncio.Queue()
-        self._waiting_bytes = 0
+        self._queued_bytes = 0
         self._paused = False
         self._closing = False
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        """Queue data, pausing the protocol above HIGH_BYTES. Data is dropped after `close`."""
+        """Queue data, pausing the protocol above HIGH_WATER_BYTES. Data is dropped after `close`."""
         if self._closing or not data:
             return
-        self._waiting_bytes += len(data)
+        self._queued_bytes += len(data)
         self._outgoing.put_nowait(bytes(data))
-        if self._waiting_bytes > HIGH_BYTES and not self._paused:
+        if self._queued_bytes > HIGH_WATER_BYTES and not self._paused:
             self._paused = True
             self.protocol.pause_writing()
 
@@ -127,13 +127,13 @@ class _Transport(asyncio.Transport):
             self._closing = True
             self._outgoing.put_nowait(None)
 
-    async def next(self) -> bytes | None:
+    async def get_outgoing(self) -> bytes | None:
         """Wait for the next bytes to send; return None once the transport is closed."""
         return await self._outgoing.get()
 
-    def note_sent(self, size_bytes: int) -> None:
+    def record_sent(self, size_bytes: int) -> None:
         """Count the bytes as sent, and resume the protocol's writing if the queue is short."""
-        self._waiting_bytes -= size_bytes
-        if self._paused and self._waiting_bytes < HIGH_BYTES // 2:
+        self._queued_bytes -= size_bytes
+        if self._paused and self._queued_bytes < HIGH_WATER_BYTES // 2:
             self._paused = False
             self.protocol.resume_writing()

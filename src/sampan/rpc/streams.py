@@ -11,14 +11,14 @@ from typing import Protocol
 
 from sampan.errors import SampanError
 from sampan.rpc.calls import CallFailed, SessionLost
-from sampan.rpc.framing import BadFrame, Deframer, Headers, frame, read_trailers
+from sampan.rpc.framing import BadFrame, Deframer, Headers, encode_frame, parse_trailers
 from sampan.wire.buildkit.common import Code, Status
 
-WAITING_BYTES = 1 << 20  # unread backlog at which acknowledgements stop
-OWED_BYTES = 256 << 10  # acknowledged in one batch; a small part of the window
+MAX_BACKLOG_BYTES = 1 << 20  # unread backlog at which acknowledgements stop
+ACK_THRESHOLD_BYTES = 256 << 10  # acknowledged in one batch; a small part of the window
 
 
-class StreamLink(Protocol):
+class StreamConnection(Protocol):
     """The part of a connection that its streams use."""
 
     async def wait_for_window(self, stream_id: int) -> int:
@@ -33,14 +33,14 @@ class StreamLink(Protocol):
 class GrpcStream:
     """One gRPC call. `headers` holds the initial headers in lower case; the last value wins."""
 
-    def __init__(self, link: StreamLink, stream_id: int) -> None:
+    def __init__(self, connection: StreamConnection, stream_id: int) -> None:
         self.id = stream_id
         self.headers: Mapping[str, str] = {}
-        self._pairs: Headers = []
-        self._link = link
+        self._header_pairs: Headers = []
+        self._connection = connection
         self._deframer = Deframer()
         self._messages: deque[bytes] = deque()
-        self._waiting_bytes = 0
+        self._backlog_bytes = 0
         self._unacknowledged = 0
         self._changed = asyncio.Event()
         self._ended = False
@@ -48,13 +48,13 @@ class GrpcStream:
         self._failure: SampanError | None = None
 
     @property
-    def over(self) -> bool:
+    def is_finished(self) -> bool:
         """True once the other side has ended or reset the call."""
         return self._ended or self._failure is not None
 
-    def values(self, name: str) -> list[str]:
+    def get_header_values(self, name: str) -> list[str]:
         """Return all values of a header."""
-        return [value for key, value in self._pairs if key == name]
+        return [value for key, value in self._header_pairs if key == name]
 
     # --- called by the connection -----------------------------------------------------------
 
@@ -63,9 +63,9 @@ class GrpcStream:
         headers = dict(pairs)
         if not self.headers:
             self.headers = headers
-            self._pairs = pairs
+            self._header_pairs = pairs
         if "grpc-status" in headers:
-            self._status = read_trailers(headers)
+            self._status = parse_trailers(headers)
 
     def on_data(self, data: bytes, size_bytes: int) -> None:
         """Queue complete messages, and count `size_bytes` for flow control.
@@ -80,8 +80,8 @@ class GrpcStream:
             return
         for message in messages:
             self._messages.append(message)
-            self._waiting_bytes += len(message)
-        self._acknowledge()
+            self._backlog_bytes += len(message)
+        self._maybe_acknowledge()
         self._changed.set()
 
     def on_end(self) -> None:
@@ -94,11 +94,11 @@ class GrpcStream:
             self._failure = error
         self._changed.set()
 
-    def settle(self) -> None:
+    def acknowledge_all(self) -> None:
         """Acknowledge all received bytes, so that the other side may send more."""
         if self._unacknowledged:
             size, self._unacknowledged = self._unacknowledged, 0
-            self._link.acknowledge(self.id, size)
+            self._connection.acknowledge(self.id, size)
 
     # --- called by whoever makes or serves the call -----------------------------------------
 
@@ -118,23 +118,23 @@ class GrpcStream:
             self._changed.clear()
             await self._changed.wait()
         message = self._messages.popleft()
-        self._waiting_bytes -= len(message)
-        self._acknowledge()
+        self._backlog_bytes -= len(message)
+        self._maybe_acknowledge()
         return message
 
     async def send(self, *messages: bytes) -> None:
         """Send messages, waiting for flow control. Raises SessionLost, Cancelled or CallFailed."""
-        rest = memoryview(b"".join(map(frame, messages)))
-        while rest:
-            size = min(await self._link.wait_for_window(self.id), len(rest))
+        remaining = memoryview(b"".join(map(encode_frame, messages)))
+        while remaining:
+            size = min(await self._connection.wait_for_window(self.id), len(remaining))
             self._check_writable()
-            self._link.write_data(self.id, bytes(rest[:size]), end=False)
-            rest = rest[size:]
+            self._connection.write_data(self.id, bytes(remaining[:size]), end=False)
+            remaining = remaining[size:]
 
     async def finish(self) -> None:
         """Half-close the stream, unless the call is already finished."""
-        if not self.over:  # a server that has responded may have closed our side too
-            self._link.write_data(self.id, b"", end=True)
+        if not self.is_finished:  # a server that has responded may have closed our side too
+            self._connection.write_data(self.id, b"", end=True)
 
     def _check_writable(self) -> None:
         """Raise if the stream has failed or the peer has sent its final status."""
@@ -143,7 +143,7 @@ class GrpcStream:
         if self._status is not None and self._ended:
             raise CallFailed(self._status) if self._status.code else SessionLost()
 
-    def _acknowledge(self) -> None:
+    def _maybe_acknowledge(self) -> None:
         """Return flow-control credit if enough is due and the unread backlog is small."""
-        if self._unacknowledged >= OWED_BYTES and self._waiting_bytes < WAITING_BYTES:
-            self.settle()
+        if self._unacknowledged >= ACK_THRESHOLD_BYTES and self._backlog_bytes < MAX_BACKLOG_BYTES:
+            self.acknowledge_all()

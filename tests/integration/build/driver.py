@@ -48,7 +48,7 @@ def shell(script, *mounts):
 @asynccontextmanager
 async def connected(engine):
     hijacked = open_upgraded(Client(EngineAddress(engine.host)), "/grpc", {})
-    control = GrpcConnection(UpgradedStream(hijacked), calls_out=True, methods={})
+    control = GrpcConnection(UpgradedStream(hijacked), is_client=True, methods={})
     running = asyncio.ensure_future(control.run())
     try:
         yield control

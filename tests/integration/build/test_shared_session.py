@@ -4,9 +4,9 @@ import asyncio
 
 from integration.build.driver import connected
 from sampan.client.buildkit.session import SessionResources, SessionServices
-from sampan.rpc.calls import ask
+from sampan.rpc.calls import call_unary
 from sampan.rpc.connection import GrpcConnection
-from sampan.rpc.nested import Nested
+from sampan.rpc.nested import GrpcTunnel
 from sampan.wire.buildkit.control import Exporter, SolveRequest, SolveResponse
 from sampan.wire.buildkit.protobuf import decode, encode
 
@@ -28,12 +28,14 @@ async def test_two_builds_of_one_session(engine, put, shown):
             FrontendAttrs={"build-arg:NAME": name},
             Exporters=[Exporter("moby", {"name": name})],
         )
-        answer = decode(SolveResponse, await ask(control, f"{CONTROL}Solve", encode(request)))
+        answer = decode(
+            SolveResponse, await call_unary(control, f"{CONTROL}Solve", encode(request))
+        )
         return answer.ExporterResponse["containerimage.digest"]
 
     async with connected(engine) as control, control.call(f"{CONTROL}Session", headers) as stream:
-        nested = Nested(stream)
-        session = GrpcConnection(nested, calls_out=False, methods=methods)
+        nested = GrpcTunnel(stream)
+        session = GrpcConnection(nested, is_client=False, methods=methods)
         moving = asyncio.ensure_future(nested.run())
         assert len(set(await asyncio.gather(build("t-shared-a"), build("t-shared-b")))) == 2
         session.close()

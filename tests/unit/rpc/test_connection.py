@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.rpc.calls import CallFailed, SessionLost, ask
+from sampan.rpc.calls import CallFailed, SessionLost, call_unary
 from sampan.rpc.connection import GrpcConnection
 from sampan.wire.buildkit.common import Code
 
@@ -38,7 +38,7 @@ async def connected(methods=None):
         transport, _ = await asyncio.get_running_loop().create_connection(
             asyncio.Protocol, sock=end
         )
-        ends.append(GrpcConnection(Upgraded(transport), calls_out=calls_out, methods=methods))
+        ends.append(GrpcConnection(Upgraded(transport), is_client=calls_out, methods=methods))
     tasks = [asyncio.ensure_future(peer.run()) for peer in ends]
     try:
         async with asyncio.timeout(60):
@@ -71,7 +71,7 @@ sleeping = []
 @pytest.mark.parametrize(("size", "calls"), [(0, 1), (5, 1), (3_000_000, 1), (1_000_000, 20)])
 async def test_messages_of_all_sizes_also_at_once_and_beyond_a_window(size, calls):
     async with connected() as (calling, _):
-        asked = (ask(calling, "/s/echo", b"x" * size) for _ in range(calls))
+        asked = (call_unary(calling, "/s/echo", b"x" * size) for _ in range(calls))
         assert set(await asyncio.gather(*asked)) == {b"x" * size}
 
 
@@ -85,7 +85,7 @@ async def test_messages_of_all_sizes_also_at_once_and_beyond_a_window(size, call
 async def test_failures_arrive_as_they_were(method, code, message):
     async with connected() as (calling, _):
         with pytest.raises(CallFailed) as raised:
-            await ask(calling, method, b"")
+            await call_unary(calling, method, b"")
     assert (raised.value.status.code, raised.value.message) == (code, message)
 
 
@@ -104,11 +104,11 @@ async def test_a_lost_connection_ends_calls_on_both_sides():
             await call.receive()
         await asyncio.wait([sleeping.pop()])
         with pytest.raises(SessionLost):
-            await ask(calling, "/s/echo", b"")
+            await call_unary(calling, "/s/echo", b"")
 
 
 async def test_what_is_not_http2_ends_the_connection():
     async with connected() as (_, serving):
         serving.data_received(b"GET / HTTP/1.1\r\n\r\n" + b"\0" * 50)
         await serving.run()
-        assert serving.lost
+        assert serving.is_lost

@@ -2,14 +2,14 @@
 
 import pytest
 
-from sampan.rpc.framing import BadFrame, Deframer, frame, make_trailers, read_trailers
+from sampan.rpc.framing import BadFrame, Deframer, encode_frame, make_trailers, parse_trailers
 from sampan.wire.buildkit.common import AnyValue, Code, Status
 
 
 @pytest.mark.parametrize("step", [1, 3, 8, 1000])
 def test_messages_come_out_however_they_are_cut(step):
     messages = [b"", b"one", b"x" * 300]
-    data = b"".join(frame(message) for message in messages)
+    data = b"".join(encode_frame(message) for message in messages)
     deframer = Deframer()
     received = []
     for start in range(0, len(data), step):
@@ -28,9 +28,9 @@ def test_statuses_survive_their_trailers(text):
     status = Status(Code.UNKNOWN, text, [AnyValue("type", b"\0\xff")])
     headers = dict(make_trailers(status))
     assert all(value.isascii() and value.isprintable() for value in headers.values())
-    assert read_trailers(headers) == status
+    assert parse_trailers(headers) == status
 
 
 def test_a_missing_status_is_unknown():
-    assert read_trailers({}).code == Code.UNKNOWN
-    assert read_trailers({"grpc-status": "0", "grpc-status-details-bin": "!"}).code == Code.OK
+    assert parse_trailers({}).code == Code.UNKNOWN
+    assert parse_trailers({"grpc-status": "0", "grpc-status-details-bin": "!"}).code == Code.OK

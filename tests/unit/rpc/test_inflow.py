@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.rpc.inflow import FlowControlExceeded, Inflow
+from sampan.rpc.inflow import DataFrameSplitter, FlowControlExceeded
 
 
 def frame(stream, data, *, kind=0, flags=0):
@@ -11,7 +11,9 @@ def frame(stream, data, *, kind=0, flags=0):
 
 
 def make(**options):
-    return Inflow(**{"begin_bytes": 0, "frame_bytes": 100, "window_bytes": 10, **options})
+    return DataFrameSplitter(
+        **{"begin_bytes": 0, "frame_bytes": 100, "window_bytes": 10, **options}
+    )
 
 
 def pieces(inflow, data, streams=(1,)):
@@ -41,7 +43,7 @@ def test_what_is_too_long_is_for_h2_to_refuse():
 def test_flow_control_is_kept():
     inflow = make()
     pieces(inflow, frame(1, b"12345678"))
-    rest, update = inflow.settle(1, 10)  # two bytes of these came through h2
+    rest, update = inflow.acknowledge(1, 10)  # two bytes of these came through h2
     assert rest == 2
     assert update == frame(1, (8).to_bytes(4, "big"), kind=8) + frame(
         0, (8).to_bytes(4, "big"), kind=8
@@ -49,4 +51,4 @@ def test_flow_control_is_kept():
     pieces(inflow, frame(1, b"1234567890"))
     with pytest.raises(FlowControlExceeded):
         pieces(inflow, frame(1, b"1"))
-    assert inflow.forget(1) == frame(0, (11).to_bytes(4, "big"), kind=8)
+    assert inflow.remove_stream(1) == frame(0, (11).to_bytes(4, "big"), kind=8)

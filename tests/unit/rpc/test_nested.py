@@ -2,9 +2,9 @@
 
 import asyncio
 
-from sampan.rpc.calls import ask
+from sampan.rpc.calls import call_unary
 from sampan.rpc.connection import GrpcConnection
-from sampan.rpc.nested import HIGH_BYTES, Nested
+from sampan.rpc.nested import HIGH_WATER_BYTES, GrpcTunnel
 from unit.rpc.test_connection import connected
 
 
@@ -16,17 +16,17 @@ async def test_calls_go_the_other_way_inside_a_call():
     answers = []
 
     async def session(stream):
-        nested = Nested(stream)
-        connection = GrpcConnection(nested, calls_out=True, methods={})
+        nested = GrpcTunnel(stream)
+        connection = GrpcConnection(nested, is_client=True, methods={})
         moving = asyncio.ensure_future(nested.run())
-        answers.append(await ask(connection, "/echo", b"hello"))
-        answers.append(await ask(connection, "/echo", b"x" * (2 * HIGH_BYTES)))
+        answers.append(await call_unary(connection, "/echo", b"hello"))
+        answers.append(await call_unary(connection, "/echo", b"x" * (2 * HIGH_WATER_BYTES)))
         connection.close()
         await moving
 
     async with connected({"/session": session}) as (calling, _), calling.call("/session") as stream:
-        nested = Nested(stream)
-        serving = GrpcConnection(nested, calls_out=False, methods={"/echo": echo})
+        nested = GrpcTunnel(stream)
+        serving = GrpcConnection(nested, is_client=False, methods={"/echo": echo})
         await asyncio.gather(serving.run(), nested.run())
-        assert serving.lost
+        assert serving.is_lost
     assert answers == [b"back: hello", b"back: xxxxxxxxxx"]

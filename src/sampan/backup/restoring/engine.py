@@ -35,7 +35,7 @@ from sampan.engine.definitions.model import ContainerDefinition, EngineDefinitio
 from sampan.engine.definitions.order import sort_for_create, sort_for_start
 from sampan.errors import Conflict, InvalidArgument, NotFound
 from sampan.lib.labels import COMPOSE_PREFIX
-from sampan.rpc.jobs import JobChoice
+from sampan.rpc.jobs import JobSelector
 from sampan.wire.buildkit.common import Empty
 
 _PREVIOUS_IDS_LABEL = f"{COMPOSE_PREFIX}sampan_former_ids"
@@ -366,7 +366,7 @@ class EngineRestorer:
                 elif not (missing or job.Paused):
                     from sampan.client.jobs import call_jobs  # HTTP/2 would slow each job's start
 
-                    call_jobs(session.client, "Resume", JobChoice(job.Name), Empty)
+                    call_jobs(session.client, "Resume", JobSelector(job.Name), Empty)
                     send(text=f"Unpaused {title}")
                 if missing:
                     raise Conflict(f"paused, since the data of {missing} is missing")

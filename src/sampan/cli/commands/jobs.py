@@ -23,7 +23,7 @@ from sampan.lib.labels import normalize_duration
 from sampan.lib.text.flags import Flag, Flags
 from sampan.lib.units import NANOS
 from sampan.rpc import jobs
-from sampan.rpc.jobs import JobChoice, JobRun, RunChoice, RunReply
+from sampan.rpc.jobs import JobRun, JobSelector, RunReply, RunSelector
 from sampan.wire.buildkit.common import Empty
 from sampan.wire.buildkit.protobuf import Message
 
@@ -142,15 +142,15 @@ def _make_document(value: Any) -> Any:
     }
 
 
-def _get_run(context: Context, method: str, choice: RunChoice) -> JobRun:
+def _get_run(context: Context, method: str, choice: RunSelector) -> JobRun:
     return call_jobs(context.client, method, choice, RunReply).run or JobRun()
 
 
 def run_inspect(context: Context, flags: Flags, names: list[str]) -> int:
     def get(name: str) -> object:
         if flags.is_set("run"):
-            return _get_run(context, "InspectRun", RunChoice(name, flags.get_text("run")))
-        return call_jobs(context.client, "Inspect", JobChoice(name), jobs.JobCreated).job
+            return _get_run(context, "InspectRun", RunSelector(name, flags.get_text("run")))
+        return call_jobs(context.client, "Inspect", JobSelector(name), jobs.JobCreated).job
 
     return print_objects(
         context, flags.get_text("format"), lambda name: _make_document(get(name)), names
@@ -165,7 +165,7 @@ def run_run(context: Context, flags: Flags, names: list[str]) -> None:
 
 def run_wait(context: Context, flags: Flags, names: list[str]) -> int:
     """Wait for a run, print its error if it has one, and return its exit status."""
-    choice = RunChoice(names[0], flags.get_text("run") or "latest", flags.get_text("condition"))
+    choice = RunSelector(names[0], flags.get_text("run") or "latest", flags.get_text("condition"))
     run = _get_run(context, "Wait", choice)
     if run.error:
         context.err(run.error + "\n")
@@ -178,8 +178,8 @@ def run_logs(context: Context, flags: Flags, names: list[str]) -> int:
     Waits for the run to start. Raises Exit if no container remains.
     """
     requested_run = flags.get_text("run")
-    run = _get_run(context, "InspectRun", RunChoice(names[0], requested_run or "latest"))
-    runs = [_get_run(context, "Wait", RunChoice(names[0], run.id, jobs.RUNNING))]
+    run = _get_run(context, "InspectRun", RunSelector(names[0], requested_run or "latest"))
+    runs = [_get_run(context, "Wait", RunSelector(names[0], run.id, jobs.RUNNING))]
     if not requested_run:
         runs += call_jobs(context.client, "ListRuns", jobs.RunQuery(names[0]), jobs.RunPage).runs
     for run in runs:
@@ -201,7 +201,7 @@ def _make_batch_command(method: str, *flags: Flag) -> Command:
 
     def run(context: Context, parsed_flags: Flags, names: list[str]) -> int:
         def call(name: str) -> object:
-            # Without `runs`, a JobChoice.
+            # Without `runs`, a JobSelector.
             request = jobs.JobRemoval(name, parsed_flags.get_text("runs"))
             return call_jobs(context.client, method, request, Empty)
 

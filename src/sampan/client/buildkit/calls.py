@@ -48,7 +48,7 @@ async def run_grpc_call(
     on_response: Callable[[ResponseMessage], object],
 ) -> None:
     """Send one gRPC request and pass each decoded response to `on_response`."""
-    connection = GrpcConnection(UpgradedStream(hijacked), calls_out=True, methods={})
+    connection = GrpcConnection(UpgradedStream(hijacked), is_client=True, methods={})
     connection_task = asyncio.ensure_future(connection.run())
     try:
         async with connection.call(method) as call:

@@ -232,7 +232,7 @@ async def _forward_to_agent(stream: GrpcStream, writer: asyncio.StreamWriter) ->
 
 def _list_values(stream: GrpcStream, name: str) -> list[str]:
     """Return all values of a gRPC header, URL-decoded if they are marked as encoded."""
-    values = stream.values(name)
+    values = stream.get_header_values(name)
     if stream.headers.get(f"{name}-encoded"):
         return [unquote_plus(value) for value in values]
     return values

@@ -98,11 +98,11 @@ async def _solve(
     """Run a build while serving its session; return the exporter's response."""
     session = GrpcConnection(
         UpgradedStream(session_conn),
-        calls_out=False,
+        is_client=False,
         methods=services,
-        unexpected=_convert_local_error,
+        on_unexpected=_convert_local_error,
     )
-    control = GrpcConnection(UpgradedStream(control_conn), calls_out=True, methods={})
+    control = GrpcConnection(UpgradedStream(control_conn), is_client=True, methods={})
     connection_tasks = [
         asyncio.ensure_future(connection.run()) for connection in (session, control)
     ]

@@ -15,9 +15,9 @@ from sampan.errors import AlreadyExists, Conflict, InvalidArgument, NotFound
 from sampan.lib.concurrency.workers import shield
 from sampan.lib.ids import random_id
 from sampan.rpc import jobs
-from sampan.rpc.calls import failure
+from sampan.rpc.calls import make_call_error
 from sampan.rpc.jobs import JobInfo, JobRun, JobSpec, RunReply
-from sampan.rpc.methods import read
+from sampan.rpc.methods import read_request
 from sampan.rpc.streams import GrpcStream
 from sampan.wire import codec
 from sampan.wire.buildkit.common import Code, Empty
@@ -43,16 +43,16 @@ class JobService:
             "Create": (jobs.NewJob, self.create),
             "Run": (jobs.JobStart, self.run),
             "CreateAndRun": (jobs.NewJob, self.create_and_run),
-            "Inspect": (jobs.JobChoice, self.inspect),
+            "Inspect": (jobs.JobSelector, self.inspect),
             "List": (jobs.JobFilter, self.list_jobs),
-            "Pause": (jobs.JobChoice, self.pause),
-            "Resume": (jobs.JobChoice, self.resume),
-            "Cancel": (jobs.JobChoice, self.cancel),
+            "Pause": (jobs.JobSelector, self.pause),
+            "Resume": (jobs.JobSelector, self.resume),
+            "Cancel": (jobs.JobSelector, self.cancel),
             "Remove": (jobs.JobRemoval, self.remove),
             "Prune": (jobs.JobPrune, self.prune),
             "ListRuns": (jobs.RunQuery, self.list_runs),
-            "InspectRun": (jobs.RunChoice, self.inspect_run),
-            "Wait": (jobs.RunChoice, self.wait),
+            "InspectRun": (jobs.RunSelector, self.inspect_run),
+            "Wait": (jobs.RunSelector, self.wait),
         }
 
     async def start(self) -> None:
@@ -67,15 +67,15 @@ class JobService:
 
     async def serve(self, stream: GrpcStream) -> None:
         """Handle one gRPC call. Only `Wait` is cancelled when its client disconnects."""
-        name = stream.headers[":path"].removeprefix(jobs.SERVICE)
+        name = stream.headers[":path"].removeprefix(jobs.JOBS_SERVICE)
         if name not in self._methods:
-            raise failure(Code.UNIMPLEMENTED, f"unknown method {name} for jobs")
+            raise make_call_error(Code.UNIMPLEMENTED, f"unknown method {name} for jobs")
         request_type, method = self._methods[name]
-        work = method(await read(stream, request_type))
+        work = method(await read_request(stream, request_type))
         try:
             reply = await (work if name == "Wait" else self._detach(work))
         except Conflict as error:
-            raise failure(Code.FAILED_PRECONDITION, error.message) from error
+            raise make_call_error(Code.FAILED_PRECONDITION, error.message) from error
         await stream.send(encode(reply))
 
     async def _detach(self, work: Awaitable[Message]) -> Message:
@@ -112,7 +112,7 @@ class JobService:
         run = await runner.begin_run()
         return jobs.JobCreatedAndRun(self._describe(runner), run, is_new)
 
-    async def inspect(self, request: jobs.JobChoice) -> jobs.JobCreated:
+    async def inspect(self, request: jobs.JobSelector) -> jobs.JobCreated:
         return jobs.JobCreated(self._describe(self._get(request.job_ref)))
 
     async def list_jobs(self, query: jobs.JobFilter) -> jobs.JobList:
@@ -121,15 +121,15 @@ class JobService:
         descriptions.sort(key=lambda job: job.name)
         return jobs.JobList([job for job in descriptions if _matches_filter(job, query)])
 
-    async def pause(self, request: jobs.JobChoice) -> Empty:
+    async def pause(self, request: jobs.JobSelector) -> Empty:
         await self._get(request.job_ref).set_paused(paused=True)
         return Empty()
 
-    async def resume(self, request: jobs.JobChoice) -> Empty:
+    async def resume(self, request: jobs.JobSelector) -> Empty:
         await self._get(request.job_ref).set_paused(paused=False)
         return Empty()
 
-    async def cancel(self, request: jobs.JobChoice) -> jobs.RunCancelled:
+    async def cancel(self, request: jobs.JobSelector) -> jobs.RunCancelled:
         return jobs.RunCancelled(await self._get(request.job_ref).cancel())
 
     async def remove(self, request: jobs.JobRemoval) -> Empty:
@@ -163,7 +163,7 @@ class JobService:
         is_stale = bool(request.before) and not start
         return jobs.RunPage(await self._read_runs(keys[start:end]), cursor, is_stale)
 
-    async def inspect_run(self, request: jobs.RunChoice) -> RunReply:
+    async def inspect_run(self, request: jobs.RunSelector) -> RunReply:
         """Return a run by its id, by its iteration, or the latest."""
         keys = await self._list_run_keys(request.job_ref)
         if request.run_ref not in _LATEST:
@@ -172,7 +172,7 @@ class JobService:
             return RunReply(run)
         raise NotFound(f"no such run of job {request.job_ref}: {request.run_ref or 'latest'}")
 
-    async def wait(self, request: jobs.RunChoice) -> RunReply:
+    async def wait(self, request: jobs.RunSelector) -> RunReply:
         """Wait until a run has started or finished, as requested, and return the run."""
         condition = parse_choice("condition", request.condition, "terminal", jobs.RUNNING)
         waiting_states = (
@@ -188,7 +188,7 @@ class JobService:
             lambda: runner.run.id != run.id or runner.run.state not in waiting_states
         )
         if runner.run.id != run.id:
-            return await self.inspect_run(jobs.RunChoice(run.job_id, run.id))
+            return await self.inspect_run(jobs.RunSelector(run.job_id, run.id))
         return RunReply(self._describe_run(runner.run))
 
     async def restore(self, name: str, spec: JobSpec, *, paused: bool) -> None:

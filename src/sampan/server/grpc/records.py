@@ -13,7 +13,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.structs import Collaborator
 from sampan.oci.digest import Digest, parse_digest
 from sampan.rpc.connection import Handler
-from sampan.rpc.methods import read, unary
+from sampan.rpc.methods import make_unary_handler, read_request
 from sampan.rpc.streams import GrpcStream
 from sampan.store.content import ContentStore
 from sampan.wire.buildkit.common import Empty
@@ -41,14 +41,14 @@ class RecordServices(Collaborator, kw_only=True):
     def methods(self) -> Mapping[str, Handler]:
         return {
             f"{_CONTROL}ListenBuildHistory": self._listen,
-            f"{_CONTROL}UpdateBuildHistory": unary(HistoryUpdate, self._update),
-            INFO: unary(InfoRequest, self._describe_blob),
+            f"{_CONTROL}UpdateBuildHistory": make_unary_handler(HistoryUpdate, self._update),
+            INFO: make_unary_handler(InfoRequest, self._describe_blob),
             READ: self._read,
         }
 
     async def _listen(self, stream: GrpcStream) -> None:
         """Stream the build history's events that the client's request selects."""
-        request = await read(stream, HistoryRequest)
+        request = await read_request(stream, HistoryRequest)
         events = self.history.listen(
             reference=request.Ref,
             active=request.ActiveOnly,
@@ -72,7 +72,7 @@ class RecordServices(Collaborator, kw_only=True):
 
     async def _read(self, stream: GrpcStream) -> None:
         """Stream the requested range of a blob to the client."""
-        request = await read(stream, ReadContentRequest)
+        request = await read_request(stream, ReadContentRequest)
         path = await self.workers.run(self._find_blob, request.digest)
         pieces = _read_pieces(path, request.offset, request.size)
         offset = request.offset

@@ -15,7 +15,7 @@ from sampan.engine.builds.cache_use import BuildCacheUsage, CacheRecord, matches
 from sampan.engine.builds.prune_options import CachePruneOptions
 from sampan.lib.structs import Collaborator
 from sampan.rpc.connection import Handler
-from sampan.rpc.methods import read, unary
+from sampan.rpc.methods import make_unary_handler, read_request
 from sampan.rpc.streams import GrpcStream
 from sampan.wire.buildkit.common import (
     Empty,
@@ -45,11 +45,11 @@ class BuildServices(Collaborator, kw_only=True):
 
     def methods(self) -> Mapping[str, Handler]:
         return {
-            f"{_CONTROL}Solve": unary(SolveRequest, self._solve),
+            f"{_CONTROL}Solve": make_unary_handler(SolveRequest, self._solve),
             f"{_CONTROL}Status": self._send_status,
-            f"{_CONTROL}ListWorkers": unary(Empty, self._list_workers),
-            f"{_CONTROL}Info": unary(Empty, self._report_version),
-            f"{_CONTROL}DiskUsage": unary(DiskUsageRequest, self._list_cache),
+            f"{_CONTROL}ListWorkers": make_unary_handler(Empty, self._list_workers),
+            f"{_CONTROL}Info": make_unary_handler(Empty, self._report_version),
+            f"{_CONTROL}DiskUsage": make_unary_handler(DiskUsageRequest, self._list_cache),
             f"{_CONTROL}Prune": self._prune,
             **make_methods(self.bridge, self.worker),
         }
@@ -58,7 +58,7 @@ class BuildServices(Collaborator, kw_only=True):
         return SolveResponse(dict(await self.solves.solve(request)))
 
     async def _send_status(self, stream: GrpcStream) -> None:
-        request = await read(stream, StatusRequest)
+        request = await read_request(stream, StatusRequest)
         async for update in self.solves.watch(request.Ref):
             await stream.send(encode(update))
 
@@ -76,7 +76,7 @@ class BuildServices(Collaborator, kw_only=True):
         )
 
     async def _prune(self, stream: GrpcStream) -> None:
-        request = await read(stream, PruneRequest)
+        request = await read_request(stream, PruneRequest)
         wish = CachePruneOptions(
             everything=request.all,
             filters=parse_buildkit_filters(request.filter),

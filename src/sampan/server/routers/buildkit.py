@@ -19,9 +19,9 @@ from aiohttp import web
 from sampan.engine.builds.buildkit.session.sessions import ClientSessions
 from sampan.errors import InvalidArgument, SampanError
 from sampan.lib.go import gotime
-from sampan.rpc.calls import GrpcExchange, Metadata, ask
-from sampan.rpc.connection import SWITCH, GrpcConnection, Handler
-from sampan.rpc.nested import Nested
+from sampan.rpc.calls import GrpcExchange, Metadata, call_unary
+from sampan.rpc.connection import SWITCHING_PROTOCOLS_RESPONSE, GrpcConnection, Handler
+from sampan.rpc.nested import GrpcTunnel
 from sampan.rpc.streams import GrpcStream
 from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
@@ -80,10 +80,10 @@ class BuildKitRouter:
         _check_upgrade(call)
         connection = GrpcConnection(
             call.connection,
-            calls_out=False,
+            is_client=False,
             methods={**self._methods, _NESTED_SESSION: self._serve_nested_session},
-            greeting=b"" if call.connection.direct else SWITCH,
-            unexpected=_convert_failure,
+            greeting=b"" if call.connection.direct else SWITCHING_PROTOCOLS_RESPONSE,
+            on_unexpected=_convert_failure,
             headers=_make_time_header,
         )
         await connection.run()
@@ -95,7 +95,9 @@ class BuildKitRouter:
         identifier = call.request.headers.get(_SESSION_ID, "")
         self._sessions.check_id_available(identifier)
         methods = call.request.headers.getall(_SESSION_METHOD, [])
-        connection = GrpcConnection(call.connection, calls_out=True, methods={}, greeting=SWITCH)
+        connection = GrpcConnection(
+            call.connection, is_client=True, methods={}, greeting=SWITCHING_PROTOCOLS_RESPONSE
+        )
         shared_key = call.request.headers.get(_SHARED_KEY, "")
         await self._serve(identifier, methods, connection, shared_key)
         return NoResponse()
@@ -104,9 +106,9 @@ class BuildKitRouter:
         """Serve a build client's session that is tunnelled through this gRPC call."""
         identifier = stream.headers.get(_SESSION_ID.lower(), "")
         self._sessions.check_id_available(identifier)
-        methods = stream.values(_SESSION_METHOD.lower())
-        nested = Nested(stream)
-        connection = GrpcConnection(nested, calls_out=True, methods={})
+        methods = stream.get_header_values(_SESSION_METHOD.lower())
+        nested = GrpcTunnel(stream)
+        connection = GrpcConnection(nested, is_client=True, methods={})
         moving = asyncio.ensure_future(nested.run())
         try:
             shared_key = stream.headers.get(_SHARED_KEY.lower(), "")
@@ -154,7 +156,7 @@ async def _watch_health(client: ClientServices, connection: GrpcConnection) -> N
         await asyncio.sleep(HEALTH_INTERVAL_S)
         try:
             async with asyncio.timeout(HEALTH_TIMEOUT_S):
-                await ask(client, HEALTH, b"")
+                await call_unary(client, HEALTH, b"")
             failures = 0
         except (TimeoutError, SampanError) as error:
             failures += 1

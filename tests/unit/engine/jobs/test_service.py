@@ -17,13 +17,13 @@ from sampan.errors import AlreadyExists, Conflict, Internal, InvalidArgument, No
 from sampan.lib.cron import parse_schedule
 from sampan.lib.units import NANOS
 from sampan.rpc import jobs
-from sampan.rpc.jobs import JobChoice, JobSchedule, JobSpec, JobTrigger, RunChoice
+from sampan.rpc.jobs import JobSchedule, JobSelector, JobSpec, JobTrigger, RunSelector
 from sampan.store.metadata import Documents
 
 pytestmark = pytest.mark.anyio
 
 MINUTE = 60 * NANOS
-JOB = JobChoice("job")
+JOB = JobSelector("job")
 
 
 def make_spec(body=None, **more):
@@ -182,7 +182,7 @@ async def test_a_rescheduled_run_replaces_the_next_fire(world):
 
 async def test_waiting_for_a_job_that_never_ran_ends_with_its_first_run(world):
     await world.add(every_ten_minutes())
-    waiting = asyncio.ensure_future(world.jobs.wait(RunChoice("job", "latest")))
+    waiting = asyncio.ensure_future(world.jobs.wait(RunSelector("job", "latest")))
     await world.go_to(10)
     assert not waiting.done()
     await world.exit(3)

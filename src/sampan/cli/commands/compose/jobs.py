@@ -150,14 +150,14 @@ class ProjectJobs:
                 self._print_output(container)
             run = self._wait_for_run(name, run.id, "")
         except KeyboardInterrupt:
-            self._call("Cancel", jobs.JobChoice(name), jobs.RunCancelled)
+            self._call("Cancel", jobs.JobSelector(name), jobs.RunCancelled)
             raise
         if run.error:
             self._context.err(f"{run.error}\n")
         return jobs.choose_exit_status(run)
 
     def _wait_for_run(self, name: str, run_id: str, condition: str) -> jobs.JobRun:
-        run = self._call("Wait", jobs.RunChoice(name, run_id, condition), jobs.RunReply).run
+        run = self._call("Wait", jobs.RunSelector(name, run_id, condition), jobs.RunReply).run
         assert run is not None
         return run
 

@@ -12,7 +12,7 @@ import msgspec
 
 from sampan.builder.ops.exec import RunFailed
 from sampan.errors import Cancelled, SampanError
-from sampan.rpc.calls import CallFailed, failure
+from sampan.rpc.calls import CallFailed, make_call_error
 from sampan.wire.buildkit.common import AnyValue, Code, Definition, Position, Range, SourceInfo
 
 _SOURCE_TYPE = "github.com/moby/buildkit/errdefs.Source+json"
@@ -24,7 +24,7 @@ def make_failure(error: SampanError, details: Sequence[AnyValue] = ()) -> CallFa
     if isinstance(error, CallFailed):
         return error
     code = Code.CANCELLED if isinstance(error, Cancelled) else Code.UNKNOWN
-    return failure(code, format_failure(error), details)
+    return make_call_error(code, format_failure(error), details)
 
 
 def format_failure(error: SampanError) -> str:

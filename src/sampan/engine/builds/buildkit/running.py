@@ -24,7 +24,7 @@ from sampan.errors import InvalidArgument, NotFound
 from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.ids import random_id
 from sampan.oci.reference import parse_reference
-from sampan.rpc.calls import CallFailed, failure
+from sampan.rpc.calls import CallFailed, make_call_error
 from sampan.wire.buildkit.common import Code, Definition, Status
 from sampan.wire.buildkit.control import CacheOptions, SolveRequest
 
@@ -126,7 +126,7 @@ class RunningBuild:
         Raises CallFailed if the build ends first.
         """
         if self.finished:
-            raise failure(Code.CANCELLED, "the build has ended")
+            raise make_call_error(Code.CANCELLED, "the build has ended")
         task = asyncio.ensure_future(function(*args, **kwargs))
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
@@ -135,7 +135,7 @@ class RunningBuild:
         except asyncio.CancelledError:
             current = asyncio.current_task()
             if current is not None and not current.cancelling():
-                raise failure(Code.CANCELLED, "the build has ended") from None
+                raise make_call_error(Code.CANCELLED, "the build has ended") from None
             task.cancel()
             await asyncio.wait([task])
             raise

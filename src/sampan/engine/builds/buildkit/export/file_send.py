@@ -17,7 +17,7 @@ from sampan.lib.tar.reader import TarEntry, TarKind
 from sampan.lib.tar.writer import TarWriter
 from sampan.lib.units import NANOS
 from sampan.rpc.calls import GrpcCaller
-from sampan.rpc.filesync import SENDABLE, FileSender
+from sampan.rpc.filesync import SENDABLE_KINDS, FileSender
 from sampan.wire.buildkit.common import BytesMessage
 from sampan.wire.buildkit.protobuf import encode
 from sampan.wire.buildkit.session import EXPORTER_HEADER, FILES_OUT, WHOLE_HEADER
@@ -93,7 +93,7 @@ def _list_entries(tree: FileTree, max_mtime_ns: int | None) -> list[TarEntry]:
     entries = []
     first_names: dict[Hashable, str] = {}
     for entry in walk(tree, ""):
-        if entry.kind not in SENDABLE:
+        if entry.kind not in SENDABLE_KINDS:
             continue
         inode = tree.inode(entry) if entry.kind is TarKind.REGULAR else None
         first = entry.name if inode is None else first_names.setdefault(inode, entry.name)

@@ -28,7 +28,7 @@ from sampan.lib.go.gobool import BOOLEANS
 from sampan.lib.ids import random_id
 from sampan.oci.reference import parse_reference
 from sampan.rpc.connection import GrpcConnection, Handler
-from sampan.rpc.nested import Piped
+from sampan.rpc.nested import PipeTunnel
 from sampan.rpc.streams import GrpcStream
 from sampan.store.images import Image
 from sampan.wire.buildkit.common import WorkerRecord
@@ -112,8 +112,8 @@ class FrontendConnection:
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve the frontend's gRPC calls until it disconnects."""
-        pipes = Piped(reader, writer)
-        connection = GrpcConnection(pipes, calls_out=False, methods=self._methods)
+        pipes = PipeTunnel(reader, writer)
+        connection = GrpcConnection(pipes, is_client=False, methods=self._methods)
         pump = asyncio.ensure_future(pipes.run())
         try:
             await connection.run()

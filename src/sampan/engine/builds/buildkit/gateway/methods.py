@@ -53,7 +53,7 @@ from sampan.oci import image_config
 from sampan.rpc.calls import CallFailed
 from sampan.rpc.connection import Handler
 from sampan.rpc.filesync import make_stat
-from sampan.rpc.methods import read
+from sampan.rpc.methods import read_request
 from sampan.rpc.streams import GrpcStream
 from sampan.store.images import Image
 from sampan.wire.buildkit.common import CapabilityRecord, Code, Definition, Empty
@@ -107,13 +107,13 @@ def make_methods(
         respond: Callable[[_BuildCalls, Request], Awaitable[Message | None]],
     ) -> Handler:
         async def handle(stream: GrpcStream) -> None:
-            request = await read(stream, request_type)
+            request = await read_request(stream, request_type)
             await stream.send(encode(await respond(await get_calls(stream), request) or Empty()))
 
         return handle
 
     async def ping(stream: GrpcStream) -> None:
-        await read(stream, Empty)
+        await read_request(stream, Empty)
         # Concatenated protobuf messages of one type are merged when decoded.
         await stream.send(
             _encode_capabilities() + encode(PongResponse([], [], [worker.make_record()]))

@@ -19,7 +19,7 @@ from pathlib import Path
 from sampan.errors import SampanError
 from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.settings import HUB_DOMAIN, HUB_REGISTRY
-from sampan.rpc.calls import CallFailed, GrpcCaller, GrpcExchange, ask
+from sampan.rpc.calls import CallFailed, GrpcCaller, GrpcExchange, call_unary
 from sampan.wire.buildkit.common import BytesMessage, Code
 from sampan.wire.buildkit.protobuf import decode, encode
 from sampan.wire.buildkit.session import (
@@ -54,7 +54,8 @@ class SessionCredentials:
             return ANONYMOUS
         host = HUB_REGISTRY if domain == HUB_DOMAIN else domain
         reply = decode(
-            CredentialsReply, await ask(caller, CREDENTIALS, encode(CredentialsRequest(host)))
+            CredentialsReply,
+            await call_unary(caller, CREDENTIALS, encode(CredentialsRequest(host))),
         )
         if reply.Username:
             return Credentials(reply.Username, reply.Secret)
@@ -73,7 +74,7 @@ class SessionSecrets:
         if not caller.supports(SECRET):
             return None
         try:
-            reply = await ask(caller, SECRET, encode(SecretRequest(id)))
+            reply = await call_unary(caller, SECRET, encode(SecretRequest(id)))
         except CallFailed as error:
             if error.status.code in _NOT_FOUND_CODES:
                 return None
@@ -99,7 +100,7 @@ class SessionAgents:
         if not (caller.supports(CHECK_AGENT) and caller.supports(FORWARD_AGENT)):
             return None
         try:
-            await ask(caller, CHECK_AGENT, encode(CheckAgentRequest(id)))
+            await call_unary(caller, CHECK_AGENT, encode(CheckAgentRequest(id)))
         except CallFailed:  # clients answer UNKNOWN: "unset ssh forward key"
             return None
         directory = Path(tempfile.mkdtemp(prefix="ssh-", dir=self._scratch))

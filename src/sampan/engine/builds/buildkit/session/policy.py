@@ -14,7 +14,7 @@ from sampan.engine.builds.source_policy import SourceDenied, SourceImageMetadata
 from sampan.errors import Unsupported
 from sampan.oci.platform import Platform, host_platform
 from sampan.oci.reference import Reference, parse_reference
-from sampan.rpc.calls import GrpcCaller, ask
+from sampan.rpc.calls import GrpcCaller, call_unary
 from sampan.wire.buildkit.common import PlatformMessage, SourceOp
 from sampan.wire.buildkit.policy import (
     CHECK,
@@ -124,7 +124,7 @@ class SessionPolicy:
         caller = await self._get_caller()
         meta = SourceMeta(Source=source)
         for _ in range(_MAX_METADATA_REQUESTS):
-            response = await ask(caller, CHECK, encode(PolicyRequest(platform, meta)))
+            response = await call_unary(caller, CHECK, encode(PolicyRequest(platform, meta)))
             reply = decode(PolicyReply, response)
             if reply.request is None:
                 break

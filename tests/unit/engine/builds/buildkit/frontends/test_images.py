@@ -15,9 +15,9 @@ from sampan.engine.builds.buildkit.frontends.images import (
 )
 from sampan.engine.builds.buildkit.gateway.methods import SERVICE, make_methods
 from sampan.engine.builds.buildkit.worker import WorkerDescription
-from sampan.rpc.calls import ask
+from sampan.rpc.calls import call_unary
 from sampan.rpc.connection import GrpcConnection
-from sampan.rpc.nested import Piped
+from sampan.rpc.nested import PipeTunnel
 from sampan.wire.buildkit.common import Code, Status
 from sampan.wire.buildkit.control import SolveRequest
 from sampan.wire.buildkit.gateway import PongResponse, ReturnRequest
@@ -53,13 +53,13 @@ async def _run(frontend, *, code=0):
 
 
 async def _good(reader, writer, _talking):
-    pipes = Piped(reader, writer)
-    connection = GrpcConnection(pipes, calls_out=True, methods={})
+    pipes = PipeTunnel(reader, writer)
+    connection = GrpcConnection(pipes, is_client=True, methods={})
     moving = asyncio.ensure_future(pipes.run())
-    pong = decode(PongResponse, await ask(connection, f"{SERVICE}Ping", b""))
+    pong = decode(PongResponse, await call_unary(connection, f"{SERVICE}Ping", b""))
     assert "diffop" in {capability.ID for capability in pong.LLBCaps}
     request = ReturnRequest(error=Status(Code.UNKNOWN, "no such target"))
-    await ask(connection, f"{SERVICE}Return", encode(request))
+    await call_unary(connection, f"{SERVICE}Return", encode(request))
     connection.close()
     await moving
 
