@@ -68,7 +68,7 @@ class BackupJob:
         self._problems: dict[str, str] = {}
 
     def run(self, kind: str) -> JobOutcome:
-        """Run the method `_KIND`; report SampanError and OSError in the returned outcome.
+        """Run the method `_KIND_PATTERN`; report SampanError and OSError in the returned outcome.
 
         Jobs that run exclusively clean up the work directory before and afterwards.
         """

@@ -380,7 +380,7 @@ class ContainerWiring:
         config = self._core.config
         return SpecAdditions(
             runtimes=self._mechanisms.runtimes,
-            cdi_folders=config.cdi_directories,
+            cdi_directories=config.cdi_directories,
             time_namespaces=config.features.get("time-namespaces", True)
             and Path("/proc/self/ns/time").exists(),
         )

@@ -41,7 +41,7 @@ from sampan.lib.log import fields
 from sampan.lib.systemd import notify
 from sampan.linux.heap import use_single_arena
 from sampan.linux.privileges import check_nesting, read_privileges
-from sampan.runtime.sealed_programs import SELINUX
+from sampan.runtime.sealed_programs import SELINUX_ENFORCE_FILE
 
 if TYPE_CHECKING:
     from sampan.daemon.wiring import Daemon
@@ -112,7 +112,7 @@ def _validate(config: DaemonConfig) -> int:
         tls.check_exposure(config)
         tls.make_server_context(config)
         find_runtimes(config)
-        subids.check(config.userns_remap)
+        subids.check_remap(config.userns_remap)
     except SampanError as error:
         return _report_config_error(error)
     sys.stdout.write("configuration OK\n")
@@ -158,14 +158,14 @@ def _set_up_privileges(config: DaemonConfig, instance: Instance) -> None:
         from sampan.runtime import rootless
 
         os.environ["XDG_RUNTIME_DIR"] = find_runtime_directory(os.environ)  # for reloads, as uid 0
-        rootless.enter(instance.engine_netns)
+        rootless.enter_namespaces(instance.engine_netns)
     elif read_privileges().ids:
         check_nesting(instance.exec_root)
 
 
 def _check_selinux(config: DaemonConfig) -> None:
     """Refuse `selinux-enabled` on a machine with SELinux, since no labels are set."""
-    if config.selinux_enabled and SELINUX.exists():
+    if config.selinux_enabled and SELINUX_ENFORCE_FILE.exists():
         raise Unsupported("selinux-enabled can't be true: SELinux labels aren't set")
 
 

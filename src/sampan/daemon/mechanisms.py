@@ -22,7 +22,7 @@ from sampan.linux.cgroups import CgroupLayout, mount_missing_controllers
 from sampan.linux.privileges import read_privileges
 from sampan.network.model import DEFAULT_ADDRESS_POOLS, DnsDefaults, NetworkSettings
 from sampan.network.service import NodeNetworking
-from sampan.runtime.monitor_client import share_answer
+from sampan.runtime.monitor_client import share_dns_response
 from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import SeccompPrograms
@@ -67,7 +67,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
     network = NodeNetworking(
         documents=core.storage.documents("network"),
         settings=make_network_settings(config, instance),
-        share=lambda owner, udp, response: share_answer(
+        share=lambda owner, udp, response: share_dns_response(
             core.paths.task_dirs / owner, udp, response
         ),
     )
@@ -78,7 +78,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
         instance.exec_root,
         layout=layout,
         workers=workers,
-        monitors=monitors_cgroup,
+        monitor_cgroup=monitors_cgroup,
         log_queues=instance.data_root / "log-queues",
     )
     await tasks.start()

@@ -23,8 +23,8 @@ from sampan.linux.mounts import unmount_below
 from sampan.linux.privileges import PrivilegedFeature, read_privileges
 from sampan.linux.userns import IdmapUnsupported, UserNamespace
 from sampan.runtime.runtimes import Runtimes
-from sampan.runtime.subids import find_ids
-from sampan.runtime.system_user import make_system_user
+from sampan.runtime.subids import resolve_remap
+from sampan.runtime.system_user import create_system_user
 from sampan.store.overlay_trial import UnfitFolder
 from sampan.store.snapshots import ShiftedView
 
@@ -46,14 +46,14 @@ class InaccessibleDirectory(InvalidArgument):
 async def start_remapping(core: Core, runtimes: Runtimes, stack: AsyncExitStack) -> Remapping:
     """Set up the user namespace and the shifted layers of `userns-remap`, if it is on.
 
-    Registers their cleanup on `stack`. Raises the errors of `find_ids`, Unavailable,
+    Registers their cleanup on `stack`. Raises the errors of `resolve_remap`, Unavailable,
     IdmapUnsupported and InaccessibleDirectory.
     """
     view = core.instance.exec_root / "shifted/snapshots"
     await core.workers.run(_remove_view, view)  # left by a killed daemon
     if core.config.userns_remap:
         read_privileges().require(PrivilegedFeature.REMAPPING)
-    ids = await core.workers.run(find_ids, core.config.userns_remap, make_system_user)
+    ids = await core.workers.run(resolve_remap, core.config.userns_remap, create_system_user)
     if ids is None:
         if core.config.userns_remap:
             log.warning("userns-remap is off: root can't be remapped to itself")

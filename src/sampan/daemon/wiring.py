@@ -51,7 +51,7 @@ from sampan.logs import drivers as log_drivers
 from sampan.oci.reference import Reference
 from sampan.runtime import subids
 from sampan.runtime.runtimes import read_version
-from sampan.runtime.spec.supported_limits import list_lacks
+from sampan.runtime.spec.supported_limits import list_info_warnings
 from sampan.server.app import ApiServer
 from sampan.server.compose_updates import ComposeUpdateRoutes
 from sampan.server.restricted.routes import make_socket_routes
@@ -293,9 +293,9 @@ class Daemon:
             registry_mirrors=config.registry_mirrors,
             address_pools=config.default_address_pools,
             warnings=(
-                *filter(None, [runtimes.note, self._cgroup_driver.warning]),
+                *filter(None, [runtimes.fallback_notice, self._cgroup_driver.warning]),
                 *self._mechanisms.network.warnings,
-                *list_lacks(self._mechanisms.facts.unsupported),
+                *list_info_warnings(self._mechanisms.facts.unsupported),
                 *tls.list_warnings(config),
                 *(subids.list_warnings(userns.ids) if userns else ()),
             ),

@@ -14,14 +14,16 @@ from sampan.wire.containers import HostSettings
 
 
 class SpecAdditions(Collaborator, kw_only=True):
-    """`cdi_folders` are the CDI spec directories, lowest priority first. All methods block."""
+    """`cdi_directories` are the CDI spec directories, lowest priority first. All methods block."""
 
     runtimes: Runtimes
-    cdi_folders: tuple[str, ...] = ()
+    cdi_directories: tuple[str, ...] = ()
     time_namespaces: bool = True
     _features: dict[str, dict[str, Any]] = field(default_factory=dict)
 
-    def apply(self, spec: dict[str, Any], host: HostSettings, taken: Container[str]) -> None:
+    def apply(
+        self, spec: dict[str, Any], host: HostSettings, mount_destinations: Container[str]
+    ) -> None:
         """Add a time namespace, if supported, and the requested CDI devices to `spec`.
 
         `mount_destinations` are those of the container's own mounts. Raises Internal for an
@@ -29,22 +31,26 @@ class SpecAdditions(Collaborator, kw_only=True):
         interface.
         """
         linux = spec["linux"]
-        is_confined = "uidMappings" in linux or read_privileges().ids is not None
+        in_user_namespace = "uidMappings" in linux or read_privileges().ids is not None
         # crun 1.21 cannot create a time namespace after joining another PID namespace.
-        joins_pids = any(
+        joins_pid_namespace = any(
             namespace["type"] == "pid" and "path" in namespace for namespace in linux["namespaces"]
         )
-        is_wanted = self.time_namespaces and not is_confined and not joins_pids
-        if is_wanted and "time" in self._get_features(host).get("namespaces", ()):
+        wants_time_namespace = (
+            self.time_namespaces and not in_user_namespace and not joins_pid_namespace
+        )
+        if wants_time_namespace and "time" in self._get_features(host).get("namespaces", ()):
             linux["namespaces"].append({"type": "time"})
         if not host.DeviceRequests:
             return
         from sampan.runtime.cdi import edits, files, requests  # few containers have devices
 
         device_edits = requests.collect_edits(
-            host.DeviceRequests, files.read_catalogue(self.cdi_folders)
+            host.DeviceRequests, files.read_catalog(self.cdi_directories)
         )
-        edits.apply_edits(spec, device_edits, taken=taken, binds_nodes=is_confined)
+        edits.apply_edits(
+            spec, device_edits, mount_destinations=mount_destinations, bind_nodes=in_user_namespace
+        )
         if read_privileges().ids:  # a user namespace cannot set device cgroup rules
             linux["resources"]["devices"].clear()
         if "netDevices" in linux and "netDevices" not in self._get_features(host):
@@ -55,12 +61,12 @@ class SpecAdditions(Collaborator, kw_only=True):
 
     def list_devices(self) -> tuple[list[str], list[str]]:
         """Return the names of the host's CDI devices, and warnings about their files."""
-        if not any(map(os.path.isdir, self.cdi_folders)):
+        if not any(map(os.path.isdir, self.cdi_directories)):
             return [], []
-        from sampan.runtime.cdi.files import read_catalogue
+        from sampan.runtime.cdi.files import read_catalog
 
-        catalogue = read_catalogue(self.cdi_folders)
-        return sorted(catalogue.devices), [f"WARNING: CDI: {fault}" for fault in catalogue.faults]
+        catalog = read_catalog(self.cdi_directories)
+        return sorted(catalog.devices), [f"WARNING: CDI: {error}" for error in catalog.faults]
 
     def _get_features(self, host: HostSettings) -> dict[str, Any]:
         """Return the Linux features of the container's runtime, cached per runtime."""

@@ -15,12 +15,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Lock
 
-EXPECTED_S = 0.05  # each step of a start renews this period
-LONGEST_S = 1.0  # for a runtime that hangs
-REST_S = 0.008
+WARM_PERIOD_S = 0.05  # each step of a start renews this period
+MAX_WARM_S = 1.0  # for a runtime that hangs
+REJOIN_INTERVAL_S = 0.008
 
 
-class GroupWarmth:
+class CgroupWarmer:
     """A thread that keeps cgroup migration fast.
 
     `procs_file` is `cgroup.procs` of this process's cgroup; None disables the thread.
@@ -28,56 +28,56 @@ class GroupWarmth:
 
     def __init__(self, procs_file: Path | None) -> None:
         self._procs_file = procs_file
-        self._thread = ThreadPoolExecutor(1, "cgroup")
+        self._executor = ThreadPoolExecutor(1, "cgroup")
         self._lock = Lock()
-        self._is_kept = False
+        self._is_running = False
         self._until_s = 0.0
-        self._runtimes = 0
+        self._active_runtimes = 0
 
-    def expect_moves(self) -> None:
+    def expect_migrations(self) -> None:
         """Keep cgroup migrations fast for the next `WARM_PERIOD_S`."""
         if self._procs_file is None:
             return
         with self._lock:
-            self._until_s = time.monotonic() + EXPECTED_S
-            if not self._is_kept:
-                self._is_kept = True
-                self._thread.submit(self._keep, self._procs_file)
+            self._until_s = time.monotonic() + WARM_PERIOD_S
+            if not self._is_running:
+                self._is_running = True
+                self._executor.submit(self._run, self._procs_file)
 
     @contextmanager
     def keep_warm(self) -> Iterator[None]:
         """Keep cgroup migrations fast during the block, for at most `MAX_WARM_S`."""
-        self._runtimes += 1
-        self.expect_moves()
+        self._active_runtimes += 1
+        self.expect_migrations()
         try:
             yield
         finally:
-            self._runtimes -= 1
+            self._active_runtimes -= 1
 
     def close(self) -> None:
         self._procs_file = None
-        self._until_s = -LONGEST_S
-        self._thread.shutdown()
+        self._until_s = -MAX_WARM_S
+        self._executor.shutdown()
 
-    def _keep(self, procs_file: Path) -> None:
+    def _run(self, procs_file: Path) -> None:
         """Rejoin our own cgroup repeatedly while needed, which keeps other migrations fast."""
         while self._is_still_needed():
-            rejoin(procs_file)
-            time.sleep(REST_S)
+            rejoin_cgroup(procs_file)
+            time.sleep(REJOIN_INTERVAL_S)
 
     def _is_still_needed(self) -> bool:
         """Return whether the thread must continue; if not, mark it as stopped."""
         with self._lock:
-            more_s = LONGEST_S if self._runtimes else 0
-            self._is_kept = time.monotonic() < self._until_s + more_s
-            return self._is_kept
+            extra_s = MAX_WARM_S if self._active_runtimes else 0
+            self._is_running = time.monotonic() < self._until_s + extra_s
+            return self._is_running
 
 
-def rejoin(procs_file: Path) -> None:
+def rejoin_cgroup(procs_file: Path) -> None:
     """Move this process into its current cgroup, ignoring errors."""
     with suppress(OSError):
-        group = os.open(procs_file, os.O_WRONLY | os.O_CLOEXEC)
+        fd = os.open(procs_file, os.O_WRONLY | os.O_CLOEXEC)
         try:
-            os.write(group, b"0")
+            os.write(fd, b"0")
         finally:
-            os.close(group)
+            os.close(fd)

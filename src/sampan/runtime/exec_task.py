@@ -20,7 +20,7 @@ from sampan.lib.structs import Collaborator
 from sampan.runtime.streams import TaskStream
 from sampan.runtime.task_spec import ExecSpec
 
-LARGEST_EXTENT = 0xFFFF  # struct winsize has 16 bits for each
+MAX_TERMINAL_SIZE = 0xFFFF  # struct winsize has 16 bits for each
 
 
 class ExecTask(Collaborator):
@@ -39,15 +39,15 @@ class ExecTask(Collaborator):
     async def resize(self, rows: int, columns: int) -> None:
         await self.call("resize", exec=self.id, rows=rows, columns=columns)
 
-    async def kill(self, number: int) -> None:
-        await self.call("kill", exec=self.id, signal=number)
+    async def kill(self, signal_number: int) -> None:
+        await self.call("kill", exec=self.id, signal=signal_number)
 
 
-def make_request(spec: ExecSpec) -> dict[str, Any]:
+def make_exec_request(spec: ExecSpec) -> dict[str, Any]:
     """Return the request that asks a container's monitor to start the exec."""
     process = {**spec.process, "terminal": spec.terminal}
     # Monitors of earlier versions crash on an out-of-range size.
-    rows, columns = (min(extent, LARGEST_EXTENT) for extent in spec.console_size)
+    rows, columns = (min(size, MAX_TERMINAL_SIZE) for size in spec.console_size)
     if spec.terminal and rows and columns:  # it may run before we could set the size
         process["consoleSize"] = {"height": rows, "width": columns}
     return {
@@ -66,20 +66,20 @@ def make_request(spec: ExecSpec) -> dict[str, Any]:
 def ensure_crun_root(state_dir: Path, crun_state: Path, uid: int) -> Path:
     """Return crun's `--root` for an exec as `uid`, creating the directory if needed. Blocks."""
     root = state_dir / f"owner-{uid}"
-    folder = root / crun_state.name
-    if folder.exists():
+    directory = root / crun_state.name
+    if directory.exists():
         return root
     config = json.loads((crun_state / "config.json").read_bytes())
     config["process"]["user"]["uid"] = uid
-    making = state_dir / f".owner-{uid}-{os.urandom(4).hex()}"
-    (making / crun_state.name).mkdir(parents=True, mode=0o700)
-    (making / crun_state.name / "config.json").write_text(json.dumps(config))
+    staging = state_dir / f".owner-{uid}-{os.urandom(4).hex()}"
+    (staging / crun_state.name).mkdir(parents=True, mode=0o700)
+    (staging / crun_state.name / "config.json").write_text(json.dumps(config))
     for file in crun_state.iterdir():
         if file.name != "config.json":
-            (making / crun_state.name / file.name).symlink_to(file)
+            (staging / crun_state.name / file.name).symlink_to(file)
     try:
-        making.rename(root)
+        staging.rename(root)
     except OSError:  # another exec won the race; the leftover is removed with the task
-        if not folder.exists():
+        if not directory.exists():
             raise
     return root

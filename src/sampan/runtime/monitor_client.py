@@ -4,7 +4,7 @@
 connection to a monitor, regardless of the length of the state directory's path. The protocol is in
 monitor_control.py and, for raw streams, in `request_line`.
 
-`end_monitor` kills a hung monitor, whose OCI runtime may be blocked on a failed disk. Otherwise it
+`kill_monitor` kills a hung monitor, whose OCI runtime may be blocked on a failed disk. Otherwise it
 could resume later, and start or remove a container that has another monitor by then.
 """
 
@@ -30,12 +30,12 @@ from sampan.linux import libc
 from sampan.linux.nulldevice import open_null
 from sampan.runtime.monitor import zygote
 from sampan.runtime.monitor.connections import SOCKET_NAME
-from sampan.runtime.monitor_control import RUNTIME_S, MonitorGone, MonitorTimeout
+from sampan.runtime.monitor_control import RUNTIME_TIMEOUT_S, MonitorGone, MonitorTimeout
 
-STUCK_S = 10.0  # a zygote that leaves a request unread for so long is replaced
+STUCK_TIMEOUT_S = 10.0  # a zygote that leaves a request unread for so long is replaced
 
 log = logging.getLogger(__name__)
-_CREDENTIALS = struct.Struct("3i")  # struct ucred: pid, uid, gid
+_UCRED = struct.Struct("3i")  # struct ucred: pid, uid, gid
 
 
 class Zygote:
@@ -44,11 +44,11 @@ class Zygote:
     `procs_files` are the `cgroup.procs` files of the cgroups that it and the monitors join.
     """
 
-    def __init__(self, groups: Sequence[Path] = ()) -> None:
-        self._groups = list(map(str, groups))
+    def __init__(self, procs_files: Sequence[Path] = ()) -> None:
+        self._procs_files = list(map(str, procs_files))
         self._process: subprocess.Popen[bytes] | None = None
         self._channel: socket.socket | None = None
-        self._replaced: list[subprocess.Popen[bytes]] = []
+        self._retired: list[subprocess.Popen[bytes]] = []
         self._idle_at = 0.0  # when it had last read all requests
 
     @property
@@ -56,89 +56,96 @@ class Zygote:
         return self._process.pid if self._process is not None else None
 
     def start(self) -> None:
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        parent_socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         null = open_null()
         try:
             self._process = subprocess.Popen(
-                [sys.executable, "-I", "-S", zygote.__file__, str(theirs.fileno()), *self._groups],
+                [
+                    sys.executable,
+                    "-I",
+                    "-S",
+                    zygote.__file__,
+                    str(child_socket.fileno()),
+                    *self._procs_files,
+                ],
                 env={"PATH": os.defpath},
                 cwd="/",
-                pass_fds=[theirs.fileno()],
+                pass_fds=[child_socket.fileno()],
                 stdin=null,
                 stdout=null,
                 start_new_session=True,
             )
         finally:
             os.close(null)
-            theirs.close()
-        ours.setblocking(False)
-        self._channel = ours
+            child_socket.close()
+        parent_socket.setblocking(False)
+        self._channel = parent_socket
         log.info(fields("zygote started", pid=self._process.pid))
 
     def close(self) -> None:
         """Stop the zygote, killing it after two seconds; monitors keep running. Blocks."""
-        self._let_go()
-        while self._replaced:
-            process = self._replaced.pop()
+        self._retire()
+        while self._retired:
+            process = self._retired.pop()
             try:
                 process.wait(2.0)
             except subprocess.TimeoutExpired:
                 process.kill()
                 process.wait()
 
-    def _let_go(self) -> None:
+    def _retire(self) -> None:
         """Close the zygote's channel, so that it serves its pending requests and exits."""
         if self._channel is not None:
             self._channel.close()
-        known = filter(None, (*self._replaced, self._process))
-        self._replaced = [process for process in known if process.poll() is None]
+        processes = filter(None, (*self._retired, self._process))
+        self._retired = [process for process in processes if process.poll() is None]
         self._channel = self._process = None
 
-    def spawn(self, state_dir: Path, program: int | None = None) -> socket.socket:
+    def spawn(self, state_dir: Path, runtime_fd: int | None = None) -> socket.socket:
         """Request a monitor for `state_dir`, and return its first control connection.
 
-        `program` is a descriptor of the OCI runtime, to execute instead of its path. Replaces a
+        `runtime_fd` is a descriptor of the OCI runtime, to execute instead of its path. Replaces a
         dead or stuck zygote. Does not wait: the monitor's first event shows that it has started.
         """
-        ours, theirs = socket.socketpair()
+        parent_socket, child_socket = socket.socketpair()
         try:
-            with theirs:
-                descriptors = [theirs.fileno(), *([] if program is None else [program])]
+            with child_socket:
+                fds = [child_socket.fileno(), *([] if runtime_fd is None else [runtime_fd])]
                 try:
-                    self._send(state_dir, descriptors)
+                    self._send(state_dir, fds)
                 except OSError:
                     log.warning(fields("zygote gone or stuck, starting another", pid=self.pid))
-                    self._let_go()
+                    self._retire()
                     self.start()
-                    self._send(state_dir, descriptors)
+                    self._send(state_dir, fds)
         except BaseException:
-            ours.close()
+            parent_socket.close()
             raise
-        return ours
+        return parent_socket
 
-    def _send(self, state_dir: Path, descriptors: list[int]) -> None:
+    def _send(self, state_dir: Path, fds: list[int]) -> None:
         """Ask the zygote, started if needed, for a monitor; raise TimeoutError if it is stuck."""
         if self._channel is None:
             self.start()
         assert self._channel is not None
         if fcntl.ioctl(self._channel, termios.TIOCOUTQ, bytes(4)) == bytes(4):
             self._idle_at = time.monotonic()
-        elif time.monotonic() - self._idle_at > STUCK_S:
+        elif time.monotonic() - self._idle_at > STUCK_TIMEOUT_S:
             raise TimeoutError
-        socket.send_fds(self._channel, [os.fsencode(state_dir)], descriptors)
+        socket.send_fds(self._channel, [os.fsencode(state_dir)], fds)
 
 
 @contextmanager
 def _open_address(state_dir: Path) -> Iterator[str]:
     """Yield a short path of the monitor's socket."""
-    folder = os.open(state_dir, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    directory = os.open(state_dir, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        yield f"/proc/self/fd/{folder}/{SOCKET_NAME}"
+        yield f"/proc/self/fd/{directory}/{SOCKET_NAME}"
     finally:
-        os.close(folder)
+        os.close(directory)
 
 
-def share_answer(state_dir: Path, udp: socket.socket, answer: bytes) -> None:
+def share_dns_response(state_dir: Path, udp: socket.socket, response: bytes) -> None:
     """Give the monitor a DNS response to serve on `udp` after this process exits.
 
     Never blocks, and ignores errors.
@@ -147,10 +154,10 @@ def share_answer(state_dir: Path, udp: socket.socket, answer: bytes) -> None:
         sock = stack.enter_context(socket.socket(socket.AF_UNIX))
         sock.setblocking(False)
         sock.connect(stack.enter_context(_open_address(state_dir)))
-        ourselves = libc.pidfd_open(os.getpid())
-        stack.callback(os.close, ourselves)
+        pidfd = libc.pidfd_open(os.getpid())
+        stack.callback(os.close, pidfd)
         sock.send(b'{"op":"answer"}\n')
-        socket.send_fds(sock, [answer], [udp.fileno(), ourselves])
+        socket.send_fds(sock, [response], [udp.fileno(), pidfd])
 
 
 async def connect(state_dir: Path) -> socket.socket:
@@ -175,14 +182,14 @@ async def request_line(sock: socket.socket, request: dict[str, Any]) -> dict[str
     Raises MonitorGone and MonitorTimeout.
     """
     try:
-        async with asyncio.timeout(RUNTIME_S):
+        async with asyncio.timeout(RUNTIME_TIMEOUT_S):
             line = await _exchange_lines(sock, json.dumps(request).encode() + b"\n")
     except TimeoutError:
         raise MonitorTimeout from None
     except OSError as error:
         raise MonitorGone(f"the monitor exited: {error.strerror}") from error
-    answer: dict[str, Any] = json.loads(line)
-    return answer
+    response: dict[str, Any] = json.loads(line)
+    return response
 
 
 async def _exchange_lines(sock: socket.socket, request: bytes) -> bytes:
@@ -191,32 +198,32 @@ async def _exchange_lines(sock: socket.socket, request: bytes) -> bytes:
     await loop.sock_sendall(sock, request)
     line = b""
     while not line.endswith(b"\n"):
-        if not (first := await loop.sock_recv(sock, 1)):
+        if not (byte := await loop.sock_recv(sock, 1)):
             raise MonitorGone("the monitor exited before it answered")
-        line += first
-        if first != b"\n":
+        line += byte
+        if byte != b"\n":
             with suppress(BlockingIOError):
-                seen = sock.recv(4096, socket.MSG_PEEK)
-                line += sock.recv(seen.find(b"\n") + 1 or len(seen))
+                peeked = sock.recv(4096, socket.MSG_PEEK)
+                line += sock.recv(peeked.find(b"\n") + 1 or len(peeked))
     return line
 
 
-async def end_monitor(state_dir: Path) -> None:
+async def kill_monitor(state_dir: Path) -> None:
     """Kill the monitor of `state_dir` and all its descendants, if there is one."""
     try:
         sock = await connect(state_dir)
     except MonitorGone:
         return
     with sock:  # SO_PEERCRED identifies the process that called listen(2)
-        raw = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    pid = _CREDENTIALS.unpack(raw)[0]
-    if _is_working_in(pid, state_dir):
+        raw = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size)
+    pid = _UCRED.unpack(raw)[0]
+    if _has_cwd(pid, state_dir):
         for process_id in [pid, *_list_descendants(pid)]:
             with suppress(ProcessLookupError):
                 os.kill(process_id, signal.SIGKILL)
 
 
-def _is_working_in(pid: int, state_dir: Path) -> bool:
+def _has_cwd(pid: int, state_dir: Path) -> bool:
     """Return whether `state_dir` is the process's working directory."""
     try:
         return Path(f"/proc/{pid}/cwd").samefile(state_dir)

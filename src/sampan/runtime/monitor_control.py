@@ -9,12 +9,12 @@ from collections.abc import Callable
 from typing import Any
 
 from sampan.errors import Conflict, Unavailable
-from sampan.runtime.monitor.connections import LINE_BYTES
+from sampan.runtime.monitor.connections import MAX_REQUEST_BYTES
 
-RUNTIME_S = 60.0  # timeout for requests that run the OCI runtime, on a busy host
-ANSWER_S = 10.0
-SILENT_S = 1.0
-_RUNTIME_CALLS = ("launch", "pause", "resume")
+RUNTIME_TIMEOUT_S = 60.0  # timeout for requests that run the OCI runtime, on a busy host
+RESPONSE_TIMEOUT_S = 10.0
+RECOVERY_WAIT_S = 1.0
+_RUNTIME_OPS = ("launch", "pause", "resume")
 
 log = logging.getLogger(__name__)
 
@@ -49,13 +49,13 @@ class ControlConnection(asyncio.Protocol):
         self._on_lost = on_lost
         self._transport: asyncio.Transport | None = None
         self._received = bytearray()
-        self._waiting: dict[int, asyncio.Future[dict[str, Any]]] = {}
+        self._pending: dict[int, asyncio.Future[dict[str, Any]]] = {}
         self._serial = 0
         self._lost = False
         self.closing = False
-        self._speaks = asyncio.Event()
-        self._speaks.set()
-        self._given_up: dict[int, str] = {}  # cancelled requests: serial -> op
+        self._responsive = asyncio.Event()
+        self._responsive.set()
+        self._abandoned: dict[int, str] = {}  # cancelled requests: serial -> op
 
     async def open(self, sock: socket.socket, *, greet: bool = False) -> None:
         """Take over the socket. Set `greet` if it comes from `connect`, not from the zygote."""
@@ -65,7 +65,7 @@ class ControlConnection(asyncio.Protocol):
         if greet:
             transport.write(b'{"op":"control"}\n')
 
-    async def ask_state(self) -> dict[str, Any]:
+    async def fetch_state(self) -> dict[str, Any]:
         """Ask the monitor for the task's state, without a time limit. Raises MonitorGone."""
         return await self._request("state", {})
 
@@ -75,24 +75,29 @@ class ControlConnection(asyncio.Protocol):
         Raises MonitorRefused, MonitorGone, and MonitorTimeout, which marks the monitor as
         unresponsive.
         """
-        await self.await_speaking()
+        await self.wait_until_responsive()
         try:
-            async with asyncio.timeout(RUNTIME_S if op in _RUNTIME_CALLS else ANSWER_S):
+            async with asyncio.timeout(
+                RUNTIME_TIMEOUT_S if op in _RUNTIME_OPS else RESPONSE_TIMEOUT_S
+            ):
                 return await self._request(op, arguments)
         except TimeoutError:
-            self.mark_silent()
+            self.mark_unresponsive()
             raise MonitorTimeout from None
 
-    def mark_silent(self) -> None:
+    def mark_unresponsive(self) -> None:
         """Mark the monitor as unresponsive; `call` sends nothing until data arrives."""
-        self._speaks.clear()
+        self._responsive.clear()
 
-    async def await_speaking(self) -> None:
-        """Wait up to SILENT_S for an unresponsive monitor to recover. Raises MonitorTimeout."""
-        if not self._speaks.is_set():
+    async def wait_until_responsive(self) -> None:
+        """Wait up to RECOVERY_WAIT_S for an unresponsive monitor to recover.
+
+        Raises MonitorTimeout.
+        """
+        if not self._responsive.is_set():
             try:
-                async with asyncio.timeout(SILENT_S):
-                    await self._speaks.wait()
+                async with asyncio.timeout(RECOVERY_WAIT_S):
+                    await self._responsive.wait()
             except TimeoutError:
                 raise MonitorTimeout from None
 
@@ -101,15 +106,15 @@ class ControlConnection(asyncio.Protocol):
         if self._lost or self._transport is None:
             raise MonitorGone("the monitor is gone")
         serial = self._send(op, **arguments)
-        answer: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
-        self._waiting[serial] = answer
+        future: asyncio.Future[dict[str, Any]] = asyncio.get_running_loop().create_future()
+        self._pending[serial] = future
         try:
-            response = await answer
+            response = await future
         except asyncio.CancelledError:
-            self._given_up[serial] = op
+            self._abandoned[serial] = op
             raise
         finally:
-            self._waiting.pop(serial, None)
+            self._pending.pop(serial, None)
         if "error" in response:
             raise MonitorRefused(str(response["error"]))
         result: dict[str, Any] = response["ok"]
@@ -134,9 +139,9 @@ class ControlConnection(asyncio.Protocol):
         self._transport = transport
 
     def data_received(self, data: bytes) -> None:
-        self._speaks.set()
+        self._responsive.set()
         self._received += data
-        if len(self._received) > LINE_BYTES and self._transport is not None:
+        if len(self._received) > MAX_REQUEST_BYTES and self._transport is not None:
             self._transport.abort()  # `on_lost` reconnects
             return
         while (end := self._received.find(b"\n")) >= 0:
@@ -149,10 +154,10 @@ class ControlConnection(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._lost = True
-        self._speaks.set()
-        for answer in self._waiting.values():
-            if not answer.done():
-                answer.set_exception(MonitorGone("the monitor exited before it answered"))
+        self._responsive.set()
+        for future in self._pending.values():
+            if not future.done():
+                future.set_exception(MonitorGone("the monitor exited before it answered"))
         self._on_lost()
 
     def _dispatch(self, message: dict[str, Any]) -> None:
@@ -160,9 +165,9 @@ class ControlConnection(asyncio.Protocol):
         if "event" in message:
             self._on_event(message)
             return
-        if self._given_up.pop(message["n"], "") == "pause" and "ok" in message:
+        if self._abandoned.pop(message["n"], "") == "pause" and "ok" in message:
             self._send("resume")
-        answer = self._waiting.get(message["n"])
-        if answer is not None:
+        future = self._pending.get(message["n"])
+        if future is not None:
             with contextlib.suppress(asyncio.InvalidStateError):
-                answer.set_result(message)
+                future.set_result(message)

@@ -21,9 +21,9 @@ from pathlib import Path
 from sampan.linux.beneath import make_dirs_beneath, open_beneath
 from sampan.linux.privileges import read_privileges
 
-BOUND = ("hosts", "hostname", "resolv.conf")  # in /etc
-FILES = (
-    *(f"etc/{name}" for name in BOUND),
+ETC_BIND_MOUNTS = ("hosts", "hostname", "resolv.conf")  # in /etc
+PLACEHOLDER_FILES = (
+    *(f"etc/{name}" for name in ETC_BIND_MOUNTS),
     ".dockerenv",
     "sbin/docker-init",
     "dev/console",
@@ -31,7 +31,7 @@ FILES = (
 MTAB = "etc/mtab"
 MTAB_TARGET = "/proc/mounts"
 KERNEL_MOUNT_POINTS = ("dev", "proc", "sys")
-DIRECTORIES = (
+PLACEHOLDER_DIRECTORIES = (
     "dev/pts",
     "dev/shm",
     "dev/mqueue",
@@ -53,7 +53,7 @@ def create_placeholders(root: Path) -> None:
     """
     replace_kernel_mount_points(root)
     try:
-        _lay(root)
+        _create_files(root)
     except OSError as error:
         if error.errno == errno.EROFS:
             raise
@@ -67,40 +67,40 @@ def replace_kernel_mount_points(root: Path) -> list[str]:
     replaced = []
     for name in KERNEL_MOUNT_POINTS:
         path = root / name
-        status = _lstat(path)
-        if status is not None and not stat.S_ISDIR(status.st_mode):
+        file_stat = _lstat(path)
+        if file_stat is not None and not stat.S_ISDIR(file_stat.st_mode):
             path.unlink()
             path.mkdir(mode=0o755)
             replaced.append(name)
     return replaced
 
 
-def _lay(root: Path) -> None:
+def _create_files(root: Path) -> None:
     """Create /.dockerenv, the mount points in /etc and the link /etc/mtab below `root`."""
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-    with _closing(os.open(root, flags)) as top:
-        _touch(".dockerenv", top)
+    with _closing(os.open(root, flags)) as root_fd:
+        _touch(".dockerenv", root_fd)
         make_dirs_beneath(root, "etc")
-        with _closing(open_beneath(top, "etc", flags)) as etc:
-            for name in BOUND:
-                _touch(name, etc)
+        with _closing(open_beneath(root_fd, "etc", flags)) as etc_fd:
+            for name in ETC_BIND_MOUNTS:
+                _touch(name, etc_fd)
             with suppress(FileExistsError):
-                os.symlink(MTAB_TARGET, "mtab", dir_fd=etc)
+                os.symlink(MTAB_TARGET, "mtab", dir_fd=etc_fd)
 
 
 @contextmanager
-def _closing(descriptor: int) -> Iterator[int]:
+def _closing(fd: int) -> Iterator[int]:
     try:
-        yield descriptor
+        yield fd
     finally:
-        os.close(descriptor)
+        os.close(fd)
 
 
-def _touch(name: str, folder: int) -> None:
+def _touch(name: str, directory: int) -> None:
     """Create an empty file in the open directory, unless the name exists."""
     flags = os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC
-    with suppress(FileExistsError), _closing(os.open(name, flags, dir_fd=folder)) as made:
-        os.fchmod(made, 0o755)
+    with suppress(FileExistsError), _closing(os.open(name, flags, dir_fd=directory)) as fd:
+        os.fchmod(fd, 0o755)
 
 
 def find_placeholders(upper: Path, lowers: Sequence[Path]) -> frozenset[str]:
@@ -111,38 +111,44 @@ def find_placeholders(upper: Path, lowers: Sequence[Path]) -> frozenset[str]:
     it. The user's changes are never included.
     """
     placeholders: set[str] = set()
-    for path in FILES:
-        here = _lstat(upper / path)
-        empty = here is not None and stat.S_ISREG(here.st_mode) and here.st_size == 0
+    for path in PLACEHOLDER_FILES:
+        upper_stat = _lstat(upper / path)
+        empty = (
+            upper_stat is not None and stat.S_ISREG(upper_stat.st_mode) and upper_stat.st_size == 0
+        )
         if empty and _find_in_lowers(lowers, path) is None:
             placeholders.add(path)
     if _is_our_mtab(upper / MTAB) and _find_in_lowers(lowers, MTAB) is None:
         placeholders.add(MTAB)
-    for path in DIRECTORIES:
-        if _is_idle_directory(upper, lowers, path, placeholders):
+    for path in PLACEHOLDER_DIRECTORIES:
+        if _is_placeholder_directory(upper, lowers, path, placeholders):
             placeholders.add(path)
     return frozenset(placeholders)
 
 
-def _is_idle_directory(
+def _is_placeholder_directory(
     upper: Path, lowers: Sequence[Path], path: str, placeholders: set[str]
 ) -> bool:
     """Return whether an upper directory exists only as a mount point or for `placeholders`."""
-    here = _lstat(upper / path)
-    if here is None or not stat.S_ISDIR(here.st_mode):
+    upper_stat = _lstat(upper / path)
+    if upper_stat is None or not stat.S_ISDIR(upper_stat.st_mode):
         return False
     if any(f"{path}/{entry.name}" not in placeholders for entry in (upper / path).iterdir()):
         return False
-    below = _find_in_lowers(lowers, path)
-    if below is None:
+    lower_stat = _find_in_lowers(lowers, path)
+    if lower_stat is None:
         return path not in {"etc", "sbin"} or any(
             placeholder.startswith(f"{path}/") for placeholder in placeholders
         )
-    if path in KERNEL_MOUNT_POINTS and not stat.S_ISDIR(below.st_mode):
+    if path in KERNEL_MOUNT_POINTS and not stat.S_ISDIR(lower_stat.st_mode):
         return True
     if f"{read_privileges().overlay_xattrs}opaque" in os.listxattr(upper / path):
         return False
-    return (here.st_mode, here.st_uid, here.st_gid) == (below.st_mode, below.st_uid, below.st_gid)
+    return (upper_stat.st_mode, upper_stat.st_uid, upper_stat.st_gid) == (
+        lower_stat.st_mode,
+        lower_stat.st_uid,
+        lower_stat.st_gid,
+    )
 
 
 def _is_our_mtab(path: Path) -> bool:

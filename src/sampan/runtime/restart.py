@@ -12,10 +12,10 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 from sampan.wire.containers import RestartSettings
 
-FIRST_DELAY_S = 0.1
+INITIAL_DELAY_S = 0.1
 MAX_DELAY_S = 60.0
-GOOD_RUN_S = 10.0
-_NAMES = ("", "no", "always", "on-failure", "unless-stopped")
+BACKOFF_RESET_S = 10.0
+_POLICY_NAMES = ("", "no", "always", "on-failure", "unless-stopped")
 
 
 class RestartDecision(Struct, frozen=True):
@@ -24,9 +24,9 @@ class RestartDecision(Struct, frozen=True):
     reason: str
 
 
-def check(policy: RestartSettings, *, auto_remove: bool) -> None:
+def check_restart_policy(policy: RestartSettings, *, auto_remove: bool) -> None:
     """Raise InvalidArgument, with Docker's message, for an impossible restart policy."""
-    if policy.Name not in _NAMES:
+    if policy.Name not in _POLICY_NAMES:
         raise InvalidArgument(f"invalid restart policy: unknown policy '{policy.Name}'")
     if policy.MaximumRetryCount and policy.Name != "on-failure":
         raise InvalidArgument(
@@ -51,19 +51,21 @@ def decide_after_exit(
 
     `last_delay_s` is 0 before its first restart.
     """
-    wanted, reason = _decide(policy, exit_code, restart_count)
+    should_restart, reason = _evaluate_policy(policy, exit_code, restart_count)
     if stopped_by_user:
         return RestartDecision(False, 0.0, "stopped by the user")
-    if not wanted:
+    if not should_restart:
         return RestartDecision(False, 0.0, reason)
-    if run_s >= GOOD_RUN_S or not last_delay_s:
-        delay_s = FIRST_DELAY_S
+    if run_s >= BACKOFF_RESET_S or not last_delay_s:
+        delay_s = INITIAL_DELAY_S
     else:
         delay_s = min(last_delay_s * 2, MAX_DELAY_S)
     return RestartDecision(True, delay_s, reason)
 
 
-def _decide(policy: RestartSettings, exit_code: int, restart_count: int) -> tuple[bool, str]:
+def _evaluate_policy(
+    policy: RestartSettings, exit_code: int, restart_count: int
+) -> tuple[bool, str]:
     """Return whether the policy wants a restart, and the reason."""
     match policy.Name:
         case "always" | "unless-stopped":
@@ -100,7 +102,7 @@ def decide_at_daemon_start(
                 return RestartDecision(False, 0.0, "stopped by the user")
             return RestartDecision(True, 0.0, "policy unless-stopped")
         case "on-failure":
-            wanted, reason = _decide(policy, exit_code, restart_count)
-            return RestartDecision(wanted and (was_running or exit_code != 0), 0.0, reason)
+            should_restart, reason = _evaluate_policy(policy, exit_code, restart_count)
+            return RestartDecision(should_restart and (was_running or exit_code != 0), 0.0, reason)
         case _:
             return RestartDecision(False, 0.0, "no policy")

@@ -26,9 +26,9 @@ from sampan.linux.cgroups import ROOT, CgroupLayout, CgroupVersion
 from sampan.linux.idmap import IdRange
 from sampan.linux.pidfd import read_start_tick
 from sampan.linux.privileges import read_privileges
-from sampan.runtime.subids import find_own_ids
+from sampan.runtime.subids import resolve_rootless_ids
 
-_ANSWER_S = 10.0
+_TIMEOUT_S = 10.0
 _SCOPE_CALL = (
     "--user call org.freedesktop.systemd1 /org/freedesktop/systemd1"
     " org.freedesktop.systemd1.Manager StartTransientUnit ssa(sv)a(sa(sv))"
@@ -42,40 +42,40 @@ class NoUserNamespaces(Unsupported):
         super().__init__(f"this account may not use user namespaces: {error.strerror}", hint=hint)
 
 
-def enter(netns: Path) -> None:
+def enter_namespaces(netns: Path) -> None:
     """Join the namespaces in which `netns` is mounted, or create them and `netns`.
 
     Also mounts the delegated cgroup, first requesting a systemd scope if needed. Raises
     Unsupported.
     """
-    if not find_delegated_groups():
-        _ask_for_scope()
-    if not _join(netns):
+    if not list_delegated_cgroups():
+        _request_systemd_scope()
+    if not _join_namespaces(netns):
         create_namespaces()
-        with ThreadPoolExecutor(1) as thread:  # the thread cannot leave the new namespace
-            thread.submit(_create_netns, netns).result()
-    mount_delegated_group()
+        with ThreadPoolExecutor(1) as executor:  # the thread cannot leave the new namespace
+            executor.submit(_create_netns, netns).result()
+    mount_delegated_cgroup()
     read_privileges.cache_clear()
 
 
-def _join(netns: Path) -> bool:
+def _join_namespaces(netns: Path) -> bool:
     """Join the namespaces of the oldest process that sees `netns`; return False without one."""
     pids = [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdecimal()]
-    members = [pid for pid in pids if _is_member(pid, netns)]
-    folder = Path.cwd()
+    members = [pid for pid in pids if _is_in_engine_namespaces(pid, netns)]
+    directory = Path.cwd()
     for pid in sorted(members, key=lambda pid: read_start_tick(pid) or 0):
         with suppress(ProcessLookupError):
-            process = libc.pidfd_open(pid)
+            pidfd = libc.pidfd_open(pid)
             try:
-                libc.setns(process, libc.CLONE_NEWUSER | libc.CLONE_NEWNS)
+                libc.setns(pidfd, libc.CLONE_NEWUSER | libc.CLONE_NEWNS)
             finally:
-                os.close(process)
-            os.chdir(folder)
+                os.close(pidfd)
+            os.chdir(directory)
             return True
     return False
 
 
-def _is_member(pid: int, netns: Path) -> bool:
+def _is_in_engine_namespaces(pid: int, netns: Path) -> bool:
     """Return whether the process shares our root, unlike a container, and sees `netns`."""
     root = Path(f"/proc/{pid}/root")
     try:
@@ -86,7 +86,7 @@ def _is_member(pid: int, netns: Path) -> bool:
 
 def create_namespaces() -> None:
     """Move this process into new user and mount namespaces, as their root. Raises Unsupported."""
-    ids = find_own_ids()
+    ids = resolve_rootless_ids()
     script = " && ".join(
         ["read _", _render_mapping("newuidmap", ids.uids), _render_mapping("newgidmap", ids.gids)]
     )
@@ -97,9 +97,9 @@ def create_namespaces() -> None:
             libc.unshare(libc.CLONE_NEWUSER | libc.CLONE_NEWNS)
         except OSError as error:
             raise NoUserNamespaces(error) from error
-        _, said = mapper.communicate("\n", _ANSWER_S)
+        _, stderr = mapper.communicate("\n", _TIMEOUT_S)
     if mapper.returncode:
-        raise Unsupported(f"subordinate ids can't be mapped: {said.strip()}")
+        raise Unsupported(f"subordinate ids can't be mapped: {stderr.strip()}")
     try:
         libc.mount("", "/", "", libc.MS_SLAVE | libc.MS_REC)
     except OSError as error:  # AppArmor allows the namespace, but nothing in it
@@ -121,21 +121,22 @@ def _create_netns(path: Path) -> None:
     libc.mount(namespaces.CURRENT_NETNS, path, "", libc.MS_BIND)
 
 
-def find_delegated_groups() -> list[Path]:
+def list_delegated_cgroups() -> list[Path]:
     """Return this process's v2 cgroup and its ancestors, as far as they are writable."""
     layout = CgroupLayout.detect()
     _, separator, group = Path("/proc/self/cgroup").read_text().rpartition("0::/")
     if layout.unified is None or not separator:
         return []
-    own = layout.unified / group.strip()
+    cgroup_dir = layout.unified / group.strip()
     return list(
         takewhile(
-            lambda directory: os.access(directory / "cgroup.procs", os.W_OK), [own, *own.parents]
+            lambda directory: os.access(directory / "cgroup.procs", os.W_OK),
+            [cgroup_dir, *cgroup_dir.parents],
         )
     )
 
 
-def _ask_for_scope() -> None:
+def _request_systemd_scope() -> None:
     """Ask the user's systemd, if it runs, to move this process into a delegated scope.
 
     Only the cgroups below that systemd instance belong to the account; a login session's does not.
@@ -146,23 +147,26 @@ def _ask_for_scope() -> None:
         return
     call = _SCOPE_CALL.format(pid=os.getpid()).split()
     # After `su` the variable still names root's bus; without it busctl finds the account's.
-    own = {key: value for key, value in os.environ.items() if key != "DBUS_SESSION_BUS_ADDRESS"}
+    env = {key: value for key, value in os.environ.items() if key != "DBUS_SESSION_BUS_ADDRESS"}
     with suppress(subprocess.SubprocessError):
-        subprocess.run([busctl, *call], env=own, capture_output=True, timeout=_ANSWER_S, check=True)
-        deadline = time.monotonic() + _ANSWER_S
-        while not find_delegated_groups() and time.monotonic() < deadline:  # a systemd job moves us
+        subprocess.run(
+            [busctl, *call], env=env, capture_output=True, timeout=_TIMEOUT_S, check=True
+        )
+        deadline = time.monotonic() + _TIMEOUT_S
+        # A systemd job moves us.
+        while not list_delegated_cgroups() and time.monotonic() < deadline:
             time.sleep(0.01)
 
 
-def mount_delegated_group() -> None:
+def mount_delegated_cgroup() -> None:
     """Mount the account's topmost delegated cgroup, if any, over /sys/fs/cgroup.
 
     If this process is directly in that cgroup, it first moves into the child `daemon`.
     """
     mounts.unmount(ROOT, lazy=True)  # an earlier daemon's; the host's own is locked
-    groups = find_delegated_groups()
-    if len(groups) == 1:  # a cgroup with processes can't delegate controllers
-        (groups[0] / "daemon").mkdir(exist_ok=True)
-        (groups[0] / "daemon/cgroup.procs").write_text("0")
-    if groups:
-        mounts.bind(groups[-1], ROOT)
+    cgroups = list_delegated_cgroups()
+    if len(cgroups) == 1:  # a cgroup with processes can't delegate controllers
+        (cgroups[0] / "daemon").mkdir(exist_ok=True)
+        (cgroups[0] / "daemon/cgroup.procs").write_text("0")
+    if cgroups:
+        mounts.bind(cgroups[-1], ROOT)

@@ -25,9 +25,9 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.linux import scopes
 
-CALL_S = 20.0
+CALL_TIMEOUT_S = 20.0
 CONTAINERD_NAMES = ("io.containerd.runc.v2", "io.containerd.runtime.v1.linux")
-BUILT_IN = ("crun", "runc", *CONTAINERD_NAMES)  # these need no configuration
+BUILT_IN_RUNTIMES = ("crun", "runc", *CONTAINERD_NAMES)  # these need no configuration
 
 log = logging.getLogger(__name__)
 
@@ -49,7 +49,7 @@ class Runtimes:
     """The runtimes of one daemon: built-in ones that are installed, and those of its config."""
 
     def __init__(self, configured: Mapping[str, OciRuntime], *, default: str = "") -> None:
-        self._crun_fails = ""
+        self._crun_failure_reason = ""
         self.configure(configured, default)
 
     def configure(self, configured: Mapping[str, OciRuntime], default: str) -> None:
@@ -62,45 +62,48 @@ class Runtimes:
             for name in needs.RUNTIME.programs  # the first is preferred
             if (path := needs.find_program(name)) is not None
         }
-        runtimes = {**available, **{name: _locate(runtime) for name, runtime in configured.items()}}
+        runtimes = {
+            **available,
+            **{name: _resolve_path(runtime) for name, runtime in configured.items()},
+        }
         if not runtimes:
             raise Unavailable("no OCI runtime found", hint=needs.RUNTIME.hint())
-        first = next(iter(runtimes.values()))
-        runc = runtimes.get("runc", first)
-        stand_ins = {"crun": first, "runc": first, **dict.fromkeys(CONTAINERD_NAMES, runc)}
-        chosen = runtimes.get(default or first.name) or stand_ins.get(default)
-        if chosen is None:
+        preferred = next(iter(runtimes.values()))
+        runc = runtimes.get("runc", preferred)
+        aliases = {"crun": preferred, "runc": preferred, **dict.fromkeys(CONTAINERD_NAMES, runc)}
+        default_runtime = runtimes.get(default or preferred.name) or aliases.get(default)
+        if default_runtime is None:
             raise UnknownRuntime(default)
-        self._runtimes, self._stand_ins, self.default = runtimes, stand_ins, chosen.name
-        self.note = ""
-        if self._crun_fails:
-            self.fall_back_from_crun(self._crun_fails)
+        self._runtimes, self._aliases, self.default = runtimes, aliases, default_runtime.name
+        self.fallback_notice = ""
+        if self._crun_failure_reason:
+            self.fall_back_from_crun(self._crun_failure_reason)
 
     def get(self, name: str) -> OciRuntime:
         """Return the runtime of this name, or the default for "". Raises UnknownRuntime."""
-        runtime = self._runtimes.get(name or self.default) or self._stand_ins.get(name)
+        runtime = self._runtimes.get(name or self.default) or self._aliases.get(name)
         if runtime is None:
             raise UnknownRuntime(name)
         return runtime
 
     def list(self) -> dict[str, OciRuntime]:
         """Return the runtimes by `--runtime` name, omitting the obsolete containerd v1 alias."""
-        current = {name: self._stand_ins[name] for name in ("runc", CONTAINERD_NAMES[0])}
+        current = {name: self._aliases[name] for name in ("runc", CONTAINERD_NAMES[0])}
         return {**current, **self._runtimes}
 
-    def fall_back_from_crun(self, why: str) -> None:
+    def fall_back_from_crun(self, reason: str) -> None:
         """Record why crun can't run here; if it is the default, switch to runc if installed.
 
         A switch is logged, and described in `fallback_notice` for `info`.
         """
-        self._crun_fails = why
+        self._crun_failure_reason = reason
         if self.default == "crun" and "runc" in self._runtimes:
             self.default = "runc"
-            self.note = f"runc is used instead of crun: {why}"
-            log.warning(fields("default runtime changed", to="runc", why=why))
+            self.fallback_notice = f"runc is used instead of crun: {reason}"
+            log.warning(fields("default runtime changed", to="runc", why=reason))
 
 
-def _locate(runtime: OciRuntime) -> OciRuntime:
+def _resolve_path(runtime: OciRuntime) -> OciRuntime:
     """Return the runtime with its program looked up in PATH, as dockerd does."""
     return replace(runtime, path=shutil.which(runtime.path) or runtime.path)
 
@@ -109,51 +112,51 @@ class RuntimeProgram:
     """A runtime with the state directory of this daemon."""
 
     def __init__(
-        self, path: str, args: tuple[str, ...], root: Path, workers: Workers, *, group: str = ""
+        self, path: str, args: tuple[str, ...], root: Path, workers: Workers, *, cgroup: str = ""
     ) -> None:
         """Build the command line; the container's `cgroup` may need the systemd driver."""
         self.name = Path(path).name
-        by_systemd = [scopes.RUNTIME_FLAG] if scopes.is_scope(group) else []
-        self.argv = [path, *args, *by_systemd, "--root", str(root / self.name)]
+        systemd_flags = [scopes.RUNTIME_FLAG] if scopes.is_scope(cgroup) else []
+        self.argv = [path, *args, *systemd_flags, "--root", str(root / self.name)]
         self._workers = workers
 
-    async def delete(self, container_id: str, limit_s: float = CALL_S) -> None:
+    async def delete(self, container_id: str, timeout_s: float = CALL_TIMEOUT_S) -> None:
         """Run `delete --force` for the container, logging a failure. Idempotent.
 
         Raises subprocess.TimeoutExpired.
         """
-        await self._workers.run(self._delete, container_id, limit_s)
+        await self._workers.run(self._delete, container_id, timeout_s)
 
-    def _delete(self, container_id: str, limit_s: float) -> None:
-        done = subprocess.run(
+    def _delete(self, container_id: str, timeout_s: float) -> None:
+        result = subprocess.run(
             [*self.argv, "delete", "--force", container_id],
             env={"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=limit_s,
+            timeout=timeout_s,
             check=False,
         )
-        if done.returncode:
-            text = done.stderr.decode(errors="replace").strip()
+        if result.returncode:
+            text = result.stderr.decode(errors="replace").strip()
             log.info(fields("runtime delete", id=container_id, why=text))
 
 
 def read_version(path: str) -> str:
     """Return the version that the program reports, e.g. "1.8.1"; "" if it doesn't run."""
-    words = _ask(path, "--version").split()
-    return words[2] if len(words) > 2 and words[1] == "version" else ""
+    tokens = _query_runtime(path, "--version").split()
+    return tokens[2] if len(tokens) > 2 and tokens[1] == "version" else ""
 
 
 def has_systemd_support(path: str) -> bool:
     """Return whether the runtime has the systemd cgroup driver; crun may be built without."""
-    said = _ask(path, "--version")
-    return not said.startswith("crun ") or "+SYSTEMD" in said.split()
+    output = _query_runtime(path, "--version")
+    return not output.startswith("crun ") or "+SYSTEMD" in output.split()
 
 
 def read_features(path: str) -> dict[str, Any]:
     """Return the Linux part of a runtime's features; {} if it is too old to list them."""
     try:
-        features = json.loads(_ask(path, "features"))
+        features = json.loads(_query_runtime(path, "features"))
         if "run.oci.crun.version" in features.get("annotations", ()):  # crun omits "time"
             features["linux"]["namespaces"].append("time")
         return dict(features["linux"])
@@ -161,16 +164,16 @@ def read_features(path: str) -> dict[str, Any]:
         return {}
 
 
-def _ask(path: str, question: str) -> str:
+def _query_runtime(path: str, argument: str) -> str:
     """Run the runtime with one argument; return its stdout, or "" if it cannot run in time."""
     try:
-        done = subprocess.run(
-            [path, question],
+        result = subprocess.run(
+            [path, argument],
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=CALL_S,
+            timeout=CALL_TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return done.stdout.decode(errors="replace")
+    return result.stdout.decode(errors="replace")

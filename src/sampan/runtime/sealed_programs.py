@@ -18,18 +18,18 @@ from pathlib import Path
 from sampan.lib.atomicfile import write_all
 from sampan.linux import libc
 
-SELINUX = Path("/sys/fs/selinux/enforce")
-_ELF = b"\x7fELF"
+SELINUX_ENFORCE_FILE = Path("/sys/fs/selinux/enforce")
+_ELF_MAGIC = b"\x7fELF"
 
 
 class SealedPrograms:
     """A cache of sealed programs by path, open until `close`. Not thread-safe."""
 
-    def __init__(self, selinux: Path = SELINUX) -> None:
+    def __init__(self, selinux: Path = SELINUX_ENFORCE_FILE) -> None:
         self._selinux = selinux
-        self._kept: dict[str, tuple[tuple[int, ...], int | None]] = {}
+        self._cache: dict[str, tuple[tuple[int, ...], int | None]] = {}
 
-    def descriptor(self, path: str) -> int | None:
+    def find_sealed_fd(self, path: str) -> int | None:
         """Return the cached descriptor of a sealed copy of crun; the cache owns it.
 
         Returns None for other runtimes, with SELinux, or on failure.
@@ -40,44 +40,47 @@ class SealedPrograms:
             file_stat = os.stat(path)  # noqa: PTH116 - `path` is a str
         except OSError:
             return None
-        state = (file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns)
-        kept = self._kept.get(path)
-        if kept is None or kept[0] != state:
-            self._drop(path)
-            kept = self._kept[path] = (state, None if self._selinux.exists() else _seal(path))
-        return kept[1]
+        version = (file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns)
+        cached = self._cache.get(path)
+        if cached is None or cached[0] != version:
+            self._evict(path)
+            cached = self._cache[path] = (
+                version,
+                None if self._selinux.exists() else _create_sealed_copy(path),
+            )
+        return cached[1]
 
     def close(self) -> None:
-        for path in list(self._kept):
-            self._drop(path)
+        for path in list(self._cache):
+            self._evict(path)
 
-    def _drop(self, path: str) -> None:
-        _, descriptor = self._kept.pop(path, ((), None))
-        if descriptor is not None:
-            os.close(descriptor)
+    def _evict(self, path: str) -> None:
+        _, fd = self._cache.pop(path, ((), None))
+        if fd is not None:
+            os.close(fd)
 
 
-def _seal(path: str) -> int | None:
+def _create_sealed_copy(path: str) -> int | None:
     """Return a read-only descriptor of a sealed copy of an ELF program; None on failure."""
     try:
         program = Path(path).read_bytes()
-        if not program.startswith(_ELF):
+        if not program.startswith(_ELF_MAGIC):
             return None
-        writable = _create_memory_file(Path(path).name)
+        writable_fd = _create_memfd(Path(path).name)
     except OSError:
         return None
     try:
-        write_all(writable, program)
-        fcntl.fcntl(writable, libc.F_ADD_SEALS, libc.ALL_SEALS)
+        write_all(writable_fd, program)
+        fcntl.fcntl(writable_fd, libc.F_ADD_SEALS, libc.ALL_SEALS)
         # A file that is open for writing can't be executed, even if it is sealed.
-        return os.open(f"/proc/self/fd/{writable}", os.O_RDONLY | os.O_CLOEXEC)
+        return os.open(f"/proc/self/fd/{writable_fd}", os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
         return None
     finally:
-        os.close(writable)
+        os.close(writable_fd)
 
 
-def _create_memory_file(name: str) -> int:
+def _create_memfd(name: str) -> int:
     with suppress(OSError):  # EINVAL: a kernel before 6.3, where all are executable
         return libc.memfd_create(name, libc.MFD_EXEC)
     return libc.memfd_create(name)

@@ -4,7 +4,7 @@ import signal
 
 from sampan.errors import InvalidArgument
 
-_HIGHEST = 64  # SIGRTMAX
+_MAX_SIGNAL = 64  # SIGRTMAX
 
 
 class InvalidSignal(InvalidArgument):
@@ -16,7 +16,7 @@ def parse_signal(text: str) -> int:
     """Return the number of "SIGTERM", "term", "15" or "SIGRTMIN+3". Raises InvalidSignal."""
     if text.isdecimal():
         number = int(text)
-        if not 1 <= number <= _HIGHEST:
+        if not 1 <= number <= _MAX_SIGNAL:
             raise InvalidSignal(text)
         return number
     name = text.upper()

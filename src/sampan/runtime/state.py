@@ -8,7 +8,7 @@
        |                |    end, policy: restarting --start--> running
        '----remove------+--> removing --fail--> dead --remove--> removing
 
-The state is never stored: `derive` computes it from the record. Each operation checks its own
+The state is never stored: `derive_state` computes it from the record. Each operation checks its own
 transition (engine/containers/run: start.py, stop.py, pause.py, remove.py).
 """
 
@@ -25,7 +25,7 @@ class ContainerState(StrEnum):
     DEAD = "dead"
 
 
-def derive(
+def derive_state(
     *,
     pid: int,
     started_ns: int,

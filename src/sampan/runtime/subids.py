@@ -20,13 +20,13 @@ from pathlib import Path
 from sampan.errors import InvalidArgument, NotFound, Unsupported
 from sampan.linux.idmap import IdMap, IdRange
 
-ETC = Path("/etc")
-DEFAULT = "default"
+ETC_DIR = Path("/etc")
+DEFAULT_REMAP = "default"
 DEFAULT_USER = "dockremap"
-USUAL_COUNT = 65536  # images need this many: the user nobody is 65534
-FIRST = 100000
-_RANGE = re.compile(r"([0-9]{1,10})-([0-9]{1,10})")
-_LAST = 2**32 - 2
+DEFAULT_RANGE_SIZE = 65536  # images need this many: the user nobody is 65534
+FIRST_SUBORDINATE_ID = 100000
+_RANGE_PATTERN = re.compile(r"([0-9]{1,10})-([0-9]{1,10})")
+_MAX_ID = 2**32 - 2
 
 MakeUser = Callable[[str], None]  # creates a system user of that name
 
@@ -35,8 +35,8 @@ class NoSubordinateIds(NotFound):
     def __init__(self, file: Path, user: str) -> None:
         super().__init__(
             f"userns-remap: {file} has no range for the user {user}",
-            hint=f"add a line like {user}:{FIRST}:{USUAL_COUNT}, or specify a range directly: "
-            f"userns-remap={FIRST}-{FIRST + USUAL_COUNT - 1}",
+            hint=f"add a line like {user}:{FIRST_SUBORDINATE_ID}:{DEFAULT_RANGE_SIZE}, or specify a range directly: "
+            f"userns-remap={FIRST_SUBORDINATE_ID}-{FIRST_SUBORDINATE_ID + DEFAULT_RANGE_SIZE - 1}",
         )
 
 
@@ -45,19 +45,21 @@ class NoSuchAccount(NotFound):
         super().__init__(f"userns-remap: there is no {kind} {name} on this machine")
 
 
-def find_ids(text: str, make_user: MakeUser, etc: Path = ETC) -> IdMap | None:
+def resolve_remap(text: str, make_user: MakeUser, etc: Path = ETC_DIR) -> IdMap | None:
     """Return the ID mapping for a `userns-remap` setting; None for "" and root. Blocks.
 
     May create the user dockremap and its ranges. Raises InvalidArgument and NotFound.
     """
-    if chosen := _RANGE.fullmatch(text):
-        return _map_range(text, int(chosen[1]), int(chosen[2]))
+    if match := _RANGE_PATTERN.fullmatch(text):
+        return _map_range(text, int(match[1]), int(match[2]))
     user, colon, group = text.partition(":")
     if ":" in group or bool(colon) != bool(group) or (colon and not user):
         raise InvalidArgument(f'Invalid user/group specification in --userns-remap: "{text}"')
     if not user:
         return None
-    names = _ensure_default_user(make_user, etc) if user == DEFAULT else _list_user_names(user)
+    names = (
+        _ensure_default_user(make_user, etc) if user == DEFAULT_REMAP else _list_user_names(user)
+    )
     if names[0] == "root":
         return None
     groups = _list_group_names(group) if group else []
@@ -66,7 +68,7 @@ def find_ids(text: str, make_user: MakeUser, etc: Path = ETC) -> IdMap | None:
     return IdMap(uids, gids)
 
 
-def find_ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
+def resolve_ids_for_root(uid: int, gid: int, etc: Path = ETC_DIR) -> IdMap:
     """Return the mapping whose root is `uid` and `gid`.
 
     It has all subordinate ranges of their owner, or else 65536 IDs starting there.
@@ -74,7 +76,7 @@ def find_ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
     mappings = []
     for name, first in (("subuid", uid), ("subgid", gid)):
         owners = [owner for owner, start, _ in _read_rows(etc / name) if start == first]
-        ranges: tuple[IdRange, ...] = (IdRange(0, first, USUAL_COUNT),)
+        ranges: tuple[IdRange, ...] = (IdRange(0, first, DEFAULT_RANGE_SIZE),)
         if owners:
             with suppress(NotFound):
                 ranges = _read_ranges(etc / name, [_list_user_names(owners[0])])
@@ -82,31 +84,31 @@ def find_ids_of_root(uid: int, gid: int, etc: Path = ETC) -> IdMap:
     return IdMap(*mappings)
 
 
-def find_own_ids(etc: Path = ETC) -> IdMap:
+def resolve_rootless_ids(etc: Path = ETC_DIR) -> IdMap:
     """Return a rootless engine's mapping: this account as root, then its subordinate ranges.
 
     Raises Unsupported if the account has no ranges.
     """
     names = _list_user_names(str(os.geteuid()))
     mappings = []
-    for file, own in ((etc / "subuid", os.geteuid()), (etc / "subgid", os.getegid())):
+    for file, account_id in ((etc / "subuid", os.geteuid()), (etc / "subgid", os.getegid())):
         try:
             ranges = _read_ranges(file, [names])
         except NoSubordinateIds:
             first = _find_first_free(_read_rows(file))
             raise Unsupported(
                 f"{file} has no subordinate ids for the account {names[0]}",
-                hint=f"as root: echo {names[0]}:{first}:{USUAL_COUNT} >> {file}",
+                hint=f"as root: echo {names[0]}:{first}:{DEFAULT_RANGE_SIZE} >> {file}",
             ) from None
         shifted = (IdRange(span.inside + 1, span.outside, span.count) for span in ranges)
-        mappings.append((IdRange(0, own, 1), *shifted))
+        mappings.append((IdRange(0, account_id, 1), *shifted))
     return IdMap(*mappings)
 
 
-def check(text: str, etc: Path = ETC) -> None:
+def check_remap(text: str, etc: Path = ETC_DIR) -> None:
     """Check a `userns-remap` setting, creating nothing. Raises InvalidArgument, NotFound."""
-    if text != DEFAULT:
-        find_ids(text, lambda _: None, etc)
+    if text != DEFAULT_REMAP:
+        resolve_remap(text, lambda _: None, etc)
 
 
 def list_warnings(ids: IdMap) -> list[str]:
@@ -114,17 +116,17 @@ def list_warnings(ids: IdMap) -> list[str]:
     warnings = []
     for kind, ranges in (("users", ids.uids), ("groups", ids.gids)):
         count = sum(span.count for span in ranges)
-        if count < USUAL_COUNT:
+        if count < DEFAULT_RANGE_SIZE:
             warnings.append(
                 f"WARNING: userns-remap gives containers {count} {kind} and not the usual "
-                f"{USUAL_COUNT}: files and processes with higher IDs will fail"
+                f"{DEFAULT_RANGE_SIZE}: files and processes with higher IDs will fail"
             )
     return warnings
 
 
 def _map_range(text: str, first: int, last: int) -> IdMap:
     """Map container ids from 0 onto the host's ids `first` to `last`; `text` is for errors."""
-    if not 0 < first <= last <= _LAST:
+    if not 0 < first <= last <= _MAX_ID:
         raise InvalidArgument(f"userns-remap: {text} is not a range of user IDs above 0")
     ranges = (IdRange(0, first, last - first + 1),)
     return IdMap(ranges, ranges)
@@ -192,7 +194,7 @@ def _read_rows(file: Path) -> list[tuple[str, int, int]]:
 
 def _find_first_free(rows: Sequence[tuple[str, int, int]]) -> int:
     """Return the first id above all ranges."""
-    return max([FIRST, *(start + count for _, start, count in rows)])
+    return max([FIRST_SUBORDINATE_ID, *(start + count for _, start, count in rows)])
 
 
 def _ensure_range(file: Path, names: Sequence[str]) -> None:
@@ -202,6 +204,6 @@ def _ensure_range(file: Path, names: Sequence[str]) -> None:
         return
     first = _find_first_free(rows)
     text = file.read_text(errors="replace") if file.exists() else ""
-    gap = "\n" if text and not text.endswith("\n") else ""
+    separator = "\n" if text and not text.endswith("\n") else ""
     with file.open("a") as out:
-        out.write(f"{gap}{names[0]}:{first}:{USUAL_COUNT}\n")
+        out.write(f"{separator}{names[0]}:{first}:{DEFAULT_RANGE_SIZE}\n")

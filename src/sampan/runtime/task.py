@@ -4,7 +4,7 @@ A `ContainerTask` comes from `TaskService.create` (the monitor exists, and `laun
 container) or from `TaskService.adopt` (already running). Callers may use it concurrently.
 
 The exit status is set exactly once, normally from the monitor's report. If the monitor was killed,
-`_bury` kills the container and records status 137. A caller must persist the status before
+`_kill_orphan` kills the container and records status 137. A caller must persist the status before
 reporting it, because the monitor may write its exit file slightly later.
 """
 
@@ -27,11 +27,11 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.lib.spans import record_span, span
 from sampan.linux.pidfd import PidFd
-from sampan.runtime.cgroup_warmup import GroupWarmth
-from sampan.runtime.exec_task import ExecTask, ensure_crun_root, make_request
+from sampan.runtime.cgroup_warmup import CgroupWarmer
+from sampan.runtime.exec_task import ExecTask, ensure_crun_root, make_exec_request
 from sampan.runtime.launch_errors import make_launch_error
 from sampan.runtime.monitor import exitfile
-from sampan.runtime.monitor_client import connect, end_monitor, request_line
+from sampan.runtime.monitor_client import connect, kill_monitor, request_line
 from sampan.runtime.monitor_control import (
     ControlConnection,
     MonitorGone,
@@ -42,14 +42,14 @@ from sampan.runtime.runtimes import RuntimeProgram
 from sampan.runtime.streams import TaskStream
 from sampan.runtime.task_spec import ContainerTaskSpec, ExecSpec, ExitStatus
 
-READY_S = 15.0
-GONE_S = 30.0
-GRACE_S = 10.0  # for an unresponsive monitor to report its container's exit
-RECONNECT_S = 0.2
-GIVEN_UP_LAUNCH_S = 5.0  # half of the time that an undo step has
+READY_TIMEOUT_S = 15.0
+CLEANUP_TIMEOUT_S = 30.0
+EXIT_REPORT_TIMEOUT_S = 10.0  # for an unresponsive monitor to report its container's exit
+RECONNECT_DELAY_S = 0.2
+CANCELLED_LAUNCH_TIMEOUT_S = 5.0  # half of the time that an undo step has
 
 log = logging.getLogger(__name__)
-KILLED = 128 + signal.SIGKILL
+KILLED_EXIT_CODE = 128 + signal.SIGKILL
 
 
 class ContainerTask:
@@ -59,7 +59,7 @@ class ContainerTask:
         program: RuntimeProgram,
         *,
         workers: Workers,
-        warmth: GroupWarmth,
+        warmer: CgroupWarmer,
     ) -> None:
         loop = asyncio.get_running_loop()
         self.spec = spec
@@ -69,58 +69,60 @@ class ContainerTask:
         self.control = ControlConnection(self._on_event, self._on_lost)
         self.program = program
         self._workers = workers
-        self._warmth = warmth
+        self._warmer = warmer
         self.on_oom: Callable[[], object] | None = None  # called on OOM, even without a kill
         self._launching = False
-        self._is_launch_given_up = False
+        self._is_launch_cancelled = False
         self._pidfd: PidFd | None = None
         self._ready: asyncio.Future[None] = loop.create_future()
         self._exit: asyncio.Future[ExitStatus] = loop.create_future()
         self._gone: asyncio.Future[None] = loop.create_future()
         self._exec_exits: dict[str, asyncio.Future[int]] = {}
-        self._burial: asyncio.Task[None] | None = None
-        self._waking: asyncio.Task[None] | None = None
-        self._ending: asyncio.Task[None] | None = None
+        self._recovery_task: asyncio.Task[None] | None = None
+        self._resync_task: asyncio.Task[None] | None = None
+        self._kill_monitor_task: asyncio.Task[None] | None = None
         self._is_stuck = False
-        self._oom_told = False
+        self._oom_reported = False
 
     # -- for TaskService
 
     async def await_ready(self) -> None:
         """Wait until the monitor listens. Raises Internal with its traceback if it failed."""
         try:
-            async with asyncio.timeout(READY_S):
+            async with asyncio.timeout(READY_TIMEOUT_S):
                 await asyncio.shield(self._ready)
         except (TimeoutError, MonitorGone) as error:
             trace = self.spec.state_dir / "monitor.err"
             detail = trace.read_text()[-2000:] if trace.exists() else "no answer"
             raise Internal(f"the monitor of {self.id} failed: {detail}") from error
 
-    def take_over(self, facts: dict[str, Any]) -> None:
+    def adopt_process(self, state: dict[str, Any]) -> None:
         """Record the container's PID and start time from the monitor's `state`; open a pidfd."""
-        self.pid = facts["pid"]
-        self.started_ns = facts["started_ns"]
+        self.pid = state["pid"]
+        self.started_ns = state["started_ns"]
         with contextlib.suppress(ProcessLookupError):
             self._pidfd = PidFd.open(self.pid)
 
-    def take_over_silent(self, facts: dict[str, Any], answer: Awaitable[dict[str, Any]]) -> None:
+    def adopt_unresponsive(
+        self, state: dict[str, Any], pending_state: Awaitable[dict[str, Any]]
+    ) -> None:
         """Adopt a container whose monitor is unresponsive; await its state in the background."""
-        log.warning(fields("monitor silent", id=self.id, pid=facts["pid"]))
-        self.control.mark_silent()
-        self.take_over(facts)
-        self._waking = asyncio.get_running_loop().create_task(self._wake(answer))
+        log.warning(fields("monitor silent", id=self.id, pid=state["pid"]))
+        self.control.mark_unresponsive()
+        self.adopt_process(state)
+        self._resync_task = asyncio.get_running_loop().create_task(self._resync(pending_state))
 
-    async def _wake(self, answer: Awaitable[dict[str, Any]]) -> None:
+    async def _resync(self, pending_state: Awaitable[dict[str, Any]]) -> None:
         """Wait for the monitor's state, and record an exit that happened in the meantime."""
         with contextlib.suppress(MonitorGone):  # `_on_lost` handles it
-            facts = await answer
-            log.info(fields("monitor answers again", id=self.id, state=facts["state"]))
-            if facts["exit"] is not None:
-                self._learn_exit(facts["exit"])
+            state = await pending_state
+            log.info(fields("monitor answers again", id=self.id, state=state["state"]))
+            if state["exit"] is not None:
+                self._record_exit(state["exit"])
 
     async def await_gone(self) -> None:
         """Wait up to `CLEANUP_TIMEOUT_S` for the monitor to remove the exited task's state."""
-        await asyncio.wait([self._gone], timeout=GONE_S)
+        await asyncio.wait([self._gone], timeout=CLEANUP_TIMEOUT_S)
 
     # -- lifecycle
 
@@ -132,10 +134,10 @@ class ContainerTask:
         """
         self._launching = True
         try:
-            with self._warmth.keep_warm():
-                facts = await self.control.call("launch")
-            self.take_over(facts)
-            before_ns, between_ns, after_ns = facts["moments_ns"]
+            with self._warmer.keep_warm():
+                state = await self.control.call("launch")
+            self.adopt_process(state)
+            before_ns, between_ns, after_ns = state["moments_ns"]
             record_span("start.runtime create", before_ns / 1e9, between_ns / 1e9)
             record_span("start.runtime start", between_ns / 1e9, after_ns / 1e9)
         except MonitorRefused as error:
@@ -152,34 +154,36 @@ class ContainerTask:
                 hint="an unresponsive disk or network storage may be the cause",
             ) from error
         except asyncio.CancelledError:
-            self._is_launch_given_up = True
+            self._is_launch_cancelled = True
             raise
         finally:
             self._launching = False
         return self.pid
 
-    async def kill(self, number: int) -> None:
+    async def kill(self, signal_number: int) -> None:
         """Signal the init process. Raises Conflict if it has exited.
 
         If the monitor times out, the signal is sent directly. After SIGKILL, a monitor that remains
         unresponsive is killed too.
         """
         try:
-            await self.control.call("kill", signal=int(number))
+            await self.control.call("kill", signal=int(signal_number))
         except MonitorTimeout:
             if self._pidfd is None:
                 raise
             with contextlib.suppress(ProcessLookupError):
-                self._pidfd.send_signal(number)
-            if number == signal.SIGKILL and self._ending is None:
-                self._ending = asyncio.get_running_loop().create_task(self._end_silent())
+                self._pidfd.send_signal(signal_number)
+            if signal_number == signal.SIGKILL and self._kill_monitor_task is None:
+                self._kill_monitor_task = asyncio.get_running_loop().create_task(
+                    self._kill_unresponsive_monitor()
+                )
 
     async def resize(self, rows: int, columns: int) -> None:
         await self.control.call("resize", rows=rows, columns=columns)
 
-    async def pause(self, *, held: bool = False) -> None:
+    async def pause(self, *, until_disconnect: bool = False) -> None:
         """Freeze the container; with `until_disconnect`, it thaws if this daemon exits."""
-        await self.control.call("pause", **({"held": True} if held else {}))
+        await self.control.call("pause", **({"held": True} if until_disconnect else {}))
 
     async def resume(self) -> None:
         await self.control.call("resume")
@@ -188,28 +192,28 @@ class ContainerTask:
         """Wait for the exit status. Cancelling one waiter does not affect the others."""
         return await asyncio.shield(self._exit)
 
-    async def end(self) -> None:
+    async def terminate(self) -> None:
         """Kill the container if it is running, wait for its exit, and delete the task."""
-        if self._is_launch_given_up:
-            await self._await_launch()
+        if self._is_launch_cancelled:
+            await self._await_cancelled_launch()
         if self.pid:
             with contextlib.suppress(Conflict, MonitorGone):  # it has just exited
                 await self.kill(signal.SIGKILL)
             await self.wait()
         await self.delete()
 
-    async def _await_launch(self) -> None:
+    async def _await_cancelled_launch(self) -> None:
         """Wait for the result of a launch whose caller was cancelled."""
-        self._is_launch_given_up = False
+        self._is_launch_cancelled = False
         try:
-            async with asyncio.timeout(GIVEN_UP_LAUNCH_S):
-                facts = await self.control.ask_state()
+            async with asyncio.timeout(CANCELLED_LAUNCH_TIMEOUT_S):
+                state = await self.control.fetch_state()
         except (MonitorGone, TimeoutError):
             self._is_stuck = True  # `delete` then kills the monitor and the runtime
             return
-        if facts["started_ns"]:
-            self.take_over(facts)
-        elif facts["state"] != "created":  # the launch has failed
+        if state["started_ns"]:
+            self.adopt_process(state)
+        elif state["state"] != "created":  # the launch has failed
             await self.await_gone()
 
     async def delete(self) -> None:
@@ -224,17 +228,17 @@ class ContainerTask:
             await self.await_gone()
         await self.detach()
         if self._is_stuck:
-            await end_monitor(self.spec.state_dir)
+            await kill_monitor(self.spec.state_dir)
             await self.program.delete(self.id)
         await self._workers.run(shutil.rmtree, self.spec.state_dir, ignore_errors=True)
 
     async def detach(self) -> None:
         """Disconnect from the monitor, which keeps running unless nothing was launched."""
         self.control.close()
-        for work in filter(None, (self._waking, self._ending)):
-            work.cancel()
-        if self._burial is not None:
-            await asyncio.shield(self._burial)
+        for task in filter(None, (self._resync_task, self._kill_monitor_task)):
+            task.cancel()
+        if self._recovery_task is not None:
+            await asyncio.shield(self._recovery_task)
         if self._pidfd is not None:
             self._pidfd.close()
             self._pidfd = None
@@ -246,7 +250,7 @@ class ContainerTask:
 
         The caller closes the stream. Raises MonitorGone and MonitorTimeout.
         """
-        await self.control.await_speaking()
+        await self.control.wait_until_responsive()
         sock = await connect(self.spec.state_dir)
         try:
             streams = {"stdin": stdin, "stdout": stdout, "stderr": stderr}
@@ -258,24 +262,24 @@ class ContainerTask:
 
     def expect_exec(self) -> None:
         """Warm up cgroup migration for an imminent exec (see cgroup_warmup.py)."""
-        self._warmth.expect_moves()
+        self._warmer.expect_migrations()
 
     async def exec(self, spec: ExecSpec) -> ExecTask:
         """Start an exec process in the container.
 
         Raises LaunchFailed, MonitorTimeout, and MonitorGone if the container is exiting.
         """
-        with self._warmth.keep_warm():
+        with self._warmer.keep_warm():
             return await self._exec(spec)
 
     async def _exec(self, spec: ExecSpec) -> ExecTask:
-        await self.control.await_speaking()
+        await self.control.wait_until_responsive()
         sock = await connect(self.spec.state_dir)
         exit_code: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._exec_exits[spec.id] = exit_code
         try:
             with span("exec.launch"):
-                request = make_request(spec)
+                request = make_exec_request(spec)
                 if spec.terminal_owner is not None and self.program.name.startswith("crun"):
                     crun_state = Path(self.program.argv[-1]) / self.id
                     request["root"] = str(
@@ -295,40 +299,40 @@ class ContainerTask:
     async def _call(self, op: str, **arguments: Any) -> object:
         return await self.control.call(op, **arguments)
 
-    def _read_exec_pid(self, spec: ExecSpec, answer: dict[str, Any]) -> int:
+    def _read_exec_pid(self, spec: ExecSpec, response: dict[str, Any]) -> int:
         """Return the PID in the monitor's reply; raise MonitorGone or LaunchFailed for errors."""
-        if "is not running" in answer.get("error", ""):  # the wording of the monitor and crun
-            raise MonitorGone(answer["error"])
-        if "error" in answer:
+        if "is not running" in response.get("error", ""):  # the wording of the monitor and crun
+            raise MonitorGone(response["error"])
+        if "error" in response:
             raise make_launch_error(
-                answer["error"],
+                response["error"],
                 runtime=self.program.name,
                 command=str(spec.process["args"][0]),
-                verb="exec",
+                operation="exec",
             )
-        return int(answer["ok"]["pid"])
+        return int(response["ok"]["pid"])
 
     # -- monitor events
 
     def _on_event(self, event: dict[str, Any]) -> None:
         match event["event"]:
             case "ready":
-                _resolve(self._ready, None)
+                _set_result_once(self._ready, None)
             case "exit":
-                self._learn_exit(event)
+                self._record_exit(event)
             case "oom":
                 if self.on_oom is not None:
-                    self._oom_told = True
+                    self._oom_reported = True
                     self.on_oom()
             case "gone":
                 if event["error"]:
                     log.warning(fields("runtime delete failed", id=self.id, why=event["error"]))
-                _resolve(self._gone, None)
+                _set_result_once(self._gone, None)
             case "fault":
                 log.error(fields("monitor error", id=self.id, what=event["what"]))
             case "exec-exit":
                 if (future := self._exec_exits.pop(event["id"], None)) is not None:
-                    _resolve(future, event["code"])
+                    _set_result_once(future, event["code"])
 
     def _on_lost(self) -> None:
         """Handle a closed control connection: recover if the container should be running."""
@@ -337,25 +341,27 @@ class ContainerTask:
             self._ready.exception()  # mark as retrieved; an adopted task never awaits it
         running = (self.pid or self._launching) and not self._exit.done()
         if running and not self.control.closing:
-            self._burial = asyncio.get_running_loop().create_task(self._recover())
+            self._recovery_task = asyncio.get_running_loop().create_task(self._recover())
             return
-        _resolve(self._gone, None)
-        self._end_execs()
+        _set_result_once(self._gone, None)
+        self._mark_execs_killed()
 
-    def _learn_exit(self, ended: dict[str, Any]) -> None:
+    def _record_exit(self, report: dict[str, Any]) -> None:
         """Complete the task's exit status from the monitor's report."""
-        _resolve(self._exit, msgspec.convert({**ended, "oom_told": self._oom_told}, ExitStatus))
+        _set_result_once(
+            self._exit, msgspec.convert({**report, "oom_told": self._oom_reported}, ExitStatus)
+        )
 
-    def _end_execs(self) -> None:
+    def _mark_execs_killed(self) -> None:
         """Report all execs that are still awaited as killed."""
         for future in self._exec_exits.values():
-            _resolve(future, KILLED)
+            _set_result_once(future, KILLED_EXIT_CODE)
         self._exec_exits.clear()
 
     async def _recover(self) -> None:
         """Reconnect to the monitor, or kill the container if the monitor is gone."""
         if not await self._reconnect():
-            await self._bury()
+            await self._kill_orphan()
 
     async def _reconnect(self) -> bool:
         """Connect to the monitor again; return False if it is gone."""
@@ -363,27 +369,29 @@ class ContainerTask:
             sock = await connect(self.spec.state_dir)
         except MonitorGone:
             return False
-        await asyncio.sleep(RECONNECT_S)  # avoid a tight reconnect loop
+        await asyncio.sleep(RECONNECT_DELAY_S)  # avoid a tight reconnect loop
         if self.control.closing:
             sock.close()
             return True
         control = ControlConnection(self._on_event, self._on_lost)
         await control.open(sock, greet=True)
         self.control = control
-        self._waking = asyncio.get_running_loop().create_task(self._wake(control.ask_state()))
+        self._resync_task = asyncio.get_running_loop().create_task(
+            self._resync(control.fetch_state())
+        )
         return True
 
-    async def _end_silent(self) -> None:
+    async def _kill_unresponsive_monitor(self) -> None:
         """Wait for a killed container to exit; kill its monitor if that doesn't report it."""
         assert self._pidfd is not None
         await self._pidfd.wait()
-        await asyncio.wait([self._exit], timeout=GRACE_S)
+        await asyncio.wait([self._exit], timeout=EXIT_REPORT_TIMEOUT_S)
         if not self._exit.done():
             self.control.close()
-            await end_monitor(self.spec.state_dir)
-            await self._bury()
+            await kill_monitor(self.spec.state_dir)
+            await self._kill_orphan()
 
-    async def _bury(self) -> None:
+    async def _kill_orphan(self) -> None:
         """Kill a container whose monitor is gone, and record its exit unless a record exists."""
         log.error(fields("monitor gone, killing its container", id=self.id, pid=self.pid))
         recorded = read_exit(self.spec)
@@ -393,11 +401,11 @@ class ContainerTask:
                 with contextlib.suppress(ProcessLookupError):
                     self._pidfd.send_signal(signal.SIGKILL)
                 await self._pidfd.wait()
-            recorded = write_exit(self.spec, KILLED)
+            recorded = write_exit(self.spec, KILLED_EXIT_CODE)
         await self._delete_state()
-        self._end_execs()
-        _resolve(self._exit, recorded)
-        _resolve(self._gone, None)
+        self._mark_execs_killed()
+        _set_result_once(self._exit, recorded)
+        _set_result_once(self._gone, None)
 
     async def _delete_state(self) -> None:
         """Delete the container in the OCI runtime; if that hangs, leave it to `delete`."""
@@ -416,7 +424,7 @@ class ContainerTask:
             return ""
 
 
-def _resolve(future: "asyncio.Future[Any]", value: object) -> None:
+def _set_result_once(future: "asyncio.Future[Any]", value: object) -> None:
     if not future.done():
         future.set_result(value)
 
@@ -424,7 +432,7 @@ def _resolve(future: "asyncio.Future[Any]", value: object) -> None:
 def read_exit(spec: ContainerTaskSpec) -> ExitStatus | None:
     """Return the exit status in the task's exit file, or None if there is none."""
     try:
-        record = json.loads((spec.state_dir / exitfile.NAME).read_bytes())
+        record = json.loads((spec.state_dir / exitfile.EXIT_FILE_NAME).read_bytes())
     except FileNotFoundError:
         return None
     return msgspec.convert(record, ExitStatus)

@@ -25,22 +25,22 @@ from sampan.lib.log import fields
 from sampan.linux import scopes
 from sampan.linux.cgroups import CgroupLayout, find_own_procs_file
 from sampan.linux.pidfd import read_start_tick
-from sampan.runtime.cgroup_warmup import GroupWarmth
+from sampan.runtime.cgroup_warmup import CgroupWarmer
 from sampan.runtime.log_sender import LogSenderProcess
 from sampan.runtime.monitor import files, runningfile
-from sampan.runtime.monitor_client import Zygote, connect, end_monitor
+from sampan.runtime.monitor_client import Zygote, connect, kill_monitor
 from sampan.runtime.monitor_control import MonitorGone
 from sampan.runtime.runtimes import RuntimeProgram
 from sampan.runtime.sealed_programs import SealedPrograms
 from sampan.runtime.spec.seccomp import SeccompPrograms
-from sampan.runtime.task import KILLED, ContainerTask, read_exit, write_exit
+from sampan.runtime.task import KILLED_EXIT_CODE, ContainerTask, read_exit, write_exit
 from sampan.runtime.task_spec import ContainerTaskSpec, ExitStatus, LogTarget, RemoteLog
 
-PATIENCE_S = 5.0  # shared by all unresponsive monitors, since they delay startup
-LEAST_PATIENCE_S = 0.5
-START_PATIENCE_S = 2.0  # for a monitor that may be about to report a launch's result
-DELETE_PATIENCE_S = 20.0  # shared by all hanging `runtime delete` calls
-LEAST_DELETE_PATIENCE_S = 1.0
+ADOPT_BUDGET_S = 5.0  # shared by all unresponsive monitors, since they delay startup
+MIN_ADOPT_TIMEOUT_S = 0.5
+LAUNCH_RESULT_TIMEOUT_S = 2.0  # for a monitor that may be about to report a launch's result
+DELETE_BUDGET_S = 20.0  # shared by all hanging `runtime delete` calls
+MIN_DELETE_TIMEOUT_S = 1.0
 
 log = logging.getLogger(__name__)
 
@@ -58,21 +58,23 @@ class TaskService:
         *,
         layout: CgroupLayout | None = None,
         workers: Workers | None = None,
-        monitors: str = "",
+        monitor_cgroup: str = "",
         log_queues: Path | None = None,
     ) -> None:
         self._root = root
         self._layout = layout or CgroupLayout.detect()
         self._workers = workers or Workers(4)
-        self._programs = SeccompPrograms()
-        self._sealed = SealedPrograms()
-        self._monitors = self._layout.list_tracking_directories(monitors) if monitors else []
-        groups = [folder / "cgroup.procs" for folder in self._monitors]
-        self._zygote = Zygote(groups)
-        self._log_sender = LogSenderProcess(log_queues or root / "log-queues", groups)
-        self._warmth = GroupWarmth(find_own_procs_file(self._layout))
-        self._patience_s = PATIENCE_S
-        self._delete_patience_s = DELETE_PATIENCE_S
+        self._seccomp_programs = SeccompPrograms()
+        self._sealed_programs = SealedPrograms()
+        self._monitor_cgroup_dirs = (
+            self._layout.list_tracking_directories(monitor_cgroup) if monitor_cgroup else []
+        )
+        procs_files = [directory / "cgroup.procs" for directory in self._monitor_cgroup_dirs]
+        self._zygote = Zygote(procs_files)
+        self._log_sender = LogSenderProcess(log_queues or root / "log-queues", procs_files)
+        self._warmer = CgroupWarmer(find_own_procs_file(self._layout))
+        self._adopt_budget_s = ADOPT_BUDGET_S
+        self._delete_budget_s = DELETE_BUDGET_S
 
     @property
     def zygote_pid(self) -> int | None:
@@ -81,9 +83,9 @@ class TaskService:
     async def start(self) -> None:
         """Create the monitors' cgroups, start the zygote, and resume pending log delivery."""
         (self._root / "oci").mkdir(parents=True, exist_ok=True)
-        for folder in self._monitors:
+        for directory in self._monitor_cgroup_dirs:
             with suppress(OSError):  # if not permitted, monitors remain in our cgroup
-                folder.mkdir(parents=True, exist_ok=True)
+                directory.mkdir(parents=True, exist_ok=True)
         self._zygote.start()
         self._log_sender.resume()
 
@@ -91,40 +93,40 @@ class TaskService:
         """Stop the zygote and disconnect the log sender; monitors and containers keep running."""
         await self._log_sender.close()
         await self._workers.run(self._zygote.close)
-        await self._workers.run(self._warmth.close)
-        self._sealed.close()
+        await self._workers.run(self._warmer.close)
+        self._sealed_programs.close()
 
     def warm_up(self) -> None:
         """Warm up cgroup migration for an imminent start or exec (see cgroup_warmup.py)."""
-        self._warmth.expect_moves()
+        self._warmer.expect_migrations()
 
     async def create(self, spec: ContainerTaskSpec) -> ContainerTask:
         """Start a monitor for `spec` and wait until it listens; nothing is launched yet."""
-        task = await self.begin(spec)
+        task = await self.spawn_monitor(spec)
         try:
             await task.await_ready()
         except BaseException:
             await task.detach()
-            _clear(spec)
+            _clear_state_dir(spec)
             raise
         return task
 
-    async def begin(self, spec: ContainerTaskSpec) -> ContainerTask:
+    async def spawn_monitor(self, spec: ContainerTaskSpec) -> ContainerTask:
         """Start a monitor for `spec`; the caller waits with the task's `await_ready`."""
         self.warm_up()
         if isinstance(spec.log, RemoteLog):
-            self._log_sender.ensure()
+            self._log_sender.ensure_running()
         task = self._make_task(spec)
         try:
-            await self._workers.run(self._prepare, spec, task.program)
-            program = self._sealed.descriptor(spec.runtime_path)
-            await task.control.open(self._zygote.spawn(spec.state_dir, program))
+            await self._workers.run(self._prepare_state_dir, spec, task.program)
+            runtime_fd = self._sealed_programs.find_sealed_fd(spec.runtime_path)
+            await task.control.open(self._zygote.spawn(spec.state_dir, runtime_fd))
         except BaseException:
-            _clear(spec)
+            _clear_state_dir(spec)
             raise
         return task
 
-    def _prepare(self, spec: ContainerTaskSpec, program: RuntimeProgram) -> None:
+    def _prepare_state_dir(self, spec: ContainerTaskSpec, program: RuntimeProgram) -> None:
         """Create or empty the state directory, and write the monitor's task.json.
 
         If the directory existed, also adds the compiled seccomp profile to the bundle's config, for
@@ -133,10 +135,10 @@ class TaskService:
         try:
             spec.state_dir.mkdir(parents=True, mode=0o700)
         except FileExistsError:
-            _clear(spec)
+            _clear_state_dir(spec)
             config = spec.bundle / "config.json"  # a caller may also write it before the launch
             if program.name.startswith("crun") and config.exists():
-                self._programs.annotate(config)
+                self._seccomp_programs.annotate_config(config)
         files.write(f"{spec.state_dir}/task.json", self._render_task_file(spec, program))
 
     async def adopt(self, spec: ContainerTaskSpec) -> ContainerTask | ExitStatus | None:
@@ -149,20 +151,20 @@ class TaskService:
         if not spec.state_dir.exists():
             return None
         spec = _restore_cgroup(spec)
-        task = await self._reach(spec)
+        task = await self._reconnect(spec)
         if task is not None:
             return task
-        recorded = read_exit(spec) or await self._end_orphan(spec)
-        await self._delete(spec)
+        recorded = read_exit(spec) or await self._kill_orphan(spec)
+        await self._delete_runtime_state(spec)
         return recorded
 
     async def discard(self, spec: ContainerTaskSpec) -> None:
         """Delete an exited task's runtime state and state directory. Idempotent."""
         if spec.state_dir.exists():
-            await self._delete(spec)
+            await self._delete_runtime_state(spec)
             shutil.rmtree(spec.state_dir, ignore_errors=True)
 
-    async def _reach(self, spec: ContainerTaskSpec) -> ContainerTask | None:
+    async def _reconnect(self, spec: ContainerTaskSpec) -> ContainerTask | None:
         """Return the running task; None if its monitor is gone or nothing runs."""
         try:
             sock = await connect(spec.state_dir)
@@ -170,36 +172,42 @@ class TaskService:
             return None
         task = self._make_task(spec)
         await task.control.open(sock, greet=True)
-        answer = asyncio.get_running_loop().create_task(task.control.ask_state())
-        if not await self._await_answer(spec, answer):
-            return await self._reach_silent(spec, task, answer)
+        pending_state = asyncio.get_running_loop().create_task(task.control.fetch_state())
+        if not await self._await_state(spec, pending_state):
+            return await self._adopt_unresponsive(spec, task, pending_state)
         try:
-            facts = answer.result()
+            state = pending_state.result()
         except MonitorGone:
             await task.detach()
             return None
-        if facts["state"] == "running":
-            task.take_over(facts)
+        if state["state"] == "running":
+            task.adopt_process(state)
             return task
-        if facts["state"] != "gone":
+        if state["state"] != "gone":
             await task.await_gone()
         await task.detach()
         return None
 
-    async def _await_answer(
-        self, spec: ContainerTaskSpec, answer: "asyncio.Task[dict[str, Any]]"
+    async def _await_state(
+        self, spec: ContainerTaskSpec, pending_state: "asyncio.Task[dict[str, Any]]"
     ) -> bool:
         """Return whether the monitor responds in time; timeouts use up a shared budget."""
-        is_running = (spec.state_dir / runningfile.NAME).exists()  # so it can be adopted anyway
-        limit_s = max(self._patience_s, LEAST_PATIENCE_S if is_running else START_PATIENCE_S)
-        begun = time.monotonic()
-        await asyncio.wait({answer}, timeout=limit_s)
-        if not answer.done():
-            self._patience_s -= time.monotonic() - begun
-        return answer.done()
+        # So it can be adopted anyway.
+        is_running = (spec.state_dir / runningfile.RUNNING_FILE_NAME).exists()
+        timeout_s = max(
+            self._adopt_budget_s, MIN_ADOPT_TIMEOUT_S if is_running else LAUNCH_RESULT_TIMEOUT_S
+        )
+        started_at = time.monotonic()
+        await asyncio.wait({pending_state}, timeout=timeout_s)
+        if not pending_state.done():
+            self._adopt_budget_s -= time.monotonic() - started_at
+        return pending_state.done()
 
-    async def _reach_silent(
-        self, spec: ContainerTaskSpec, task: ContainerTask, answer: "asyncio.Task[dict[str, Any]]"
+    async def _adopt_unresponsive(
+        self,
+        spec: ContainerTaskSpec,
+        task: ContainerTask,
+        pending_state: "asyncio.Task[dict[str, Any]]",
     ) -> ContainerTask | None:
         """Adopt an unresponsive monitor's container.
 
@@ -207,38 +215,38 @@ class TaskService:
         """
         running = _read_running(spec)
         if running is not None and read_exit(spec) is None:
-            task.take_over_silent(running, answer)
+            task.adopt_unresponsive(running, pending_state)
             return task
         log.warning(fields("monitor stuck, ending it", id=spec.id))
-        answer.cancel()
+        pending_state.cancel()
         await task.detach()
-        await end_monitor(spec.state_dir)
+        await kill_monitor(spec.state_dir)
         return None
 
-    async def _end_orphan(self, spec: ContainerTaskSpec) -> ExitStatus | None:
+    async def _kill_orphan(self, spec: ContainerTaskSpec) -> ExitStatus | None:
         """Kill a container whose monitor died without an exit record; record status 137.
 
         Returns None if the container was never started.
         """
-        if not (spec.state_dir / runningfile.NAME).exists():
+        if not (spec.state_dir / runningfile.RUNNING_FILE_NAME).exists():
             return None
         if _read_running(spec) is not None:
             log.error(fields("container without monitor, killing it", id=spec.id))
-        await self._delete(spec)
-        return write_exit(spec, KILLED)
+        await self._delete_runtime_state(spec)
+        return write_exit(spec, KILLED_EXIT_CODE)
 
-    async def _delete(self, spec: ContainerTaskSpec) -> None:
+    async def _delete_runtime_state(self, spec: ContainerTaskSpec) -> None:
         """Delete the runtime state. A timeout is only logged, so that the daemon can start."""
-        limit_s = max(self._delete_patience_s, LEAST_DELETE_PATIENCE_S)
+        timeout_s = max(self._delete_budget_s, MIN_DELETE_TIMEOUT_S)
         try:
-            await self._make_program(spec).delete(spec.id, limit_s)
+            await self._make_program(spec).delete(spec.id, timeout_s)
         except subprocess.TimeoutExpired:
-            self._delete_patience_s -= limit_s
+            self._delete_budget_s -= timeout_s
             log.warning(fields("runtime delete hangs", id=spec.id))
 
     def _make_task(self, spec: ContainerTaskSpec) -> ContainerTask:
         return ContainerTask(
-            spec, self._make_program(spec), workers=self._workers, warmth=self._warmth
+            spec, self._make_program(spec), workers=self._workers, warmer=self._warmer
         )
 
     def _make_program(self, spec: ContainerTaskSpec) -> RuntimeProgram:
@@ -247,13 +255,15 @@ class TaskService:
             spec.runtime_args,
             self._root / "oci",
             self._workers,
-            group=spec.cgroup_path,
+            cgroup=spec.cgroup_path,
         )
 
     def _render_task_file(self, spec: ContainerTaskSpec, program: RuntimeProgram) -> bytes:
         """Render the JSON file that tells a monitor how to run the container."""
         oom_file = self._layout.find_oom_file(spec.cgroup_path) if spec.cgroup_path else None
-        beside = spec.log.path.parent if isinstance(spec.log, LogTarget) else spec.state_dir
+        default_spool_dir = (
+            spec.log.path.parent if isinstance(spec.log, LogTarget) else spec.state_dir
+        )
         task = {
             "id": spec.id,
             "bundle": str(spec.bundle),
@@ -265,7 +275,7 @@ class TaskService:
             "columns": spec.console_size[1],
             "oom_file": str(oom_file or ""),
             "cgroup": spec.cgroup_path,
-            "spool_dir": str(spec.spool_dir or beside),
+            "spool_dir": str(spec.spool_dir or default_spool_dir),
             "log": _render_log_settings(spec.log, self._log_sender.root / spec.id),
         }
         return json.dumps(task).encode()
@@ -274,30 +284,32 @@ class TaskService:
 def _read_running(spec: ContainerTaskSpec) -> dict[str, Any] | None:
     """Return the monitor's record of the container's process; None if that process is gone."""
     try:
-        running: dict[str, Any] = json.loads((spec.state_dir / runningfile.NAME).read_bytes())
+        running: dict[str, Any] = json.loads(
+            (spec.state_dir / runningfile.RUNNING_FILE_NAME).read_bytes()
+        )
     except (OSError, ValueError):  # missing or partially written
         return None
     return running if read_start_tick(running["pid"]) == running["tick"] else None
 
 
-class _Linux(msgspec.Struct):
+class _LinuxSection(msgspec.Struct):
     cgroupsPath: str = ""
 
 
-class _Config(msgspec.Struct):
-    linux: _Linux
+class _BundleConfig(msgspec.Struct):
+    linux: _LinuxSection
 
 
 def _restore_cgroup(spec: ContainerTaskSpec) -> ContainerTaskSpec:
     """Return the spec with the cgroup from its bundle; the settings may have changed since."""
     try:
-        config = msgspec.json.decode((spec.bundle / "config.json").read_bytes(), type=_Config)
+        config = msgspec.json.decode((spec.bundle / "config.json").read_bytes(), type=_BundleConfig)
     except (OSError, msgspec.DecodeError):  # never written, or torn by a power failure
         return spec
     return replace(spec, cgroup_path=scopes.parse_cgroups_path(config.linux.cgroupsPath))
 
 
-def _clear(spec: ContainerTaskSpec) -> None:
+def _clear_state_dir(spec: ContainerTaskSpec) -> None:
     """Remove an earlier run's files; the new bundle may be in the same directory."""
     for path in spec.state_dir.iterdir():
         if path == spec.bundle:

@@ -9,7 +9,7 @@ from sampan.errors import Unsupported
 from sampan.linux.cgroups import CgroupLayout, CgroupVersion
 from sampan.linux.sysctl import read_sysctl
 from sampan.network.rootless.uplink import TUN
-from sampan.runtime.subids import USUAL_COUNT, find_own_ids
+from sampan.runtime.subids import DEFAULT_RANGE_SIZE, resolve_rootless_ids
 from sampan.setup.findings import Finding, FindingStatus
 from sampan.setup.service import find_own_command
 
@@ -35,10 +35,10 @@ def _check_ids() -> Finding:
     status = FindingStatus.OK
     remedy = ""
     try:
-        count = sum(uid.count for uid in find_own_ids().uids) - 1
+        count = sum(uid.count for uid in resolve_rootless_ids().uids) - 1
         observed = f"{count} users"
-        if count < USUAL_COUNT - 1:
-            status, remedy = FindingStatus.OPTIONAL, f"images use up to {USUAL_COUNT}"
+        if count < DEFAULT_RANGE_SIZE - 1:
+            status, remedy = FindingStatus.OPTIONAL, f"images use up to {DEFAULT_RANGE_SIZE}"
     except Unsupported as error:
         status, observed, remedy = FindingStatus.MISSING, error.message, error.hint
     why = "user IDs for containers"

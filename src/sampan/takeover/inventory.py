@@ -10,7 +10,7 @@ from sampan.client.api import Client
 from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.linux.idmap import IdMap
-from sampan.runtime.subids import find_ids_of_root
+from sampan.runtime.subids import resolve_ids_for_root
 from sampan.takeover.bodies import Json, name_container
 
 _TASK_NAME = "com.docker.swarm.task.name"  # an image that was made from a task has it too
@@ -104,7 +104,7 @@ def find_shift(info: Json) -> IdMap | None:
     uid, dot, gid = info["DockerRootDir"].rpartition("/")[2].partition(".")
     if not (dot and uid.isdecimal() and gid.isdecimal()):
         return None
-    return find_ids_of_root(int(uid), int(gid))
+    return resolve_ids_for_root(int(uid), int(gid))
 
 
 def _find_unlisted(

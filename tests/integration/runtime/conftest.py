@@ -15,7 +15,7 @@ import pytest
 from integration.harness import eventually
 from sampan.linux.cgroups import CgroupLayout, mount_missing_controllers
 from sampan.runtime.spec.facts import HostLimits
-from sampan.runtime.spec.seccomp import load_default_profile, resolve
+from sampan.runtime.spec.seccomp import load_default_profile, resolve_profile
 from sampan.runtime.spec.spec_builder import (
     SpecInput,
     SpecNamespaces,
@@ -125,7 +125,7 @@ class Bench:
         return spec
 
     def _profile(self, settings):
-        return resolve(
+        return resolve_profile(
             load_default_profile(),
             machine=self._facts.machine,
             capabilities=list_capabilities(settings, self._facts),

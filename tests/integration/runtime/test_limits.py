@@ -6,7 +6,7 @@ from pathlib import Path
 from integration.runtime.conftest import kill
 from sampan.linux.cgroup_stats import read_stats
 from sampan.linux.cgroups import CgroupLimits, find_own_procs_file
-from sampan.runtime.cgroup_warmup import rejoin
+from sampan.runtime.cgroup_warmup import rejoin_cgroup
 from sampan.wire.containers import HostSettings, Ulimit
 
 STATUS = Path("/proc/self/status").read_text()
@@ -73,5 +73,5 @@ async def test_privileged_gets_what_the_daemon_has(bench):
 def test_rejoining_the_own_group_changes_nothing(layout):
     before = Path("/proc/self/cgroup").read_text()
     procs_file = find_own_procs_file(layout)
-    rejoin(procs_file)
+    rejoin_cgroup(procs_file)
     assert Path("/proc/self/cgroup").read_text() == before

@@ -24,10 +24,10 @@ NAP = f"1000.{os.getpid()}"  # by which its sleepers are known
 
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch):
-    monkeypatch.setattr(tasks_module, "PATIENCE_S", 0.3)
-    monkeypatch.setattr(tasks_module, "START_PATIENCE_S", 0.3)
-    monkeypatch.setattr(control, "SILENT_S", 0.2)
-    monkeypatch.setattr(task_module, "GRACE_S", 0.2)
+    monkeypatch.setattr(tasks_module, "ADOPT_BUDGET_S", 0.3)
+    monkeypatch.setattr(tasks_module, "LAUNCH_RESULT_TIMEOUT_S", 0.3)
+    monkeypatch.setattr(control, "RECOVERY_WAIT_S", 0.2)
+    monkeypatch.setattr(task_module, "EXIT_REPORT_TIMEOUT_S", 0.2)
 
 
 async def test_requests_that_make_no_sense_are_refused_and_harm_nobody(bench):
@@ -66,7 +66,7 @@ async def test_a_silent_monitor_is_taken_over_when_it_answers_again(bench, monke
     assert task.pid == before.pid
     with pytest.raises(Unavailable, match="doesn't answer"):
         await task.pause()
-    monkeypatch.setattr(control, "SILENT_S", 60)
+    monkeypatch.setattr(control, "RECOVERY_WAIT_S", 60)
     signal_monitor(task, signal.SIGCONT)
     await task.resize(1, 1)
     assert await converse(task, b"two\n") == b"two\n"
@@ -74,19 +74,19 @@ async def test_a_silent_monitor_is_taken_over_when_it_answers_again(bench, monke
 
 
 async def test_a_pause_that_was_reported_as_failed_does_not_come_late(bench, monkeypatch):
-    monkeypatch.setattr(control, "RUNTIME_S", 0.2)
+    monkeypatch.setattr(control, "RUNTIME_TIMEOUT_S", 0.2)
     task = await bench.launch("sh", "-c", "read x; exit 6", open_stdin=True)
     signal_monitor(task, signal.SIGSTOP)
     with pytest.raises(Unavailable, match="doesn't answer"):
         await task.pause()
-    monkeypatch.setattr(control, "SILENT_S", 60)
+    monkeypatch.setattr(control, "RECOVERY_WAIT_S", 60)
     signal_monitor(task, signal.SIGCONT)
     await converse(task, b"\n")
     assert (await finish(task)).code == 6
 
 
 async def test_a_container_can_be_killed_whose_monitor_never_answers(bench, monkeypatch):
-    monkeypatch.setattr(control, "ANSWER_S", 0.5)
+    monkeypatch.setattr(control, "RESPONSE_TIMEOUT_S", 0.5)
     task = await bench.launch("sleep", "60")
     signal_monitor(task, signal.SIGSTOP)
     await kill(task)
@@ -100,7 +100,7 @@ def hanging(tmp_path):
 
 
 async def test_a_start_that_hangs_fails_and_leaves_no_process(bench, hanging, monkeypatch):
-    monkeypatch.setattr(control, "RUNTIME_S", 0.3)
+    monkeypatch.setattr(control, "RUNTIME_TIMEOUT_S", 0.3)
     task = await bench.create("true", runtime_path=hanging)
     with pytest.raises(Unavailable, match="hasn't started the container in time"):
         await task.launch()

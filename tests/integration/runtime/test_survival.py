@@ -74,10 +74,10 @@ async def test_a_killed_zygote_harms_nobody_and_is_replaced(bench):
 
 
 async def test_a_stopped_zygote_is_replaced(bench, monkeypatch):
-    monkeypatch.setattr("sampan.runtime.monitor_client.STUCK_S", 0)
+    monkeypatch.setattr("sampan.runtime.monitor_client.STUCK_TIMEOUT_S", 0)
     old = bench.service.zygote_pid
     os.kill(old, signal.SIGSTOP)
-    waiting = await bench.service.begin(bench.spec("true"))
+    waiting = await bench.service.spawn_monitor(bench.spec("true"))
     other = await bench.create("true")
     os.kill(old, signal.SIGCONT)
     await waiting.await_ready()

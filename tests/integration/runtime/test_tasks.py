@@ -46,8 +46,8 @@ async def test_a_task_whose_launch_was_cancelled_leaves_nothing(bench, command):
     launching.cancel()
     await asyncio.wait([launching])
     with suppress(MonitorGone):
-        await task.control.ask_state()  # the monitor has gone on all the same
-    await task.end()
+        await task.control.fetch_state()  # the monitor has gone on all the same
+    await task.terminate()
     assert not any(
         folder.exists() for folder in bench.layout.list_directories(task.spec.cgroup_path)
     )

@@ -34,7 +34,7 @@ def write(path, count, *, start=0, **options):
     log = LogFile(str(path), **options)
     for number in range(start, start + count):
         log.write("stderr" if number % 2 else "stdout", b"%d\n" % number)
-    log._rotation.settle()
+    log._rotator.settle()
     log.close()
 
 
@@ -136,7 +136,7 @@ def test_follow_goes_on_without_loss_or_doubling(path, rotation, tail, first):
             log.write("stdout", b"%d\n" % number)
             if number % 17 == 0:
                 await asyncio.sleep(0.002)
-        log._rotation.settle()
+        log._rotator.settle()
         log.close()
 
     assert numbers(gather(path, writer, tail=tail)) == list(range(first, 400))

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from sampan.runtime.cgroup_warmup import GroupWarmth, rejoin
+from sampan.runtime.cgroup_warmup import CgroupWarmer, rejoin_cgroup
 
 
 @pytest.fixture
@@ -23,28 +23,28 @@ def read_moves(moves, count):
 
 
 def test_moves_are_made_again_and_again_while_one_is_expected(procs_file, monkeypatch):
-    monkeypatch.setattr("sampan.runtime.cgroup_warmup.EXPECTED_S", 600)
-    warmth = GroupWarmth(procs_file)
-    warmth.expect_moves()
+    monkeypatch.setattr("sampan.runtime.cgroup_warmup.WARM_PERIOD_S", 600)
+    warmth = CgroupWarmer(procs_file)
+    warmth.expect_migrations()
     with procs_file.open("rb", buffering=0) as moves:
         read_moves(moves, 3)
         warmth.close()
 
 
 def test_the_work_of_a_runtime_is_accompanied_to_its_end(procs_file, monkeypatch):
-    monkeypatch.setattr("sampan.runtime.cgroup_warmup.EXPECTED_S", 0)
-    monkeypatch.setattr("sampan.runtime.cgroup_warmup.LONGEST_S", 600)
-    warmth = GroupWarmth(procs_file)
+    monkeypatch.setattr("sampan.runtime.cgroup_warmup.WARM_PERIOD_S", 0)
+    monkeypatch.setattr("sampan.runtime.cgroup_warmup.MAX_WARM_S", 600)
+    warmth = CgroupWarmer(procs_file)
     with warmth.keep_warm(), procs_file.open("rb", buffering=0) as moves:
         read_moves(moves, 2)
         warmth.close()  # while the pipe has a reader, or the thread would wait for one
 
 
 def test_without_a_group_nothing_happens():
-    warmth = GroupWarmth(None)
-    warmth.expect_moves()
+    warmth = CgroupWarmer(None)
+    warmth.expect_migrations()
     warmth.close()
 
 
 def test_a_group_that_refuses_is_no_error(tmp_path):
-    rejoin(tmp_path / "missing")
+    rejoin_cgroup(tmp_path / "missing")

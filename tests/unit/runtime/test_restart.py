@@ -1,7 +1,7 @@
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.runtime.restart import check, decide_after_exit, decide_at_daemon_start
+from sampan.runtime.restart import check_restart_policy, decide_after_exit, decide_at_daemon_start
 from sampan.wire.containers import RestartSettings
 
 FIRST_RUN = {"run_s": 1.0, "restart_count": 0, "last_delay_s": 0.0}
@@ -75,4 +75,4 @@ def test_daemon_start(name, stopped, exit_code, expected):
 )
 def test_impossible_policies_are_refused(policy, auto_remove):
     with pytest.raises(InvalidArgument):
-        check(policy, auto_remove=auto_remove)
+        check_restart_policy(policy, auto_remove=auto_remove)

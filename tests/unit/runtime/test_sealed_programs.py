@@ -24,7 +24,7 @@ def sealed(tmp_path):
 
 
 def test_a_copy_is_executable_and_can_never_be_changed(sealed, crun):
-    descriptor = sealed.descriptor(crun)
+    descriptor = sealed.find_sealed_fd(crun)
     assert fcntl.fcntl(descriptor, libc.F_ADD_SEALS + 1) == libc.ALL_SEALS  # F_GET_SEALS
     assert subprocess.run([f"/proc/{os.getpid()}/fd/{descriptor}"], check=False).returncode == 0
     again = os.open(f"/proc/self/fd/{descriptor}", os.O_RDWR)
@@ -34,12 +34,12 @@ def test_a_copy_is_executable_and_can_never_be_changed(sealed, crun):
 
 
 def test_it_is_made_again_only_when_the_program_was_replaced(sealed, crun, tmp_path):
-    first = sealed.descriptor(crun)
+    first = sealed.find_sealed_fd(crun)
     before = os.fstat(first).st_ino
-    assert sealed.descriptor(crun) == first
+    assert sealed.find_sealed_fd(crun) == first
     shutil.copy(shutil.which("false"), tmp_path / "new")
     (tmp_path / "new").replace(crun)
-    descriptor = sealed.descriptor(crun)
+    descriptor = sealed.find_sealed_fd(crun)
     assert os.fstat(descriptor).st_ino != before
     assert subprocess.run([f"/proc/{os.getpid()}/fd/{descriptor}"], check=False).returncode == 1
 
@@ -49,9 +49,9 @@ def test_scripts_other_runtimes_and_missing_ones_have_none(sealed, crun, tmp_pat
     script.write_text("#!/bin/sh\n")
     other = shutil.copy(crun, tmp_path / "runc")
     for path in (script, other, tmp_path / "crun-missing"):
-        assert sealed.descriptor(str(path)) is None
+        assert sealed.find_sealed_fd(str(path)) is None
 
 
 def test_with_selinux_there_is_none(crun, tmp_path):
     (tmp_path / "enforce").write_text("1")
-    assert SealedPrograms(tmp_path / "enforce").descriptor(crun) is None
+    assert SealedPrograms(tmp_path / "enforce").find_sealed_fd(crun) is None

@@ -1,6 +1,6 @@
 import pytest
 
-from sampan.runtime.state import ContainerState, derive
+from sampan.runtime.state import ContainerState, derive_state
 
 
 @pytest.mark.parametrize(
@@ -17,4 +17,4 @@ from sampan.runtime.state import ContainerState, derive
 )
 def test_the_state_follows_from_facts(facts, expected):
     none = {"pid": 0, "started_ns": 0, "paused": False, "restarting": False}
-    assert derive(**{**none, "removing": False, "dead": False, **facts}) is expected
+    assert derive_state(**{**none, "removing": False, "dead": False, **facts}) is expected

@@ -8,7 +8,7 @@ import pytest
 from sampan.errors import InvalidArgument, NotFound
 from sampan.linux.idmap import IdMap, IdRange
 from sampan.runtime import subids
-from sampan.runtime.subids import find_ids, list_warnings
+from sampan.runtime.subids import list_warnings, resolve_remap
 
 NOBODY = pwd.getpwnam("nobody")
 GROUP = grp.getgrgid(NOBODY.pw_gid).gr_name
@@ -23,7 +23,7 @@ def find(tmp_path):
         for name, content in (("subuid", subuid), ("subgid", subgid)):
             if content is not None:
                 (tmp_path / name).write_bytes(content.encode())
-        return find_ids(text, made.append, tmp_path)
+        return resolve_remap(text, made.append, tmp_path)
 
     run.made = made
     run.etc = tmp_path
@@ -99,8 +99,8 @@ def test_what_is_missing_is_named(find, text, kind, message):
 def test_all_ranges_are_found_by_the_one_that_root_is_in(find):
     rows = "other:1:2\nnobody:300000:1000\nnobody:100000:64536\n"
     known = find("nobody", rows, rows)
-    assert subids.find_ids_of_root(300000, 300000, find.etc) == known
-    assert subids.find_ids_of_root(5000, 5000, find.etc) == simple(5000)
+    assert subids.resolve_ids_for_root(300000, 300000, find.etc) == known
+    assert subids.resolve_ids_for_root(5000, 5000, find.etc) == simple(5000)
 
 
 def test_a_small_range_is_warned_of():

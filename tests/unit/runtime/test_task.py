@@ -2,7 +2,7 @@ import asyncio
 import subprocess
 
 from sampan.lib.concurrency.workers import Workers
-from sampan.runtime.cgroup_warmup import GroupWarmth
+from sampan.runtime.cgroup_warmup import CgroupWarmer
 from sampan.runtime.task import ContainerTask
 from sampan.runtime.task_spec import ContainerTaskSpec
 
@@ -17,8 +17,8 @@ class Hanging:
 async def test_who_waits_learns_of_the_end_though_the_runtime_hangs(tmp_path):
     process = await asyncio.create_subprocess_exec("sleep", "60")
     spec = ContainerTaskSpec(id="c1", bundle=tmp_path, state_dir=tmp_path)
-    task = ContainerTask(spec, Hanging(), workers=Workers(), warmth=GroupWarmth(None))
-    task.take_over({"pid": process.pid, "started_ns": 1})
+    task = ContainerTask(spec, Hanging(), workers=Workers(), warmer=CgroupWarmer(None))
+    task.adopt_process({"pid": process.pid, "started_ns": 1})
     task.control.connection_lost(None)  # there's no monitor any more
     assert (await task.wait()).code == 137
     await task.detach()

@@ -54,5 +54,5 @@ def _parse_id(text: str) -> int | None:
 
 def _look_up_id(root: Path, path: str, name: str, column: int) -> int | None:
     """Return the number in a column of the line that begins with `name`, or None."""
-    rows = read_rows(root, path, columns=column + 1, most_bytes=_MAX_FILE_BYTES)
+    rows = read_rows(root, path, columns=column + 1, max_bytes=_MAX_FILE_BYTES)
     return next((_parse_id(row[column]) for row in rows if row[0] == name), None)

@@ -34,7 +34,7 @@ def validate_config(config: DaemonConfig) -> None:
     parse_limits(config.trash)
     parse_settings(config.domains)
     parse_recorder_settings(config.recorder)
-    if config.default_runtime not in {"", *runtimes.BUILT_IN, *config.runtimes}:
+    if config.default_runtime not in {"", *runtimes.BUILT_IN_RUNTIMES, *config.runtimes}:
         raise InvalidArgument(
             f"specified default runtime '{config.default_runtime}' does not exist"
         )

@@ -114,7 +114,7 @@ class BuildExecutor:
 
     def session(self, host: HostSettings) -> AbstractAsyncContextManager[StepSession]:
         """Open the network and limits that a build's steps share. Raises InvalidArgument."""
-        limits.check(host, self._host_limits)
+        limits.check_host_settings(host, self._host_limits)
         for entry in host.ExtraHosts or ():
             parse_extra_host(entry)
         return self._open_session(limits.fill_defaults(host))
@@ -281,7 +281,7 @@ class BuildExecutor:
                 user=self._userns.path if self._userns else "host",
             ),
             ids=self._userns.ids if self._userns else None,
-            apparmor=apparmor.apply(
+            apparmor=apparmor.prepare_profile(
                 None, privileged=host.Privileged, supported=self._host_limits.apparmor
             ),
             seccomp=profile,

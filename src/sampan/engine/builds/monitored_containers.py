@@ -21,7 +21,7 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import random_id
 from sampan.lib.structs import Collaborator
-from sampan.runtime.exec_task import LARGEST_EXTENT, ExecTask
+from sampan.runtime.exec_task import MAX_TERMINAL_SIZE, ExecTask
 from sampan.runtime.monitor_control import MonitorGone
 from sampan.runtime.runtimes import OciRuntime
 from sampan.runtime.streams import TaskStream
@@ -63,7 +63,7 @@ class BuildTasks(Collaborator, kw_only=True):
             spec = self.spec(directory.name, directory / "bundle")
             task = await self.tasks.adopt(spec)
             if isinstance(task, ContainerTask):
-                await task.end()
+                await task.terminate()
             else:
                 await self.tasks.discard(spec)
 
@@ -123,7 +123,7 @@ class MonitoredContainer(Collaborator):
             stream = await task.attach(stdin=stdin, stdout=True, stderr=True)
             await task.launch()
         except BaseException:
-            await run_shielded(task.end, what="a container that didn't start")
+            await run_shielded(task.terminate, what="a container that didn't start")
             raise
         self._task = task
 
@@ -170,7 +170,7 @@ class MonitoredContainer(Collaborator):
         async with self._lock:  # the first process may be starting
             task, self._task = self._task, None
             if task is not None:
-                await task.end()
+                await task.terminate()
 
 
 class _Process:
@@ -206,7 +206,7 @@ class _Process:
         self._stream.close_stdin()
 
     async def resize(self, rows: int, columns: int) -> None:
-        await self._handle.resize(min(rows, LARGEST_EXTENT), min(columns, LARGEST_EXTENT))
+        await self._handle.resize(min(rows, MAX_TERMINAL_SIZE), min(columns, MAX_TERMINAL_SIZE))
 
     async def kill(self, signal_number: int) -> None:
         await self._handle.kill(signal_number)

@@ -34,7 +34,7 @@ from sampan.lib.units import NANOS
 from sampan.network.endpoints import rename
 from sampan.network.model import PublishedPort, SandboxEndpoint
 from sampan.oci.digest import ChainId, Digest
-from sampan.runtime.state import derive
+from sampan.runtime.state import derive_state
 from sampan.wire.containers import ContainerConfig, CreateRequest, EndpointSettings, HostSettings
 from sampan.wire.projects.replacement import DataOutcome
 
@@ -99,7 +99,7 @@ class RunState(Struct, frozen=True):
     @property
     def status(self) -> str:
         """The status as the Engine API reports it."""
-        return derive(
+        return derive_state(
             pid=self.pid,
             started_ns=self.started_ns,
             paused=self.paused,

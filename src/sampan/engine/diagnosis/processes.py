@@ -5,12 +5,12 @@ from pathlib import Path
 from sampan.engine.containers.record import Container
 from sampan.engine.diagnosis.evidence import ListeningPorts
 from sampan.linux.net.listeners import list_tcp_listeners
-from sampan.runtime.runtimes import BUILT_IN
+from sampan.runtime.runtimes import BUILT_IN_RUNTIMES
 
 
 def _is_visible(container: Container) -> bool:
     """Return whether /proc shows the container's process. gVisor and Kata have their own kernel."""
-    return bool(container.state.pid) and container.host.Runtime in BUILT_IN
+    return bool(container.state.pid) and container.host.Runtime in BUILT_IN_RUNTIMES
 
 
 def read_listening_ports(container: Container) -> ListeningPorts | None:

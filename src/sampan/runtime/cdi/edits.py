@@ -15,7 +15,11 @@ _NODE_TYPES = {stat.S_IFBLK: "b", stat.S_IFCHR: "c", stat.S_IFIFO: "p"}
 
 
 def apply_edits(
-    spec: dict[str, Any], edits: Sequence[CdiEdits], *, taken: Container[str], binds_nodes: bool
+    spec: dict[str, Any],
+    edits: Sequence[CdiEdits],
+    *,
+    mount_destinations: Container[str],
+    bind_nodes: bool,
 ) -> None:
     """Apply CDI edits to `spec` in place. Blocks. Raises Internal for a bad device node.
 
@@ -24,15 +28,15 @@ def apply_edits(
     """
     process = spec["process"]
     linux = spec["linux"]
-    variables = [*process["env"], *(entry for edit in edits for entry in edit.env)]
-    process["env"] = list({entry.partition("=")[0]: entry for entry in variables}.values())
+    env = [*process["env"], *(entry for edit in edits for entry in edit.env)]
+    process["env"] = list({entry.partition("=")[0]: entry for entry in env}.values())
     mounts: list[CdiMount] = []
     for edit in edits:
         for node in edit.device_nodes:
-            mounts += _add_node(spec, node, binds_nodes=binds_nodes)
+            mounts += _add_node(spec, node, bind_nodes=bind_nodes)
         for interface in edit.net_devices:
-            moved = linux.setdefault("netDevices", {})
-            moved[interface.host_interface_name] = {"name": interface.name}
+            net_devices = linux.setdefault("netDevices", {})
+            net_devices[interface.host_interface_name] = {"name": interface.name}
         mounts += edit.mounts
         for hook in map(msgspec.to_builtins, edit.hooks):
             spec.setdefault("hooks", {}).setdefault(hook.pop("hookName"), []).append(hook)
@@ -40,10 +44,10 @@ def apply_edits(
             linux["intelRdt"] = msgspec.to_builtins(edit.intel_rdt)
         groups = process["user"]["additionalGids"]
         groups += [gid for gid in edit.additional_gids if gid and gid not in groups]
-    _add_mounts(spec, [mount for mount in mounts if mount.container_path not in taken])
+    _add_mounts(spec, [mount for mount in mounts if mount.container_path not in mount_destinations])
 
 
-def _add_node(spec: dict[str, Any], node: CdiNode, *, binds_nodes: bool) -> list[CdiMount]:
+def _add_node(spec: dict[str, Any], node: CdiNode, *, bind_nodes: bool) -> list[CdiMount]:
     """Add a device node and its cgroup rule; return any bind mount that replaces the node."""
     linux = spec["linux"]
     user = spec["process"]["user"]
@@ -55,7 +59,7 @@ def _add_node(spec: dict[str, Any], node: CdiNode, *, binds_nodes: bool) -> list
             {"allow": True, **rule, "access": node.permissions or "rwm"}
         )
     linux["devices"] = [existing for existing in linux["devices"] if existing["path"] != node.path]
-    if binds_nodes and source != node.path:  # the runtime would bind the host's `path`
+    if bind_nodes and source != node.path:  # the runtime would bind the host's `path`
         return [CdiMount(source, node.path, "bind", ["bind", "nosuid", "noexec"])]
     device["uid"] = user["uid"] if node.uid is None else node.uid
     device["gid"] = user["gid"] if node.gid is None else node.gid
@@ -72,19 +76,19 @@ def _describe_node(node: CdiNode, source: str) -> dict[str, Any]:
     major = node.major
     minor = node.minor
     mode = 0o666
-    is_whole = kind == "p" or bool(kind and major)
+    is_complete = kind == "p" or bool(kind and major)
     try:
-        facts = os.lstat(source)
+        file_stat = os.lstat(source)
     except OSError as error:
-        if not is_whole:
+        if not is_complete:
             raise Internal(f"CDI device injection failed: {source}: {error.strerror}") from error
     else:
-        actual = _NODE_TYPES.get(stat.S_IFMT(facts.st_mode), "")
-        if not is_whole:
+        actual = _NODE_TYPES.get(stat.S_IFMT(file_stat.st_mode), "")
+        if not is_complete:
             if not actual or kind not in {"", actual}:
                 raise Internal(f"CDI device injection failed: {source}: not such a device node")
-            kind, major, minor = actual, os.major(facts.st_rdev), os.minor(facts.st_rdev)
-        mode = facts.st_mode if actual else mode
+            kind, major, minor = actual, os.major(file_stat.st_rdev), os.minor(file_stat.st_rdev)
+        mode = file_stat.st_mode if actual else mode
     mode = stat.S_IMODE(mode if node.file_mode is None else node.file_mode)
     return {"path": node.path, "type": kind, "major": major, "minor": minor, "fileMode": mode}
 

@@ -17,14 +17,14 @@ from msgspec import Meta, field
 from sampan.errors import InvalidArgument
 from sampan.wire.codec import convert
 
-VERSIONS = (*(f"0.{minor}.0" for minor in range(1, 9)), "1.0.0", "1.1.0")
-_WORD = r"[A-Za-z]([\w.-]*[A-Za-z0-9])?"
-_KIND = re.compile(f"{_WORD}/{_WORD}", re.ASCII)
-_NAME = re.compile(r"[A-Za-z0-9]([\w.:-]*[A-Za-z0-9])?", re.ASCII)
+CDI_VERSIONS = (*(f"0.{minor}.0" for minor in range(1, 9)), "1.0.0", "1.1.0")
+_KIND_PART = r"[A-Za-z]([\w.-]*[A-Za-z0-9])?"
+_KIND_PATTERN = re.compile(f"{_KIND_PART}/{_KIND_PART}", re.ASCII)
+_NAME_PATTERN = re.compile(r"[A-Za-z0-9]([\w.:-]*[A-Za-z0-9])?", re.ASCII)
 
-Filled = Annotated[str, Meta(min_length=1)]
-Variable = Annotated[str, Meta(pattern="^[^=]+=")]
-Number = Annotated[int, Meta(ge=0, lt=1 << 32)]
+NonEmptyStr = Annotated[str, Meta(min_length=1)]
+EnvEntry = Annotated[str, Meta(pattern="^[^=]+=")]
+Uint32 = Annotated[int, Meta(ge=0, lt=1 << 32)]
 
 
 class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -32,25 +32,25 @@ class _Strict(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
 
 
 class CdiNode(_Strict, frozen=True, rename="camel"):
-    path: Filled
+    path: NonEmptyStr
     host_path: str = ""
     type: Literal["", "b", "c", "u", "p"] = ""
-    major: Number = 0
-    minor: Number = 0
-    file_mode: Number | None = None
+    major: Uint32 = 0
+    minor: Uint32 = 0
+    file_mode: Uint32 | None = None
     permissions: Annotated[str, Meta(pattern="^([rwm]*|none)$")] = ""
-    uid: Number | None = None
-    gid: Number | None = None
+    uid: Uint32 | None = None
+    gid: Uint32 | None = None
 
 
 class CdiInterface(_Strict, frozen=True, rename="camel"):
-    host_interface_name: Filled
-    name: Filled
+    host_interface_name: NonEmptyStr
+    name: NonEmptyStr
 
 
 class CdiMount(_Strict, frozen=True, rename="camel"):
-    host_path: Filled
-    container_path: Filled
+    host_path: NonEmptyStr
+    container_path: NonEmptyStr
     type: str = ""
     options: list[str] = []
 
@@ -61,7 +61,7 @@ class CdiHook(_Strict, frozen=True, rename="camel"):
     ]
     path: Annotated[str, Meta(pattern="^/")]
     args: list[str] = []
-    env: list[Variable] = []
+    env: list[EnvEntry] = []
     timeout: Annotated[int, Meta(gt=0)] | None = None
 
 
@@ -74,13 +74,13 @@ class CdiRdt(_Strict, frozen=True, rename="camel"):
 
 
 class CdiEdits(_Strict, frozen=True, rename="camel"):
-    env: list[Variable] = []
+    env: list[EnvEntry] = []
     device_nodes: list[CdiNode] = []
     net_devices: list[CdiInterface] = []
     mounts: list[CdiMount] = []
     hooks: list[CdiHook] = []
     intel_rdt: CdiRdt | None = None
-    additional_gids: list[Number] = []
+    additional_gids: list[Uint32] = []
 
 
 class CdiDevice(_Strict, frozen=True, rename="camel"):
@@ -97,37 +97,39 @@ class CdiFile(_Strict, frozen=True, rename="camel"):
     container_edits: CdiEdits = field(default_factory=CdiEdits)
 
 
-class CdiCatalogue(msgspec.Struct, frozen=True):
+class CdiCatalog(msgspec.Struct, frozen=True):
     """Devices by qualified name (`vendor.com/class=name`), and the errors in CDI files."""
 
     devices: dict[str, tuple[CdiFile, CdiDevice]]
     faults: list[str]
 
 
-def read_catalogue(folders: Iterable[str]) -> CdiCatalogue:
+def read_catalog(directories: Iterable[str]) -> CdiCatalog:
     """Read the CDI files in the directories, given lowest priority first. Blocks."""
     devices: dict[str, tuple[CdiFile, CdiDevice]] = {}
-    faults = []
-    doubled = set()
-    for folder in folders:
+    errors = []
+    duplicates = set()
+    for directory in directories:
         origins: dict[str, Path] = {}
-        for path in sorted(Path(folder).glob("*")):
+        for path in sorted(Path(directory).glob("*")):
             if path.suffix not in {".json", ".yaml"} or not path.is_file():
                 continue
             try:
-                facts = path.stat()
-                file = _read_file(path, (facts.st_ino, facts.st_ctime_ns, facts.st_size))
+                file_stat = path.stat()
+                file = _read_file(
+                    path, (file_stat.st_ino, file_stat.st_ctime_ns, file_stat.st_size)
+                )
             except (OSError, ValueError, RecursionError, yaml.YAMLError) as error:
-                faults.append(f"{path}: {' '.join(str(error).split())}")
+                errors.append(f"{path}: {' '.join(str(error).split())}")
                 continue
             for device in file.devices:
                 name = f"{file.kind}={device.name}"
                 if origins.setdefault(name, path) != path:
-                    faults.append(f"{name} is defined in both {origins[name]} and {path}")
-                    doubled.add(name)
+                    errors.append(f"{name} is defined in both {origins[name]} and {path}")
+                    duplicates.add(name)
                 devices[name] = file, device
-    return CdiCatalogue(
-        {name: device for name, device in devices.items() if name not in doubled}, faults
+    return CdiCatalog(
+        {name: device for name, device in devices.items() if name not in duplicates}, errors
     )
 
 
@@ -135,35 +137,35 @@ def read_catalogue(folders: Iterable[str]) -> CdiCatalogue:
 def _read_file(path: Path, _revision: tuple[int, ...]) -> CdiFile:
     """Parse and validate a file, cached by `_revision`. Raises ValueError and YAMLError."""
     data = path.read_bytes()
-    plain = msgspec.json.decode(data) if path.suffix == ".json" else yaml.safe_load(data)
+    document = msgspec.json.decode(data) if path.suffix == ".json" else yaml.safe_load(data)
     try:
-        file = convert(plain, CdiFile)
+        file = convert(document, CdiFile)
     except (InvalidArgument, AttributeError) as error:  # the latter for non-string keys
         raise ValueError(error.__cause__ or error) from error
-    for fault in _list_faults(file):
-        raise ValueError(fault)
+    for problem in _list_errors(file):
+        raise ValueError(problem)
     return file
 
 
-def _list_faults(file: CdiFile) -> Iterator[str]:
+def _list_errors(file: CdiFile) -> Iterator[str]:
     version = file.cdi_version.removeprefix("v")
-    if version not in VERSIONS:
+    if version not in CDI_VERSIONS:
         yield f'invalid version "{file.cdi_version}"'
-    if not _KIND.fullmatch(file.kind):
+    if not _KIND_PATTERN.fullmatch(file.kind):
         yield f'invalid kind "{file.kind}": must be VENDOR/CLASS'
     names = [str(device.name) for device in file.devices]
     for name, device in zip(names, file.devices, strict=True):
-        if not _NAME.fullmatch(name):
+        if not _NAME_PATTERN.fullmatch(name):
             yield f'invalid device name "{name}"'
         if names.count(name) > 1:
             yield f'device "{name}" is defined twice'
         if device.container_edits == CdiEdits():
             yield f'device "{name}" has no edits'
-    if (needed := _find_least_version(file)) > version:
+    if (needed := _find_min_version(file)) > version:
         yield f"its fields need cdiVersion {needed}"
 
 
-def _find_least_version(file: CdiFile) -> str:
+def _find_min_version(file: CdiFile) -> str:
     """Return the oldest CDI version that has all the features that the file uses."""
     parts: list[CdiFile | CdiDevice] = [file, *file.devices]
     edits = [part.container_edits for part in parts]

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from sampan.errors import Internal, InvalidArgument
-from sampan.runtime.cdi.files import CdiCatalogue, CdiEdits
+from sampan.runtime.cdi.files import CdiCatalog, CdiEdits
 from sampan.wire.containers import DeviceRequest
 
 GPU_KINDS = {"nvidia": "nvidia.com/gpu", "amd": "amd.com/gpu"}  # by driver; the first is preferred
@@ -36,46 +36,48 @@ def check_device_request(request: DeviceRequest) -> None:
         raise InvalidArgument(NoDeviceDriver(request).message)
 
 
-def collect_edits(requests: Iterable[DeviceRequest], catalogue: CdiCatalogue) -> list[CdiEdits]:
+def collect_edits(requests: Iterable[DeviceRequest], catalog: CdiCatalog) -> list[CdiEdits]:
     """Return the edits of the requested devices, each after those of its file, none twice.
 
     Raises Internal for an unknown device, and NoDeviceDriver if no CDI file describes a matching
     GPU.
     """
-    names = dict.fromkeys(name for request in requests for name in _list_names(request, catalogue))
-    if unknown := [name for name in names if name not in catalogue.devices]:
+    names = dict.fromkeys(
+        name for request in requests for name in _list_device_names(request, catalog)
+    )
+    if unknown := [name for name in names if name not in catalog.devices]:
         raise Internal(
             f"CDI device injection failed: unresolvable CDI devices {', '.join(unknown)}",
             hint="`sampan info` lists the devices and any errors in CDI files",
         )
     edits: dict[int, CdiEdits] = {}
     for name in names:
-        for part in catalogue.devices[name]:
+        for part in catalog.devices[name]:
             edits[id(part)] = part.container_edits
     return list(edits.values())
 
 
-def _list_names(request: DeviceRequest, catalogue: CdiCatalogue) -> list[str]:
+def _list_device_names(request: DeviceRequest, catalog: CdiCatalog) -> list[str]:
     """Return the full names of a request's devices. Raises NoDeviceDriver."""
     ids = request.DeviceIDs or []
     if request.Driver == "cdi" or (ids and all("=" in device_id for device_id in ids)):
         return ids
-    kind = _choose_gpu_kind(request, catalogue)
-    known = [name for name in catalogue.devices if name.startswith(f"{kind}=")]
+    kind = _choose_gpu_kind(request, catalog)
+    available = [name for name in catalog.devices if name.startswith(f"{kind}=")]
     if request.Count < 0:
-        return [f"{kind}=all"] if f"{kind}=all" in known else known
-    count = min(request.Count, len(known) + 1)  # one missing name is enough for the error
+        return [f"{kind}=all"] if f"{kind}=all" in available else available
+    count = min(request.Count, len(available) + 1)  # one missing name is enough for the error
     return [
         device_id if "=" in device_id else f"{kind}={device_id}"
         for device_id in ids or map(str, range(count))
     ]
 
 
-def _choose_gpu_kind(request: DeviceRequest, catalogue: CdiCatalogue) -> str:
+def _choose_gpu_kind(request: DeviceRequest, catalog: CdiCatalog) -> str:
     """Return the driver's kind of GPUs, or without a driver the first kind that the host has."""
-    present = sorted({file.kind for file, _ in catalogue.devices.values()})
-    wanted = [*GPU_KINDS.values(), *(kind for kind in present if kind.endswith("/gpu"))]
-    for kind in [GPU_KINDS[request.Driver]] if request.Driver in GPU_KINDS else wanted:
-        if kind in present:
+    available = sorted({file.kind for file, _ in catalog.devices.values()})
+    preferred = [*GPU_KINDS.values(), *(kind for kind in available if kind.endswith("/gpu"))]
+    for kind in [GPU_KINDS[request.Driver]] if request.Driver in GPU_KINDS else preferred:
+        if kind in available:
             return kind
     raise NoDeviceDriver(request)

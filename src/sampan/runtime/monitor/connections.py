@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     Request = dict[str, object]
 
 SOCKET_NAME = "monitor.sock"
-LINE_BYTES = 4 << 20  # an exec's environment may be large
+MAX_REQUEST_BYTES = 4 << 20  # an exec's environment may be large
 CHUNK_BYTES = 1 << 16
 
 
@@ -44,9 +44,9 @@ def send_line(sock: _socket.socket, message: Request) -> None:
 class Listener:
     """The monitor's socket. It passes each client, with its first line, to `on_connect`."""
 
-    def __init__(self, loop: Loop, opened: Callable[[_socket.socket, Request], None]) -> None:
+    def __init__(self, loop: Loop, on_connect: Callable[[_socket.socket, Request], None]) -> None:
         self._loop = loop
-        self._opened = opened
+        self._on_connect = on_connect
         self._sock = _socket.socket(_socket.AF_UNIX, _socket.SOCK_STREAM | _socket.SOCK_CLOEXEC)
         self._sock.setblocking(False)
         self._sock.bind(SOCKET_NAME)
@@ -81,11 +81,11 @@ class Listener:
         except OSError:
             data = b""
         received += data
-        if data and not data.endswith(b"\n") and len(received) < LINE_BYTES:
+        if data and not data.endswith(b"\n") and len(received) < MAX_REQUEST_BYTES:
             return
         self._loop.forget(client.fileno())
         try:
-            self._opened(client, plainjson.decode(bytes(received)))
+            self._on_connect(client, plainjson.decode(bytes(received)))
         except Exception:
             self._loop.forget(client.fileno())
             client.close()
@@ -101,12 +101,12 @@ class ControlChannel:
         sock: _socket.socket,
         *,
         handle: Callable[[ControlChannel, Request], None],
-        closed: Callable[[ControlChannel], None],
+        on_close: Callable[[ControlChannel], None],
     ) -> None:
         self._loop = loop
         self._sock = sock
         self._handle = handle
-        self._on_close = closed
+        self._on_close = on_close
         self._received = bytearray()
         self._unsent = bytearray()
         sock.setblocking(False)
@@ -116,8 +116,8 @@ class ControlChannel:
         self._unsent += plainjson.encode(message).encode() + b"\n"
         self._flush()
 
-    def reply(self, request: Request, **answer: object) -> None:
-        self.send({"n": request.get("n", 0), **answer})
+    def reply(self, request: Request, **response: object) -> None:
+        self.send({"n": request.get("n", 0), **response})
 
     def close(self) -> None:
         if self._sock.fileno() >= 0:
@@ -145,9 +145,9 @@ class ControlChannel:
         while (end := self._received.find(b"\n")) >= 0:
             line = bytes(self._received[:end])
             del self._received[: end + 1]
-            self._serve(line)
+            self._handle_line(line)
 
-    def _serve(self, line: bytes) -> None:
+    def _handle_line(self, line: bytes) -> None:
         """Handle one request; if that fails, report the error and reply with it."""
         request: Request = {}
         try:

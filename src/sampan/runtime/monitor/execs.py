@@ -38,13 +38,13 @@ if TYPE_CHECKING:
 OUTPUT_GRACE_S = 2.0  # how long after the exit to read a pipe that descendants keep open
 
 
-def read_streams(request: Request) -> frozenset[int]:
+def parse_streams(request: Request) -> frozenset[int]:
     """Return the output streams that the request asks for: 1 for stdout, 2 for stderr."""
-    wanted = (1 if request.get("stdout") else 0, 2 if request.get("stderr") else 0)
-    return frozenset(wanted) - {0}
+    streams = (1 if request.get("stdout") else 0, 2 if request.get("stderr") else 0)
+    return frozenset(streams) - {0}
 
 
-def read_size(request: Request) -> tuple[int, int]:
+def parse_terminal_size(request: Request) -> tuple[int, int]:
     """Return the rows and columns of the request's terminal."""
     return int(str(request["rows"])), int(str(request["columns"]))
 
@@ -62,11 +62,11 @@ class Exec:
         self._monitor = monitor
         self._name = name
         self._sock = sock
-        size = read_size(request)
+        size = parse_terminal_size(request)
         Exec._serial += 1
         label = f"exec{Exec._serial}"
-        self._spec = f"{label}.json"
-        files.write(self._spec, str(request["process"]).encode())
+        self._spec_file = f"{label}.json"
+        files.write(self._spec_file, str(request["process"]).encode())
         self.stdio = Stdio(
             monitor.loop,
             terminal=bool(request.get("terminal")),
@@ -76,29 +76,29 @@ class Exec:
             spool_dir=".",
         )
         try:
-            self._starter = ProcessLauncher(monitor.runtime, monitor.children, self.stdio, label)
+            self._launcher = ProcessLauncher(monitor.runtime, monitor.children, self.stdio, label)
         except OSError:
             self.stdio.abort()
             raise
         self.stdio.on_change = self._on_output_changed
         self.stdio.resize(*size)
         self._outlet = self.stdio.attach(
-            sock, streams=read_streams(request), stdin=bool(request.get("stdin"))
+            sock, streams=parse_streams(request), stdin=bool(request.get("stdin"))
         )
         root = ["--root", str(request["root"])] if request.get("root") else []
-        self._starter.run(
-            [*root, "exec", "--detach", "--process", f"{os.getcwd()}/{self._spec}"],
+        self._launcher.run(
+            [*root, "exec", "--detach", "--process", f"{os.getcwd()}/{self._spec_file}"],
             [monitor.id],
-            done=self._on_started,
-            exited=self._on_exit,
-            first=self.stdio.terminal,
+            on_started=self._on_started,
+            on_exit=self._on_exit,
+            realtime=self.stdio.terminal,
         )
 
     def _on_started(self, error: str | None) -> None:
         """Send the client the new process's pid, or the `error`, and start its output."""
-        os.unlink(self._spec)
+        os.unlink(self._spec_file)
         if error is None:
-            self.pid = self._starter.pid
+            self.pid = self._launcher.pid
             self._monitor.on_exec_start(self._name, self)
             send_line(self._sock, {"ok": {"pid": self.pid}})
         else:
@@ -116,5 +116,5 @@ class Exec:
 
     def _on_output_changed(self) -> None:
         """Finish the streams once the process has exited and its output has ended."""
-        if self.pid == 0 and self.stdio.ended and not self.stdio.finished:
+        if self.pid == 0 and self.stdio.is_at_eof and not self.stdio.finished:
             self.stdio.finish()

@@ -12,24 +12,24 @@ import os
 
 from sampan.runtime.monitor import files, plainjson
 
-NAME = "exit.json"
+EXIT_FILE_NAME = "exit.json"
 
 
-def write(folder: str, record: dict[str, object]) -> None:
+def write(directory: str, record: dict[str, object]) -> None:
     """Durably store `code`, `exited_ns` and `oom_killed`, unless a record exists."""
-    temporary = f"{folder}/.{NAME}.{os.getpid()}"
-    files.write(temporary, plainjson.encode(record).encode())
-    _sync(temporary)
+    temp_path = f"{directory}/.{EXIT_FILE_NAME}.{os.getpid()}"
+    files.write(temp_path, plainjson.encode(record).encode())
+    _fsync_path(temp_path)
     try:
         # Unlike rename, link never replaces an existing record.
-        os.link(temporary, f"{folder}/{NAME}")
+        os.link(temp_path, f"{directory}/{EXIT_FILE_NAME}")
     except FileExistsError:
         pass
-    os.unlink(temporary)
-    _sync(folder)
+    os.unlink(temp_path)
+    _fsync_path(directory)
 
 
-def _sync(path: str) -> None:
+def _fsync_path(path: str) -> None:
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(fd)

@@ -32,7 +32,7 @@ class Faults:
     """A reporter that passes the first `LIMIT` errors to `tell`, as events for the daemon."""
 
     def __init__(self, tell: Callable[[dict[str, object]], None]) -> None:
-        self._tell = tell
+        self._send_event = tell
         self._count = 0
 
     def report(self, error: Exception) -> None:
@@ -40,7 +40,7 @@ class Faults:
         if self._count > LIMIT:
             return
         if isinstance(error, MonitorNotice):
-            self._tell({"event": "fault", "what": str(error)})
+            self._send_event({"event": "fault", "what": str(error)})
             return
         write_trace(error)
-        self._tell({"event": "fault", "what": f"{type(error).__name__}: {error}"})
+        self._send_event({"event": "fault", "what": f"{type(error).__name__}: {error}"})

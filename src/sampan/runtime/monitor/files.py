@@ -13,10 +13,10 @@ CHUNK_BYTES = 1 << 16
 def read(path: str) -> bytes:
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        content = part = os.read(fd, CHUNK_BYTES)
-        while part:
-            part = os.read(fd, CHUNK_BYTES)
-            content += part
+        content = chunk = os.read(fd, CHUNK_BYTES)
+        while chunk:
+            chunk = os.read(fd, CHUNK_BYTES)
+            content += chunk
         return content
     finally:
         os.close(fd)

@@ -15,24 +15,24 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-class Hangup:
+class HangupWatch:
     """Calls `on_activity` once, when the pty's master may be readable again."""
 
-    def __init__(self, loop: Loop, master: int, over: Callable[[], object]) -> None:
+    def __init__(self, loop: Loop, master: int, on_activity: Callable[[], object]) -> None:
         self._loop = loop
-        self._over = over
+        self._on_activity = on_activity
         self._epoll = select.epoll()
         self._epoll.register(master, select.EPOLLIN | select.EPOLLET)
         self._timer = 0
         if any(events & select.EPOLLIN for _, events in self._epoll.poll(0)):
-            self._timer = loop.call_later(0, self._end)  # written since the hangup was seen
+            self._timer = loop.call_later(0, self._fire)  # written since the hangup was seen
         else:
-            loop.watch(self._epoll.fileno(), READ, self._end)
+            loop.watch(self._epoll.fileno(), READ, self._fire)
 
-    def _end(self, _events: int = 0) -> None:
+    def _fire(self, _events: int = 0) -> None:
         """Stop watching the terminal, and call `on_activity`."""
         self.close()
-        self._over()
+        self._on_activity()
 
     def close(self) -> None:
         if not self._epoll.closed:

@@ -14,18 +14,18 @@ LINE_BYTES = 16384
 
 def split_long(text: bytes, limit: int = LINE_BYTES) -> list[bytes]:
     """Split `text` into lines, and those into chunks of `limit` bytes, at UTF-8 boundaries."""
-    pieces = []
+    chunks = []
     for line in text.split(b"\n"):
         rest = line
         while len(rest) > limit:
             end = limit
             while end > limit - 4 and rest[end] & 0xC0 == 0x80:
                 end -= 1
-            pieces.append(rest[:end])
+            chunks.append(rest[:end])
             rest = rest[end:]
-        pieces.append(rest + b"\n")
-    pieces[-1] = pieces[-1][:-1]
-    return [piece for piece in pieces if piece]
+        chunks.append(rest + b"\n")
+    chunks[-1] = chunks[-1][:-1]
+    return [chunk for chunk in chunks if chunk]
 
 
 def has_long_line(text: bytes) -> bool:
@@ -48,23 +48,23 @@ class Cutter:
     def feed(self, data: bytes) -> list[bytes]:
         """Add output and return the finished chunks; one without a newline is continued."""
         text = self.rest + data
-        pieces = split_long(text, self._limit)
-        self.rest = b"" if not pieces or pieces[-1].endswith(b"\n") else pieces.pop()
-        return pieces
+        chunks = split_long(text, self._limit)
+        self.rest = b"" if not chunks or chunks[-1].endswith(b"\n") else chunks.pop()
+        return chunks
 
 
 class PieceCounter:
     """Assigns Docker's partial-message IDs and ordinals to the chunks of long lines."""
 
     def __init__(self) -> None:
-        self._open: dict[str, tuple[str, int]] = {}  # stream -> partial ID, chunks so far
+        self._unfinished: dict[str, tuple[str, int]] = {}  # stream -> partial ID, chunks so far
 
     def count(self, stream: str, *, last: bool) -> tuple[str, int]:
         """Count a chunk; return its partial ID and 1-based ordinal, ("", 0) for a whole line."""
-        name, count = self._open.pop(stream, ("", 0))
+        partial_id, count = self._unfinished.pop(stream, ("", 0))
         if last and not count:
             return "", 0
-        name = name or os.urandom(32).hex()
+        partial_id = partial_id or os.urandom(32).hex()
         if not last:
-            self._open[stream] = (name, count + 1)
-        return name, count + 1
+            self._unfinished[stream] = (partial_id, count + 1)
+        return partial_id, count + 1

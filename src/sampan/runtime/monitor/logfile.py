@@ -19,8 +19,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from sampan.runtime.monitor.rotation import Expect
 
-_ESCAPED = bytes(range(32)).replace(b"\n", b"") + b'"\\'  # what JSON escapes besides newlines
-_NEWLINE = "\x7f"  # stands for a newline while JSON escapes the rest; JSON leaves it alone
+_ESCAPED_BYTES = bytes(range(32)).replace(b"\n", b"") + b'"\\'  # what JSON escapes besides newlines
+# Stands for a newline while JSON escapes the rest; JSON leaves it alone.
+_NEWLINE_PLACEHOLDER = "\x7f"
 
 
 class Stamp:
@@ -41,11 +42,11 @@ class Stamp:
 
 def encode_lines(text: bytes, tail: str) -> bytes:
     """Encode whole lines (`text` ends with a newline) as JSON records that end in `tail`."""
-    between = f'\\n{tail}{{"log":"'
-    if len(text.translate(None, _ESCAPED)) == len(text) and _is_utf8(text):
-        body = text[:-1].replace(b"\n", between.encode())
+    separator = f'\\n{tail}{{"log":"'
+    if len(text.translate(None, _ESCAPED_BYTES)) == len(text) and _is_utf8(text):
+        body = text[:-1].replace(b"\n", separator.encode())
     else:
-        body = _escape(text.decode("utf-8", "replace")[:-1], between).encode("utf-8", "replace")
+        body = _escape(text.decode("utf-8", "replace")[:-1], separator).encode("utf-8", "replace")
     return b'{"log":"%b\\n%b' % (body, tail.encode())
 
 
@@ -59,11 +60,13 @@ def _is_utf8(text: bytes) -> bool:
     return True
 
 
-def _escape(text: str, between: str) -> str:
-    """Escape the text for a JSON string, with `between` in place of each newline."""
-    if _NEWLINE in text:
-        return between.join(quote(line)[1:-1] for line in text.split("\n"))
-    return quote(text.replace("\n", _NEWLINE))[1:-1].replace(_NEWLINE, between)
+def _escape(text: str, separator: str) -> str:
+    """Escape the text for a JSON string, with `separator` in place of each newline."""
+    if _NEWLINE_PLACEHOLDER in text:
+        return separator.join(quote(line)[1:-1] for line in text.split("\n"))
+    return quote(text.replace("\n", _NEWLINE_PLACEHOLDER))[1:-1].replace(
+        _NEWLINE_PLACEHOLDER, separator
+    )
 
 
 def encode_record(text: bytes, tail: str) -> bytes:
@@ -87,18 +90,18 @@ class LogFile:
     ) -> None:
         self._path = path
         self._max_size_bytes = max_size_bytes
-        self._rotation = LogRotator(path, max_files=max_files, compress=compress, expect=expect)
+        self._rotator = LogRotator(path, max_files=max_files, compress=compress, expect=expect)
         self._attrs = f'"attrs":{attrs},' if attrs else ""
         self._partial = {"stdout": b"", "stderr": b""}
-        self._stamp = Stamp()
+        self._clock = Stamp()
         self._fd = -1
         self._size = 0
         self._open()
 
     def write(self, stream: str, data: bytes) -> None:
         """Log all complete lines, and buffer the stream's incomplete last line."""
-        waiting = self._partial[stream]
-        text = waiting + data if waiting else data
+        buffered = self._partial[stream]
+        text = buffered + data if buffered else data
         end = text.rfind(b"\n") + 1
         if end == 0 and len(text) <= LINE_BYTES:
             self._partial[stream] = text
@@ -122,20 +125,20 @@ class LogFile:
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
-        self._rotation.close()
+        self._rotator.close()
 
     def _format_tail(self, stream: str) -> str:
         """Return the end of a JSON record that follows its text: stream, attributes and time."""
-        return f'","stream":"{stream}",{self._attrs}"time":"{self._stamp.now()}"}}\n'
+        return f'","stream":"{stream}",{self._attrs}"time":"{self._clock.now()}"}}\n'
 
     def _write_long(self, stream: str, text: bytes, tail: str) -> None:
         """Log the text with long lines split into records; buffer an incomplete last line."""
-        pieces = split_long(text)
-        last = pieces[-1]
-        whole = last.endswith(b"\n")
-        self._partial[stream] = b"" if whole else last
-        done = pieces if whole else pieces[:-1]
-        self._append(b"".join(encode_record(piece, tail) for piece in done))
+        chunks = split_long(text)
+        last = chunks[-1]
+        is_complete = last.endswith(b"\n")
+        self._partial[stream] = b"" if is_complete else last
+        finished = chunks if is_complete else chunks[:-1]
+        self._append(b"".join(encode_record(chunk, tail) for chunk in finished))
 
     def _append(self, data: bytes) -> None:
         """Write records, rotating before the first that begins at or beyond the limit."""
@@ -145,12 +148,12 @@ class LogFile:
                     self._rotate()
                     continue
                 cut = data.find(b"\n", self._max_size_bytes - self._size - 1) + 1
-                self._put(data[:cut])
+                self._write_records(data[:cut])
                 data = data[cut:]
         if data:
-            self._put(data)
+            self._write_records(data)
 
-    def _put(self, data: bytes) -> None:
+    def _write_records(self, data: bytes) -> None:
         """Append encoded records to the file; drop them if it can't be opened or written."""
         if self._fd < 0:
             self._open()
@@ -161,9 +164,9 @@ class LogFile:
             while view:
                 view = view[os.write(self._fd, view) :]
         except OSError:  # disk full: drop these lines and keep the container running
-            whole = data.rfind(b"\n", 0, len(data) - len(view)) + 1
-            os.ftruncate(self._fd, self._size + whole)  # remove a partial record
-            self._size += whole
+            complete_bytes = data.rfind(b"\n", 0, len(data) - len(view)) + 1
+            os.ftruncate(self._fd, self._size + complete_bytes)  # remove a partial record
+            self._size += complete_bytes
             return
         self._size += len(data)
 
@@ -184,7 +187,7 @@ class LogFile:
         if self._fd >= 0:
             os.close(self._fd)
         try:
-            self._rotation.rotate()
+            self._rotator.rotate()
         except OSError:  # the directory is missing or not writable
             pass
         self._open()

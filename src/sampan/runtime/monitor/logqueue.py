@@ -41,19 +41,21 @@ class QueueWriter:
         self._loop = loop
         self._cache = cache
         self._on_room = on_room
-        self._folder = str(settings["queue"])
+        self._directory = str(settings["queue"])
         self._header = plainjson.encode(settings | {"pid": os.getpid()}).encode() + b"\n"
         limit = int(str(settings["buffer_bytes"]))
         self._segment_bytes = min(SEGMENT_BYTES, limit // 4 + 1)
-        self._most_segments = max(2, limit // self._segment_bytes)
-        self._never_waits = bool(settings["drops"])
+        self._max_segments = max(2, limit // self._segment_bytes)
+        self._is_non_blocking = bool(settings["drops"])
         self._is_dropping = False
-        longest = int(str(settings.get("line_bytes", LINE_BYTES)))
-        self._cutters = {"stdout": Cutter(longest), "stderr": Cutter(longest)}
-        self._pieces = PieceCounter()
-        self._lock = _lock_folder(self._folder)
-        self._wake = os.open(f"{self._folder}/../wake", os.O_RDWR | os.O_NONBLOCK)
-        self._number = max((int(n) for n in os.listdir(self._folder) if n.isdecimal()), default=0)
+        max_line_bytes = int(str(settings.get("line_bytes", LINE_BYTES)))
+        self._splitters = {"stdout": Cutter(max_line_bytes), "stderr": Cutter(max_line_bytes)}
+        self._chunk_counter = PieceCounter()
+        self._lock_fd = _lock_directory(self._directory)
+        self._wake_fd = os.open(f"{self._directory}/../wake", os.O_RDWR | os.O_NONBLOCK)
+        self._segment_number = max(
+            (int(n) for n in os.listdir(self._directory) if n.isdecimal()), default=0
+        )
         self._fd = -1
         self._size = self._segment_bytes  # so that the first line begins a segment
         self._timer = 0
@@ -61,37 +63,37 @@ class QueueWriter:
     def write(self, stream: str, data: bytes) -> None:
         if self._cache is not None:
             self._loop.guard(self._cache.write, stream, data)
-        self._append(stream, self._cutters[stream].feed(data))
+        self._append(stream, self._splitters[stream].feed(data))
 
     def close(self) -> None:
         """Queue the last lines of streams that ended without a newline, and unlock the queue."""
         if self._cache is not None:
             self._loop.guard(self._cache.close)
-        for stream, cutter in self._cutters.items():
-            self._loop.guard(self._append, stream, [cutter.rest + b"\n"] if cutter.rest else [])
+        for stream, splitter in self._splitters.items():
+            self._loop.guard(self._append, stream, [splitter.rest + b"\n"] if splitter.rest else [])
         self._loop.cancel(self._timer)
         self._close_segment()
-        os.close(self._lock)
+        os.close(self._lock_fd)
         self._wake_sender()
-        os.close(self._wake)
+        os.close(self._wake_fd)
 
-    def _append(self, stream: str, pieces: list[bytes]) -> None:
+    def _append(self, stream: str, chunks: list[bytes]) -> None:
         """Queue the chunks and wake the sender; may drop them if the queue or disk is full."""
-        head = f"{stream} {time.time_ns()}".encode()
+        prefix = f"{stream} {time.time_ns()}".encode()
         rows = []
-        for piece in pieces:
-            is_last = piece.endswith(b"\n")
-            name, ordinal = self._pieces.count(stream, last=is_last)
-            text = piece.removesuffix(b"\n")
-            rows.append(b"%b %b %d %d %b\n" % (head, name.encode(), ordinal, is_last, text))
-        if not rows or (self._size >= self._segment_bytes and not self._make_room()):
+        for chunk in chunks:
+            is_last = chunk.endswith(b"\n")
+            partial_id, ordinal = self._chunk_counter.count(stream, last=is_last)
+            text = chunk.removesuffix(b"\n")
+            rows.append(b"%b %b %d %d %b\n" % (prefix, partial_id.encode(), ordinal, is_last, text))
+        if not rows or (self._size >= self._segment_bytes and not self._advance_segment()):
             return
         data = b"".join(rows)
         try:
             if self._fd < 0:
-                path = f"{self._folder}/{self._number + 1}"
+                path = f"{self._directory}/{self._segment_number + 1}"
                 self._fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-                self._number += 1
+                self._segment_number += 1
                 data = self._header + data
             self._size += len(data)
             files.write_all(self._fd, data)
@@ -101,45 +103,47 @@ class QueueWriter:
             self._loop.report(MonitorNotice(f"log lines are dropped: {error.strerror}"))
         self._wake_sender()
 
-    def _make_room(self) -> bool:
+    def _advance_segment(self) -> bool:
         """Close the full segment, or apply backpressure. Return False to drop the lines."""
         if not self._is_full():
             self._close_segment()
             self._is_dropping = False
-        elif self._never_waits:
-            self._begin_dropping()
+        elif self._is_non_blocking:
+            self._start_dropping()
         elif not self._is_dropping and not self.holds_back:
             self.holds_back = True
-            self._poll(self._read_position(), time.monotonic())
+            self._poll_for_space(self._read_position(), time.monotonic())
         return not self._is_dropping
 
     def _is_full(self) -> bool:
-        return os.path.exists(f"{self._folder}/{self._number + 1 - self._most_segments}")
+        return os.path.exists(f"{self._directory}/{self._segment_number + 1 - self._max_segments}")
 
-    def _poll(self, position: bytes, since: float) -> None:
+    def _poll_for_space(self, position: bytes, progress_at: float) -> None:
         """Release backpressure once the queue has space, or the sender has stalled.
 
         The sender has stalled if it remains at `position` for `STALL_S`; new lines are then
         dropped.
         """
-        if (present := self._read_position()) != position:
-            position, since = present, time.monotonic()
+        if (current := self._read_position()) != position:
+            position, progress_at = current, time.monotonic()
         if self._is_full():
-            if time.monotonic() - since < STALL_S:
-                self._timer = self._loop.call_later(POLL_S, lambda: self._poll(position, since))
+            if time.monotonic() - progress_at < STALL_S:
+                self._timer = self._loop.call_later(
+                    POLL_S, lambda: self._poll_for_space(position, progress_at)
+                )
                 return
-            self._begin_dropping()
+            self._start_dropping()
         self.holds_back = False
         self._on_room()
 
     def _read_position(self) -> bytes:
         """Return the content of the file that records the sender's progress, or b""."""
         try:
-            return files.read(f"{self._folder}/position")
+            return files.read(f"{self._directory}/position")
         except OSError:
             return b""
 
-    def _begin_dropping(self) -> None:
+    def _start_dropping(self) -> None:
         """Start dropping lines because the queue is full, and report that once."""
         if not self._is_dropping:
             self._is_dropping = True
@@ -153,23 +157,23 @@ class QueueWriter:
 
     def _wake_sender(self) -> None:
         try:
-            os.write(self._wake, os.path.basename(self._folder).encode() + b"\n")
+            os.write(self._wake_fd, os.path.basename(self._directory).encode() + b"\n")
         except BlockingIOError:  # no sender is reading; the next one scans all queues
             return
 
 
-def _lock_folder(folder: str) -> int:
+def _lock_directory(directory: str) -> int:
     """Create and lock the directory, and return the descriptor that holds the lock.
 
     Retries if the sender removes the directory in between.
     """
     while True:
-        os.makedirs(folder, 0o700, exist_ok=True)
+        os.makedirs(directory, 0o700, exist_ok=True)
         try:
-            lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+            lock_fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         except FileNotFoundError:
             continue
-        fcntl.flock(lock, fcntl.LOCK_SH)
-        if os.path.exists(folder) and os.path.samestat(os.fstat(lock), os.stat(folder)):
-            return lock
-        os.close(lock)
+        fcntl.flock(lock_fd, fcntl.LOCK_SH)
+        if os.path.exists(directory) and os.path.samestat(os.fstat(lock_fd), os.stat(directory)):
+            return lock_fd
+        os.close(lock_fd)

@@ -28,20 +28,20 @@ HUNG = select.POLLHUP | select.POLLERR | select.POLLNVAL
 REST_S = 1.0
 
 
-def _ignore(_error: Exception) -> None:
+def _ignore_error(_error: Exception) -> None:
     return
 
 
 class Loop:
     def __init__(self) -> None:
-        self.report: Callable[[Exception], object] = _ignore  # receives unexpected errors
+        self.report: Callable[[Exception], object] = _ignore_error  # receives unexpected errors
         self._poll = select.poll()
         self._handlers: dict[int, Handler] = {}
         self._events: dict[int, int] = {}  # fd -> event mask
-        self._resting: set[int] = set()
+        self._suspended: set[int] = set()
         self._forgotten: set[int] = set()
         self._timers: dict[int, tuple[float, Callable[[], None]]] = {}
-        self._serial = 0
+        self._last_timer_id = 0
         self.running = True
 
     def watch(self, fd: int, events: int, handler: Handler) -> None:
@@ -53,7 +53,7 @@ class Loop:
         """Set the poll events that a watched descriptor waits for."""
         if self._events.get(fd, events) != events:
             self._events[fd] = events
-            if fd not in self._resting:
+            if fd not in self._suspended:
                 self._poll.modify(fd, events)
 
     def forget(self, fd: int) -> None:
@@ -61,43 +61,43 @@ class Loop:
         if self._handlers.pop(fd, None) is not None:
             del self._events[fd]
             self._forgotten.add(fd)
-            if fd in self._resting:
-                self._resting.remove(fd)
+            if fd in self._suspended:
+                self._suspended.remove(fd)
             else:
                 self._poll.unregister(fd)
 
     def suspend(self, fd: int, seconds: float = REST_S) -> None:
         """Stop polling `fd` for `seconds`, even for events that cannot be masked (POLLHUP)."""
         handler = self._handlers.get(fd)
-        if handler is None or fd in self._resting:
+        if handler is None or fd in self._suspended:
             return
         self._poll.unregister(fd)
-        self._resting.add(fd)
+        self._suspended.add(fd)
 
-        def wake() -> None:
-            if fd in self._resting and self._handlers.get(fd) is handler:
-                self._resting.remove(fd)
+        def resume() -> None:
+            if fd in self._suspended and self._handlers.get(fd) is handler:
+                self._suspended.remove(fd)
                 self._poll.register(fd, self._events[fd])
 
-        self.call_later(seconds, wake)
+        self.call_later(seconds, resume)
 
     def call_later(self, seconds: float, callback: Callable[[], None]) -> int:
         """Call `callback` once after `seconds`; return a timer ID for `cancel`."""
-        self._serial += 1
-        self._timers[self._serial] = (time.monotonic() + seconds, callback)
-        return self._serial
+        self._last_timer_id += 1
+        self._timers[self._last_timer_id] = (time.monotonic() + seconds, callback)
+        return self._last_timer_id
 
     def cancel(self, timer: int) -> None:
         self._timers.pop(timer, None)
 
     def run(self) -> None:
         while self.running:
-            ready = self._poll.poll(self._wait_ms())
+            ready = self._poll.poll(self._compute_timeout_ms())
             self._forgotten.clear()
             for fd, events in ready:
                 if fd not in self._forgotten and not self.guard(self._handlers[fd], events):
                     self.suspend(fd)
-            self._fire()
+            self._run_due_timers()
 
     def guard(self, callback: Callable[..., object], *arguments: object) -> bool:
         """Call `callback` and return True; if it raises, report the error and return False."""
@@ -108,20 +108,20 @@ class Loop:
             return False
         return True
 
-    def _wait_ms(self) -> int | None:
+    def _compute_timeout_ms(self) -> int | None:
         """Return the milliseconds until the next timer is due, or None without timers."""
         if not self._timers:
             return None
-        first = min(when for when, _ in self._timers.values())
-        return max(0, int((first - time.monotonic()) * 1000) + 1)
+        next_due_s = min(due_s for due_s, _ in self._timers.values())
+        return max(0, int((next_due_s - time.monotonic()) * 1000) + 1)
 
-    def _fire(self) -> None:
+    def _run_due_timers(self) -> None:
         """Call the callbacks of all timers that are due."""
         if not self._timers:
             return
         now = time.monotonic()
-        for serial, (when, callback) in list(self._timers.items()):
-            if when <= now and self._timers.pop(serial, None) is not None:
+        for timer_id, (due_s, callback) in list(self._timers.items()):
+            if due_s <= now and self._timers.pop(timer_id, None) is not None:
                 self.guard(callback)
 
 
@@ -130,19 +130,19 @@ class Children:
 
     def __init__(self, loop: Loop) -> None:
         self._callbacks: dict[int, Callable[[int], None]] = {}
-        self._strays: dict[int, int] = {}
+        self._unclaimed_statuses: dict[int, int] = {}
         self._launching = 0
         self._guard = loop.guard
-        self._wake, wake_in = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._wakeup_fd, wakeup_write_fd = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         _signal.signal(_signal.SIGCHLD, lambda *_: None)
-        _signal.set_wakeup_fd(wake_in, warn_on_full_buffer=False)
-        loop.watch(self._wake, READ, self._reap)
+        _signal.set_wakeup_fd(wakeup_write_fd, warn_on_full_buffer=False)
+        loop.watch(self._wakeup_fd, READ, self._reap)
 
     def count_launches(self, change: int) -> None:
         """Count runtime calls (+1, then -1) during which statuses of unknown children are kept."""
         self._launching += change
         if not self._launching:
-            self._strays.clear()
+            self._unclaimed_statuses.clear()
 
     def expect(self, pid: int, callback: Callable[[int], None]) -> None:
         """Call `callback` with the status of child `pid` when it exits.
@@ -152,26 +152,26 @@ class Children:
         try:
             os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         except ChildProcessError:  # reaped before the runtime reported its pid
-            callback(self._strays.pop(pid, 255))
+            callback(self._unclaimed_statuses.pop(pid, 255))
         else:
             self._callbacks[pid] = callback
 
     def _reap(self, _events: int) -> None:
         try:
-            os.read(self._wake, 4096)
+            os.read(self._wakeup_fd, 4096)
         except BlockingIOError:
             pass
         while True:
             try:
-                pid, raw = os.waitpid(-1, os.WNOHANG)
+                pid, wait_status = os.waitpid(-1, os.WNOHANG)
             except ChildProcessError:
                 return
             if pid == 0:
                 return
-            code = os.waitstatus_to_exitcode(raw)
+            code = os.waitstatus_to_exitcode(wait_status)
             status = code if code >= 0 else 128 - code
             callback = self._callbacks.pop(pid, None)
             if callback is not None:
                 self._guard(callback, status)
             elif self._launching:
-                self._strays[pid] = status
+                self._unclaimed_statuses[pid] = status

@@ -29,16 +29,16 @@ import os
 import time
 
 from sampan.runtime.monitor import exitfile, files, plainjson, runningfile
-from sampan.runtime.monitor.answers import AnswerCache
+from sampan.runtime.monitor.answers import MonitorDnsCache
 from sampan.runtime.monitor.connections import SOCKET_NAME, ControlChannel, Listener, send_line
-from sampan.runtime.monitor.execs import OUTPUT_GRACE_S, Exec, read_size, read_streams
+from sampan.runtime.monitor.execs import OUTPUT_GRACE_S, Exec, parse_streams, parse_terminal_size
 from sampan.runtime.monitor.faults import Faults, write_trace
 from sampan.runtime.monitor.logfile import LogFile
 from sampan.runtime.monitor.loop import Children, Loop
 from sampan.runtime.monitor.oci import Runtime
 from sampan.runtime.monitor.oom import OomWatch
 from sampan.runtime.monitor.process import ProcessLauncher
-from sampan.runtime.monitor.quick import QuickRuntime
+from sampan.runtime.monitor.quick import CrunFastPath
 from sampan.runtime.monitor.stdio import Stdio
 
 TYPE_CHECKING = False
@@ -48,18 +48,18 @@ if TYPE_CHECKING:
 
 
 class ContainerMonitor:
-    def __init__(self, task: dict[str, object], control: int, program: int) -> None:
+    def __init__(self, task: dict[str, object], control_fd: int, runtime_fd: int) -> None:
         self.loop = Loop()
-        self.loop.report = Faults(self._tell).report
+        self.loop.report = Faults(self._broadcast).report
         self.children = Children(self.loop)
         self.id = str(task["id"])
         self._bundle = str(task["bundle"])
         self._oom = OomWatch(self.loop, str(task["oom_file"]), self._on_oom)
         argv = task["runtime"]
         assert isinstance(argv, list)
-        words = [str(part) for part in argv]
-        self.runtime = Runtime(words, self.children, program)
-        self._quick = QuickRuntime(words, str(task["cgroup"]))
+        runtime_argv = [str(part) for part in argv]
+        self.runtime = Runtime(runtime_argv, self.children, runtime_fd)
+        self._quick = CrunFastPath(runtime_argv, str(task["cgroup"]))
         self.stdio = Stdio(
             self.loop,
             terminal=bool(task["terminal"]),
@@ -68,20 +68,21 @@ class ContainerMonitor:
             log=self._open_log(task["log"]),
             spool_dir=str(task["spool_dir"]),
         )
-        self.stdio.resize(*read_size(task))
+        self.stdio.resize(*parse_terminal_size(task))
         self.stdio.on_change = self._on_output_changed
         self._state = "created"
         self._pid = 0
         self._started_ns = 0
-        self._exit: dict[str, object] | None = None
+        self._exit_record: dict[str, object] | None = None
         self._early_exit: tuple[int, int] | None = None
         self._execs: dict[str, Exec] = {}
         self._controls: list[ControlChannel] = []
-        self._holder: ControlChannel | None = None  # closing this channel thaws the container
-        self._asking: list[tuple[ControlChannel, Request]] = []  # state requests during a launch
-        self._answers = AnswerCache(self.loop)
+        self._pause_owner: ControlChannel | None = None  # closing this channel thaws the container
+        # State requests during a launch.
+        self._pending_state_requests: list[tuple[ControlChannel, Request]] = []
+        self._dns_cache = MonitorDnsCache(self.loop)
         self._listener = Listener(self.loop, self._on_client)
-        self._add_control(_socket.socket(fileno=control))
+        self._add_control(_socket.socket(fileno=control_fd))
         self._controls[0].send({"event": "ready"})
 
     def _open_log(self, settings: object) -> LogFile | QueueWriter | None:
@@ -100,12 +101,14 @@ class ContainerMonitor:
 
     def _add_control(self, sock: _socket.socket) -> None:
         self._controls.append(
-            ControlChannel(self.loop, sock, handle=self._handle, closed=self._on_control_closed)
+            ControlChannel(
+                self.loop, sock, handle=self._handle_request, on_close=self._on_control_closed
+            )
         )
 
     def _on_control_closed(self, control: ControlChannel) -> None:
         self._controls.remove(control)
-        if control is self._holder:
+        if control is self._pause_owner:
             self._thaw()
         self._quit_if_done()
 
@@ -116,102 +119,102 @@ class ContainerMonitor:
                 self._add_control(sock)
             case "attach":
                 outlet = self.stdio.attach(
-                    sock, streams=read_streams(request), stdin=bool(request.get("stdin"))
+                    sock, streams=parse_streams(request), stdin=bool(request.get("stdin"))
                 )
                 send_line(sock, {"ok": {}})
                 outlet.start()
             case "exec":
-                self._exec(sock, request)
+                self._start_exec(sock, request)
             case "answer" if self._state in {"launching", "running"}:
-                self._answers.receive(sock)
+                self._dns_cache.receive(sock)
             case _:
                 sock.close()
 
-    def _tell(self, event: dict[str, object]) -> None:
+    def _broadcast(self, event: dict[str, object]) -> None:
         """Send the event to all control connections."""
         for control in list(self._controls):
             control.send(event)
 
-    def _handle(self, control: ControlChannel, request: Request) -> None:
+    def _handle_request(self, control: ControlChannel, request: Request) -> None:
         match request.get("op"):
             case "launch":
                 self._launch(control, request)
             case "state" if self._state == "launching":
-                self._asking.append((control, request))
+                self._pending_state_requests.append((control, request))
             case "state":
-                control.reply(request, ok=self._describe())
+                control.reply(request, ok=self._describe_state())
             case "kill":
                 self._kill(control, request)
             case "resize":
                 self._resize(request)
                 control.reply(request, ok={})
             case "pause" if request.get("held"):
-                self._hold(control, request)
+                self._pause_while_connected(control, request)
             case "pause" | "resume":
-                self._holder = None
+                self._pause_owner = None
                 self.runtime.capture(
                     [str(request["op"]), self.id],
-                    lambda code, text: self._answer(control, request, code, text),
+                    lambda code, text: self._reply_with_result(control, request, code, text),
                 )
             case other:
                 control.reply(request, error=f"unknown request {other}")
 
-    def _hold(self, control: ControlChannel, request: Request) -> None:
+    def _pause_while_connected(self, control: ControlChannel, request: Request) -> None:
         """Pause the container until `control` resumes it or is closed, since the daemon may die."""
 
-        def paused(code: int, text: str) -> None:
+        def on_paused(code: int, text: str) -> None:
             if not code:
-                self._holder = control
+                self._pause_owner = control
                 if control not in self._controls:
                     self._thaw()
-            self._answer(control, request, code, text)
+            self._reply_with_result(control, request, code, text)
 
-        self.runtime.capture(["pause", self.id], paused)
+        self.runtime.capture(["pause", self.id], on_paused)
 
     def _thaw(self) -> None:
         """Resume the paused container, ignoring the outcome."""
-        self._holder = None
+        self._pause_owner = None
         self.runtime.capture(["resume", self.id], lambda _code, _text: None)
 
     @staticmethod
-    def _answer(control: ControlChannel, request: Request, code: int, text: str) -> None:
+    def _reply_with_result(control: ControlChannel, request: Request, code: int, text: str) -> None:
         """Reply with success if the runtime's exit `code` is 0, else with the error `text`."""
         if code:
             control.reply(request, error=text or f"status {code}")
         else:
             control.reply(request, ok={})
 
-    def _describe(self) -> dict[str, object]:
+    def _describe_state(self) -> dict[str, object]:
         """Return the container's state, pid, start time and exit, for the daemon."""
         return {
             "state": self._state,
             "pid": self._pid,
             "started_ns": self._started_ns,
-            "exit": self._exit,
+            "exit": self._exit_record,
         }
 
     def _kill(self, control: ControlChannel, request: Request) -> None:
         """Signal the init process or the requested exec, and reply with the result."""
-        number = int(str(request["signal"]))
-        name = request.get("exec")
-        running = self._execs.get(str(name)) if name else None
-        pid = running.pid if running else (0 if name else self._pid)
-        if not pid or (not name and (self._state != "running" or self._early_exit)):
+        signal_number = int(str(request["signal"]))
+        exec_id = request.get("exec")
+        execution = self._execs.get(str(exec_id)) if exec_id else None
+        pid = execution.pid if execution else (0 if exec_id else self._pid)
+        if not pid or (not exec_id and (self._state != "running" or self._early_exit)):
             control.reply(request, error="process not running")
             return
         try:
-            os.kill(pid, number)  # an unreaped child, so the PID cannot have been reused
+            os.kill(pid, signal_number)  # an unreaped child, so the PID cannot have been reused
         except OSError as error:
             control.reply(request, error=str(error.strerror))
         else:
             control.reply(request, ok={})
 
     def _resize(self, request: Request) -> None:
-        name = request.get("exec")
-        execution = self._execs.get(str(name)) if name else None
+        exec_id = request.get("exec")
+        execution = self._execs.get(str(exec_id)) if exec_id else None
         stdio = execution.stdio if execution else self.stdio
-        if not name or execution:
-            stdio.resize(*read_size(request))
+        if not exec_id or execution:
+            stdio.resize(*parse_terminal_size(request))
 
     # -- the container's own process
 
@@ -221,100 +224,104 @@ class ContainerMonitor:
             return
         self._state = "launching"
         try:
-            self._create(control, request)
+            self._create_and_start(control, request)
         except Exception as error:  # noqa: BLE001 - reported
             self.loop.report(error)
-            self._abandon(control, request, f"{type(error).__name__}: {error}")
+            self._abort_launch(control, request, f"{type(error).__name__}: {error}")
 
-    def _create(self, control: ControlChannel, request: Request) -> None:
+    def _create_and_start(self, control: ControlChannel, request: Request) -> None:
         """Create and start the container in the runtime, and reply once it runs."""
-        starter = ProcessLauncher(self.runtime, self.children, self.stdio, "init")
-        moments = [time.monotonic_ns()]  # before `create`, after it, and after `start`
+        launcher = ProcessLauncher(self.runtime, self.children, self.stdio, "init")
+        timestamps_ns = [time.monotonic_ns()]  # before `create`, after it, and after `start`
 
-        def created(error: str | None) -> None:
+        def on_created(error: str | None) -> None:
             if error is not None:
-                self._abandon(control, request, error)
+                self._abort_launch(control, request, error)
                 return
-            self._pid = starter.pid
-            moments.append(time.monotonic_ns())
+            self._pid = launcher.pid
+            timestamps_ns.append(time.monotonic_ns())
             if self._quick.start(self.id):
-                begun(0, "")
+                on_started(0, "")
             else:
-                self.runtime.capture(["start", self.id], begun)
+                self.runtime.capture(["start", self.id], on_started)
 
-        def begun(code: int, text: str) -> None:
+        def on_started(code: int, text: str) -> None:
             if code:
-                self._abandon(control, request, text or f"status {code}")
+                self._abort_launch(control, request, text or f"status {code}")
                 return
             self._started_ns = time.time_ns()
             self._state = "running"
             runningfile.write(self._pid, self._started_ns)
-            moments.append(time.monotonic_ns())
-            control.reply(request, ok={**self._describe(), "moments_ns": moments})
-            self._oom.begin()
-            self._answer_asking()
+            timestamps_ns.append(time.monotonic_ns())
+            control.reply(request, ok={**self._describe_state(), "moments_ns": timestamps_ns})
+            self._oom.start()
+            self._reply_to_state_requests()
             if self._early_exit is not None:
-                self._end(*self._early_exit)
+                self._start_draining(*self._early_exit)
 
-        starter.run(
-            ["create", "--bundle", self._bundle], [self.id], done=created, exited=self._on_exit
+        launcher.run(
+            ["create", "--bundle", self._bundle],
+            [self.id],
+            on_started=on_created,
+            on_exit=self._on_exit,
         )
 
-    def _abandon(self, control: ControlChannel, request: Request, error: str) -> None:
+    def _abort_launch(self, control: ControlChannel, request: Request, error: str) -> None:
         """Delete a container whose launch failed, then reply with the error."""
         self._state = "failed"
 
-        def deleted(_code: int, _text: str) -> None:
+        def on_deleted(_code: int, _text: str) -> None:
             self.stdio.finish()
             self._state = "gone"
             control.reply(request, error=error)
-            self._answer_asking()
+            self._reply_to_state_requests()
             self._listener.close()
             self._quit_if_done()
 
-        self.runtime.capture(["delete", "--force", self.id], deleted)
+        self.runtime.capture(["delete", "--force", self.id], on_deleted)
 
-    def _answer_asking(self) -> None:
+    def _reply_to_state_requests(self) -> None:
         """Reply to the state requests that arrived during the launch."""
-        for control, request in self._asking:
-            control.reply(request, ok=self._describe())
-        self._asking = []
+        for control, request in self._pending_state_requests:
+            control.reply(request, ok=self._describe_state())
+        self._pending_state_requests = []
 
     def _on_exit(self, code: int) -> None:
         """Remember the exit code; if the launch isn't finished yet, it is handled afterwards."""
         self._early_exit = (code, time.time_ns())
         if self._state == "running":
-            self._end(*self._early_exit)
+            self._start_draining(*self._early_exit)
 
-    def _end(self, code: int, exited_ns: int) -> None:
+    def _start_draining(self, code: int, exited_ns: int) -> None:
         """Record the exit and drain output; `_finalize_exit` follows within the grace period."""
         self._state = "draining"
         self.loop.guard(self._oom.check)
-        self._exit = {
+        self._exit_record = {
             "code": code,
             "exited_ns": exited_ns,
-            "oom_killed": bool(self._oom.told_ns or self._oom.kills),
-            "oom_ns": self._oom.told_ns,
+            "oom_killed": bool(self._oom.last_oom_ns or self._oom.kills),
+            "oom_ns": self._oom.last_oom_ns,
             "oom_at_limit": self._oom.is_at_limit,
         }
-        self.loop.call_later(OUTPUT_GRACE_S, self._record)
+        self.loop.call_later(OUTPUT_GRACE_S, self._finalize_exit)
         if self.stdio.drain():
-            self._record()
+            self._finalize_exit()
 
     def _on_oom(self) -> None:
-        self._tell({"event": "oom"})
+        self._broadcast({"event": "oom"})
 
-    def _record(self) -> None:
+    def _finalize_exit(self) -> None:
         """Close the streams, report and store the exit, and delete the container in the runtime."""
-        if self._state != "draining" or self._exit is None:
+        if self._state != "draining" or self._exit_record is None:
             return
         self._state = "exited"
-        self._oom.end()
-        self._answers.close()
+        self._oom.stop()
+        self._dns_cache.close()
         self.loop.guard(self.stdio.finish)
-        self._exit["exited_ns"] = time.time_ns()  # after the last log line, to separate the runs
-        self._tell({"event": "exit", **self._exit})
-        self.loop.guard(exitfile.write, ".", self._exit)  # may fail on a full disk
+        # After the last log line, to separate the runs.
+        self._exit_record["exited_ns"] = time.time_ns()
+        self._broadcast({"event": "exit", **self._exit_record})
+        self.loop.guard(exitfile.write, ".", self._exit_record)  # may fail on a full disk
         if self._quick.delete(self.id):
             self._on_deleted(0, "")
         else:
@@ -324,19 +331,19 @@ class ContainerMonitor:
         """Report the container as gone once the runtime's `delete` has exited with `code`."""
         self._state = "gone"
         self._listener.close()
-        self._tell({"event": "gone", "error": text if code else ""})
+        self._broadcast({"event": "gone", "error": text if code else ""})
         self._quit_if_done()
 
     # -- execs
 
-    def _exec(self, sock: _socket.socket, request: Request) -> None:
-        name = str(request["id"])
+    def _start_exec(self, sock: _socket.socket, request: Request) -> None:
+        exec_id = str(request["id"])
         if self._state != "running" or self._early_exit:
             send_line(sock, {"error": "container is not running"})
             sock.close()
             return
         try:
-            Exec(self, name, sock, request)
+            Exec(self, exec_id, sock, request)
         except OSError as error:  # no space, too many files
             send_line(sock, {"error": f"exec: {error.strerror}"})
             sock.close()
@@ -346,37 +353,37 @@ class ContainerMonitor:
 
     def on_exec_end(self, name: str, code: int) -> None:
         del self._execs[name]
-        self._tell({"event": "exec-exit", "id": name, "code": code})
+        self._broadcast({"event": "exec-exit", "id": name, "code": code})
 
     # -- shutdown
 
     def _on_output_changed(self) -> None:
         """Record the exit once the container's output has ended, and quit if all is done."""
-        if self._state == "draining" and self.stdio.ended:
-            self._record()
+        if self._state == "draining" and self.stdio.is_at_eof:
+            self._finalize_exit()
         self._quit_if_done()
 
     def _quit_if_done(self) -> None:
         """Stop the loop if the container and its clients are gone, or no launch can come."""
         if self._state == "gone":
-            done = not self.stdio.outlets and not self._execs
+            done = not self.stdio.clients and not self._execs
         else:
             done = self._state == "created" and not self._controls
         if done:
             self.loop.running = False
 
 
-def main(state: str, control: int, program: int = -1) -> None:
+def main(state_dir: str, control_fd: int, runtime_fd: int = -1) -> None:
     """Run a monitor in the state directory until its work is done.
 
     Changes the working directory, and ignores SIGHUP, SIGINT and SIGTERM.
     """
-    os.chdir(state)
-    for number in (_signal.SIGHUP, _signal.SIGINT, _signal.SIGTERM):
-        _signal.signal(number, _signal.SIG_IGN)
+    os.chdir(state_dir)
+    for signal_number in (_signal.SIGHUP, _signal.SIGINT, _signal.SIGTERM):
+        _signal.signal(signal_number, _signal.SIG_IGN)
     try:
         task = plainjson.decode(files.read("task.json"))
-        ContainerMonitor(task, control, program).loop.run()
+        ContainerMonitor(task, control_fd, runtime_fd).loop.run()
         os.unlink(SOCKET_NAME)
     except FileNotFoundError:
         return

@@ -48,14 +48,14 @@ class ConsoleSocket:
             fd, _ = self._listener._accept()  # type: ignore[attr-defined]  # noqa: SLF001 - no socket object
         except BlockingIOError:
             return -1
-        with_message = _socket.socket(fileno=fd)
-        with_message.settimeout(1.0)
+        connection = _socket.socket(fileno=fd)
+        connection.settimeout(1.0)
         try:
-            _, ancillary, _, _ = with_message.recvmsg(4096, _socket.CMSG_SPACE(16))
+            _, ancillary, _, _ = connection.recvmsg(4096, _socket.CMSG_SPACE(16))
         except OSError:
             return -1
         finally:
-            with_message.close()
+            connection.close()
         for level, kind, data in ancillary:
             if level == _socket.SOL_SOCKET and kind == _socket.SCM_RIGHTS:
                 master = int(_struct.unpack_from("i", data)[0])
@@ -71,11 +71,11 @@ class ConsoleSocket:
             pass
 
 
-def _set_priority(pid: int, *, is_first: bool) -> None:
+def _set_priority(pid: int, *, realtime: bool) -> None:
     """Enable or disable real-time scheduling for the process, ignoring errors."""
-    policy = (os.SCHED_FIFO if is_first else os.SCHED_OTHER) | os.SCHED_RESET_ON_FORK
+    policy = (os.SCHED_FIFO if realtime else os.SCHED_OTHER) | os.SCHED_RESET_ON_FORK
     try:
-        os.sched_setscheduler(pid, policy, os.sched_param(int(is_first)))
+        os.sched_setscheduler(pid, policy, os.sched_param(int(realtime)))
     except OSError:
         return  # the cgroup may forbid it; normal priority almost always suffices
 
@@ -87,18 +87,18 @@ class Runtime:
     to execute `argv[0]`.
     """
 
-    def __init__(self, argv: list[str], children: Children, program: int = -1) -> None:
+    def __init__(self, argv: list[str], children: Children, runtime_fd: int = -1) -> None:
         self._argv = [*argv, "--log=/dev/null"]
-        self._file = f"/proc/self/fd/{program}" if program >= 0 else argv[0]
+        self._executable = f"/proc/self/fd/{runtime_fd}" if runtime_fd >= 0 else argv[0]
         self._children = children
 
     def call(
         self,
         arguments: list[str],
         fds: tuple[int, ...],
-        done: Callable[[int], None],
+        on_exit: Callable[[int], None],
         *,
-        first: bool = False,
+        realtime: bool = False,
     ) -> None:
         """Spawn the runtime with `fds` as 0, 1, 2, and pass its exit code to `on_exit`.
 
@@ -107,57 +107,57 @@ class Runtime:
         and must win that race.
         """
         actions = [(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)]
-        if first:  # raise our own priority too, or the call may finish before we run again
-            _set_priority(0, is_first=True)
+        if realtime:  # raise our own priority too, or the call may finish before we run again
+            _set_priority(0, realtime=True)
         try:
             pid = os.posix_spawn(
-                self._file,
+                self._executable,
                 [*self._argv, *arguments],
                 ENVIRONMENT,
                 file_actions=actions,
                 setsigdef=_DEFAULT_SIGNALS,
                 setsigmask=[],
             )
-            if first:
-                _set_priority(pid, is_first=True)
+            if realtime:
+                _set_priority(pid, realtime=True)
         except OSError as error:
-            if self._file != self._argv[0]:  # the memfd is not executable; use the file
-                self._file = self._argv[0]
-                self.call(arguments, fds, done, first=first)
+            if self._executable != self._argv[0]:  # the memfd is not executable; use the file
+                self._executable = self._argv[0]
+                self.call(arguments, fds, on_exit, realtime=realtime)
                 return
             os.write(fds[2], f"fork/exec {self._argv[0]}: {error.strerror}".encode())
-            done(125)
+            on_exit(125)
             return
         finally:
-            if first:
-                _set_priority(0, is_first=False)
-        self._children.expect(pid, done)
+            if realtime:
+                _set_priority(0, realtime=False)
+        self._children.expect(pid, on_exit)
 
-    def capture(self, arguments: list[str], done: Callable[[int, str], None]) -> None:
+    def capture(self, arguments: list[str], on_exit: Callable[[int, str], None]) -> None:
         """Spawn the runtime without input, and pass its exit code and stderr to `on_exit`."""
         try:
             null = os.open("/dev/null", os.O_RDWR | os.O_CLOEXEC)
         except OSError as error:  # too many open files
-            done(125, str(error.strerror))
+            on_exit(125, str(error.strerror))
             return
         try:
             read_end, write_end = os.pipe2(os.O_CLOEXEC)
         except OSError as error:
             os.close(null)
-            done(125, str(error.strerror))
+            on_exit(125, str(error.strerror))
             return
 
-        def finished(code: int) -> None:
+        def on_finished(code: int) -> None:
             os.set_blocking(read_end, False)
             try:
                 text = os.read(read_end, 4096).decode("utf-8", "replace").strip()
             except BlockingIOError:
                 text = ""
             os.close(read_end)
-            done(code, text)
+            on_exit(code, text)
 
         try:
-            self.call(arguments, (null, null, write_end), finished)
+            self.call(arguments, (null, null, write_end), on_finished)
         finally:
             os.close(null)
             os.close(write_end)

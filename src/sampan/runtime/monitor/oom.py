@@ -18,7 +18,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-_V1_NAME = "memory.oom_control"
+_V1_CONTROL_FILE = "memory.oom_control"
 
 
 class OomWatch:
@@ -28,12 +28,12 @@ class OomWatch:
     cause.
     """
 
-    def __init__(self, loop: Loop, path: str, tell: Callable[[], object]) -> None:
+    def __init__(self, loop: Loop, path: str, on_oom: Callable[[], object]) -> None:
         self._loop = loop
         self._path = path
-        self._tell = tell
+        self._on_oom = on_oom
         self._fds: list[int] = []
-        self._kills = self.told_ns = 0
+        self._kills = self.last_oom_ns = 0
         self.is_at_limit = False
 
     @property
@@ -43,65 +43,65 @@ class OomWatch:
         except OSError:
             return 0
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start watching; do nothing if the cgroup's file is unavailable."""
         try:
-            if self._path.endswith(_V1_NAME):
-                self._begin_v1()
+            if self._path.endswith(_V1_CONTROL_FILE):
+                self._start_v1()
             elif self._path:
                 self._open(self._path)
-                self._loop.watch(self._fds[0], select.POLLPRI, self._on_change)
+                self._loop.watch(self._fds[0], select.POLLPRI, self._on_v2_event)
         except OSError:
-            self.end()
+            self.stop()
 
     def check(self) -> None:
         """Check for an OOM event now, without waiting for the loop's next round."""
-        if self._fds and self._path.endswith(_V1_NAME):
-            self._on_signal()
+        if self._fds and self._path.endswith(_V1_CONTROL_FILE):
+            self._on_v1_event()
         elif self._fds:
-            self._on_change()
+            self._on_v2_event()
 
     def _open(self, path: str, flags: int = os.O_RDONLY) -> int:
         self._fds.append(os.open(path, flags | os.O_CLOEXEC))
         return self._fds[-1]
 
-    def _begin_v1(self) -> None:
+    def _start_v1(self) -> None:
         """Register an eventfd for cgroup v1's out-of-memory notifications, and watch it."""
-        events = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
-        self._fds.append(events)
-        control = self._open(self._path)
-        folder = self._path.removesuffix(_V1_NAME)
-        register = self._open(f"{folder}cgroup.event_control", os.O_WRONLY)
-        os.write(register, b"%d %d" % (events, control))
+        event_fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+        self._fds.append(event_fd)
+        control_fd = self._open(self._path)
+        directory = self._path.removesuffix(_V1_CONTROL_FILE)
+        register_fd = self._open(f"{directory}cgroup.event_control", os.O_WRONLY)
+        os.write(register_fd, b"%d %d" % (event_fd, control_fd))
         os.close(self._fds.pop())
-        self._loop.watch(events, READ, self._on_signal)
+        self._loop.watch(event_fd, READ, self._on_v1_event)
 
-    def _on_signal(self, _events: int = 0) -> None:
+    def _on_v1_event(self, _events: int = 0) -> None:
         """Report an out-of-memory event of cgroup v1, or stop if the group was removed."""
         try:
             os.eventfd_read(self._fds[0])
         except BlockingIOError:
             return
         if os.path.exists(self._path):  # removing the group signals, too
-            self.told_ns = time.time_ns()
+            self.last_oom_ns = time.time_ns()
             self.is_at_limit = True
-            self._tell()
+            self._on_oom()
         else:
-            self.end()
+            self.stop()
 
-    def _on_change(self, _events: int = 0) -> None:
+    def _on_v2_event(self, _events: int = 0) -> None:
         """Report new OOM kills in cgroup v2's events file, or stop if the group is gone."""
         try:  # a single read clears the event; systemd may be removing the cgroup
             text = os.pread(self._fds[0], 4096, 0)
         except OSError:  # the group is gone
-            self.end()
+            self.stop()
             return
         if (kills := _count_kills(text)) > self._kills:
             self._kills = kills
-            self.told_ns, self.is_at_limit = time.time_ns(), b"\noom 0\n" not in text
-            self._tell()
+            self.last_oom_ns, self.is_at_limit = time.time_ns(), b"\noom 0\n" not in text
+            self._on_oom()
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Stop watching. Idempotent."""
         for fd in self._fds:
             self._loop.forget(fd)

@@ -1,9 +1,9 @@
 """Buffer the output for one attached client, and read the client's stdin.
 
-A slow client blocks the container's output once `MEMORY_BYTES` are queued, so that it loses
-nothing. If the client reads nothing for `STALL_S`, further output goes to an unlinked spool file
-instead. Beyond `SPOOL_BYTES`, the client is disconnected. The socket carries output (framed, unless
-there is a terminal) in one direction, and raw stdin in the other.
+A slow client blocks the container's output once `MAX_QUEUED_BYTES` are queued, so that it loses
+nothing. If the client reads nothing for `STALL_TIMEOUT_S`, further output goes to an unlinked spool
+file instead. Beyond `MAX_SPOOL_BYTES`, the client is disconnected. The socket carries output
+(framed, unless there is a terminal) in one direction, and raw stdin in the other.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-MEMORY_BYTES = 1 << 20
-SPOOL_BYTES = 256 << 20
-STALL_S = 5.0
+MAX_QUEUED_BYTES = 1 << 20
+MAX_SPOOL_BYTES = 256 << 20
+STALL_TIMEOUT_S = 5.0
 LINGER_S = 600.0  # how long a client may be idle after the container exits
 CHUNK_BYTES = 1 << 16
 
@@ -35,7 +35,7 @@ class AttachedClient:
         *,
         streams: frozenset[int],
         spool_dir: str,
-        changed: Callable[[AttachedClient], None],
+        on_change: Callable[[AttachedClient], None],
     ) -> None:
         self.streams = streams
         self.closed = False
@@ -43,34 +43,34 @@ class AttachedClient:
         self._loop = loop
         self._sock = sock
         self._spool_dir = spool_dir
-        self._changed = changed
+        self._on_change = on_change
         self._queue: list[bytes] = []
-        self._queued = 0
-        self._spool = -1
+        self._queued_bytes = 0
+        self._spool_fd = -1
         self._spool_read = self._spool_written = 0
-        self._progress = time.monotonic()
+        self._last_progress_s = time.monotonic()
         self._timer = 0
         self._started = False
         self._finishing = False
         self._reading = False
-        self._parked = False
+        self._is_unwatched = False
         loop.watch(sock.fileno(), 0, self._on_ready)
 
     @property
     def holds_back(self) -> bool:
         """True if the process's output should wait for this client."""
-        return not self.closed and self._queued > MEMORY_BYTES and self._spool < 0
+        return not self.closed and self._queued_bytes > MAX_QUEUED_BYTES and self._spool_fd < 0
 
     def start(self) -> None:
         """Begin to send output; call it after the reply to the client's request."""
         self._started = True
         self._flush()
 
-    def read_input(self, wanted: bool) -> None:
+    def set_input_enabled(self, enabled: bool) -> None:
         """Start or stop reading stdin from this client."""
-        self._reading = wanted and self.on_input is not None
-        if self._parked and self._reading:
-            self._parked = False
+        self._reading = enabled and self.on_input is not None
+        if self._is_unwatched and self._reading:
+            self._is_unwatched = False
             self._loop.watch(self._sock.fileno(), READ, self._on_ready)
         self._update_events()
 
@@ -78,14 +78,14 @@ class AttachedClient:
         """Queue output for the client, and send as much as possible without blocking."""
         if self.closed:
             return
-        if self._spool >= 0:
+        if self._spool_fd >= 0:
             self._push_spool(data)
             return
         self._queue.append(data)
-        self._queued += len(data)
+        self._queued_bytes += len(data)
         self._flush()
         if self.holds_back and not self._timer:
-            self._timer = self._loop.call_later(STALL_S, self._check_stall)
+            self._timer = self._loop.call_later(STALL_TIMEOUT_S, self._check_stall)
 
     def finish(self) -> None:
         """Close the connection as soon as all queued output is sent."""
@@ -103,10 +103,10 @@ class AttachedClient:
         self._loop.forget(self._sock.fileno())
         self._discard_input()
         self._sock.close()
-        if self._spool >= 0:
-            os.close(self._spool)
+        if self._spool_fd >= 0:
+            os.close(self._spool_fd)
         self._queue.clear()
-        self._changed(self)
+        self._on_change(self)
 
     def _discard_input(self) -> None:
         """Drop pending input, since closing with it would reset the client too early."""
@@ -141,13 +141,13 @@ class AttachedClient:
         """Drop the output of a disconnected client, but keep reading the stdin that it sent."""
         self.streams = frozenset()
         self._queue.clear()
-        self._queued = 0
+        self._queued_bytes = 0
         if self.on_input is None or self._finishing:
             self.close()
-        elif not self._reading and not self._parked:
-            self._parked = True
+        elif not self._reading and not self._is_unwatched:
+            self._is_unwatched = True
             self._loop.forget(self._sock.fileno())
-        self._changed(self)
+        self._on_change(self)
 
     def _end_input(self) -> None:
         """Stop reading stdin, and signal EOF to `on_input` with b""."""
@@ -169,7 +169,7 @@ class AttachedClient:
         """Send queued output without blocking; after `finish`, close once all is sent."""
         if not self._started or self.closed:
             return
-        held = self.holds_back
+        was_holding_back = self.holds_back
         try:
             self._send()
         except BlockingIOError:
@@ -177,42 +177,44 @@ class AttachedClient:
         except OSError:
             self._drop_output()
             return
-        if self._finishing and not self._queue and self._spool < 0:
+        if self._finishing and not self._queue and self._spool_fd < 0:
             self.close()
             return
         self._update_events()
-        if held and not self.holds_back:
-            self._changed(self)
+        if was_holding_back and not self.holds_back:
+            self._on_change(self)
 
     def _send(self) -> None:
         while self._queue or self._refill():
             sent = self._sock.send(self._queue[0])
-            self._progress = time.monotonic()
-            self._queued -= sent
+            self._last_progress_s = time.monotonic()
+            self._queued_bytes -= sent
             if sent == len(self._queue[0]):
                 self._queue.pop(0)
             else:
                 self._queue[0] = self._queue[0][sent:]
 
     def _check_stall(self) -> None:
-        """Move further output to a spool file if the client has read nothing for `STALL_S`."""
+        """Move further output to a spool file if the client has read nothing for `STALL_TIMEOUT_S`."""
         self._timer = 0
         if not self.holds_back:
             return
-        idle_s = time.monotonic() - self._progress
-        if idle_s < STALL_S:
-            self._timer = self._loop.call_later(STALL_S - idle_s, self._check_stall)
+        idle_s = time.monotonic() - self._last_progress_s
+        if idle_s < STALL_TIMEOUT_S:
+            self._timer = self._loop.call_later(STALL_TIMEOUT_S - idle_s, self._check_stall)
             return
         try:
-            self._spool = os.open(self._spool_dir, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600)
+            self._spool_fd = os.open(
+                self._spool_dir, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, 0o600
+            )
         except OSError:
             self.close()
             return
-        self._changed(self)
+        self._on_change(self)
 
     def _check_linger(self) -> None:
         """Close the connection if the client has read nothing for `LINGER_S`."""
-        idle_s = time.monotonic() - self._progress
+        idle_s = time.monotonic() - self._last_progress_s
         if idle_s < LINGER_S:
             self._timer = self._loop.call_later(LINGER_S - idle_s, self._check_linger)
         else:
@@ -221,26 +223,26 @@ class AttachedClient:
     def _push_spool(self, data: bytes) -> None:
         """Append output to the spool file; disconnect the client if that fails or overflows."""
         try:
-            written = os.pwrite(self._spool, data, self._spool_written)
+            written = os.pwrite(self._spool_fd, data, self._spool_written)
         except OSError:
             written = 0
         self._spool_written += written
-        if written < len(data) or self._spool_written > SPOOL_BYTES:
+        if written < len(data) or self._spool_written > MAX_SPOOL_BYTES:
             self.close()
             return
         self._update_events()
 
     def _refill(self) -> bool:
         """Queue the next chunk of the spool file; at its end, close it and return False."""
-        if self._spool < 0:
+        if self._spool_fd < 0:
             return False
-        data = os.pread(self._spool, CHUNK_BYTES, self._spool_read)
+        data = os.pread(self._spool_fd, CHUNK_BYTES, self._spool_read)
         if not data:
-            os.close(self._spool)
-            self._spool = -1
+            os.close(self._spool_fd)
+            self._spool_fd = -1
             self._spool_read = self._spool_written = 0
             return False
         self._spool_read += len(data)
         self._queue.append(data)
-        self._queued += len(data)
+        self._queued_bytes += len(data)
         return True

@@ -13,7 +13,7 @@ import os
 from sampan.runtime.monitor import files
 from sampan.runtime.monitor.loop import Children
 from sampan.runtime.monitor.oci import ConsoleSocket, Runtime
-from sampan.runtime.monitor.stdio import Stdio, read_now
+from sampan.runtime.monitor.stdio import Stdio, read_available
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -33,34 +33,34 @@ class ProcessLauncher:
 
     def run(
         self,
-        verb: list[str],
+        subcommand: list[str],
         operands: list[str],
         *,
-        done: Callable[[str | None], None],
-        exited: Callable[[int], None],
-        first: bool = False,
+        on_started: Callable[[str | None], None],
+        on_exit: Callable[[int], None],
+        realtime: bool = False,
     ) -> None:
         """Call `runtime <subcommand> <options> <operands>`; `realtime` is as in oci.py."""
         options = ["--pid-file", os.path.abspath(self._pid_file)]
         if self._console is not None:
             options += ["--console-socket", self._console.path]
 
-        def finished(code: int) -> None:
+        def on_finished(code: int) -> None:
             try:
                 error = self._finish(code)
             except OSError as failure:  # such as too many open files
                 error = self.stdio.abort() or str(failure.strerror)
-            done(error)
+            on_started(error)
             if error is None:
-                self._children.expect(self.pid, exited)
+                self._children.expect(self.pid, on_exit)
             self._children.count_launches(-1)
 
         self._children.count_launches(+1)
         self._runtime.call(
-            [*verb, *options, *operands],
-            self.stdio.child_ends,
-            finished,
-            first=first,
+            [*subcommand, *options, *operands],
+            self.stdio.child_fds,
+            on_finished,
+            realtime=realtime,
         )
 
     def _finish(self, code: int) -> str | None:
@@ -74,11 +74,11 @@ class ProcessLauncher:
             self.pid = pid
             self.stdio.connect(master)
             return None
-        said = ""
+        terminal_output = ""
         if master >= 0:  # errors of the runtime's last step go to the terminal
-            said = read_now(master)
+            terminal_output = read_available(master)
             os.close(master)
-        return self.stdio.abort() or said or f"the OCI runtime exited with status {code}"
+        return self.stdio.abort() or terminal_output or f"the OCI runtime exited with status {code}"
 
     def _read_pid(self) -> int:
         """Read and delete the runtime's pid file; return 0 if there is none."""

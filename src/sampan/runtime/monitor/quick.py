@@ -16,26 +16,26 @@ from __future__ import annotations
 
 import os
 
-CGROUPS = "/sys/fs/cgroup"
-_BY_SYSTEMD = "--systemd-cgroup"
+CGROUP_ROOT = "/sys/fs/cgroup"
+_SYSTEMD_CGROUP_FLAG = "--systemd-cgroup"
 
 
-class QuickRuntime:
+class CrunFastPath:
     """A shortcut for crun's start and delete. `cgroup` is the container's group, "" if unknown."""
 
-    def __init__(self, argv: list[str], cgroup: str, cgroups: str = CGROUPS) -> None:
-        self._is_scope = _BY_SYSTEMD in argv
-        options = [word for word in argv[1:] if word != _BY_SYSTEMD]
-        is_plain = len(options) == 2 and options[0] == "--root"
-        self._root = options[1] if is_plain and os.path.basename(argv[0]) == "crun" else ""
+    def __init__(self, argv: list[str], cgroup: str, cgroup_root: str = CGROUP_ROOT) -> None:
+        self._is_scope = _SYSTEMD_CGROUP_FLAG in argv
+        options = [arg for arg in argv[1:] if arg != _SYSTEMD_CGROUP_FLAG]
+        has_only_root = len(options) == 2 and options[0] == "--root"
+        self._root = options[1] if has_only_root and os.path.basename(argv[0]) == "crun" else ""
         self._cgroup = cgroup.lstrip("/")
-        self._cgroups = cgroups
+        self._cgroup_root = cgroup_root
 
-    def start(self, container: str) -> bool:
+    def start(self, container_id: str) -> bool:
         """Start a created container. Return False if `crun start` has to do it."""
         if not self._root:
             return False
-        fifo = f"{self._root}/{container}/exec.fifo"
+        fifo = f"{self._root}/{container_id}/exec.fifo"
         try:
             pipe = os.open(fifo, os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)  # fails if it's dead
             try:
@@ -47,44 +47,44 @@ class QuickRuntime:
             return False
         return True
 
-    def delete(self, container: str) -> bool:
+    def delete(self, container_id: str) -> bool:
         """Remove an exited container's state and cgroup; return False if crun has to."""
         if not self._root or not self._cgroup:
             return False
-        state = f"{self._root}/{container}"
+        state_dir = f"{self._root}/{container_id}"
         try:
-            for folder in self._list_group_folders():
+            for directory in self._list_cgroup_dirs():
                 if not self._is_scope:
-                    _remove_group(folder)
-                elif not _is_empty(folder):
+                    _remove_cgroup(directory)
+                elif not _is_cgroup_empty(directory):
                     return False
-            for name in os.listdir(state):
-                os.unlink(f"{state}/{name}")
-            os.rmdir(state)
+            for name in os.listdir(state_dir):
+                os.unlink(f"{state_dir}/{name}")
+            os.rmdir(state_dir)
         except OSError:
             return False
         return True
 
-    def _list_group_folders(self) -> list[str]:
+    def _list_cgroup_dirs(self) -> list[str]:
         """Return the group's directory in each hierarchy that is mounted now."""
-        if os.path.exists(f"{self._cgroups}/cgroup.controllers"):  # version 2
-            return [f"{self._cgroups}/{self._cgroup}"]
-        names = os.listdir(self._cgroups)
-        return [f"{self._cgroups}/{name}/{self._cgroup}" for name in names]
+        if os.path.exists(f"{self._cgroup_root}/cgroup.controllers"):  # version 2
+            return [f"{self._cgroup_root}/{self._cgroup}"]
+        names = os.listdir(self._cgroup_root)
+        return [f"{self._cgroup_root}/{name}/{self._cgroup}" for name in names]
 
 
-def _remove_group(folder: str) -> None:
+def _remove_cgroup(directory: str) -> None:
     """Remove a cgroup's directory, if it exists."""
     try:
-        os.rmdir(folder)
+        os.rmdir(directory)
     except (FileNotFoundError, NotADirectoryError):
         return  # not in this hierarchy, or already removed through a co-mounted controller
 
 
-def _is_empty(folder: str) -> bool:
+def _is_cgroup_empty(directory: str) -> bool:
     """Return whether a cgroup v2 has no processes, or no longer exists."""
     try:
-        with open(f"{folder}/cgroup.events", "rb") as source:
+        with open(f"{directory}/cgroup.events", "rb") as source:
             return b"populated 0" in source.read()
     except OSError:
-        return not os.path.exists(folder)
+        return not os.path.exists(directory)

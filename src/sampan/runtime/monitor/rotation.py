@@ -31,7 +31,7 @@ LAG_BYTES = 256 << 20  # the rotated files that one slow reader may retain
 LAG_FILES = 8192
 CLOSE_S = 0.5  # how long `close` waits for compression
 BLOCK_BYTES = 1 << 18
-_LEVEL = 1  # logs are repetitive, and the container's own work comes first
+_COMPRESSION_LEVEL = 1  # logs are repetitive, and the container's own work comes first
 _NICE = 10
 
 
@@ -45,9 +45,9 @@ class LogRotator:
         self._max_files = max_files
         self._compress = compress
         self._expect = expect
-        self._part = f"{path}.gz.part"
-        self._child = 0
-        self._number = 0  # the file that the child compresses
+        self._temp_path = f"{path}.gz.part"
+        self._child_pid = 0
+        self._compressing_number = 0  # the file that the child compresses
 
     def rotate(self) -> None:
         """Rotate the files and delete the oldest; the caller opens a new log file.
@@ -58,10 +58,10 @@ class LogRotator:
         if self._max_files < 2:
             os.unlink(self._path)
             return
-        if self._number == self._max_files - 1:
-            self._give_up()
+        if self._compressing_number == self._max_files - 1:
+            self._abort_compression()
         for suffix in ("", ".gz"):
-            _unlink(f"{self._path}.{self._max_files - 1}{suffix}")
+            _try_unlink(f"{self._path}.{self._max_files - 1}{suffix}")
         for number in range(self._max_files - 1, 0, -1):
             newer = f"{self._path}.{number - 1}" if number > 1 else self._path
             for suffix in ("", ".gz") if number > 1 else ("",):
@@ -69,50 +69,52 @@ class LogRotator:
                     os.rename(newer + suffix, f"{self._path}.{number}{suffix}")
                 except FileNotFoundError:
                     continue
-        if self._child:
-            self._number += 1
-        self._pack_next()
+        if self._child_pid:
+            self._compressing_number += 1
+        self._compress_next()
 
     def close(self) -> None:
         """Wait up to `CLOSE_S` for compression to finish, then kill the child."""
         deadline = time.monotonic() + CLOSE_S
-        while self._child:
+        while self._child_pid:
             if time.monotonic() > deadline:
-                self._give_up()
+                self._abort_compression()
             else:
                 self.settle(wait=False)
                 time.sleep(0.002)
 
     def settle(self, *, wait: bool = True) -> None:
         """Reap the compressing child, and install its file if it succeeded."""
-        if not self._child:
+        if not self._child_pid:
             return
         try:
-            pid, raw = os.waitpid(self._child, 0 if wait else os.WNOHANG)
+            pid, wait_status = os.waitpid(self._child_pid, 0 if wait else os.WNOHANG)
         except ChildProcessError:  # reaped elsewhere, so its output cannot be trusted
-            self._give_up()
+            self._abort_compression()
             return
         if pid:
-            self._on_packed(pid, os.waitstatus_to_exitcode(raw))
+            self._on_compressed(pid, os.waitstatus_to_exitcode(wait_status))
 
-    def _pack_next(self) -> None:
+    def _compress_next(self) -> None:
         """Compress the newest uncompressed rotated file, unless a child is already running."""
-        if not self._compress or self._child:
+        if not self._compress or self._child_pid:
             return
         for number in range(1, self._max_files):
             if os.path.exists(f"{self._path}.{number}"):
-                self._pack(number)
+                self._start_compression(number)
                 return
 
-    def _pack(self, number: int) -> None:
+    def _start_compression(self, number: int) -> None:
         """Start a child process that compresses the rotated log file `number`."""
         try:
             source = os.open(f"{self._path}.{number}", os.O_RDONLY | os.O_CLOEXEC)
         except OSError:
             return
-        _unlink(self._part)
+        _try_unlink(self._temp_path)
         try:
-            target = os.open(self._part, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o640)
+            target = os.open(
+                self._temp_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o640
+            )
         except OSError:
             os.close(source)
             return
@@ -126,35 +128,35 @@ class LogRotator:
         os.close(target)
         if child < 0:
             return
-        self._child = child
-        self._number = number
+        self._child_pid = child
+        self._compressing_number = number
         if self._expect is not None:
-            self._expect(child, lambda status: self._on_packed(child, status))
+            self._expect(child, lambda status: self._on_compressed(child, status))
 
-    def _on_packed(self, child: int, status: int) -> None:
+    def _on_compressed(self, child: int, status: int) -> None:
         """Replace the log file by its compressed copy if the child succeeded; start the next."""
-        if child != self._child:
+        if child != self._child_pid:
             return
-        number, self._child, self._number = self._number, 0, 0
+        number, self._child_pid, self._compressing_number = self._compressing_number, 0, 0
         if status:
-            _unlink(self._part)
+            _try_unlink(self._temp_path)
             return
         try:
-            os.rename(self._part, f"{self._path}.{number}.gz")
+            os.rename(self._temp_path, f"{self._path}.{number}.gz")
             os.unlink(f"{self._path}.{number}")
         except FileNotFoundError:  # the container is being removed
             return
-        self._pack_next()
+        self._compress_next()
 
-    def _give_up(self) -> None:
+    def _abort_compression(self) -> None:
         """Kill the compressing child and remove its unfinished file."""
-        child, self._child, self._number = self._child, 0, 0
+        child, self._child_pid, self._compressing_number = self._child_pid, 0, 0
         try:
             os.kill(child, 9)
             os.waitpid(child, 0)
         except (ChildProcessError, ProcessLookupError):
             pass
-        _unlink(self._part)
+        _try_unlink(self._temp_path)
 
 
 def compress_in_child(source: int, target: int) -> NoReturn:
@@ -169,10 +171,10 @@ def compress_in_child(source: int, target: int) -> NoReturn:
         os.nice(_NICE)
         import zlib  # only here: most monitors never compress
 
-        packer = zlib.compressobj(_LEVEL, zlib.DEFLATED, 31)
+        compressor = zlib.compressobj(_COMPRESSION_LEVEL, zlib.DEFLATED, 31)
         while block := os.read(source, BLOCK_BYTES):
-            write_all(target, packer.compress(block))
-        write_all(target, packer.flush())
+            write_all(target, compressor.compress(block))
+        write_all(target, compressor.flush())
         status = 0
     finally:
         os._exit(status)
@@ -180,17 +182,17 @@ def compress_in_child(source: int, target: int) -> NoReturn:
 
 def hand_over(path: str) -> None:
     """Hard-link the file at `path` into each follower's directory."""
-    folder, name = os.path.split(path)
+    directory, name = os.path.split(path)
     try:
-        names = os.listdir(folder or ".")
+        names = os.listdir(directory or ".")
     except OSError:
         return
     for entry in names:
         if entry.startswith(f"{name}.follower-"):
-            _link(path, os.path.join(folder, entry))
+            _link_for_follower(path, os.path.join(directory, entry))
 
 
-def _link(path: str, follower: str) -> None:
+def _link_for_follower(path: str, follower_dir: str) -> None:
     """Link the log into a follower's directory, unless the follower lags too far behind.
 
     Removes the directory of a dead follower. Ignores errors.
@@ -198,28 +200,28 @@ def _link(path: str, follower: str) -> None:
     import fcntl  # only with followers
 
     try:
-        fd = os.open(follower, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        fd = os.open(follower_dir, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError:
         return
     try:
-        waiting = os.listdir(fd)
+        pending = os.listdir(fd)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:  # the follower is alive
             size = os.stat(path).st_size
-            if len(waiting) < min(LAG_FILES, max(2, LAG_BYTES // max(1, size))):
-                os.link(path, f"{follower}/{time.monotonic_ns():020d}")
+            if len(pending) < min(LAG_FILES, max(2, LAG_BYTES // max(1, size))):
+                os.link(path, f"{follower_dir}/{time.monotonic_ns():020d}")
             return
-        for name in waiting:
-            os.unlink(f"{follower}/{name}")
-        os.rmdir(follower)
+        for name in pending:
+            os.unlink(f"{follower_dir}/{name}")
+        os.rmdir(follower_dir)
     except OSError:  # a concurrent removal by the reader, or a full disk
         return
     finally:
         os.close(fd)
 
 
-def _unlink(path: str) -> None:
+def _try_unlink(path: str) -> None:
     try:
         os.unlink(path)
     except OSError:

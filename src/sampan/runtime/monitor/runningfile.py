@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from sampan.runtime.monitor import files, plainjson
 
-NAME = "running.json"
+RUNNING_FILE_NAME = "running.json"
 
 
 def write(pid: int, started_ns: int) -> None:
     """Write running.json into the working directory; ignore failures."""
     try:
         record = {"pid": pid, "tick": _read_start_tick(pid), "started_ns": started_ns}
-        files.write(NAME, plainjson.encode(record).encode())
+        files.write(RUNNING_FILE_NAME, plainjson.encode(record).encode())
     except OSError:
         return  # the process has exited, or the disk is full
 

@@ -10,7 +10,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-STDIN_BYTES = 1 << 16  # buffer limit, at which reading from clients pauses
+MAX_BUFFER_BYTES = 1 << 16  # buffer limit, at which reading from clients pauses
 
 
 def _do_nothing() -> None:
@@ -32,20 +32,20 @@ class Stdin:
         self._terminal = terminal
         self._buffer = bytearray()
         self._closing = False
-        self.changed: Callable[[], object] = _do_nothing
+        self.on_change: Callable[[], object] = _do_nothing
         if not terminal:
             loop.watch(fd, 0, self._on_ready)
 
     @property
-    def has_room(self) -> bool:
-        return self._fd < 0 or len(self._buffer) < STDIN_BYTES
+    def has_capacity(self) -> bool:
+        return self._fd < 0 or len(self._buffer) < MAX_BUFFER_BYTES
 
     def write(self, data: bytes) -> None:
         if self._fd >= 0 and not self._closing:
             self._buffer += data
             self._flush()
 
-    def end(self) -> None:
+    def close_after_flush(self) -> None:
         """Close once everything is written."""
         self._closing = True
         self._flush()
@@ -62,7 +62,7 @@ class Stdin:
             self._flush()
         elif events & ~WRITE:
             self._on_hangup()
-        self.changed()
+        self.on_change()
 
     def _on_hangup(self) -> None:
         """Close a pipe that lost its reader; for a terminal only drop the buffered input."""
@@ -79,7 +79,7 @@ class Stdin:
             while self._buffer:
                 del self._buffer[: os.write(self._fd, self._buffer)]
         except BlockingIOError:
-            self._wait_for_room()
+            self._wait_until_writable()
             return
         except OSError:
             self._on_hangup()
@@ -91,7 +91,7 @@ class Stdin:
         else:
             self._loop.change(self._fd, 0)
 
-    def _wait_for_room(self) -> None:
+    def _wait_until_writable(self) -> None:
         if self._terminal:
             self._loop.forget(self._fd)
             self._loop.watch(self._fd, WRITE, self._on_ready)

@@ -17,7 +17,7 @@ import errno
 import os
 import termios
 
-from sampan.runtime.monitor.hangup import Hangup
+from sampan.runtime.monitor.hangup import HangupWatch
 from sampan.runtime.monitor.loop import READ, Loop
 from sampan.runtime.monitor.outlet import AttachedClient
 from sampan.runtime.monitor.stdin import Stdin
@@ -33,17 +33,17 @@ if TYPE_CHECKING:
 STDOUT = 1
 STDERR = 2
 CHUNK_BYTES = 1 << 16  # a pipe's capacity
-DRAIN_READS = 64  # enough for a 1 MiB pipe, but bounded in case a writer remains
-EXTENT = 0xFFFF  # struct winsize has 16 bits for each
-_NAMES = {STDOUT: "stdout", STDERR: "stderr"}
-_HEADER = _struct.Struct(">BxxxL")  # Docker's stream frame
+MAX_DRAIN_READS = 64  # enough for a 1 MiB pipe, but bounded in case a writer remains
+MAX_TERMINAL_SIZE = 0xFFFF  # struct winsize has 16 bits for each
+_STREAM_NAMES = {STDOUT: "stdout", STDERR: "stderr"}
+_FRAME_HEADER = _struct.Struct(">BxxxL")  # Docker's stream frame
 
 
 def _do_nothing() -> None:
     return
 
 
-def read_now(fd: int) -> str:
+def read_available(fd: int) -> str:
     """Return the text that can be read from `fd` without waiting."""
     os.set_blocking(fd, False)
     try:
@@ -66,7 +66,7 @@ class Stdio:
         spool_dir: str,
     ) -> None:
         self.terminal = terminal
-        self.outlets: list[AttachedClient] = []
+        self.clients: list[AttachedClient] = []
         self.finished = False
         self.on_change: Callable[[], object] = _do_nothing  # on EOF or when a client leaves
         self._loop = loop
@@ -78,10 +78,10 @@ class Stdio:
         self._sources: dict[int, int] = {}  # descriptor -> stream
         self._master = -1
         self._size = (0, 0)
-        self._held = False
-        self._ending = False
-        self._hangup: Hangup | None = None
-        self._child_ends: tuple[int, ...] = ()
+        self._is_paused = False
+        self._is_draining = False
+        self._hangup: HangupWatch | None = None
+        self._child_fds: tuple[int, ...] = ()
         self._pipes: dict[int, int] = {}
         self._make_pipes()
 
@@ -89,7 +89,7 @@ class Stdio:
         null = os.dup(0)  # not /dev/null itself, which the runtime would chown
         if self.terminal:  # only the runtime itself writes here
             self._pipes[STDERR], err_write = os.pipe2(os.O_CLOEXEC)
-            self._child_ends = (null, os.dup(null), err_write)
+            self._child_fds = (null, os.dup(null), err_write)
             return
         # If both have data, they are read in this order.
         self._pipes[STDOUT], out_write = os.pipe2(os.O_CLOEXEC)
@@ -99,25 +99,25 @@ class Stdio:
             os.close(null)
             stdin, stdin_write = os.pipe2(os.O_CLOEXEC)
             self._set_stdin(Stdin(self._loop, stdin_write))
-        self._child_ends = (stdin, out_write, err_write)
+        self._child_fds = (stdin, out_write, err_write)
 
     def _set_stdin(self, stdin: Stdin) -> None:
         self._stdin = stdin
-        stdin.changed = self._update_input
+        stdin.on_change = self._update_input
 
     @property
-    def child_ends(self) -> tuple[int, ...]:
+    def child_fds(self) -> tuple[int, ...]:
         """The descriptors that the runtime gets as 0, 1 and 2."""
-        return self._child_ends
+        return self._child_fds
 
-    def close_child_ends(self) -> None:
-        for fd in self._child_ends:
+    def close_child_fds(self) -> None:
+        for fd in self._child_fds:
             os.close(fd)
-        self._child_ends = ()
+        self._child_fds = ()
 
     def connect(self, master: int) -> None:
         """Begin to read the started process's output. `master` is the pty, or -1."""
-        self.close_child_ends()
+        self.close_child_fds()
         if self.terminal:
             os.close(self._pipes.pop(STDERR))
             self._master = master
@@ -133,44 +133,44 @@ class Stdio:
 
     def abort(self) -> str:
         """Close the streams of a process that didn't start; return the runtime's error."""
-        self.close_child_ends()
-        said = read_now(self._pipes[STDERR]) if STDERR in self._pipes else ""
+        self.close_child_fds()
+        error_text = read_available(self._pipes[STDERR]) if STDERR in self._pipes else ""
         for pipe in self._pipes.values():
             os.close(pipe)
         self._pipes = {}
-        self._finish()
-        return said
+        self._finish_stdin_and_clients()
+        return error_text
 
     def attach(
         self, sock: _socket.socket, *, streams: frozenset[int], stdin: bool
     ) -> AttachedClient:
         """Add and return a client, which is sent nothing before its `start`."""
-        outlet = AttachedClient(
+        client = AttachedClient(
             self._loop,
             sock,
             streams=streams,
             spool_dir=self._spool_dir,
-            changed=self._on_outlet_changed,
+            on_change=self._on_client_changed,
         )
-        self.outlets.append(outlet)
+        self.clients.append(client)
         if self.finished:
-            outlet.finish()
-            return outlet
+            client.finish()
+            return client
         if stdin and self._open_stdin:
-            outlet.on_input = self._on_input
-            outlet.read_input(self._stdin is not None and self._stdin.has_room)
-        return outlet
+            client.on_input = self._on_input
+            client.set_input_enabled(self._stdin is not None and self._stdin.has_capacity)
+        return client
 
     def resize(self, rows: int, columns: int) -> None:
         """Set the terminal size; before the start, save it for `connect`."""
-        rows = min(max(rows, 0), EXTENT)
-        columns = min(max(columns, 0), EXTENT)
+        rows = min(max(rows, 0), MAX_TERMINAL_SIZE)
+        columns = min(max(columns, 0), MAX_TERMINAL_SIZE)
         self._size = (rows, columns)
         if self._master >= 0 and rows and columns:
             termios.tcsetwinsize(self._master, (rows, columns))
 
     @property
-    def ended(self) -> bool:
+    def is_at_eof(self) -> bool:
         """True once all outputs have ended."""
         return not self._sources
 
@@ -179,9 +179,9 @@ class Stdio:
 
         Does not wait for slow clients.
         """
-        self._ending = True
+        self._is_draining = True
         for fd in list(self._sources):
-            for _ in range(DRAIN_READS):
+            for _ in range(MAX_DRAIN_READS):
                 if fd not in self._sources or not self._read(fd):
                     break
         return not self._sources
@@ -189,18 +189,18 @@ class Stdio:
     def finish(self) -> None:
         """Close the streams and the log; clients still receive their buffered output."""
         for fd in list(self._sources):
-            self._end_source(fd)
+            self._close_source(fd)
         if self._log is not None:
             self._loop.guard(self._log.close)
             self._log = None
-        self._finish()
+        self._finish_stdin_and_clients()
 
-    def _finish(self) -> None:
+    def _finish_stdin_and_clients(self) -> None:
         self.finished = True
         if self._stdin is not None:
             self._stdin.close()
-        for outlet in list(self.outlets):
-            outlet.finish()
+        for client in list(self.clients):
+            client.finish()
 
     def _make_reader(self, fd: int) -> Handler:
         return lambda _events: self._read(fd)
@@ -212,14 +212,14 @@ class Stdio:
         except BlockingIOError:
             return False
         except OSError as error:
-            if error.errno == errno.EIO and fd == self._master and not self._ending:
+            if error.errno == errno.EIO and fd == self._master and not self._is_draining:
                 self._wait_for_reopening()
                 return False
             data = b""
         if not data:
-            self._end_source(fd)
+            self._close_source(fd)
             return False
-        self._spread(self._sources[fd], data)
+        self._dispatch_output(self._sources[fd], data)
         return True
 
     def _wait_for_reopening(self) -> None:
@@ -227,38 +227,40 @@ class Stdio:
         self._loop.forget(self._master)
         if self._hangup is not None:
             self._hangup.close()
-        self._hangup = Hangup(self._loop, self._master, self._on_reopened)
+        self._hangup = HangupWatch(self._loop, self._master, self._on_reopened)
 
     def _on_reopened(self) -> None:
         """Watch the terminal's master again after a hangup."""
-        self._loop.watch(self._master, 0 if self._held else READ, self._make_reader(self._master))
+        self._loop.watch(
+            self._master, 0 if self._is_paused else READ, self._make_reader(self._master)
+        )
 
-    def _spread(self, stream: int, data: bytes) -> None:
+    def _dispatch_output(self, stream: int, data: bytes) -> None:
         """Pass output to the log and to all clients; a failure of one doesn't affect the others."""
         if self._log is not None:
-            self._loop.guard(self._log.write, _NAMES[stream], data)
-        if self.outlets:
-            framed = data if self.terminal else _HEADER.pack(stream, len(data)) + data
-            for outlet in list(self.outlets):
-                if stream in outlet.streams and not self._loop.guard(outlet.push, framed):
-                    outlet.close()
-        self._hold()
+            self._loop.guard(self._log.write, _STREAM_NAMES[stream], data)
+        if self.clients:
+            framed = data if self.terminal else _FRAME_HEADER.pack(stream, len(data)) + data
+            for client in list(self.clients):
+                if stream in client.streams and not self._loop.guard(client.push, framed):
+                    client.close()
+        self._update_backpressure()
 
     def resume_after_log(self) -> None:
         """Resume reading if the log no longer holds the output back."""
-        self._hold()
+        self._update_backpressure()
 
-    def _hold(self) -> None:
+    def _update_backpressure(self) -> None:
         """Stop reading output while a client or the log holds it back; else resume."""
-        held = any(outlet.holds_back for outlet in self.outlets) or (
+        should_pause = any(client.holds_back for client in self.clients) or (
             self._log is not None and self._log.holds_back
         )
-        if held != self._held:
-            self._held = held
+        if should_pause != self._is_paused:
+            self._is_paused = should_pause
             for fd in self._sources:
-                self._loop.change(fd, 0 if held else READ)
+                self._loop.change(fd, 0 if should_pause else READ)
 
-    def _end_source(self, fd: int) -> None:
+    def _close_source(self, fd: int) -> None:
         """Close an output pipe or terminal, and call `on_change` if it was the last."""
         del self._sources[fd]
         self._loop.forget(fd)
@@ -270,12 +272,12 @@ class Stdio:
         if not self._sources:
             self.on_change()
 
-    def _on_outlet_changed(self, outlet: AttachedClient) -> None:
+    def _on_client_changed(self, client: AttachedClient) -> None:
         """Drop the client if it has closed, and pause or resume the reading of output."""
-        if outlet.closed and outlet in self.outlets:
-            self.outlets.remove(outlet)
+        if client.closed and client in self.clients:
+            self.clients.remove(client)
             self.on_change()
-        self._hold()
+        self._update_backpressure()
 
     def _on_input(self, data: bytes) -> None:
         """Pass a client's input to the process; b"" closes stdin if `stdin_once` is set."""
@@ -284,11 +286,11 @@ class Stdio:
         if data:
             self._stdin.write(data)
         elif self._stdin_once:
-            self._stdin.end()
+            self._stdin.close_after_flush()
         self._update_input()
 
     def _update_input(self) -> None:
         """Let the attached clients send input only while the stdin buffer has space."""
-        wanted = self._stdin is not None and self._stdin.has_room
-        for outlet in self.outlets:
-            outlet.read_input(wanted)
+        enabled = self._stdin is not None and self._stdin.has_capacity
+        for client in self.clients:
+            client.set_input_enabled(enabled)

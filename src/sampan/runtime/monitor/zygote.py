@@ -16,21 +16,21 @@ import sys
 
 PR_SET_NAME = 15
 PR_SET_CHILD_SUBREAPER = 36
-MESSAGE_BYTES = 4096
+MAX_MESSAGE_BYTES = 4096
 
 
 def _detach_stdio() -> None:
     """Point stdout and stderr at stdin, the read-only /dev/null of linux/nulldevice.py."""
-    for number in (1, 2):
-        os.dup2(0, number)
+    for fd in (1, 2):
+        os.dup2(0, fd)
 
 
-def _join_groups(files: list[str]) -> None:
+def _join_cgroups(procs_files: list[str]) -> None:
     """Move this process into the cgroups, skipping those that it cannot join."""
-    for name in files:
+    for path in procs_files:
         try:
-            with open(name, "wb", buffering=0) as group:
-                group.write(b"0")
+            with open(path, "wb", buffering=0) as file:
+                file.write(b"0")
         except OSError:
             continue
 
@@ -52,29 +52,29 @@ def serve(channel_fd: int) -> None:
     gc.collect()
     gc.freeze()
     while True:
-        message, ancillary, _, _ = channel.recvmsg(MESSAGE_BYTES, _socket.CMSG_SPACE(8))
+        message, ancillary, _, _ = channel.recvmsg(MAX_MESSAGE_BYTES, _socket.CMSG_SPACE(8))
         if not message:
             return
         for _, _, data in ancillary:
-            descriptors = _struct.unpack(f"{len(data) // 4}i", data)
+            fds = _struct.unpack(f"{len(data) // 4}i", data)
             if os.fork() == 0:
                 try:
                     channel.close()
                     os.setsid()
-                    for descriptor in descriptors:
-                        os.set_inheritable(descriptor, False)
+                    for fd in fds:
+                        os.set_inheritable(fd, False)
                     prctl(PR_SET_NAME, b"sampan-monitor", 0, 0, 0)
                     prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-                    main.main(message.decode(), *descriptors)
+                    main.main(message.decode(), *fds)
                 finally:
                     os._exit(0)
-            for descriptor in descriptors:
-                os.close(descriptor)
+            for fd in fds:
+                os.close(fd)
 
 
 if __name__ == "__main__":
     _detach_stdio()
-    _join_groups(sys.argv[2:])
+    _join_cgroups(sys.argv[2:])
     source_root = os.path.abspath(__file__)
     for _ in range(4):
         source_root = os.path.dirname(source_root)

@@ -26,9 +26,9 @@ from sampan.lib.needs import APPARMOR_PARSER
 
 DEFAULT_PROFILE = "docker-default"
 UNCONFINED = "unconfined"
-_PARAMETER = Path("/sys/module/apparmor/parameters/enabled")
-_PROFILES = Path("/sys/kernel/security/apparmor/profiles")
-_LOAD_S = 30
+_ENABLED_FILE = Path("/sys/module/apparmor/parameters/enabled")
+_PROFILES_FILE = Path("/sys/kernel/security/apparmor/profiles")
+_LOAD_TIMEOUT_S = 30
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +40,7 @@ class NoAppArmor(InvalidArgument):
         )
 
 
-def is_enabled(parameter: Path = _PARAMETER, profiles: Path = _PROFILES) -> bool:
+def is_enabled(parameter: Path = _ENABLED_FILE, profiles: Path = _PROFILES_FILE) -> bool:
     """Return whether the kernel has AppArmor turned on and its file system mounted."""
     try:
         return parameter.read_text().startswith("Y") and profiles.parent.is_dir()
@@ -48,7 +48,7 @@ def is_enabled(parameter: Path = _PARAMETER, profiles: Path = _PROFILES) -> bool
         return False
 
 
-def is_loaded(profile: str, profiles: Path = _PROFILES) -> bool:
+def is_loaded(profile: str, profiles: Path = _PROFILES_FILE) -> bool:
     """Return whether the kernel has loaded the AppArmor profile."""
     try:
         lines = profiles.read_text().splitlines()
@@ -57,31 +57,31 @@ def is_loaded(profile: str, profiles: Path = _PROFILES) -> bool:
     return any(line.rpartition(" (")[0] == profile for line in lines)  # "name (enforce)"
 
 
-def check(asked: str | None, *, supported: bool) -> Sequence[str]:
+def check_profile(requested: str | None, *, supported: bool) -> Sequence[str]:
     """Return warnings for a profile without effect. Raises NoAppArmor for an impossible one."""
-    if supported or asked in {None, "", UNCONFINED}:
+    if supported or requested in {None, "", UNCONFINED}:
         return ()
-    if asked != DEFAULT_PROFILE:
-        raise NoAppArmor(str(asked))
+    if requested != DEFAULT_PROFILE:
+        raise NoAppArmor(str(requested))
     return (f"AppArmor is not enabled on this host: {DEFAULT_PROFILE} has no effect",)
 
 
-def choose(asked: str | None, *, privileged: bool, supported: bool) -> str:
+def choose_profile(requested: str | None, *, privileged: bool, supported: bool) -> str:
     """Return the container's profile as inspect shows it; "" for none."""
     if not supported:
         return ""
-    return asked or (UNCONFINED if privileged else DEFAULT_PROFILE)
+    return requested or (UNCONFINED if privileged else DEFAULT_PROFILE)
 
 
-def apply(asked: str | None, *, privileged: bool, supported: bool) -> str:
+def prepare_profile(requested: str | None, *, privileged: bool, supported: bool) -> str:
     """Return the runtime's profile, "" for none; load docker-default if needed. Blocks."""
-    profile = choose(asked, privileged=privileged, supported=supported)
-    return profile if profile != DEFAULT_PROFILE or _ensure_default() or asked else ""
+    profile = choose_profile(requested, privileged=privileged, supported=supported)
+    return profile if profile != DEFAULT_PROFILE or _ensure_default_loaded() or requested else ""
 
 
-def _ensure_default() -> bool:
+def _ensure_default_loaded() -> bool:
     """Load docker-default with apparmor_parser(8) if it's missing; return whether it is loaded."""
-    if is_loaded(DEFAULT_PROFILE, _PROFILES):
+    if is_loaded(DEFAULT_PROFILE, _PROFILES_FILE):
         return True
     parser = APPARMOR_PARSER.find()
     if not parser:
@@ -93,7 +93,7 @@ def _ensure_default() -> bool:
             [parser, "--replace", "--skip-cache"],
             input=text,
             capture_output=True,
-            timeout=_LOAD_S,
+            timeout=_LOAD_TIMEOUT_S,
             check=True,
             env={"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
         )
@@ -107,6 +107,6 @@ def _ensure_default() -> bool:
     return True
 
 
-def _warn_not_loaded(why: str) -> None:
+def _warn_not_loaded(reason: str) -> None:
     """Log a warning that the default AppArmor profile couldn't be loaded."""
-    log.warning(fields("apparmor.not_loaded", profile=DEFAULT_PROFILE, why=why))
+    log.warning(fields("apparmor.not_loaded", profile=DEFAULT_PROFILE, why=reason))

@@ -11,10 +11,16 @@ from sampan.linux.privileges import Privileges
 from sampan.runtime.spec.devices import Device
 
 # File systems that only a namespace's owner may mount, with OCI's and our name of that namespace.
-_OWNED = {"sysfs": ("network", "net"), "proc": ("pid", "pid"), "mqueue": ("ipc", "ipc")}
+_NAMESPACED_FILESYSTEMS = {
+    "sysfs": ("network", "net"),
+    "proc": ("pid", "pid"),
+    "mqueue": ("ipc", "ipc"),
+}
 
 
-def confine(spec: dict[str, Any], privileges: Privileges, devices: Iterable[Device]) -> None:
+def confine_to_user_namespace(
+    spec: dict[str, Any], privileges: Privileges, devices: Iterable[Device]
+) -> None:
     """Modify `spec` in place to request only what the engine's user namespace permits.
 
     Raises InvalidArgument for a user or group that is not mapped there.
@@ -32,31 +38,33 @@ def confine(spec: dict[str, Any], privileges: Privileges, devices: Iterable[Devi
     linux["resources"]["devices"] = []  # the nodes' own permissions decide
     if not privileges.has_cgroups:
         del linux["cgroupsPath"]
-    own = {namespace["type"] for namespace in linux["namespaces"]}
-    for fstype, (kind, name) in _OWNED.items():
-        if kind not in own and name in privileges.foreign:
-            spec["mounts"] = _use_hosts_mount(spec["mounts"], fstype)
+    new_namespaces = {namespace["type"] for namespace in linux["namespaces"]}
+    for fstype, (kind, name) in _NAMESPACED_FILESYSTEMS.items():
+        if kind not in new_namespaces and name in privileges.foreign:
+            spec["mounts"] = _use_host_mount(spec["mounts"], fstype)
     # Runtimes can't create device nodes either: they bind-mount the host's, but look for it under
     # the container path. So bind renamed devices explicitly.
     renamed = {device.path: device.source for device in devices if device.source}
     linux["devices"] = [node for node in linux["devices"] if node["path"] not in renamed]
-    spec["mounts"] += [_bind(source, path, ["bind"]) for path, source in renamed.items()]
+    spec["mounts"] += [_make_bind_mount(source, path, ["bind"]) for path, source in renamed.items()]
 
 
-def _use_hosts_mount(mounts: list[dict[str, Any]], fstype: str) -> list[dict[str, Any]]:
+def _use_host_mount(mounts: list[dict[str, Any]], fstype: str) -> list[dict[str, Any]]:
     """Return the mounts with a bind of the host's proc or sysfs in place of a new one.
 
     An mqueue mount is omitted; message queues work without it.
     """
     adjusted = []
     for mount in mounts:
-        place = mount["destination"]
+        destination = mount["destination"]
         if mount["type"] != fstype:
             adjusted.append(mount)
         elif fstype != "mqueue":
-            adjusted.append(_bind(place, place, ["rbind", *mount["options"]]))
+            adjusted.append(
+                _make_bind_mount(destination, destination, ["rbind", *mount["options"]])
+            )
     return adjusted
 
 
-def _bind(source: str, destination: str, options: list[str]) -> dict[str, Any]:
+def _make_bind_mount(source: str, destination: str, options: list[str]) -> dict[str, Any]:
     return {"destination": destination, "type": "bind", "source": source, "options": options}

@@ -21,7 +21,7 @@ BLOCK_IO_FIELDS = {  # OCI's names, and the fields of Resources
     "throttleWriteIOPSDevice": "BlkioDeviceWriteIOps",
     "weightDevice": "BlkioWeightDevice",
 }
-_NOT_DEVICES = {"pts", "shm", "fd", "mqueue", ".lxc", ".lxd-mounts", ".udev", "console"}
+_SKIPPED_DEV_ENTRIES = {"pts", "shm", "fd", "mqueue", ".lxc", ".lxd-mounts", ".udev", "console"}
 
 
 class Device(Struct, frozen=True, kw_only=True):
@@ -42,9 +42,9 @@ class Device(Struct, frozen=True, kw_only=True):
 
 
 class NoSuchDevice(InvalidArgument):
-    def __init__(self, path: str, why: str) -> None:
+    def __init__(self, path: str, reason: str) -> None:
         super().__init__(
-            f'error gathering device information while adding custom device "{path}": {why}'
+            f'error gathering device information while adding custom device "{path}": {reason}'
         )
 
 
@@ -55,11 +55,11 @@ def list_mapped_devices(mappings: Iterable[DeviceMapping]) -> tuple[Device, ...]
         source = Path(mapping.PathOnHost)
         target = mapping.PathInContainer or mapping.PathOnHost
         access = mapping.CgroupPermissions or "rwm"
-        facts = _stat(str(source))
-        if stat.S_ISDIR(facts.st_mode):
-            nodes = list(_list_below(source, target, access))
+        file_stat = _stat(str(source))
+        if stat.S_ISDIR(file_stat.st_mode):
+            nodes = list(_walk_devices(source, target, access))
         else:
-            nodes = list(filter(None, [_make_device(str(source), target, facts, access)]))
+            nodes = list(filter(None, [_make_device(str(source), target, file_stat, access)]))
         if not nodes:
             raise NoSuchDevice(str(source), "not a device node")
         devices += nodes
@@ -68,38 +68,38 @@ def list_mapped_devices(mappings: Iterable[DeviceMapping]) -> tuple[Device, ...]
 
 def list_host_devices() -> tuple[Device, ...]:
     """Return all device nodes of the host, for privileged containers."""
-    return tuple(_list_below(Path("/dev"), "/dev", "rwm"))
+    return tuple(_walk_devices(Path("/dev"), "/dev", "rwm"))
 
 
-def _list_below(folder: Path, target: str, access: str) -> Iterator[Device]:
+def _walk_devices(directory: Path, target: str, access: str) -> Iterator[Device]:
     """Yield the device nodes below the host's directory, as they appear under `target`."""
-    if not os.access(folder, os.R_OK | os.X_OK):  # inaccessible in a user namespace
+    if not os.access(directory, os.R_OK | os.X_OK):  # inaccessible in a user namespace
         return
-    with os.scandir(folder) as listed:
-        entries = sorted(listed, key=lambda entry: entry.name)
+    with os.scandir(directory) as scanner:
+        entries = sorted(scanner, key=lambda entry: entry.name)
     for entry in entries:
-        if entry.name in _NOT_DEVICES or entry.is_symlink():
+        if entry.name in _SKIPPED_DEV_ENTRIES or entry.is_symlink():
             continue
         path = f"{target}/{entry.name}"
         if entry.is_dir(follow_symlinks=False):
-            yield from _list_below(Path(entry.path), path, access)
+            yield from _walk_devices(Path(entry.path), path, access)
         elif device := _make_device(entry.path, path, entry.stat(follow_symlinks=False), access):
             yield device
 
 
-def _make_device(source: str, path: str, facts: os.stat_result, access: str) -> Device | None:
+def _make_device(source: str, path: str, file_stat: os.stat_result, access: str) -> Device | None:
     kinds = ((stat.S_ISCHR, "c"), (stat.S_ISBLK, "b"))
-    kind = next((letter for test, letter in kinds if test(facts.st_mode)), None)
+    kind = next((letter for test, letter in kinds if test(file_stat.st_mode)), None)
     if kind is None:
         return None
     return Device(
         path=path,
         kind=kind,
-        major=os.major(facts.st_rdev),
-        minor=os.minor(facts.st_rdev),
-        mode=stat.S_IMODE(facts.st_mode),
-        uid=facts.st_uid,
-        gid=facts.st_gid,
+        major=os.major(file_stat.st_rdev),
+        minor=os.minor(file_stat.st_rdev),
+        mode=stat.S_IMODE(file_stat.st_mode),
+        uid=file_stat.st_uid,
+        gid=file_stat.st_gid,
         access=access,
         source="" if source == path else source,
     )
@@ -116,9 +116,9 @@ def build_block_io_limits(host: Resources) -> dict[str, Any]:
 
 
 def _render_limit(device: WeightDevice | ThrottleDevice) -> dict[str, int]:
-    number = _stat(device.Path).st_rdev
+    device_number = _stat(device.Path).st_rdev
     limit = {"weight": device.Weight} if isinstance(device, WeightDevice) else {"rate": device.Rate}
-    return {"major": os.major(number), "minor": os.minor(number), **limit}
+    return {"major": os.major(device_number), "minor": os.minor(device_number), **limit}
 
 
 def _stat(path: str) -> os.stat_result:

@@ -62,11 +62,11 @@ CAPABILITIES = (  # <linux/capability.h>, in the order of their bits
     "CAP_BPF",
     "CAP_CHECKPOINT_RESTORE",
 )
-_RESOURCES = (
+_RLIMIT_NAMES = (
     *("as", "core", "cpu", "data", "fsize", "locks", "memlock", "msgqueue", "nice", "nofile"),
     *("nproc", "rss", "rtprio", "rttime", "sigpending", "stack"),
 )
-RLIMITS = {name: f"RLIMIT_{name.upper()}" for name in _RESOURCES}
+RLIMITS = {name: f"RLIMIT_{name.upper()}" for name in _RLIMIT_NAMES}
 
 
 class HostLimits(Struct, frozen=True, kw_only=True):
@@ -99,8 +99,8 @@ class HostLimits(Struct, frozen=True, kw_only=True):
             capabilities=parse_capabilities(Path("/proc/self/status").read_text()),
             unsupported=find_unsupported(layout),
             cpu_count=len(os.sched_getaffinity(0)),
-            cpus=_read_online(Path("/sys/devices/system/cpu/online")),
-            memory_nodes=_read_online(Path("/sys/devices/system/node/has_memory")),
+            cpus=_read_id_list(Path("/sys/devices/system/cpu/online")),
+            memory_nodes=_read_id_list(Path("/sys/devices/system/node/has_memory")),
             memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
             machine=platform.machine(),
             kernel=(int(major), int(minor)),
@@ -124,7 +124,7 @@ def parse_capabilities(status: str) -> frozenset[str]:
     return frozenset(name for bit, name in enumerate(CAPABILITIES) if mask >> bit & 1)
 
 
-def _read_online(file: Path) -> str:
+def _read_id_list(file: Path) -> str:
     """Read a list of CPUs or memory nodes; return "0" if the file is missing (no NUMA)."""
     try:
         return file.read_text().strip()

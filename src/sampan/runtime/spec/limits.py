@@ -13,17 +13,17 @@ import msgspec
 
 from sampan.errors import InvalidArgument
 from sampan.runtime.spec.facts import CAPABILITIES, RLIMITS, HostLimits
-from sampan.runtime.spec.supported_limits import discard
+from sampan.runtime.spec.supported_limits import discard_unsupported
 from sampan.wire.containers import HostSettings, Resources, Ulimit
 
 MIN_MEMORY_BYTES = 6 << 20
 CPU_PERIOD_US = 100_000
-_CPU_LIST = re.compile(r"\d+(-\d+)?(,\d+(-\d+)?)*")
-_DEVICE_RULE = re.compile(r"([acb]) ([0-9]+|\*):([0-9]+|\*) ([rwm]{1,3})")
-_DEVICE_MODE = re.compile(r"[rwm]{1,3}")
+_CPU_LIST_PATTERN = re.compile(r"\d+(-\d+)?(,\d+(-\d+)?)*")
+_DEVICE_RULE_PATTERN = re.compile(r"([acb]) ([0-9]+|\*):([0-9]+|\*) ([rwm]{1,3})")
+_DEVICE_MODE_PATTERN = re.compile(r"[rwm]{1,3}")
 
-_MOST_SHARES = 1 << 18  # cgroup v1 clamps to this; on v2, crun before 1.23 fails above it
-_DELEGATED = "run.oci.delegate-cgroup"  # crun(1): creates this cgroup path unchecked
+_MAX_CPU_SHARES = 1 << 18  # cgroup v1 clamps to this; on v2, crun before 1.23 fails above it
+_DELEGATE_ANNOTATION = "run.oci.delegate-cgroup"  # crun(1): creates this cgroup path unchecked
 
 
 def fill_defaults(host: HostSettings) -> HostSettings:
@@ -36,21 +36,25 @@ def fill_defaults(host: HostSettings) -> HostSettings:
     return msgspec.structs.replace(host, **changes) if changes else host
 
 
-def check(host: HostSettings, facts: HostLimits) -> list[str]:
+def check_host_settings(host: HostSettings, host_limits: HostLimits) -> list[str]:
     """Check a container's host settings and return warnings. Raises InvalidArgument."""
-    warnings = check_resources(host, facts)
-    choose_capabilities(host, facts)
+    warnings = check_resources(host, host_limits)
+    choose_capabilities(host, host_limits)
     for rule in host.DeviceCgroupRules or ():
-        if not _DEVICE_RULE.fullmatch(rule):
+        if not _DEVICE_RULE_PATTERN.fullmatch(rule):
             raise InvalidArgument(f"invalid device cgroup rule format: '{rule}'")
     for device in host.Devices or ():
-        if device.CgroupPermissions and not _DEVICE_MODE.fullmatch(device.CgroupPermissions):
+        if device.CgroupPermissions and not _DEVICE_MODE_PATTERN.fullmatch(
+            device.CgroupPermissions
+        ):
             raise InvalidArgument(f"invalid device mode: {device.CgroupPermissions}")
-    if ".." in (host.Annotations or {}).get(_DELEGATED, "").split("/"):
-        raise InvalidArgument(f"invalid annotation {_DELEGATED}: must be below the container's own")
+    if ".." in (host.Annotations or {}).get(_DELEGATE_ANNOTATION, "").split("/"):
+        raise InvalidArgument(
+            f"invalid annotation {_DELEGATE_ANNOTATION}: must be below the container's own"
+        )
     if host.ShmSize < 0:
         raise InvalidArgument("SHM size can not be less than 0")
-    if host.OomKillDisable and not host.Memory and "OomKillDisable" not in facts.unsupported:
+    if host.OomKillDisable and not host.Memory and "OomKillDisable" not in host_limits.unsupported:
         warnings.append(
             "OOM killer is disabled for the container, but no memory limit is set, this can "
             "result in the system running out of resources."
@@ -58,43 +62,43 @@ def check(host: HostSettings, facts: HostLimits) -> list[str]:
     return warnings
 
 
-def check_resources(wanted: Resources, facts: HostLimits) -> list[str]:
+def check_resources(resources: Resources, host_limits: HostLimits) -> list[str]:
     """Check the limits that `update` can change; return warnings for unsupported ones.
 
     Raises InvalidArgument for an invalid limit.
     """
-    wanted, warnings = discard(wanted, facts.unsupported)
-    _check_memory(wanted)
-    _check_cpu(wanted, facts)
-    _check_cpuset("cpus", "CPUs", wanted.CpusetCpus, facts.cpus)
-    _check_cpuset("mems", "memory nodes", wanted.CpusetMems, facts.memory_nodes)
-    if wanted.BlkioWeight and not 10 <= wanted.BlkioWeight <= 1000:
+    resources, warnings = discard_unsupported(resources, host_limits.unsupported)
+    _check_memory(resources)
+    _check_cpu(resources, host_limits)
+    _check_cpuset("cpus", "CPUs", resources.CpusetCpus, host_limits.cpus)
+    _check_cpuset("mems", "memory nodes", resources.CpusetMems, host_limits.memory_nodes)
+    if resources.BlkioWeight and not 10 <= resources.BlkioWeight <= 1000:
         raise InvalidArgument("Range of blkio weight is from 10 to 1000")
-    for limit in wanted.Ulimits or ():
+    for limit in resources.Ulimits or ():
         _check_ulimit(limit)
-        if (lowered := _lower(limit, facts)) != limit:
+        if (lowered := _clamp_ulimit(limit, host_limits)) != limit:
             warnings.append(
                 f"The engine does not have CAP_SYS_RESOURCE: ulimit {limit.Name} is lowered from "
                 f"{limit.Soft}:{limit.Hard} to {lowered.Soft}:{lowered.Hard}."
             )
-    return [*warnings, *_check_windows(wanted)]
+    return [*warnings, *_check_windows(resources)]
 
 
-def _check_windows(wanted: Resources) -> Iterator[str]:
+def _check_windows(resources: Resources) -> Iterator[str]:
     """Refuse the limits that only Windows has, or yield warnings for them."""
-    if wanted.IOMaximumBandwidth or wanted.IOMaximumIOps:
+    if resources.IOMaximumBandwidth or resources.IOMaximumIOps:
         raise InvalidArgument(
             "Invalid QoS settings: linux does not support Maximum IO Bandwidth or Maximum IO IOps"
         )
-    if wanted.CpuPercent:
+    if resources.CpuPercent:
         yield "linux does not support CPU percent. Percent discarded."
-    if wanted.CpuCount:
+    if resources.CpuCount:
         yield "linux does not support CPU count. Count discarded."
 
 
-def _check_memory(wanted: Resources) -> None:
-    memory = wanted.Memory
-    swap = wanted.MemorySwap
+def _check_memory(resources: Resources) -> None:
+    memory = resources.Memory
+    swap = resources.MemorySwap
     if memory < 0 or 0 < memory < MIN_MEMORY_BYTES:
         raise InvalidArgument("Minimum memory limit allowed is 6MB")
     if swap > 0 and not memory:
@@ -105,11 +109,11 @@ def _check_memory(wanted: Resources) -> None:
         raise InvalidArgument(
             "Minimum memoryswap limit should be larger than memory limit, see usage"
         )
-    if wanted.MemorySwappiness is not None and not -1 <= wanted.MemorySwappiness <= 100:
+    if resources.MemorySwappiness is not None and not -1 <= resources.MemorySwappiness <= 100:
         raise InvalidArgument(
-            f"Invalid value: {wanted.MemorySwappiness}, valid memory swappiness range is 0-100"
+            f"Invalid value: {resources.MemorySwappiness}, valid memory swappiness range is 0-100"
         )
-    reservation = wanted.MemoryReservation
+    reservation = resources.MemoryReservation
     if reservation < 0 or 0 < reservation < MIN_MEMORY_BYTES:
         raise InvalidArgument("Minimum memory reservation allowed is 6MB")
     if memory and reservation > memory:
@@ -118,53 +122,58 @@ def _check_memory(wanted: Resources) -> None:
         )
 
 
-def _check_cpu(wanted: Resources, facts: HostLimits) -> None:
-    if wanted.NanoCpus and wanted.CpuPeriod:
+def _check_cpu(resources: Resources, host_limits: HostLimits) -> None:
+    if resources.NanoCpus and resources.CpuPeriod:
         raise InvalidArgument("Conflicting options: Nano CPUs and CPU Period cannot both be set")
-    if wanted.NanoCpus and wanted.CpuQuota:
+    if resources.NanoCpus and resources.CpuQuota:
         raise InvalidArgument("Conflicting options: Nano CPUs and CPU Quota cannot both be set")
-    if wanted.NanoCpus and "CpuQuota" in facts.unsupported:
+    if resources.NanoCpus and "CpuQuota" in host_limits.unsupported:
         raise InvalidArgument(
             "NanoCPUs can not be set, as your kernel does not support CPU CFS scheduler or the "
             "cgroup is not mounted"
         )
-    count = facts.cpu_count
-    if wanted.NanoCpus < 0 or wanted.NanoCpus > count * 1_000_000_000:
+    count = host_limits.cpu_count
+    if resources.NanoCpus < 0 or resources.NanoCpus > count * 1_000_000_000:
         raise InvalidArgument(
             f"Range of CPUs is from 0.01 to {count}.00, as there are only {count} CPUs available"
         )
-    if wanted.CpuShares < 0:
+    if resources.CpuShares < 0:
         raise InvalidArgument(
-            f"invalid CPU shares ({wanted.CpuShares}): value must be a positive integer"
+            f"invalid CPU shares ({resources.CpuShares}): value must be a positive integer"
         )
-    if wanted.CpuPeriod and not 1000 <= wanted.CpuPeriod <= 1_000_000:
+    if resources.CpuPeriod and not 1000 <= resources.CpuPeriod <= 1_000_000:
         raise InvalidArgument(
             "CPU cfs period can not be less than 1ms (i.e. 1000) or larger than 1s (i.e. 1000000)"
         )
-    if 0 < wanted.CpuQuota < 1000:
+    if 0 < resources.CpuQuota < 1000:
         raise InvalidArgument("CPU cfs quota can not be less than 1ms (i.e. 1000)")
 
 
-def _check_cpuset(name: str, what: str, asked: str, available: str) -> None:
+def _check_cpuset(name: str, description: str, requested: str, available: str) -> None:
     """Raise InvalidArgument unless `requested`, like "0-2,7", is a subset of `available`."""
-    if not asked:
+    if not requested:
         return
-    ranges = _parse_ranges(asked)
+    ranges = _parse_ranges(requested)
     if not ranges:
-        raise InvalidArgument(f"Invalid value {asked} for cpuset {name}: invalid format: {asked}")
-    there = {number for span in _parse_ranges(available) for number in span}
-    if any(span[-1] > max(there, default=0) or not there.issuperset(span) for span in ranges):
         raise InvalidArgument(
-            f"Requested {what} are not available - requested {asked}, available: {available}"
+            f"Invalid value {requested} for cpuset {name}: invalid format: {requested}"
+        )
+    available_ids = {number for span in _parse_ranges(available) for number in span}
+    if any(
+        span[-1] > max(available_ids, default=0) or not available_ids.issuperset(span)
+        for span in ranges
+    ):
+        raise InvalidArgument(
+            f"Requested {description} are not available - requested {requested}, available: {available}"
         )
 
 
 def _parse_ranges(text: str) -> list[range]:
     """Parse a list like "0-2,7"; return [] if it is malformed or has a descending range."""
-    if not _CPU_LIST.fullmatch(text):
+    if not _CPU_LIST_PATTERN.fullmatch(text):
         return []
-    ends = [part.partition("-") for part in text.split(",")]
-    ranges = [range(int(low), int(high or low) + 1) for low, _, high in ends]
+    bounds = [part.partition("-") for part in text.split(",")]
+    ranges = [range(int(low), int(high or low) + 1) for low, _, high in bounds]
     return ranges if all(ranges) else []
 
 
@@ -179,45 +188,45 @@ def _check_ulimit(limit: Ulimit) -> None:
 
 
 def choose_capabilities(
-    host: HostSettings, facts: HostLimits, default: Iterable[str] = ()
+    host: HostSettings, host_limits: HostLimits, default: Iterable[str] = ()
 ) -> list[str]:
     """Return the container's capabilities in the kernel's order. Raises InvalidArgument."""
-    added = _check_known(host.CapAdd or (), "CapAdd")
-    dropped = _check_known(host.CapDrop or (), "CapDrop")
+    added = _normalize_capabilities(host.CapAdd or (), "CapAdd")
+    dropped = _normalize_capabilities(host.CapDrop or (), "CapDrop")
     if host.Privileged:
-        wanted = set(facts.capabilities)
+        desired = set(host_limits.capabilities)
     else:
-        kept = () if "ALL" in dropped else default
-        base = set(CAPABILITIES if "ALL" in added else kept)
-        wanted = (base - dropped) | (added - {"ALL"})
-    return [name for name in CAPABILITIES if name in wanted and name in facts.capabilities]
+        defaults = () if "ALL" in dropped else default
+        base = set(CAPABILITIES if "ALL" in added else defaults)
+        desired = (base - dropped) | (added - {"ALL"})
+    return [name for name in CAPABILITIES if name in desired and name in host_limits.capabilities]
 
 
-def _check_known(names: Iterable[str], field: str) -> set[str]:
+def _normalize_capabilities(names: Iterable[str], field: str) -> set[str]:
     """Normalize capabilities to `CAP_` names or ALL.
 
     Raises InvalidArgument, naming `field`, for an unknown capability.
     """
-    known_names = set()
+    normalized = set()
     for name in names:
         upper = name.upper()
-        full = upper if upper == "ALL" or upper.startswith("CAP_") else f"CAP_{upper}"
-        if full != "ALL" and full not in CAPABILITIES:
-            raise InvalidArgument(f'invalid {field}: unknown capability: "{full}"')
-        known_names.add(full)
-    return known_names
+        full_name = upper if upper == "ALL" or upper.startswith("CAP_") else f"CAP_{upper}"
+        if full_name != "ALL" and full_name not in CAPABILITIES:
+            raise InvalidArgument(f'invalid {field}: unknown capability: "{full_name}"')
+        normalized.add(full_name)
+    return normalized
 
 
-def list_default_ulimits(defaults: Mapping[str, Any], facts: HostLimits) -> Iterator[Ulimit]:
+def list_default_ulimits(defaults: Mapping[str, Any], host_limits: HostLimits) -> Iterator[Ulimit]:
     """Yield the ulimits of every container, with open files capped at fs.nr_open."""
     for limit in defaults["ulimits"]:
-        most = facts.most_open_files if limit["Name"] == "nofile" else limit["Hard"]
-        soft = min(limit["Soft"], most)
-        hard = min(limit["Hard"], most)
+        maximum = host_limits.most_open_files if limit["Name"] == "nofile" else limit["Hard"]
+        soft = min(limit["Soft"], maximum)
+        hard = min(limit["Hard"], maximum)
         yield Ulimit(Name=limit["Name"], Soft=soft, Hard=hard)
 
 
-def build_rlimits(limits: Iterable[Ulimit], facts: HostLimits) -> list[dict[str, Any]]:
+def build_rlimits(limits: Iterable[Ulimit], host_limits: HostLimits) -> list[dict[str, Any]]:
     """Return the limits in OCI's form, clamped to what the daemon may set."""
     return [
         {
@@ -225,16 +234,16 @@ def build_rlimits(limits: Iterable[Ulimit], facts: HostLimits) -> list[dict[str,
             "soft": _make_unsigned(limit.Soft),
             "hard": _make_unsigned(limit.Hard),
         }
-        for limit in (_lower(limit, facts) for limit in limits)
+        for limit in (_clamp_ulimit(limit, host_limits) for limit in limits)
     ]
 
 
-def _lower(limit: Ulimit, facts: HostLimits) -> Ulimit:
+def _clamp_ulimit(limit: Ulimit, host_limits: HostLimits) -> Ulimit:
     """Lower a limit to the daemon's own, which can't be raised without CAP_SYS_RESOURCE."""
-    own = facts.hard_limits.get(RLIMITS[limit.Name], -1)
-    if facts.can_raise_limits or own == -1:
+    daemon_limit = host_limits.hard_limits.get(RLIMITS[limit.Name], -1)
+    if host_limits.can_raise_limits or daemon_limit == -1:
         return limit
-    hard = own if limit.Hard == -1 else min(limit.Hard, own)
+    hard = daemon_limit if limit.Hard == -1 else min(limit.Hard, daemon_limit)
     return Ulimit(
         Name=limit.Name, Soft=hard if limit.Soft == -1 else min(limit.Soft, hard), Hard=hard
     )
@@ -245,16 +254,16 @@ def _make_unsigned(value: int) -> int:
     return value if value >= 0 else 2**64 - 1  # RLIM_INFINITY
 
 
-def choose_oom_score_adj(host: HostSettings, facts: HostLimits) -> int:
+def choose_oom_score_adj(host: HostSettings, host_limits: HostLimits) -> int:
     """Return the requested value, but without CAP_SYS_RESOURCE none below the daemon's own."""
-    if facts.can_raise_limits:
+    if host_limits.can_raise_limits:
         return host.OomScoreAdj
-    return max(host.OomScoreAdj, facts.oom_score_adj)
+    return max(host.OomScoreAdj, host_limits.oom_score_adj)
 
 
-def build_resources(host: Resources, facts: HostLimits) -> dict[str, Any]:
+def build_resources(host: Resources, host_limits: HostLimits) -> dict[str, Any]:
     """Return OCI's `linux.resources`, without devices and without unsupported limits."""
-    host, _ = discard(host, facts.unsupported)
+    host, _ = discard_unsupported(host, host_limits.unsupported)
     parts = {
         "memory": _drop_none(
             limit=host.Memory or None,
@@ -281,7 +290,7 @@ def _build_cpu(host: Resources) -> dict[str, Any]:
     quota, period = compute_cpu_quota(host)
     limited = quota > 0  # crun can't write -1, and a new group has no quota
     return _drop_none(
-        shares=min(max(2, host.CpuShares), _MOST_SHARES) if host.CpuShares else None,
+        shares=min(max(2, host.CpuShares), _MAX_CPU_SHARES) if host.CpuShares else None,
         quota=quota if limited else None,
         period=period if limited else host.CpuPeriod or None,
         cpus=host.CpusetCpus or None,

@@ -12,7 +12,7 @@ from typing import Any
 from sampan.linux.cgroups import CgroupLimits, render_v2_settings
 
 INFINITY = (1 << 64) - 1
-_NAMES = {  # org.freedesktop.systemd1(5)
+_NUMERIC_PROPERTIES = {  # org.freedesktop.systemd1(5)
     "memory.max": "MemoryMax",
     "memory.swap.max": "MemorySwapMax",
     "memory.low": "MemoryLow",
@@ -20,8 +20,8 @@ _NAMES = {  # org.freedesktop.systemd1(5)
     "pids.max": "TasksMax",
     "io.weight": "IOWeight",
 }
-_SETS = {"cpuset.cpus": "AllowedCPUs", "cpuset.mems": "AllowedMemoryNodes"}
-_SHARE_STEP_US = 10_000  # systemd counts CPU time in hundredths of a second
+_CPUSET_PROPERTIES = {"cpuset.cpus": "AllowedCPUs", "cpuset.mems": "AllowedMemoryNodes"}
+_QUOTA_STEP_US = 10_000  # systemd counts CPU time in hundredths of a second
 
 
 def list_properties(limits: CgroupLimits) -> dict[str, int | bytes]:
@@ -30,16 +30,16 @@ def list_properties(limits: CgroupLimits) -> dict[str, int | bytes]:
     for name, text in render_v2_settings(limits).items():
         if name == "cpu.max":
             quota, period = text.split()
-            properties["CPUQuotaPerSecUSec"] = _compute_share_us(quota, int(period))
+            properties["CPUQuotaPerSecUSec"] = _compute_quota_per_second_us(quota, int(period))
             properties["CPUQuotaPeriodUSec"] = int(period)
-        elif name in _SETS:
-            properties[_SETS[name]] = _encode_set(text)
+        elif name in _CPUSET_PROPERTIES:
+            properties[_CPUSET_PROPERTIES[name]] = _encode_cpuset(text)
         else:
-            properties[_NAMES[name]] = INFINITY if text == "max" else int(text)
+            properties[_NUMERIC_PROPERTIES[name]] = INFINITY if text == "max" else int(text)
     return properties
 
 
-def annotate(resources: Mapping[str, Any]) -> dict[str, str]:
+def build_scope_annotations(resources: Mapping[str, Any]) -> dict[str, str]:
     """Return annotations that make crun and runc pass the limits, except cpusets, to systemd."""
     memory = resources.get("memory", {})
     cpu = resources.get("cpu", {})
@@ -57,15 +57,15 @@ def annotate(resources: Mapping[str, Any]) -> dict[str, str]:
     return {f"org.systemd.property.{name}": f"uint64 {value!r}" for name, value in properties}
 
 
-def _compute_share_us(quota: str, period_us: int) -> int:
+def _compute_quota_per_second_us(quota: str, period_us: int) -> int:
     """Convert a quota to microseconds for each second, rounded up to systemd's steps."""
     if quota == "max":
         return INFINITY
-    share = int(quota) * 1_000_000 // period_us
-    return -(-share // _SHARE_STEP_US) * _SHARE_STEP_US
+    quota_us = int(quota) * 1_000_000 // period_us
+    return -(-quota_us // _QUOTA_STEP_US) * _QUOTA_STEP_US
 
 
-def _encode_set(text: str) -> bytes:
+def _encode_cpuset(text: str) -> bytes:
     """Encode a list like "0-2,5" as a bit mask, the lowest byte first."""
     bits = 0
     for part in text.split(","):

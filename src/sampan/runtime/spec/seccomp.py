@@ -1,7 +1,7 @@
 """Convert Docker seccomp profiles to OCI profiles, and compile them to BPF.
 
 A profile in Docker's format (the built-in one, or a file given by `--security-opt seccomp=`) has
-conditions on capabilities, architecture and kernel; OCI's has none. `resolve` is pure.
+conditions on capabilities, architecture and kernel; OCI's has none. `resolve_profile` is pure.
 `SeccompPrograms` compiles and caches resolved profiles, and passes them to crun, which would
 otherwise spend about 15 ms compiling; other runtimes compile for themselves.
 """
@@ -31,8 +31,8 @@ _ARCHITECTURES = {  # machine of uname: Docker's name, libseccomp's name
     "ppc64le": ("ppc64le", "SCMP_ARCH_PPC64LE"),
 }
 
-KEPT_PROFILES = 16  # clients may send a new one with each container
-_CARRIED_OVER = ("defaultErrnoRet", "flags", "listenerPath", "listenerMetadata")
+MAX_CACHED_PROFILES = 16  # clients may send a new one with each container
+_COPIED_FIELDS = ("defaultErrnoRet", "flags", "listenerPath", "listenerMetadata")
 
 log = logging.getLogger(__name__)
 
@@ -61,7 +61,7 @@ class _Rule(msgspec.Struct):
     excludes: _Condition | None = None
 
 
-class _Machine(msgspec.Struct):
+class _ArchMapEntry(msgspec.Struct):
     architecture: str
     subArchitectures: list[str] | None = None
 
@@ -72,7 +72,7 @@ class _Profile(msgspec.Struct):
     defaultAction: str
     defaultErrnoRet: int | None = None
     architectures: list[str] | None = None
-    archMap: list[_Machine] | None = None
+    archMap: list[_ArchMapEntry] | None = None
     syscalls: list[_Rule] | None = None
     flags: list[str] | None = None
 
@@ -90,23 +90,23 @@ def check_profile(text: str) -> None:
     except msgspec.MsgspecError as error:
         raise InvalidArgument(f"Decoding seccomp profile failed: {error}") from error
     if checked.architectures and checked.archMap:
-        raise _make_conflict("architectures", "archMap")
+        raise _make_conflict_error("architectures", "archMap")
     for rule in checked.syscalls or ():
         if rule.name and rule.names:
-            raise _make_conflict("name", "names")
+            raise _make_conflict_error("name", "names")
         if not rule.name and not rule.names:
             raise InvalidArgument("Decoding seccomp profile failed: a rule names no system call")
 
 
-def _make_conflict(first: str, other: str) -> InvalidArgument:
+def _make_conflict_error(first: str, second: str) -> InvalidArgument:
     """Build the error for a seccomp profile that has two mutually exclusive fields."""
     return InvalidArgument(
-        f"both '{first}' and '{other}' are specified in the seccomp profile, "
-        f"use either '{first}' or '{other}'"
+        f"both '{first}' and '{second}' are specified in the seccomp profile, "
+        f"use either '{first}' or '{second}'"
     )
 
 
-def resolve(
+def resolve_profile(
     profile: Mapping[str, Any],
     *,
     machine: str,
@@ -114,16 +114,16 @@ def resolve(
     kernel: tuple[int, int],
 ) -> dict[str, Any]:
     """Return the OCI `linux.seccomp` object for a container with `capabilities`."""
-    short, long = _ARCHITECTURES.get(machine, (machine, ""))
+    docker_arch, seccomp_arch = _ARCHITECTURES.get(machine, (machine, ""))
     resolved: dict[str, Any] = {"defaultAction": profile["defaultAction"]}
-    for key in _CARRIED_OVER:
+    for key in _COPIED_FIELDS:
         if profile.get(key) is not None:
             resolved[key] = profile[key]
-    resolved["architectures"] = _list_architectures(profile, long)
+    resolved["architectures"] = _list_architectures(profile, seccomp_arch)
     resolved["syscalls"] = [
         _strip_conditions(rule)
         for rule in profile.get("syscalls") or ()
-        if _is_applicable(rule, short, capabilities, kernel)
+        if _is_applicable(rule, docker_arch, capabilities, kernel)
     ]
     return resolved
 
@@ -144,18 +144,18 @@ def _is_applicable(
     kernel: tuple[int, int],
 ) -> bool:
     """Return whether the seccomp rule's `includes` and `excludes` let it apply here."""
-    wanted = rule.get("includes") or {}
-    unwanted = rule.get("excludes") or {}
-    if wanted.get("arches") and architecture not in wanted["arches"]:
+    includes = rule.get("includes") or {}
+    excludes = rule.get("excludes") or {}
+    if includes.get("arches") and architecture not in includes["arches"]:
         return False
-    if not all(name in capabilities for name in wanted.get("caps") or ()):
+    if not all(name in capabilities for name in includes.get("caps") or ()):
         return False
-    if wanted.get("minKernel") and kernel < _parse_kernel_version(wanted["minKernel"]):
+    if includes.get("minKernel") and kernel < _parse_kernel_version(includes["minKernel"]):
         return False
     return not (
-        architecture in (unwanted.get("arches") or ())
-        or any(name in capabilities for name in unwanted.get("caps") or ())
-        or (unwanted.get("minKernel") and kernel >= _parse_kernel_version(unwanted["minKernel"]))
+        architecture in (excludes.get("arches") or ())
+        or any(name in capabilities for name in excludes.get("caps") or ())
+        or (excludes.get("minKernel") and kernel >= _parse_kernel_version(excludes["minKernel"]))
     )
 
 
@@ -167,34 +167,34 @@ def _parse_kernel_version(text: str) -> tuple[int, int]:
 def _strip_conditions(rule: Mapping[str, Any]) -> dict[str, Any]:
     """Return the seccomp rule in OCI's form, without `includes` and `excludes`."""
     names = rule.get("names") or [rule["name"]]
-    plain: dict[str, Any] = {"names": list(names), "action": rule["action"]}
+    oci_rule: dict[str, Any] = {"names": list(names), "action": rule["action"]}
     if rule.get("args"):
-        plain["args"] = rule["args"]
+        oci_rule["args"] = rule["args"]
     if rule.get("errnoRet") is not None:
-        plain["errnoRet"] = rule["errnoRet"]
-    return plain
+        oci_rule["errnoRet"] = rule["errnoRet"]
+    return oci_rule
 
 
 class SeccompPrograms:
     """A cache of the latest compiled profiles."""
 
     def __init__(self) -> None:
-        self._program = lru_cache(KEPT_PROFILES)(_compile)
+        self._compile_cached = lru_cache(MAX_CACHED_PROFILES)(_compile)
 
-    def annotate(self, config: Path) -> None:
+    def annotate_config(self, config: Path) -> None:
         """Put the compiled profile into a bundle's config.json (for crun). Blocks; thread-safe."""
         spec = msgspec.json.decode(config.read_bytes())
         profile = spec.get("linux", {}).get("seccomp")
         annotations = spec.setdefault("annotations", {})
         if profile is None or CRUN_ANNOTATION in annotations:
             return
-        if compiled := self.annotations(profile):
+        if compiled := self.build_annotations(profile):
             annotations |= compiled
             write_atomic(config, msgspec.json.encode(spec), durable=False)
 
-    def annotations(self, profile: dict[str, Any]) -> Mapping[str, str]:
+    def build_annotations(self, profile: dict[str, Any]) -> Mapping[str, str]:
         """Return the annotation with the compiled profile for crun; none if compiling fails."""
-        program = self._program(msgspec.json.encode(profile))
+        program = self._compile_cached(msgspec.json.encode(profile))
         return {CRUN_ANNOTATION: program} if program else {}
 
 

@@ -5,7 +5,8 @@
     label=<anything>: no effect, as if SELinux were off
     systempaths=unconfined: the docker CLI sends empty lists of paths instead
 
-`check` validates requests. The other functions read stored, validated options, and never fail.
+`check_options` validates requests. The other functions read stored, validated options, and never
+fail.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -13,13 +14,13 @@ from collections.abc import Callable, Iterable, Mapping
 from sampan.errors import InvalidArgument
 from sampan.lib.go.gobool import BOOLEANS
 
-_SYSTEM_PATHS = "systempaths=unconfined"
-_SWITCHES = ("no-new-privileges", "writable-cgroups")
-_VALUES: Mapping[str, Callable[[str], bool]] = {
+_SYSTEM_PATHS_OPTION = "systempaths=unconfined"
+_BOOL_OPTIONS = ("no-new-privileges", "writable-cgroups")
+_VALUE_CHECKS: Mapping[str, Callable[[str], bool]] = {
     "seccomp": lambda _: True,
     "apparmor": lambda _: True,
     "label": lambda _: True,
-    **dict.fromkeys(_SWITCHES, lambda value: value in BOOLEANS),
+    **dict.fromkeys(_BOOL_OPTIONS, lambda value: value in BOOLEANS),
 }
 
 
@@ -33,32 +34,32 @@ class InvalidSecurityOption(InvalidArgument):
         super().__init__(f'invalid --security-opt {number}: "{text}"')
 
 
-def check(options: Iterable[str] | None) -> None:
+def check_options(options: Iterable[str] | None) -> None:
     """Raise InvalidSecurityOption for an option that would have no effect."""
     for text in options or ():
-        if text == _SYSTEM_PATHS:
+        if text == _SYSTEM_PATHS_OPTION:
             continue
-        name, separator, value = _split(text)
-        if not separator and name not in {*_SWITCHES, "disable"}:
+        name, separator, value = _split_option(text)
+        if not separator and name not in {*_BOOL_OPTIONS, "disable"}:
             raise InvalidSecurityOption(text, 1)
-        if separator and not _VALUES.get(name, lambda _: False)(value):
+        if separator and not _VALUE_CHECKS.get(name, lambda _: False)(value):
             raise InvalidSecurityOption(text, 2)
 
 
-def find(options: Iterable[str] | None, wanted: str) -> str | None:
+def find_value(options: Iterable[str] | None, option_name: str) -> str | None:
     """Return the last value of an option; None when it isn't given."""
     last_value = None
-    for name, separator, value in map(_split, options or ()):
-        if name == wanted:
+    for name, separator, value in map(_split_option, options or ()):
+        if name == option_name:
             last_value = value if separator else "true"
     return last_value
 
 
-def is_on(options: Iterable[str] | None, wanted: str, *, default: bool = False) -> bool:
+def is_enabled(options: Iterable[str] | None, option_name: str, *, default: bool = False) -> bool:
     """Return the boolean value of a security option, or `default` if it isn't set."""
-    return BOOLEANS.get(find(options, wanted) or "", default)
+    return BOOLEANS.get(find_value(options, option_name) or "", default)
 
 
-def _split(text: str) -> tuple[str, str, str]:
+def _split_option(text: str) -> tuple[str, str, str]:
     """Partition a security option at its first `=`, or else at its first `:`."""
     return text.partition("=" if "=" in text else ":")

@@ -20,16 +20,16 @@ from msgspec.structs import asdict, replace
 from sampan.linux import scopes
 from sampan.linux.idmap import IdMap, IdRange
 from sampan.runtime.spec import limits, security_options
-from sampan.runtime.spec.confinement import confine
+from sampan.runtime.spec.confinement import confine_to_user_namespace
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS, Device
 from sampan.runtime.spec.facts import HostLimits
-from sampan.runtime.spec.scope_properties import annotate
+from sampan.runtime.spec.scope_properties import build_scope_annotations
 from sampan.wire.containers import HostSettings, Ulimit
 
 OCI_VERSION = "1.0.2"  # accepted by both crun 1.8 and runc 1.1
-HOST = "host"
-PRIVATE = ""
-_PING_GROUPS = "net.ipv4.ping_group_range"
+HOST_NAMESPACE = "host"
+PRIVATE_NAMESPACE = ""
+_PING_GROUP_SYSCTL = "net.ipv4.ping_group_range"
 _SCOPE_ANNOTATIONS = {
     "run.oci.systemd.subgroup": "",  # crun(1): the container is in the scope itself, as with runc
     "org.systemd.property.CollectMode": "'inactive-or-failed'",  # also unload a failed scope
@@ -49,12 +49,12 @@ class SpecNamespaces(Struct, frozen=True, kw_only=True):
     `user` is never new.
     """
 
-    network: str = PRIVATE
-    pid: str = PRIVATE
-    ipc: str = PRIVATE
-    uts: str = PRIVATE
-    cgroup: str = HOST
-    user: str = HOST
+    network: str = PRIVATE_NAMESPACE
+    pid: str = PRIVATE_NAMESPACE
+    ipc: str = PRIVATE_NAMESPACE
+    uts: str = PRIVATE_NAMESPACE
+    cgroup: str = HOST_NAMESPACE
+    user: str = HOST_NAMESPACE
 
 
 class SpecInput(Struct, frozen=True, kw_only=True):
@@ -94,75 +94,77 @@ def load_defaults() -> Mapping[str, Any]:
     return defaults
 
 
-def build_spec(wanted: SpecInput) -> dict[str, Any]:
+def build_spec(inputs: SpecInput) -> dict[str, Any]:
     """Return the whole config.json.
 
     Raises InvalidArgument for an unknown capability, or an ID outside the engine's user namespace.
     """
-    if wanted.namespaces.pid != PRIVATE:  # it would not be the first process
-        wanted = replace(wanted, init_path="")
+    if inputs.namespaces.pid != PRIVATE_NAMESPACE:  # it would not be the first process
+        inputs = replace(inputs, init_path="")
     spec: dict[str, Any] = {
         "ociVersion": OCI_VERSION,
-        "process": build_process(wanted),
-        "root": {"path": wanted.rootfs, "readonly": wanted.host.ReadonlyRootfs},
-        "mounts": _build_mounts(wanted),
-        "linux": _build_linux(wanted),
+        "process": build_process(inputs),
+        "root": {"path": inputs.rootfs, "readonly": inputs.host.ReadonlyRootfs},
+        "mounts": _build_mounts(inputs),
+        "linux": _build_linux(inputs),
     }
-    if wanted.hostname and wanted.namespaces.uts == PRIVATE:
-        spec["hostname"] = wanted.hostname
-    annotations = {**(wanted.host.Annotations or {}), **wanted.annotations}
-    if scopes.is_scope(wanted.cgroup_path):
-        annotations |= {**_SCOPE_ANNOTATIONS, **annotate(spec["linux"]["resources"])}
+    if inputs.hostname and inputs.namespaces.uts == PRIVATE_NAMESPACE:
+        spec["hostname"] = inputs.hostname
+    annotations = {**(inputs.host.Annotations or {}), **inputs.annotations}
+    if scopes.is_scope(inputs.cgroup_path):
+        annotations |= {**_SCOPE_ANNOTATIONS, **build_scope_annotations(spec["linux"]["resources"])}
     if annotations:
         spec["annotations"] = annotations
-    if wanted.facts.privileges.ids:
-        confine(spec, wanted.facts.privileges, wanted.devices)
+    if inputs.facts.privileges.ids:
+        confine_to_user_namespace(spec, inputs.facts.privileges, inputs.devices)
     return spec
 
 
-def build_process(wanted: SpecInput) -> dict[str, Any]:
+def build_process(inputs: SpecInput) -> dict[str, Any]:
     """Return the spec's `process` member; an exec starts from a copy of it."""
-    args = list(wanted.args)
-    if wanted.init_path:
+    args = list(inputs.args)
+    if inputs.init_path:
         args = [*load_defaults()["init_argv_prefix"], *args]
     process: dict[str, Any] = {
-        "terminal": wanted.terminal,
+        "terminal": inputs.terminal,
         "user": {
-            "uid": wanted.uid,
-            "gid": wanted.gid,
-            "additionalGids": list(wanted.additional_gids),
-            "umask": wanted.umask if wanted.host.Umask is None else wanted.host.Umask,
+            "uid": inputs.uid,
+            "gid": inputs.gid,
+            "additionalGids": list(inputs.additional_gids),
+            "umask": inputs.umask if inputs.host.Umask is None else inputs.host.Umask,
         },
         "args": args,
-        "env": list(wanted.env),
-        "cwd": wanted.cwd or "/",
-        "capabilities": build_capability_sets(list_capabilities(wanted.host, wanted.facts)),
-        "noNewPrivileges": security_options.is_on(wanted.host.SecurityOpt, "no-new-privileges"),
-        "oomScoreAdj": limits.choose_oom_score_adj(wanted.host, wanted.facts),
+        "env": list(inputs.env),
+        "cwd": inputs.cwd or "/",
+        "capabilities": build_capability_sets(list_capabilities(inputs.host, inputs.facts)),
+        "noNewPrivileges": security_options.is_enabled(
+            inputs.host.SecurityOpt, "no-new-privileges"
+        ),
+        "oomScoreAdj": limits.choose_oom_score_adj(inputs.host, inputs.facts),
     }
-    if wanted.apparmor:
-        process["apparmorProfile"] = wanted.apparmor
-    process["rlimits"] = limits.build_rlimits(_merge_ulimits(wanted), wanted.facts)
-    if wanted.terminal and all(wanted.console_size):
-        rows, columns = wanted.console_size
+    if inputs.apparmor:
+        process["apparmorProfile"] = inputs.apparmor
+    process["rlimits"] = limits.build_rlimits(_merge_ulimits(inputs), inputs.facts)
+    if inputs.terminal and all(inputs.console_size):
+        rows, columns = inputs.console_size
         process["consoleSize"] = {"height": rows, "width": columns}
     return process
 
 
-def _merge_ulimits(wanted: SpecInput) -> Iterable[Ulimit]:
+def _merge_ulimits(inputs: SpecInput) -> Iterable[Ulimit]:
     """Merge built-in, daemon and container ulimits; later ones take precedence.
 
     Open files are always limited: under the daemon's high limit, programs that close every possible
     descriptor take minutes.
     """
-    built_in = limits.list_default_ulimits(load_defaults(), wanted.facts)
-    given = (*built_in, *wanted.default_ulimits, *(wanted.host.Ulimits or ()))
-    return {limit.Name: limit for limit in given}.values()
+    built_in = limits.list_default_ulimits(load_defaults(), inputs.facts)
+    ulimits = (*built_in, *inputs.default_ulimits, *(inputs.host.Ulimits or ()))
+    return {limit.Name: limit for limit in ulimits}.values()
 
 
-def list_capabilities(host: HostSettings, facts: HostLimits) -> list[str]:
+def list_capabilities(host: HostSettings, host_limits: HostLimits) -> list[str]:
     """Return the capabilities that a container with these settings gets."""
-    return limits.choose_capabilities(host, facts, load_defaults()["capabilities"])
+    return limits.choose_capabilities(host, host_limits, load_defaults()["capabilities"])
 
 
 def build_capability_sets(names: list[str]) -> dict[str, list[str]]:
@@ -175,34 +177,36 @@ def build_capability_sets(names: list[str]) -> dict[str, list[str]]:
     }
 
 
-def _build_mounts(wanted: SpecInput) -> list[dict[str, Any]]:
-    taken = {mount.destination.rstrip("/") or "/" for mount in wanted.mounts}
+def _build_mounts(inputs: SpecInput) -> list[dict[str, Any]]:
+    destinations = {mount.destination.rstrip("/") or "/" for mount in inputs.mounts}
     mounts = []
     for mount in load_defaults()["mounts"]:
-        place = mount["destination"]
-        if place in taken or ("/dev" in taken and place.startswith("/dev/")):
+        destination = mount["destination"]
+        if destination in destinations or (
+            "/dev" in destinations and destination.startswith("/dev/")
+        ):
             continue
-        if place == "/dev/mqueue" and wanted.ids and wanted.namespaces.ipc == HOST:
+        if destination == "/dev/mqueue" and inputs.ids and inputs.namespaces.ipc == HOST_NAMESPACE:
             continue  # it belongs to the host; message queues work without the mount
-        if place == "/dev/shm":  # noqa: S108 - a mount point inside the container
-            if wanted.shm_path != "none":
-                mounts.append(_build_shm(wanted, mount))
+        if destination == "/dev/shm":  # noqa: S108 - a mount point inside the container
+            if inputs.shm_path != "none":
+                mounts.append(_build_shm(inputs, mount))
             continue
-        mounts.append(_adjust_default(wanted, mount))
-    if wanted.init_path:
+        mounts.append(_adjust_default_mount(inputs, mount))
+    if inputs.init_path:
         options = ("bind", "ro", "rprivate")
         target = load_defaults()["init_path"]
-        mounts.append(_render_mount(SpecMount("bind", wanted.init_path, target, options)))
-    return [*mounts, *map(_render_mount, wanted.mounts)]
+        mounts.append(_render_mount(SpecMount("bind", inputs.init_path, target, options)))
+    return [*mounts, *map(_render_mount, inputs.mounts)]
 
 
-def _adjust_default(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
+def _adjust_default_mount(inputs: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
     """Return a default mount, writable if it is below /sys and the container may write there."""
-    host = wanted.host
+    host = inputs.host
     options = list(mount["options"])
     writable = host.Privileged
     if mount["type"] == "cgroup":
-        writable = security_options.is_on(
+        writable = security_options.is_enabled(
             host.SecurityOpt, "writable-cgroups", default=host.Privileged
         )
     if writable and mount["destination"].startswith("/sys"):
@@ -210,11 +214,11 @@ def _adjust_default(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, An
     return {**mount, "options": options}
 
 
-def _build_shm(wanted: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
-    place = mount["destination"]
-    if wanted.shm_path:
-        return _render_mount(SpecMount("bind", wanted.shm_path, place, ("rbind", "rprivate")))
-    size = wanted.host.ShmSize or load_defaults()["shm_size_bytes"]
+def _build_shm(inputs: SpecInput, mount: Mapping[str, Any]) -> dict[str, Any]:
+    destination = mount["destination"]
+    if inputs.shm_path:
+        return _render_mount(SpecMount("bind", inputs.shm_path, destination, ("rbind", "rprivate")))
+    size = inputs.host.ShmSize or load_defaults()["shm_size_bytes"]
     options = [option for option in mount["options"] if not option.startswith("size=")]
     return {**mount, "options": [*options, f"size={size}"]}
 
@@ -223,25 +227,25 @@ def _render_mount(mount: SpecMount) -> dict[str, Any]:
     return asdict(mount) | {"options": list(mount.options)}
 
 
-def _build_linux(wanted: SpecInput) -> dict[str, Any]:
-    host = wanted.host
-    masked = [*load_defaults()["masked_paths"], *wanted.facts.thermal_paths]
+def _build_linux(inputs: SpecInput) -> dict[str, Any]:
+    host = inputs.host
+    masked = [*load_defaults()["masked_paths"], *inputs.facts.thermal_paths]
     linux: dict[str, Any] = {
-        "cgroupsPath": scopes.format_cgroups_path(wanted.cgroup_path),
-        "namespaces": _build_namespaces(wanted.namespaces),
-        "resources": _build_resources(wanted),
-        "devices": [_render_device(device) for device in wanted.devices],
+        "cgroupsPath": scopes.format_cgroups_path(inputs.cgroup_path),
+        "namespaces": _build_namespaces(inputs.namespaces),
+        "resources": _build_resources(inputs),
+        "devices": [_render_device(device) for device in inputs.devices],
         "maskedPaths": _choose_paths(host, host.MaskedPaths, masked),
         "readonlyPaths": _choose_paths(host, host.ReadonlyPaths, load_defaults()["readonly_paths"]),
     }
-    if wanted.ids:
-        linux["uidMappings"] = _render_id_ranges(wanted.ids.uids)
-        linux["gidMappings"] = _render_id_ranges(wanted.ids.gids)
-    if sysctls := _build_sysctls(wanted):
+    if inputs.ids:
+        linux["uidMappings"] = _render_id_ranges(inputs.ids.uids)
+        linux["gidMappings"] = _render_id_ranges(inputs.ids.gids)
+    if sysctls := _build_sysctls(inputs):
         linux["sysctl"] = sysctls
-    if wanted.seccomp is not None:
-        linux["seccomp"] = wanted.seccomp
-    if propagation := _choose_propagation(wanted.mounts):
+    if inputs.seccomp is not None:
+        linux["seccomp"] = inputs.seccomp
+    if propagation := _choose_propagation(inputs.mounts):
         linux["rootfsPropagation"] = propagation
     return linux
 
@@ -255,28 +259,28 @@ def _render_id_ranges(ranges: Iterable[IdRange]) -> list[dict[str, int]]:
 def _build_namespaces(namespaces: SpecNamespaces) -> list[dict[str, str]]:
     entries = [{"type": "mount"}]
     for kind in ("user", "network", "uts", "pid", "ipc", "cgroup"):
-        place = getattr(namespaces, kind)
-        if place == HOST:
+        path = getattr(namespaces, kind)
+        if path == HOST_NAMESPACE:
             continue
-        entries.append({"type": kind, "path": place} if place else {"type": kind})
+        entries.append({"type": kind, "path": path} if path else {"type": kind})
     return entries
 
 
-def _build_resources(wanted: SpecInput) -> dict[str, Any]:
-    resources = limits.build_resources(wanted.host, wanted.facts)
+def _build_resources(inputs: SpecInput) -> dict[str, Any]:
+    resources = limits.build_resources(inputs.host, inputs.facts)
     devices = {
         name: limits
-        for name, limits in wanted.block_io.items()
-        if BLOCK_IO_FIELDS[name] not in wanted.facts.unsupported
+        for name, limits in inputs.block_io.items()
+        if BLOCK_IO_FIELDS[name] not in inputs.facts.unsupported
     }
     if devices:
         resources["blockIO"] = {**resources.get("blockIO", {}), **devices}
-    resources["devices"] = _build_device_rules(wanted)
+    resources["devices"] = _build_device_rules(inputs)
     return resources
 
 
-def _build_device_rules(wanted: SpecInput) -> list[dict[str, Any]]:
-    if wanted.host.Privileged:
+def _build_device_rules(inputs: SpecInput) -> list[dict[str, Any]]:
+    if inputs.host.Privileged:
         return [{"allow": True, "access": "rwm"}]
     rules = [dict(rule) for rule in load_defaults()["device_cgroup"]]
     rules += [
@@ -287,9 +291,9 @@ def _build_device_rules(wanted: SpecInput) -> list[dict[str, Any]]:
             "minor": device.minor,
             "access": device.access,
         }
-        for device in wanted.devices
+        for device in inputs.devices
     ]
-    return [*rules, *map(_parse_device_rule, wanted.host.DeviceCgroupRules or ())]
+    return [*rules, *map(_parse_device_rule, inputs.host.DeviceCgroupRules or ())]
 
 
 def _parse_device_rule(text: str) -> dict[str, Any]:
@@ -315,26 +319,26 @@ def _render_device(device: Device) -> dict[str, Any]:
     }
 
 
-def _choose_paths(host: HostSettings, own: list[str] | None, default: list[str]) -> list[str]:
+def _choose_paths(host: HostSettings, explicit: list[str] | None, default: list[str]) -> list[str]:
     """Return the masked or read-only paths: none if privileged, else `explicit` or default."""
-    return [] if host.Privileged else list(default if own is None else own)
+    return [] if host.Privileged else list(default if explicit is None else explicit)
 
 
 def build_default_sysctls(ids: IdMap | None) -> dict[str, str]:
     """Return the sysctls of a new network namespace, with ping limited to mapped groups."""
     sysctls = dict(load_defaults()["sysctls"])
     if ids:
-        sysctls[_PING_GROUPS] = f"0 {ids.last_gid}"  # higher GIDs are unmapped
+        sysctls[_PING_GROUP_SYSCTL] = f"0 {ids.last_gid}"  # higher GIDs are unmapped
     return sysctls
 
 
-def _build_sysctls(wanted: SpecInput) -> dict[str, str]:
+def _build_sysctls(inputs: SpecInput) -> dict[str, str]:
     # in a user namespace the engine writes the defaults itself: see NetworkSettings.sysctls
-    has_defaults = wanted.namespaces.network != HOST and not wanted.facts.privileges.ids
-    sysctls = build_default_sysctls(wanted.ids) if has_defaults else {}
-    if wanted.domainname and wanted.namespaces.uts == PRIVATE:
-        sysctls["kernel.domainname"] = wanted.domainname
-    sysctls.update(wanted.host.Sysctls or {})
+    has_defaults = inputs.namespaces.network != HOST_NAMESPACE and not inputs.facts.privileges.ids
+    sysctls = build_default_sysctls(inputs.ids) if has_defaults else {}
+    if inputs.domainname and inputs.namespaces.uts == PRIVATE_NAMESPACE:
+        sysctls["kernel.domainname"] = inputs.domainname
+    sysctls.update(inputs.host.Sysctls or {})
     return sysctls
 
 

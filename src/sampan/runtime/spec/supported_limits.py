@@ -38,36 +38,38 @@ _V1_FILES: Mapping[str, str] = {  # field of Resources: a setting that it needs
     "BlkioDeviceReadIOps": "blkio.throttle.read_iops_device",
     "BlkioDeviceWriteIOps": "blkio.throttle.write_iops_device",
 }
-_NEVER_ON_V2 = ("MemorySwappiness", "OomKillDisable", "CpuRealtimePeriod", "CpuRealtimeRuntime")
-_OR_CGROUP = "or the cgroup is not mounted."
-_REALTIME = "Your kernel does not support CPU real-time scheduler. Real-time limits discarded."
-_CFS = "Your kernel does not support CPU CFS scheduler. CPU period/quota discarded."
-_CPUSET = f"Your kernel does not support cpuset {_OR_CGROUP} Cpuset discarded."
+_V1_ONLY_FIELDS = ("MemorySwappiness", "OomKillDisable", "CpuRealtimePeriod", "CpuRealtimeRuntime")
+_OR_CGROUP_SUFFIX = "or the cgroup is not mounted."
+_REALTIME_WARNING = (
+    "Your kernel does not support CPU real-time scheduler. Real-time limits discarded."
+)
+_CFS_WARNING = "Your kernel does not support CPU CFS scheduler. CPU period/quota discarded."
+_CPUSET_WARNING = f"Your kernel does not support cpuset {_OR_CGROUP_SUFFIX} Cpuset discarded."
 _WARNINGS: Mapping[str, str] = {
-    "Memory": f"Your kernel does not support memory limit capabilities {_OR_CGROUP} Limitation "
+    "Memory": f"Your kernel does not support memory limit capabilities {_OR_CGROUP_SUFFIX} Limitation "
     "discarded.",
-    "MemorySwap": f"Your kernel does not support swap limit capabilities {_OR_CGROUP} Memory "
+    "MemorySwap": f"Your kernel does not support swap limit capabilities {_OR_CGROUP_SUFFIX} Memory "
     "limited without swap.",
     "MemoryReservation": f"Your kernel does not support memory soft limit capabilities "
-    f"{_OR_CGROUP} Limitation discarded.",
-    "MemorySwappiness": f"Your kernel does not support memory swappiness capabilities {_OR_CGROUP} "
+    f"{_OR_CGROUP_SUFFIX} Limitation discarded.",
+    "MemorySwappiness": f"Your kernel does not support memory swappiness capabilities {_OR_CGROUP_SUFFIX} "
     "Memory swappiness discarded.",
     "OomKillDisable": "Your kernel does not support OomKillDisable. OomKillDisable discarded.",
-    "CpuShares": f"Your kernel does not support CPU shares {_OR_CGROUP} Shares discarded.",
-    "CpuPeriod": _CFS,
-    "CpuQuota": _CFS,
-    "CpuRealtimePeriod": _REALTIME,
-    "CpuRealtimeRuntime": _REALTIME,
-    "CpusetCpus": _CPUSET,
-    "CpusetMems": _CPUSET,
-    "PidsLimit": f"Your kernel does not support PIDs limit capabilities {_OR_CGROUP} PIDs limit "
+    "CpuShares": f"Your kernel does not support CPU shares {_OR_CGROUP_SUFFIX} Shares discarded.",
+    "CpuPeriod": _CFS_WARNING,
+    "CpuQuota": _CFS_WARNING,
+    "CpuRealtimePeriod": _REALTIME_WARNING,
+    "CpuRealtimeRuntime": _REALTIME_WARNING,
+    "CpusetCpus": _CPUSET_WARNING,
+    "CpusetMems": _CPUSET_WARNING,
+    "PidsLimit": f"Your kernel does not support PIDs limit capabilities {_OR_CGROUP_SUFFIX} PIDs limit "
     "discarded.",
-    "BlkioWeight": f"Your kernel does not support Block I/O weight {_OR_CGROUP} Weight discarded.",
-    "BlkioWeightDevice": f"Your kernel does not support Block I/O weight_device {_OR_CGROUP} "
+    "BlkioWeight": f"Your kernel does not support Block I/O weight {_OR_CGROUP_SUFFIX} Weight discarded.",
+    "BlkioWeightDevice": f"Your kernel does not support Block I/O weight_device {_OR_CGROUP_SUFFIX} "
     "Weight-device discarded.",
     **{
         f"BlkioDevice{name}": f"Your kernel does not support {unit} Block {what} limit "
-        f"{_OR_CGROUP} Block I/O {unit} {way} limit discarded."
+        f"{_OR_CGROUP_SUFFIX} Block I/O {unit} {way} limit discarded."
         for name, unit, what, way in (
             ("ReadBps", "BPS", "I/O read", "read"),
             ("WriteBps", "BPS", "I/O write", "write"),
@@ -76,7 +78,7 @@ _WARNINGS: Mapping[str, str] = {
         )
     },
 }
-_FEATURES: Mapping[str, str] = {  # as `docker info` names them
+_FEATURE_NAMES: Mapping[str, str] = {  # as `docker info` names them
     "Memory": "memory limit",
     "MemorySwap": "swap limit",
     "CpuQuota": "cpu cfs quota",
@@ -88,45 +90,52 @@ _FEATURES: Mapping[str, str] = {  # as `docker info` names them
 }
 
 
-def list_lacks(unsupported: Collection[str]) -> list[str]:
+def list_info_warnings(unsupported: Collection[str]) -> list[str]:
     """Return dockerd's `info` warnings for the unsupported limits."""
     return [
-        f"WARNING: No {text} support" for name, text in _FEATURES.items() if name in unsupported
+        f"WARNING: No {text} support"
+        for name, text in _FEATURE_NAMES.items()
+        if name in unsupported
     ]
 
 
-def discard(wanted: R, unsupported: Collection[str]) -> tuple[R, list[str]]:
+def discard_unsupported(resources: R, unsupported: Collection[str]) -> tuple[R, list[str]]:
     """Return the limits without the unsupported ones, and dockerd's warnings for those. Pure."""
-    neutral = Resources()
-    gone = [name for name in _V1_FILES if name in unsupported and getattr(wanted, name)]
-    if not gone:
-        return wanted, []
-    told = [name for name in gone if getattr(wanted, name) != -1]  # -1 asks for no limit
-    if "Memory" in gone and "MemorySwap" in told:
-        told.remove("MemorySwap")
-    left = msgspec.structs.replace(wanted, **{name: getattr(neutral, name) for name in gone})
-    return left, list(dict.fromkeys(_WARNINGS[name] for name in told))
+    defaults = Resources()
+    discarded = [name for name in _V1_FILES if name in unsupported and getattr(resources, name)]
+    if not discarded:
+        return resources, []
+    # -1 asks for no limit.
+    reported = [name for name in discarded if getattr(resources, name) != -1]
+    if "Memory" in discarded and "MemorySwap" in reported:
+        reported.remove("MemorySwap")
+    remaining = msgspec.structs.replace(
+        resources, **{name: getattr(defaults, name) for name in discarded}
+    )
+    return remaining, list(dict.fromkeys(_WARNINGS[name] for name in reported))
 
 
-def find_unsupported(layout: CgroupLayout, blocks: Path = Path("/sys/block")) -> frozenset[str]:
+def find_unsupported(
+    layout: CgroupLayout, sys_block_dir: Path = Path("/sys/block")
+) -> frozenset[str]:
     """Return the fields of Resources that can't have an effect on this host."""
     if layout.version is CgroupVersion.V2:
-        return _find_unsupported_on_v2(layout, blocks)
-    return frozenset(name for name, file in _V1_FILES.items() if not _has_v1(layout, file))
+        return _find_unsupported_on_v2(layout, sys_block_dir)
+    return frozenset(name for name, file in _V1_FILES.items() if not _has_v1_setting(layout, file))
 
 
-def _has_v1(layout: CgroupLayout, file: str) -> bool:
+def _has_v1_setting(layout: CgroupLayout, file: str) -> bool:
     """Return whether version 1 has the setting; a name without a dot means a whole controller."""
     controller, dot, _ = file.partition(".")
-    folder = layout.find_directory("/", controller)
-    return folder is not None and (not dot or (folder / file).exists())
+    directory = layout.find_directory("/", controller)
+    return directory is not None and (not dot or (directory / file).exists())
 
 
-def _find_unsupported_on_v2(layout: CgroupLayout, blocks: Path) -> frozenset[str]:
+def _find_unsupported_on_v2(layout: CgroupLayout, sys_block_dir: Path) -> frozenset[str]:
     """Return the fields unsupported on cgroup v2; I/O weights need bfq or the cost model."""
-    unsupported = {name for name, file in _V1_FILES.items() if not _has_v2(layout, file)}
-    unsupported.update(_NEVER_ON_V2)
-    if not any("bfq" in path.read_text() for path in blocks.glob("*/queue/scheduler")):
+    unsupported = {name for name, file in _V1_FILES.items() if not _has_v2_controller(layout, file)}
+    unsupported.update(_V1_ONLY_FIELDS)
+    if not any("bfq" in path.read_text() for path in sys_block_dir.glob("*/queue/scheduler")):
         unsupported.add("BlkioWeightDevice")
         root = layout.find_directory("/", "io")
         if root is None or not (root / "io.cost.qos").exists():
@@ -134,7 +143,7 @@ def _find_unsupported_on_v2(layout: CgroupLayout, blocks: Path) -> frozenset[str
     return frozenset(unsupported)
 
 
-def _has_v2(layout: CgroupLayout, file: str) -> bool:
+def _has_v2_controller(layout: CgroupLayout, file: str) -> bool:
     """Return whether cgroup v2 has the controller that the v1 setting `file` belongs to."""
     controller = file.partition(".")[0]
     return layout.has_controller("io" if controller == "blkio" else controller)

@@ -13,7 +13,7 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 from sampan.linux.beneath import open_regular_beneath
 
-_MAX_BYTES = 1 << 20
+_MAX_FILE_BYTES = 1 << 20
 _MAX_ID = 2**31 - 1
 _MAX_DIGITS = 20
 
@@ -53,26 +53,26 @@ def resolve_user(
     """
     passwd = read_rows(rootfs, "etc/passwd", columns=7)
     groups = read_rows(rootfs, "etc/group", columns=4)
-    wanted_user, _, wanted_group = text.partition(":")
-    wanted_uid = _parse_id(wanted_user or "0")
-    if wanted_uid is None:
-        entry = _find_by_name(passwd, wanted_user)
+    user_part, _, group_part = text.partition(":")
+    numeric_uid = _parse_id(user_part or "0")
+    if numeric_uid is None:
+        entry = _find_by_name(passwd, user_part)
     else:
-        entry = next((row for row in passwd if int(row[2]) == wanted_uid), None)
+        entry = next((row for row in passwd if int(row[2]) == numeric_uid), None)
     if entry is not None:
         uid = int(entry[2])
         gid = int(entry[3])
         name = entry[0]
         home = entry[5] or "/"
-    elif wanted_uid is not None:
-        uid = wanted_uid
+    elif numeric_uid is not None:
+        uid = numeric_uid
         gid = 0
         name = ""
         home = "/"
     else:
-        raise UnknownUser(wanted_user)
-    if wanted_group:
-        gid = _resolve_group(groups, wanted_group)
+        raise UnknownUser(user_part)
+    if group_part:
+        gid = _resolve_group(groups, group_part)
         additional = []
     else:
         additional = [int(row[2]) for row in groups if name and name in row[3].split(",")]
@@ -97,30 +97,30 @@ def _find_by_name(rows: list[list[str]], name: str) -> list[str] | None:
     return next((row for row in rows if row[0] == name), None)
 
 
-def _resolve_group(groups: list[list[str]], wanted: str) -> int:
+def _resolve_group(groups: list[list[str]], group: str) -> int:
     """Return the gid for a group's name or number, given the rows of /etc/group."""
-    gid = _parse_id(wanted)
+    gid = _parse_id(group)
     if gid is not None:
         return gid
-    row = _find_by_name(groups, wanted)
+    row = _find_by_name(groups, group)
     if row is None:
-        raise UnknownGroup(wanted)
+        raise UnknownGroup(group)
     return int(row[2])
 
 
 def read_rows(
-    rootfs: Path, path: str, *, columns: int, most_bytes: int = _MAX_BYTES
+    rootfs: Path, path: str, *, columns: int, max_bytes: int = _MAX_FILE_BYTES
 ) -> list[list[str]]:
     """Return the well-formed rows of `etc/passwd` or `etc/group`; none if the file is missing."""
     try:
-        descriptor = open_regular_beneath(rootfs, path)
+        fd = open_regular_beneath(rootfs, path)
     except OSError:
         return []
-    with os.fdopen(descriptor, "rb") as source:
-        text = source.read(most_bytes).decode(errors="replace")
-    numbers = slice(2, 4 if path == "etc/passwd" else 3)
+    with os.fdopen(fd, "rb") as source:
+        text = source.read(max_bytes).decode(errors="replace")
+    id_columns = slice(2, 4 if path == "etc/passwd" else 3)
     rows = (line.strip().split(":") for line in text.splitlines() if not line.startswith("#"))
-    return [row for row in rows if len(row) >= columns and all(map(_is_id, row[numbers]))]
+    return [row for row in rows if len(row) >= columns and all(map(_is_id, row[id_columns]))]
 
 
 def _is_id(text: str) -> bool:

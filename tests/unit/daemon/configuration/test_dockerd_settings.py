@@ -147,6 +147,6 @@ def test_rules_for_the_build_cache(configured):
 
 
 def test_labels_are_refused_where_selinux_is_on(tmp_path, monkeypatch, capsys):
-    monkeypatch.setattr(main, "SELINUX", tmp_path)
+    monkeypatch.setattr(main, "SELINUX_ENFORCE_FILE", tmp_path)
     assert main.entry(["--validate", "--selinux-enabled"]) == 1
     assert "SELinux labels aren't set" in capsys.readouterr().err

@@ -6,7 +6,7 @@ import pytest
 
 from sampan.errors import Internal, Unsupported
 from sampan.runtime.additions import SpecAdditions
-from sampan.runtime.cdi.files import read_catalogue
+from sampan.runtime.cdi.files import read_catalog
 from sampan.runtime.runtimes import OciRuntime, Runtimes
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.spec_builder import SpecInput, build_spec
@@ -36,7 +36,7 @@ def edit(tmp_path):
         spec = build_spec(SpecInput(host=host, facts=HostLimits(), uid=5, gid=6, **wanted))
         spec["linux"] |= linux or {}
         runtimes = Runtimes({"own": OciRuntime("own", str(runtime))}, default="own")
-        additions = SpecAdditions(runtimes=runtimes, cdi_folders=(str(tmp_path),), **settings)
+        additions = SpecAdditions(runtimes=runtimes, cdi_directories=(str(tmp_path),), **settings)
         additions.apply(spec, host, taken)
         return spec
 
@@ -71,7 +71,7 @@ def test_a_bad_file_is_reported_and_the_others_count(tmp_path, edits, more, faul
     write(path, {"a": edits})
     path.write_text(json.dumps(json.loads(path.read_text()) | more))
     write(tmp_path / "good.json", kind="w.com/c")
-    catalogue = read_catalogue([str(tmp_path)])
+    catalogue = read_catalog([str(tmp_path)])
     assert list(catalogue.devices) == ["w.com/c=a"]
     assert catalogue.faults[0].startswith(f"{path}: ")
     assert fault in catalogue.faults[0]
@@ -81,7 +81,7 @@ def test_a_bad_file_is_reported_and_the_others_count(tmp_path, edits, more, faul
 @pytest.mark.parametrize("name", ["a.json", "a.yaml"])
 def test_a_file_that_is_no_specification_is_reported(tmp_path, name, text):
     (tmp_path / name).write_text(text)
-    assert len(read_catalogue([str(tmp_path)]).faults) == 1
+    assert len(read_catalog([str(tmp_path)]).faults) == 1
 
 
 def test_the_later_folder_wins_and_a_device_in_two_files_of_a_folder_is_gone(tmp_path):
@@ -89,7 +89,7 @@ def test_the_later_folder_wins_and_a_device_in_two_files_of_a_folder_is_gone(tmp
     write(tmp_path / "weak/2.yaml", {"b": ENV})
     write(tmp_path / "weak/3.yml", {"c": ENV})
     write(tmp_path / "strong/1.json", {"a": {"env": ["A=2"]}, "b": ENV})
-    catalogue = read_catalogue([str(tmp_path / name) for name in ("weak", "missing", "strong")])
+    catalogue = read_catalog([str(tmp_path / name) for name in ("weak", "missing", "strong")])
     assert list(catalogue.devices) == ["v.com/c=a"]
     assert catalogue.devices["v.com/c=a"][1].container_edits.env == ["A=2"]
     assert "v.com/c=b is defined in both" in catalogue.faults[0]

@@ -122,7 +122,7 @@ def test_rotated_files_are_compressed(path):
     log = LogFile(str(path), max_size_bytes=1000, max_files=3, compress=True)
     for line in numbers(100):
         log.write("stdout", line)
-        log._rotation.settle()
+        log._rotator.settle()
     log.close()
     assert names(path) == ["x.log", "x.log.1.gz", "x.log.2.gz"]
     retained = read_numbers(path)

@@ -14,14 +14,14 @@ def events(tmp_path):
 def test_a_kill_is_told_once_though_its_group_is_just_going_away(events):
     told = []
     watch = OomWatch(Loop(), str(events), lambda: told.append(1))
-    watch.begin()
+    watch.start()
     watch.check()
     assert told == []
     events.write_text("max 9\noom 1\noom_kill 1\n")
     events.unlink()
     watch.check()
     watch.check()
-    watch.end()
+    watch.stop()
     assert told == [1]
 
 
@@ -36,8 +36,8 @@ def test_kills_are_counted_as_long_as_the_group_is_there(events):
 @pytest.mark.parametrize(("counts", "is_at_limit"), [("oom 1", True), ("oom 0", False)])
 def test_a_kill_for_the_machines_sake_is_not_blamed_on_the_limit(events, counts, is_at_limit):
     watch = OomWatch(Loop(), str(events), lambda: None)
-    watch.begin()
+    watch.start()
     events.write_text(f"max 0\n{counts}\noom_kill 1\n")
     watch.check()
-    watch.end()
-    assert (watch.told_ns > 0, watch.is_at_limit) == (True, is_at_limit)
+    watch.stop()
+    assert (watch.last_oom_ns > 0, watch.is_at_limit) == (True, is_at_limit)

@@ -2,7 +2,7 @@ import os
 
 import pytest
 
-from sampan.runtime.monitor.quick import QuickRuntime
+from sampan.runtime.monitor.quick import CrunFastPath
 
 
 @pytest.fixture
@@ -16,7 +16,7 @@ def state(tmp_path):
 @pytest.fixture
 def quick(tmp_path, state):
     argv = ["/usr/bin/crun", "--root", str(state.parent)]
-    return QuickRuntime(argv, "/sampan/one", str(tmp_path / "cgroup"))
+    return CrunFastPath(argv, "/sampan/one", str(tmp_path / "cgroup"))
 
 
 def groups(tmp_path, *hierarchies):
@@ -77,7 +77,7 @@ def test_a_scope_is_left_to_systemd_unless_it_has_processes(tmp_path, state, pop
         events.parent.mkdir(parents=True)
         events.write_text(f"populated {populated}\nfrozen 0\n")
     argv = ["/usr/bin/crun", "--systemd-cgroup", "--root", str(state.parent)]
-    assert QuickRuntime(argv, group, str(root)).delete("one") == is_deleted
+    assert CrunFastPath(argv, group, str(root)).delete("one") == is_deleted
     assert state.exists() == (state / "status").exists() != is_deleted
     assert events.exists() == (populated is not None)
 
@@ -86,7 +86,7 @@ def test_a_scope_is_left_to_systemd_unless_it_has_processes(tmp_path, state, pop
 def test_other_runtimes_and_options_are_called(words, state, waiting, tmp_path):
     groups(tmp_path, "memory")
     argv = [*words, "--root", str(state.parent)]
-    quick = QuickRuntime(argv, "/sampan/one", str(tmp_path / "cgroup"))
+    quick = CrunFastPath(argv, "/sampan/one", str(tmp_path / "cgroup"))
     assert not quick.start("one")
     assert not quick.delete("one")
     assert (state / "status").exists()

@@ -37,7 +37,7 @@ def is_idle(loop):
 def test_stdout_comes_before_stderr_when_both_are_there(loop, tmp_path):
     log = Log()
     stdio = open_stdio(loop, tmp_path, log)
-    _, out, err = stdio.child_ends
+    _, out, err = stdio.child_fds
     os.write(err, b"err\n")
     os.write(out, b"out\n")
     stdio.connect(-1)
@@ -57,8 +57,8 @@ def test_a_log_that_fails_keeps_nothing_from_clients(loop, tmp_path):
         finish = staticmethod(lambda: None)
         read_input = staticmethod(lambda _: None)
 
-    stdio.outlets.append(Client())
-    os.write(stdio.child_ends[1], b"out\n")
+    stdio.clients.append(Client())
+    os.write(stdio.child_fds[1], b"out\n")
     stdio.connect(-1)
     loop.step(0.02)
     stdio.finish()
@@ -88,7 +88,7 @@ def test_a_terminal_that_everybody_closed_is_read_again_when_it_is_opened(termin
         os.close(again)
         loop.run_until(lambda text=text: log.written[-1][1] == text and is_idle(loop))
     assert b"".join(data for _, data in log.written) == b"123"
-    assert not stdio.ended
+    assert not stdio.is_at_eof
 
 
 def test_a_terminal_that_nobody_has_open_costs_nothing_and_takes_input_later(terminal, loop):
@@ -107,7 +107,7 @@ def test_a_terminal_ends_with_its_process(terminal, loop):
     os.close(slave)
     loop.step(0.02)
     assert stdio.drain()
-    assert stdio.ended
+    assert stdio.is_at_eof
 
 
 def test_a_size_out_of_range_is_the_nearest_possible(terminal):

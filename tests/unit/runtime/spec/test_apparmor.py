@@ -19,16 +19,16 @@ from support.programs import write_script
     ],
 )
 def test_the_profile_that_counts(asked, privileged, supported, profile):
-    assert apparmor.choose(asked, privileged=privileged, supported=supported) == profile
+    assert apparmor.choose_profile(asked, privileged=privileged, supported=supported) == profile
 
 
 def test_a_profile_that_cannot_be_had_is_refused():
     with pytest.raises(NoAppArmor, match='not enabled on this host: profile "mine"'):
-        apparmor.check("mine", supported=False)
-    assert apparmor.check("mine", supported=True) == ()
-    assert apparmor.check("unconfined", supported=False) == ()
-    assert apparmor.check(None, supported=False) == ()
-    assert len(apparmor.check("docker-default", supported=False)) == 1
+        apparmor.check_profile("mine", supported=False)
+    assert apparmor.check_profile("mine", supported=True) == ()
+    assert apparmor.check_profile("unconfined", supported=False) == ()
+    assert apparmor.check_profile(None, supported=False) == ()
+    assert len(apparmor.check_profile("docker-default", supported=False)) == 1
 
 
 def test_what_the_kernel_says(tmp_path):
@@ -61,14 +61,14 @@ def kernel(tmp_path, monkeypatch):
     note = r'sed -n "s/^profile \([^ ]*\).*/\1 (enforce)/p"'
     write_script(tmp_path / "apparmor_parser", f"{note} >> {profiles}")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    monkeypatch.setattr(apparmor, "_PROFILES", profiles)
+    monkeypatch.setattr(apparmor, "_PROFILES_FILE", profiles)
     return profiles
 
 
 def test_the_usual_profile_is_loaded_when_a_container_needs_it(kernel):
-    assert apparmor.apply(None, privileged=False, supported=True) == "docker-default"
+    assert apparmor.prepare_profile(None, privileged=False, supported=True) == "docker-default"
     assert kernel.read_text() == "docker-default (enforce)\n"
-    assert apparmor.apply(None, privileged=False, supported=True) == "docker-default"
+    assert apparmor.prepare_profile(None, privileged=False, supported=True) == "docker-default"
     assert kernel.read_text() == "docker-default (enforce)\n", "once"
 
 
@@ -77,13 +77,13 @@ def test_the_usual_profile_is_loaded_when_a_container_needs_it(kernel):
     [("mine", False, True), (None, True, True), ("unconfined", False, True), (None, False, False)],
 )
 def test_no_profile_is_loaded_for_others(kernel, asked, privileged, supported):
-    apparmor.apply(asked, privileged=privileged, supported=supported)
+    apparmor.prepare_profile(asked, privileged=privileged, supported=supported)
     assert not kernel.exists()
 
 
 def test_where_it_cannot_be_loaded_only_who_asked_for_it_is_told_so(kernel, caplog):
     write_script(kernel.parent / "apparmor_parser", "echo no access >&2; exit 1")
-    assert apparmor.apply(None, privileged=False, supported=True) == ""
+    assert apparmor.prepare_profile(None, privileged=False, supported=True) == ""
     assert "no access" in caplog.text
-    asked = apparmor.apply("docker-default", privileged=False, supported=True)
+    asked = apparmor.prepare_profile("docker-default", privileged=False, supported=True)
     assert asked == "docker-default", "the runtime refuses it"

@@ -52,17 +52,17 @@ WEAK = HostLimits(
 )
 def test_impossible_limits_are_refused_in_dockers_words(asked, text):
     with pytest.raises(InvalidArgument) as failure:
-        limits.check(HostSettings(**asked), FACTS)
+        limits.check_host_settings(HostSettings(**asked), FACTS)
     assert text in failure.value.message
 
 
 def test_possible_limits_pass():
     host = HostSettings(Memory=64 << 20, MemorySwap=-1, NanoCpus=2_000_000_000, PidsLimit=-1)
-    assert limits.check(host, FACTS) == []
+    assert limits.check_host_settings(host, FACTS) == []
 
 
 def test_what_only_windows_limits_is_said():
-    told = limits.check(HostSettings(CpuPercent=5, CpuCount=1), FACTS)
+    told = limits.check_host_settings(HostSettings(CpuPercent=5, CpuCount=1), FACTS)
     assert [text.partition(".")[0] for text in told] == [
         "linux does not support CPU percent",
         "linux does not support CPU count",
@@ -70,7 +70,9 @@ def test_what_only_windows_limits_is_said():
 
 
 def test_disabling_the_oom_killer_warns():
-    assert "no memory limit" in limits.check(HostSettings(OomKillDisable=True), FACTS)[0]
+    assert (
+        "no memory limit" in limits.check_host_settings(HostSettings(OomKillDisable=True), FACTS)[0]
+    )
 
 
 def test_swap_is_twice_the_memory_unless_given():
@@ -108,9 +110,9 @@ def test_rlimits_are_cut_to_what_can_be_given():
         {"type": "RLIMIT_CORE", "soft": unlimited, "hard": unlimited},
     ]
     assert limits.build_rlimits(asked[:1], FACTS)[0]["hard"] == 5000
-    (warning,) = limits.check(HostSettings(Ulimits=asked), WEAK)
+    (warning,) = limits.check_host_settings(HostSettings(Ulimits=asked), WEAK)
     assert "ulimit nofile is lowered from 500:5000 to 500:1000" in warning
-    assert limits.check(HostSettings(Ulimits=asked), FACTS) == []
+    assert limits.check_host_settings(HostSettings(Ulimits=asked), FACTS) == []
 
 
 def test_oom_score_is_not_lowered_without_the_right():
@@ -142,7 +144,7 @@ def test_what_the_kernel_lacks_is_left_out_with_a_warning():
     facts = HostLimits(
         unsupported=frozenset({"BlkioWeight", "CpuRealtimePeriod", "CpuRealtimeRuntime"})
     )
-    assert [text.partition(".")[0] for text in limits.check(host, facts)] == [
+    assert [text.partition(".")[0] for text in limits.check_host_settings(host, facts)] == [
         "Your kernel does not support CPU real-time scheduler",
         "Your kernel does not support Block I/O weight or the cgroup is not mounted",
     ]

@@ -2,8 +2,8 @@ import pytest
 
 from sampan.errors import Internal
 from sampan.linux.cgroups import CgroupLimits, DeviceLimit
-from sampan.runtime.spec.scope_limits import tell_systemd
-from sampan.runtime.spec.scope_properties import INFINITY, annotate, list_properties
+from sampan.runtime.spec.scope_limits import update_scope_limits
+from sampan.runtime.spec.scope_properties import INFINITY, build_scope_annotations, list_properties
 from support.programs import write_script
 
 SCOPE = "/system.slice/docker-1f.scope"
@@ -19,8 +19,8 @@ def busctl(tmp_path, monkeypatch):
 def test_the_unit_of_the_scope_is_told(busctl):
     told = busctl.with_name("told")
     write_script(busctl, f'echo "$@" >> {told}')
-    tell_systemd(SCOPE, CHANGE)
-    tell_systemd("/sampan/1f", CHANGE)
+    update_scope_limits(SCOPE, CHANGE)
+    update_scope_limits("/sampan/1f", CHANGE)
     said = "SetUnitProperties sba(sv) docker-1f.scope true 2 AllowedCPUs ay 2 0 1 TasksMax t 20\n"
     assert told.read_text().endswith(said)
     assert told.read_text().count("\n") == 1
@@ -29,7 +29,7 @@ def test_the_unit_of_the_scope_is_told(busctl):
 def test_a_refusal_is_passed_on(busctl):
     write_script(busctl, "echo No such unit >&2; exit 1")
     with pytest.raises(Internal, match="systemd: No such unit"):
-        tell_systemd(SCOPE, CHANGE)
+        update_scope_limits(SCOPE, CHANGE)
 
 
 def test_systemd_has_names_and_units_of_its_own():
@@ -47,9 +47,11 @@ def test_systemd_has_names_and_units_of_its_own():
 
 def test_a_start_tells_all_limits_and_that_there_is_none():
     memory = {"limit": 64 << 20, "swap": 128 << 20}
-    assert annotate({"memory": memory, "cpu": {"cpus": "0"}, "pids": {"limit": 5}}) == {
+    assert build_scope_annotations(
+        {"memory": memory, "cpu": {"cpus": "0"}, "pids": {"limit": 5}}
+    ) == {
         "org.systemd.property.MemoryMax": f"uint64 {64 << 20}",
         "org.systemd.property.MemorySwapMax": f"uint64 {64 << 20}",
         "org.systemd.property.TasksMax": "uint64 5",
     }
-    assert annotate({}) == {"org.systemd.property.TasksMax": f"uint64 {INFINITY}"}
+    assert build_scope_annotations({}) == {"org.systemd.property.TasksMax": f"uint64 {INFINITY}"}

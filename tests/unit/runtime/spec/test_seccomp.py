@@ -14,7 +14,7 @@ from sampan.runtime.spec.seccomp import (
     check_profile,
     load_default_profile,
     parse_profile,
-    resolve,
+    resolve_profile,
 )
 from sampan.runtime.spec.spec_builder import load_defaults
 
@@ -22,7 +22,7 @@ HERE = Path(__file__).parent
 
 
 def resolved(machine="x86_64", *, more=()):
-    return resolve(
+    return resolve_profile(
         load_default_profile(),
         machine=machine,
         capabilities={*load_defaults()["capabilities"], *more},
@@ -74,7 +74,7 @@ def test_nothing_that_a_profile_says_is_lost():
     profile = parse_profile(
         json.dumps({"defaultAction": "SCMP_ACT_ERRNO", "syscalls": [rule], **more})
     )
-    resolved_profile = resolve(profile, machine="x86_64", capabilities=(), kernel=(6, 1))
+    resolved_profile = resolve_profile(profile, machine="x86_64", capabilities=(), kernel=(6, 1))
     assert resolved_profile["syscalls"] == [rule]
     assert {key: resolved_profile[key] for key in more} == more
 
@@ -90,13 +90,13 @@ def test_annotate_adds_the_program_once_and_only_where_there_is_a_profile(tmp_pa
     programs = SeccompPrograms()
     config = tmp_path / "config.json"
     config.write_text(json.dumps({"linux": {"seccomp": resolved()}}))
-    programs.annotate(config)
+    programs.annotate_config(config)
     first = config.read_bytes()
     assert CRUN_ANNOTATION in json.loads(first)["annotations"]
-    programs.annotate(config)
+    programs.annotate_config(config)
     assert config.read_bytes() == first
     config.write_text(json.dumps({"linux": {}}))
-    programs.annotate(config)
+    programs.annotate_config(config)
     assert json.loads(config.read_text()) == {"linux": {}}
 
 
@@ -104,7 +104,7 @@ def test_what_cannot_be_compiled_is_left_to_the_runtime(tmp_path):
     config = tmp_path / "config.json"
     profile = {"defaultAction": "SCMP_ACT_NOTIFY", "syscalls": []}
     config.write_text(json.dumps({"linux": {"seccomp": profile}}))
-    SeccompPrograms().annotate(config)
+    SeccompPrograms().annotate_config(config)
     assert json.loads(config.read_text()) == {"linux": {"seccomp": profile}}
 
 

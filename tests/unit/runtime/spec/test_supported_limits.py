@@ -1,7 +1,11 @@
 import pytest
 
 from sampan.linux.cgroups import CgroupLayout, CgroupVersion
-from sampan.runtime.spec.supported_limits import discard, find_unsupported, list_lacks
+from sampan.runtime.spec.supported_limits import (
+    discard_unsupported,
+    find_unsupported,
+    list_info_warnings,
+)
 from sampan.wire.containers import HostSettings, Resources
 
 ALWAYS_GONE_ON_V2 = {
@@ -11,7 +15,7 @@ ALWAYS_GONE_ON_V2 = {
 
 def test_what_can_be_set_stays_without_a_word():
     host = HostSettings(Memory=1, BlkioWeight=5)
-    assert discard(host, {"CpuShares"}) == (host, [])
+    assert discard_unsupported(host, {"CpuShares"}) == (host, [])
 
 
 @pytest.mark.parametrize(
@@ -25,7 +29,7 @@ def test_what_can_be_set_stays_without_a_word():
 )
 def test_the_rest_goes_with_one_warning_each(wanted, left, beginnings):
     unsupported = {"Memory", "MemorySwap", "CpuPeriod", "CpuQuota", "PidsLimit"}
-    remaining, warnings = discard(Resources(**wanted), unsupported)
+    remaining, warnings = discard_unsupported(Resources(**wanted), unsupported)
     assert remaining == Resources(**left)
     assert all(text.startswith(start) for text, start in zip(warnings, beginnings, strict=True))
 
@@ -62,7 +66,7 @@ def test_version_two_tells_by_its_controllers(tmp_path, scheduler, cost_model, g
 
 
 def test_info_warns_of_limits_without_effect_as_dockerd_does():
-    assert list_lacks({"Memory", "MemorySwap", "MemorySwappiness"}) == [
+    assert list_info_warnings({"Memory", "MemorySwap", "MemorySwappiness"}) == [
         "WARNING: No memory limit support",
         "WARNING: No swap limit support",
     ]

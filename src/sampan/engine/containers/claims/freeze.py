@@ -102,7 +102,7 @@ class Freezes:
             container.id, partial(record.set_frozen, value=True)
         )
         try:
-            await task.pause(held=True)
+            await task.pause(until_disconnect=True)
         except (Conflict, Unavailable):
             try:
                 async with asyncio.timeout(1):

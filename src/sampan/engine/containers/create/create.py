@@ -233,15 +233,15 @@ class Creator(ContainerOperation, kw_only=True):
     def _check_host(self, host: HostSettings) -> Sequence[str]:
         """Check runtime, security options, log driver and limits; return warnings."""
         self.runtimes.get(host.Runtime)
-        security_options.check(host.SecurityOpt)
+        security_options.check_options(host.SecurityOpt)
         self.remapping.check(host)
-        seccomp = security_options.find(host.SecurityOpt, "seccomp")
+        seccomp = security_options.find_value(host.SecurityOpt, "seccomp")
         if seccomp and seccomp not in {UNCONFINED, BUILTIN}:
             check_profile(seccomp)
         drivers.check_log_options(host.LogConfig.Type, host.LogConfig.Config or {})
-        profile = security_options.find(host.SecurityOpt, "apparmor")
-        warnings = apparmor.check(profile, supported=self.host_limits.apparmor)
-        return [*warnings, *limits.check(host, self.host_limits)]
+        profile = security_options.find_value(host.SecurityOpt, "apparmor")
+        warnings = apparmor.check_profile(profile, supported=self.host_limits.apparmor)
+        return [*warnings, *limits.check_host_settings(host, self.host_limits)]
 
     def _resolve_binds(
         self, plans: Sequence[MountPlan], recursive_read_only: bool

@@ -94,7 +94,7 @@ def check_health(health: HealthConfig | None) -> None:
 
 def check_host(config: ContainerConfig, host: HostSettings) -> None:
     """Refuse a host config that is invalid, unsupported or conflicts with `config`."""
-    restart.check(host.RestartPolicy, auto_remove=host.AutoRemove)
+    restart.check_restart_policy(host.RestartPolicy, auto_remove=host.AutoRemove)
     for entry in host.ExtraHosts or ():
         parse_extra_host(entry)
     list(list_port_requests(config, host))

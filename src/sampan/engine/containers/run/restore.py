@@ -149,7 +149,7 @@ class Restorer(ContainerOperation, kw_only=True):
         if not container.state.pid:
             # The process was launched, but the start was never committed or reported.
             log.info(fields("container.start_undone", id=container.id))
-            await task.end()
+            await task.terminate()
             await self._remove_unstarted(container)
             return False
         self.resources.rootfs.adopt(container.id)

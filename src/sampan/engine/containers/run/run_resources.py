@@ -120,8 +120,8 @@ class RunResources(Collaborator, kw_only=True):
     async def _start_monitor(self, undo: AsyncExitStack, container: Container) -> ContainerTask:
         """Start the container's monitor, and register its termination on `undo`."""
         with span("start.monitor"):
-            task = await self.tasks.begin(self.task_files.spec(container))
-        undo.push_async_callback(run_shielded, task.end, what="undo a start")
+            task = await self.tasks.spawn_monitor(self.task_files.spec(container))
+        undo.push_async_callback(run_shielded, task.terminate, what="undo a start")
         return task
 
 

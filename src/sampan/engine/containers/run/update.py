@@ -22,8 +22,8 @@ from sampan.runtime import restart
 from sampan.runtime.spec import limits
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS, build_block_io_limits
 from sampan.runtime.spec.facts import HostLimits
-from sampan.runtime.spec.scope_limits import tell_systemd
-from sampan.runtime.spec.supported_limits import discard
+from sampan.runtime.spec.scope_limits import update_scope_limits
+from sampan.runtime.spec.supported_limits import discard_unsupported
 from sampan.wire.container_views import UpdateRequest
 from sampan.wire.containers import HostSettings, Resources
 
@@ -103,8 +103,8 @@ class Updater(ContainerOperation, kw_only=True):
             raise CannotUpdate(container, 'container is marked for removal and cannot be "update"')
         warnings = limits.check_resources(_drop_swap_without_memory(request), self.host_limits)
         warnings += [f"{name} can't be updated. Discarded." for name in _list_unchangeable(request)]
-        restart.check(request.RestartPolicy, auto_remove=False)
-        request, _ = discard(request, self.host_limits.unsupported)
+        restart.check_restart_policy(request.RestartPolicy, auto_remove=False)
+        request, _ = discard_unsupported(request, self.host_limits.unsupported)
         host = merge_update(container, request)
         limits.check_resources(host, self.host_limits)
         return host, warnings
@@ -118,7 +118,7 @@ class Updater(ContainerOperation, kw_only=True):
             return
         cgroup = self.live.get_task(container.id).spec.cgroup_path
         try:
-            await self.workers.run(tell_systemd, cgroup, changed_limits)
+            await self.workers.run(update_scope_limits, cgroup, changed_limits)
             await self.workers.run(self.layout.update, cgroup, changed_limits)
         except (OSError, SampanError) as error:
             raise CannotUpdate(container, str(error)) from error

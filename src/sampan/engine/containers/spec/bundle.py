@@ -244,8 +244,8 @@ class BundleWriter(ContainerOperation, kw_only=True):
                 console_size=(rows, columns),
                 shm_path=namespaces.shm_path,
                 init_path=self.init_path if host.Init else "",
-                apparmor=apparmor.apply(
-                    security_options.find(host.SecurityOpt, "apparmor"),
+                apparmor=apparmor.prepare_profile(
+                    security_options.find_value(host.SecurityOpt, "apparmor"),
                     privileged=host.Privileged,
                     supported=self.host_limits.apparmor,
                 ),

@@ -19,7 +19,7 @@ from sampan.errors import Conflict, Internal
 from sampan.lib.structs import Collaborator
 from sampan.linux.idmap import IdMap
 from sampan.linux.userns import UserNamespace
-from sampan.runtime.spec.spec_builder import HOST, PRIVATE, SpecNamespaces
+from sampan.runtime.spec.spec_builder import HOST_NAMESPACE, PRIVATE_NAMESPACE, SpecNamespaces
 from sampan.wire.containers import HostSettings
 
 HOST_SHM = "/dev/shm"  # noqa: S108 - the host's, on purpose
@@ -66,12 +66,12 @@ class NamespaceResolver(Collaborator, kw_only=True):
         userns = self.remapping.get_userns(host)
         return RunNamespaces(
             SpecNamespaces(
-                network=netns or HOST,
+                network=netns or HOST_NAMESPACE,
                 pid=self._resolve_pid(host.PidMode),
                 ipc=ipc,
-                uts=HOST if host.UTSMode == "host" else PRIVATE,
-                cgroup=PRIVATE if host.CgroupnsMode == "private" else HOST,
-                user=self._resolve_user(host, userns) if userns else HOST,
+                uts=HOST_NAMESPACE if host.UTSMode == "host" else PRIVATE_NAMESPACE,
+                cgroup=PRIVATE_NAMESPACE if host.CgroupnsMode == "private" else HOST_NAMESPACE,
+                user=self._resolve_user(host, userns) if userns else HOST_NAMESPACE,
             ),
             shm_path,
             userns.ids if userns else None,
@@ -95,10 +95,10 @@ class NamespaceResolver(Collaborator, kw_only=True):
     def _resolve_pid(self, mode: str) -> str:
         """Resolve a PID mode to the host's, a private one, or a container's namespace path."""
         if mode == "host":
-            return HOST
+            return HOST_NAMESPACE
         name = parse_container_mode(mode)
         if name is None:
-            return PRIVATE
+            return PRIVATE_NAMESPACE
         return f"/proc/{self._get_running(name, 'PID').state.pid}/ns/pid"
 
     def _get_running(self, name: str, kind: str) -> Container:
@@ -117,8 +117,10 @@ class NamespaceResolver(Collaborator, kw_only=True):
         if name is not None:
             return self._join_ipc(self._get_running(name, "IPC"))
         if mode == SHAREABLE:
-            return PRIVATE, str(self.paths.shm(container.id))
-        return {"host": (HOST, HOST_SHM), "none": (PRIVATE, NO_SHM)}.get(mode, (PRIVATE, ""))
+            return PRIVATE_NAMESPACE, str(self.paths.shm(container.id))
+        return {"host": (HOST_NAMESPACE, HOST_SHM), "none": (PRIVATE_NAMESPACE, NO_SHM)}.get(
+            mode, (PRIVATE_NAMESPACE, "")
+        )
 
     def _join_ipc(self, target: Container) -> tuple[str, str]:
         """Return the IPC namespace and the /dev/shm path for sharing with `target`."""

@@ -13,11 +13,11 @@ from typing import Any
 from sampan.runtime.spec import security_options
 from sampan.runtime.spec.facts import HostLimits
 from sampan.runtime.spec.seccomp import (
-    KEPT_PROFILES,
+    MAX_CACHED_PROFILES,
     SeccompPrograms,
     load_default_profile,
     parse_profile,
-    resolve,
+    resolve_profile,
 )
 from sampan.wire.containers import HostSettings
 
@@ -30,7 +30,7 @@ class SeccompResolver:
         self._host_limits = host_limits
         self._programs = programs
         self._lock = Lock()
-        self._compute_cached = lru_cache(KEPT_PROFILES)(self._compute)
+        self._compute_cached = lru_cache(MAX_CACHED_PROFILES)(self._compute)
 
     def resolve_profile(
         self, host: HostSettings, capabilities: Sequence[str]
@@ -39,7 +39,7 @@ class SeccompResolver:
 
         Returns (None, {}) for an unconfined container.
         """
-        text = security_options.find(host.SecurityOpt, "seccomp")
+        text = security_options.find_value(host.SecurityOpt, "seccomp")
         text = text or (UNCONFINED if host.Privileged else BUILTIN)
         if text == UNCONFINED:
             return None, {}
@@ -50,10 +50,10 @@ class SeccompResolver:
         self, text: str, capabilities: tuple[str, ...]
     ) -> tuple[dict[str, Any], Mapping[str, str]]:
         """Resolve a seccomp profile for the capabilities; return it with its annotations."""
-        profile = resolve(
+        profile = resolve_profile(
             load_default_profile() if text == BUILTIN else parse_profile(text),
             machine=self._host_limits.machine,
             capabilities=capabilities,
             kernel=self._host_limits.kernel,
         )
-        return profile, self._programs.annotations(profile)
+        return profile, self._programs.build_annotations(profile)

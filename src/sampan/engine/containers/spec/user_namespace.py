@@ -68,7 +68,7 @@ class Remapping(Struct, frozen=True):
             return
         if reason := find_conflict(host):
             raise NoUserNamespace(reason, hint="run it with --userns=host")
-        if security_options.is_on(host.SecurityOpt, "writable-cgroups"):
+        if security_options.is_enabled(host.SecurityOpt, "writable-cgroups"):
             raise NoUserNamespace("option WritableCgroups conflicts with user namespaces")
 
 

@@ -93,8 +93,8 @@ class Inspector(ContainerOperation, kw_only=True):
             RestartCount=container.restart_count,
             Driver=container.driver,
             Platform="linux",
-            AppArmorProfile=apparmor.choose(
-                security_options.find(container.host.SecurityOpt, "apparmor"),
+            AppArmorProfile=apparmor.choose_profile(
+                security_options.find_value(container.host.SecurityOpt, "apparmor"),
                 privileged=container.host.Privileged,
                 supported=self.apparmor_supported,
             ),

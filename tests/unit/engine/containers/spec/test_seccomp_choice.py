@@ -6,7 +6,7 @@ import pytest
 
 from sampan.engine.containers.spec.seccomp_choice import SeccompResolver
 from sampan.runtime.spec.facts import HostLimits
-from sampan.runtime.spec.seccomp import KEPT_PROFILES, SeccompPrograms
+from sampan.runtime.spec.seccomp import MAX_CACHED_PROFILES, SeccompPrograms
 from sampan.wire.containers import HostSettings
 
 RULE = {"names": ["mkdir"], "action": "SCMP_ACT_ERRNO"}
@@ -43,7 +43,7 @@ def test_those_that_ask_at_once_have_it_compiled_once(monkeypatch):
         compiled.append(profile)
         return {}
 
-    monkeypatch.setattr(SeccompPrograms, "annotations", compile_slowly)
+    monkeypatch.setattr(SeccompPrograms, "build_annotations", compile_slowly)
     choice = SeccompResolver(host_limits=HostLimits(), programs=SeccompPrograms())
     with ThreadPoolExecutor(8) as pool:
         profiles = list(pool.map(lambda _: choice.resolve_profile(HostSettings(), []), range(8)))
@@ -53,10 +53,10 @@ def test_those_that_ask_at_once_have_it_compiled_once(monkeypatch):
 
 def test_only_the_latest_profiles_of_clients_are_kept():
     choice = SeccompResolver(host_limits=HostLimits(), programs=SeccompPrograms())
-    for number in range(KEPT_PROFILES * 2):
+    for number in range(MAX_CACHED_PROFILES * 2):
         profile = {"defaultAction": "SCMP_ACT_ALLOW", "defaultErrnoRet": number}
         compiled, _ = choice.resolve_profile(
             HostSettings(SecurityOpt=[f"seccomp={json.dumps(profile)}"]), []
         )
         assert compiled["defaultErrnoRet"] == number
-    assert choice._compute_cached.cache_info().currsize == KEPT_PROFILES
+    assert choice._compute_cached.cache_info().currsize == MAX_CACHED_PROFILES
