@@ -418,7 +418,7 @@ class ContainerWiring:
         attacher = ContainerAttacher(**shared, hub=self._attach_hub, logs=operations.logs)
         lifecycle = LifecycleRouter(
             creator=creator,
-            verbs=self.service_verbs,
+            actions=self.service_verbs,
             remover=operations.remover,
             waiter=waiter,
             renamer=Renamer(**shared, networking=self._networking),
@@ -435,8 +435,8 @@ class ContainerWiring:
         )
         return [
             *lifecycle.routes(),
-            *BatchRouter(together=batch_starter).routes(),
-            *RunRouter(attendance=foreground).routes(),
+            *BatchRouter(starter=batch_starter).routes(),
+            *RunRouter(runs=foreground).routes(),
             *inspection.routes(),
             *ContainerIoRouter(attacher=attacher, logs=operations.logs).routes(),
             *ExecRouter(execs=self._execs).routes(),

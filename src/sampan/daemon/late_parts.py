@@ -61,9 +61,9 @@ from sampan.server.routers.services import make_service_routes
 from sampan.server.routers.swarm import make_swarm_routes
 from sampan.server.routers.swarm_files import make_swarm_file_routes
 from sampan.server.routers.trash import make_trash_routes
-from sampan.server.routers.unsupported import make_refusals
+from sampan.server.routers.unsupported import make_unsupported_routes
 from sampan.server.routers.volumes import make_copy_routes, make_volume_routes
-from sampan.server.routes import EngineRoute, answer, refresh_before, with_body
+from sampan.server.routes import EngineRoute, json_route, refresh_before, with_body
 from sampan.volumes.place_snapshots import BINDS
 
 
@@ -146,7 +146,7 @@ async def make_lazy_components(
         *domains.make_routes(),
         *_make_definition_routes(definitions),
         *recorder.routes(),
-        *make_refusals(),
+        *make_unsupported_routes(),
     ]
     return LazyComponents(images, registries, backups, updates, domains, recorder, routes)
 
@@ -254,8 +254,8 @@ def _start_recorder(
 def _make_definition_routes(service: DefinitionService) -> list[EngineRoute]:
     create = with_body(EngineDefinitions, lambda _call, definitions: service.create(definitions))
     return [
-        answer("GET /sampan/definitions", lambda call: service.export(call.texts("container"))),
-        answer("POST /sampan/definitions", create),
+        json_route("GET /sampan/definitions", lambda call: service.export(call.texts("container"))),
+        json_route("POST /sampan/definitions", create),
     ]
 
 

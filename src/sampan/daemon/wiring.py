@@ -150,10 +150,10 @@ class Daemon:
         routes += [*self._compose.wrap(containers.make_routes()), *self._compose.routes()]
         self.server = ApiServer(
             [*routes, *make_socket_routes(host_sockets)],
-            more_follow=True,
+            more_routes_follow=True,
             experimental=config.experimental,
             observe=metrics.observe if metrics else None,
-            ensure_room=self._ensure_free_space,
+            ensure_free_space=self._ensure_free_space,
         )
         stack.push_async_callback(self.server.close)
         serve_sockets(core, containers.sockets, self.server)
@@ -182,7 +182,7 @@ class Daemon:
         self._lazy.reconfigure(self._config)  # it may have been reloaded meanwhile
         await self._lazy.backups.start(self.server.listen)
         await self._swarm.start()
-        self.server.add(self._compose.wrap(self._lazy.routes))
+        self.server.add_routes(self._compose.wrap(self._lazy.routes))
         self._startup_finished.set()
 
     async def _pull(self, name: Reference) -> None:

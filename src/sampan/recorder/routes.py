@@ -29,8 +29,8 @@ from sampan.recorder.delivery import AlertReceiver
 from sampan.recorder.facts import find_subject
 from sampan.recorder.recorder import Recorder
 from sampan.server.call import EngineCall
-from sampan.server.routers.events import parse_moment_ns
-from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.server.routers.events import parse_timestamp_ns
+from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire.recorder.records import ReceiverRequest
 
 _MAX_POINTS = 1500
@@ -48,16 +48,16 @@ class RecorderRouter(Collaborator, kw_only=True):
             return alerts.add(AlertReceiver(url, request.Heartbeat, detect_format(url)))
 
         return [
-            answer("GET /sampan/status", self._get_status),
+            json_route("GET /sampan/status", self._get_status),
             EngineRoute("GET", "/sampan/subjects", self._list_subjects),
-            answer("GET /sampan/history", self._get_timeline),
-            answer("GET /sampan/history/log", self._read_log),
+            json_route("GET /sampan/history", self._get_timeline),
+            json_route("GET /sampan/history/log", self._read_log),
             EngineRoute("GET", "/sampan/load", self._get_load),
-            answer("GET /sampan/alerts", lambda _: alerts.describe()),
-            answer("POST /sampan/alerts", with_body(ReceiverRequest, add), 201),
-            answer("DELETE /sampan/alerts", lambda call: alerts.remove(call.text("id")), 204),
-            answer("POST /sampan/alerts/dismiss", self._dismiss),
-            answer("POST /sampan/alerts/test", lambda call: alerts.test(call.text("id"))),
+            json_route("GET /sampan/alerts", lambda _: alerts.describe()),
+            json_route("POST /sampan/alerts", with_body(ReceiverRequest, add), 201),
+            json_route("DELETE /sampan/alerts", lambda call: alerts.remove(call.text("id")), 204),
+            json_route("POST /sampan/alerts/dismiss", self._dismiss),
+            json_route("POST /sampan/alerts/test", lambda call: alerts.test(call.text("id"))),
         ]
 
     async def _find_subject(self, text: str) -> str:
@@ -173,7 +173,7 @@ class RecorderRouter(Collaborator, kw_only=True):
 
 def _read_span(call: EngineCall) -> tuple[float, float]:
     """Return `since` and `until` in seconds, 0 if unset. Raises InvalidArgument if reversed."""
-    since_ns, until_ns = (parse_moment_ns(call.text(name)) or 0 for name in ("since", "until"))
+    since_ns, until_ns = (parse_timestamp_ns(call.text(name)) or 0 for name in ("since", "until"))
     if 0 < until_ns < since_ns:
         raise InvalidArgument("`since` time cannot be after `until` time")
     return min(since_ns, 2**63) / 1e9, min(until_ns, 2**63) / 1e9

@@ -31,7 +31,7 @@ from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.spans import span
 from sampan.registry.agent import use_client_agent
 from sampan.server.call import BODY_LIMIT_BYTES, EngineCall
-from sampan.server.connection import ClientConnection, Hangups, NoResponse
+from sampan.server.connection import ClientConnection, HangupWatcher, NoResponse
 from sampan.server.errors import PageNotFound, convert_error, find_status, make_error_response
 from sampan.server.restricted.levels import restrict
 from sampan.server.routes import EngineRoute, RouteTable
@@ -40,11 +40,12 @@ from sampan.wire.versions import MAXIMUM, REPORTED_VERSION, split_path
 
 log = logging.getLogger(__name__)
 
-LONGEST_LINE_BYTES = 1 << 20  # build arguments and filters travel in the query
-SHUTDOWN_S = 5.0  # grace period for requests in flight; doubled if they ignore it
-STALL_LIMIT_S = 3600.0  # for a client that neither reads nor sends
+MAX_LINE_BYTES = 1 << 20  # build arguments and filters travel in the query
+SHUTDOWN_TIMEOUT_S = 5.0  # grace period for requests in flight; doubled if they ignore it
+STALL_TIMEOUT_S = 3600.0  # for a client that neither reads nor sends
 BACKLOG = 512
-CLIENT_LEFT = 499  # the conventional status for a client that disconnected before the response
+# The conventional status for a client that disconnected before the response.
+CLIENT_CLOSED_REQUEST = 499
 
 BASE_HEADERS: Mapping[str, str] = {
     "Api-Version": str(MAXIMUM),
@@ -55,43 +56,45 @@ BASE_HEADERS: Mapping[str, str] = {
 }
 
 # The last path segments of the POST and PUT routes that need free disk space.
-_FILLING = frozenset(
+_DISK_WRITING_ACTIONS = frozenset(
     {"create", "start", "restart", "run", "containers", "replace", "archive", "commit", "load"}
     | {"build", "grpc", "rollback", "clone", "import", "save", "restore", "test"}
 )
 
-_Answer = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
+_RequestHandler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 _DOUBLE_SLASH = re.compile(r"/{2,}")
 
 
 class _ConnectionServer(web.Server):
     """The aiohttp server that makes a connection for each client, and checks them for stalls."""
 
-    def __init__(self, handler: _Answer) -> None:
+    def __init__(self, handler: _RequestHandler) -> None:
         super().__init__(handler, request_factory=_make_request)
-        self.hangups = Hangups(asyncio.get_running_loop())
-        self._check_later()
+        self.hangups = HangupWatcher(asyncio.get_running_loop())
+        self._schedule_stall_check()
 
-    def _check_later(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(STALL_LIMIT_S / 60, self._check)
+    def _schedule_stall_check(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(
+            STALL_TIMEOUT_S / 60, self._check_stalls
+        )
 
-    def _check(self) -> None:
+    def _check_stalls(self) -> None:
         """Check all connections for stalls, and schedule the next check."""
-        self._check_later()
+        self._schedule_stall_check()
         for connection in cast("list[ClientConnection]", self.connections):
-            connection.check_progress(STALL_LIMIT_S / 60, STALL_LIMIT_S)
+            connection.check_progress(STALL_TIMEOUT_S / 60, STALL_TIMEOUT_S)
 
-    def leave_all(self) -> None:
+    def mark_all_disconnected(self) -> None:
         """Stop the stall checks, and signal a disconnect to all running calls, for shutdown."""
         self._timer.cancel()
         for connection in cast("list[ClientConnection]", self.connections):
-            connection.leave()
+            connection.mark_disconnected()
 
     def disconnect(self, access: SocketAccess) -> None:
         """Disconnect the clients of one restricted socket."""
         for connection in cast("list[ClientConnection]", self.connections):
             if connection.access is access:
-                connection.leave()
+                connection.mark_disconnected()
                 connection.force_close()
 
     def __call__(self, access: SocketAccess | None = None) -> ClientConnection:
@@ -101,10 +104,10 @@ class _ConnectionServer(web.Server):
             hangups=self.hangups,
             loop=asyncio.get_running_loop(),
             access_log=None,
-            keepalive_timeout=STALL_LIMIT_S,
+            keepalive_timeout=STALL_TIMEOUT_S,
             auto_decompress=False,
-            max_line_size=LONGEST_LINE_BYTES,
-            max_field_size=LONGEST_LINE_BYTES,
+            max_line_size=MAX_LINE_BYTES,
+            max_field_size=MAX_LINE_BYTES,
         )
 
 
@@ -115,10 +118,10 @@ class ApiServer:
         self,
         routes: Iterable[EngineRoute],
         *,
-        more_follow: bool = False,
+        more_routes_follow: bool = False,
         experimental: bool = False,
         observe: Callable[[str, str, int, float], None] | None = None,
-        ensure_room: Callable[[], Awaitable[None]] | None = None,
+        ensure_free_space: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         """Create the server without listening.
 
@@ -128,21 +131,21 @@ class ApiServer:
         """
         self._routes = [*routes]
         self._table = RouteTable(self._routes)
-        self._complete = asyncio.Event()
-        if not more_follow:
-            self._complete.set()
+        self._routes_complete = asyncio.Event()
+        if not more_routes_follow:
+            self._routes_complete.set()
         self._headers = {**BASE_HEADERS, "Docker-Experimental": str(experimental).lower()}
         self._observe = observe
         self._server = _ConnectionServer(self._handle)
         self._listeners: list[asyncio.Server] = []
         self._is_closing = False
-        self._ensure_room = ensure_room
+        self._ensure_free_space = ensure_free_space
 
-    def add(self, routes: Iterable[EngineRoute]) -> None:
+    def add_routes(self, routes: Iterable[EngineRoute]) -> None:
         """Add the remaining routes, and release the requests that waited for them."""
         self._routes += routes
         self._table = RouteTable(self._routes)
-        self._complete.set()
+        self._routes_complete.set()
 
     async def listen(
         self, listener: socket.socket, tls: Callable[[], ssl.SSLContext] | None = None
@@ -151,14 +154,14 @@ class ApiServer:
 
         `tls` is called for each connection, so certificates may be replaced at any time.
         """
-        make: Callable[[], asyncio.Protocol] = self._server
+        protocol_factory: Callable[[], asyncio.Protocol] = self._server
         if tls is not None:
-            make = partial(_make_tls_link, tls, self._server)
-        await self._accept(listener, make)
+            protocol_factory = partial(_make_tls_link, tls, self._server)
+        await self._start_listener(listener, protocol_factory)
 
     async def serve_restricted(self, listener: socket.socket, access: SocketAccess) -> None:
         """Serve a restricted socket until cancelled, and then disconnect its clients."""
-        server = await self._accept(listener, partial(self._server, access))
+        server = await self._start_listener(listener, partial(self._server, access))
         try:
             await asyncio.Event().wait()
         finally:
@@ -166,28 +169,32 @@ class ApiServer:
             self._listeners.remove(server)
             self._server.disconnect(access)
 
-    async def _accept(
-        self, listener: socket.socket, make: Callable[[], asyncio.Protocol]
+    async def _start_listener(
+        self, listener: socket.socket, protocol_factory: Callable[[], asyncio.Protocol]
     ) -> asyncio.Server:
         loop = asyncio.get_running_loop()
         if listener.family == socket.AF_UNIX:
             # Python 3.13 would remove the socket file, even if systemd created it.
-            keep: dict[str, Any] = {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
-            server = await loop.create_unix_server(make, sock=listener, backlog=BACKLOG, **keep)
+            options: dict[str, Any] = (
+                {"cleanup_socket": False} if sys.version_info >= (3, 13) else {}
+            )
+            server = await loop.create_unix_server(
+                protocol_factory, sock=listener, backlog=BACKLOG, **options
+            )
         else:
-            server = await loop.create_server(make, sock=listener, backlog=BACKLOG)
+            server = await loop.create_server(protocol_factory, sock=listener, backlog=BACKLOG)
         self._listeners.append(server)
         return server
 
     async def close(self) -> None:
         """Stop accepting, close streams, and cancel other requests after a grace period."""
         self._is_closing = True
-        self._complete.set()
+        self._routes_complete.set()
         for listener in self._listeners:
             listener.close()
-        self._server.leave_all()
+        self._server.mark_all_disconnected()
         self._server.pre_shutdown()
-        await self._server.shutdown(SHUTDOWN_S)
+        await self._server.shutdown(SHUTDOWN_TIMEOUT_S)
         self._server.hangups.close()
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
@@ -199,12 +206,12 @@ class ApiServer:
                 caused_by_client(connection.find_cause),
                 use_client_agent(request.headers.get("User-Agent", "")),
             ):
-                response = await self._answer(request)
+                response = await self._dispatch(request)
         except ConnectionError:
             connection.force_close()
             return NoResponse()
         except Exception as error:  # noqa: BLE001 - request boundary; convert_error() logs it
-            failure = convert_error(error, what=f"{request.method} {request.path}")
+            failure = convert_error(error, operation=f"{request.method} {request.path}")
             log.debug("request refused what=%s %s: %s", request.method, request.path, failure)
             response = make_error_response(failure)
         connection.parse_upload()  # an upload that the handler didn't read
@@ -215,11 +222,11 @@ class ApiServer:
                 response.force_close()
         return response
 
-    async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def _dispatch(self, request: web.BaseRequest) -> web.StreamResponse:
         """Route the request, enforce the socket's level, call the handler and record metrics.
 
-        Calls `ensure_room` before routes that need disk space. Raises PageNotFound, AboveLevel, or
-        Unavailable during shutdown.
+        Calls `ensure_free_space` before routes that need disk space. Raises PageNotFound,
+        SocketLevelExceeded, or Unavailable during shutdown.
         """
         if request.method == "OPTIONS":
             return web.Response()
@@ -230,8 +237,8 @@ class ApiServer:
             )
         version, path = split_path(path)
         match = self._table.find(request.method, path, version)
-        if match is None and not self._complete.is_set():
-            await self._complete.wait()
+        if match is None and not self._routes_complete.is_set():
+            await self._routes_complete.wait()
             match = self._table.find(request.method, path, version)
         if self._is_closing:  # `close` doesn't wait for a client accepted during shutdown
             raise Unavailable("the engine is stopping")
@@ -241,16 +248,18 @@ class ApiServer:
         if access := cast("ClientConnection", request.protocol).access:
             route = restrict(route, path, access)
         if request.headers.get("Expect", "").lower() == "100-continue":
-            _invite_body(request)
-        is_filling = route.method in {"POST", "PUT"} and path.rpartition("/")[2] in _FILLING
-        if is_filling and self._ensure_room and not path.startswith(("/trash/", "/exec/")):
-            await self._ensure_room()
+            _send_continue(request)
+        needs_space = (
+            route.method in {"POST", "PUT"} and path.rpartition("/")[2] in _DISK_WRITING_ACTIONS
+        )
+        if needs_space and self._ensure_free_space and not path.startswith(("/trash/", "/exec/")):
+            await self._ensure_free_space()
         if request.method not in {"GET", "HEAD"}:
             await pass_point(StoppingPoint.REQUEST)
         call = EngineCall(request, version, params, self._headers)
         if self._observe is None:
             return await route.handler(call)
-        begun = time.perf_counter()
+        started_at = time.perf_counter()
         status = 500
         try:
             response = await route.handler(call)
@@ -259,20 +268,20 @@ class ApiServer:
             status = find_status(error)
             raise
         except ConnectionError:
-            status = CLIENT_LEFT
+            status = CLIENT_CLOSED_REQUEST
             raise
         finally:
-            self._observe(route.method, route.template, status, time.perf_counter() - begun)
+            self._observe(route.method, route.template, status, time.perf_counter() - started_at)
         return response
 
 
 def _make_tls_link(
-    tls: Callable[[], ssl.SSLContext], make: Callable[[], asyncio.Protocol]
+    tls: Callable[[], ssl.SSLContext], protocol_factory: Callable[[], asyncio.Protocol]
 ) -> TlsLink:
-    return TlsLink(tls(), make)
+    return TlsLink(tls(), protocol_factory)
 
 
-def _invite_body(request: web.BaseRequest) -> None:
+def _send_continue(request: web.BaseRequest) -> None:
     """Send `100 Continue`."""
     transport = request.transport
     if transport is not None:

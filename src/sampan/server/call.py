@@ -28,11 +28,11 @@ from sampan.wire.versions import ApiVersion
 Body = TypeVar("Body")
 
 BODY_LIMIT_BYTES = 16 << 20  # the largest real ones are creates with many mounts: some KiB
-_FALSE = frozenset({"", "0", "no", "false", "none"})
+_FALSE_VALUES = frozenset({"", "0", "no", "false", "none"})
 JSON = "application/json"
-_TAKES_ANY = re.compile("docker-sdk-python|docker-py|aiohttp")
-_NAMES_ONE = re.compile(r"/v\d")
-_BEFORE = ApiVersion(1, 51)
+_VERSION_UNAWARE_AGENTS = re.compile("docker-sdk-python|docker-py|aiohttp")
+_VERSIONED_PATH = re.compile(r"/v\d")
+_LEGACY_RESPONSE_VERSION = ApiVersion(1, 51)
 
 
 class EngineCall(Struct, frozen=True):
@@ -44,16 +44,16 @@ class EngineCall(Struct, frozen=True):
     base_headers: Mapping[str, str]
 
     @property
-    def answers(self) -> ApiVersion:
+    def response_version(self) -> ApiVersion:
         """The API version that determines which fields a response has.
 
         It is at most 1.51 for clients that specify no version, or that negotiate the newest version
         without supporting it: they expect the fields that later versions removed.
         """
-        known = _NAMES_ONE.match(self.request.path) and not _TAKES_ANY.search(
-            self.request.headers.get("User-Agent", "")
-        )
-        return self.version if known else min(self.version, _BEFORE)
+        knows_version = _VERSIONED_PATH.match(
+            self.request.path
+        ) and not _VERSION_UNAWARE_AGENTS.search(self.request.headers.get("User-Agent", ""))
+        return self.version if knows_version else min(self.version, _LEGACY_RESPONSE_VERSION)
 
     @property
     def connection(self) -> ClientConnection:
@@ -65,7 +65,7 @@ class EngineCall(Struct, frozen=True):
         return self.connection.access is not None
 
     @property
-    def gone(self) -> asyncio.Future[None]:
+    def disconnected(self) -> asyncio.Future[None]:
         """Return a future that completes when the client has disconnected."""
         return self.connection.disconnected
 
@@ -91,7 +91,7 @@ class EngineCall(Struct, frozen=True):
     def flag(self, name: str, *, default: bool = False) -> bool:
         """Return a query parameter as a boolean, by dockerd's rules."""
         value = self.request.query.get(name)
-        return default if value is None else value.strip().lower() not in _FALSE
+        return default if value is None else value.strip().lower() not in _FALSE_VALUES
 
     def integer(self, name: str) -> int | None:
         """Return a query parameter as an integer; None if empty. Raises InvalidArgument."""
@@ -121,12 +121,12 @@ class EngineCall(Struct, frozen=True):
     async def _read_json(self) -> bytes:
         """Return the body's bytes. Raises InvalidArgument for a non-JSON type, or BodyTooLarge."""
         request = self.request
-        kind = request.headers.get("Content-Type")
-        if kind is None and not request.can_read_body:
+        content_type = request.headers.get("Content-Type")
+        if content_type is None and not request.can_read_body:
             return b""
-        if (kind or "").partition(";")[0].strip().lower() != JSON:
+        if (content_type or "").partition(";")[0].strip().lower() != JSON:
             raise InvalidArgument(
-                f"unsupported Content-Type header ({kind or ''}): must be 'application/json'"
+                f"unsupported Content-Type header ({content_type or ''}): must be 'application/json'"
             )
         try:
             return (await request.read()).strip()
@@ -148,7 +148,7 @@ class EngineCall(Struct, frozen=True):
         text = self.text("platform")
         return _parse_platform(text) if text else None
 
-    def every_platform(self) -> list[Platform]:
+    def repeated_platforms(self) -> list[Platform]:
         """Return all values of the query's `platform`; it may be repeated from API 1.52 on."""
         texts = self.texts("platform") if self.version >= (1, 52) else [self.text("platform")]
         return [_parse_platform(text) for text in texts if text]

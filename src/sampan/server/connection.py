@@ -31,12 +31,12 @@ from sampan.server.gate import UpgradeGate
 
 log = logging.getLogger(__name__)
 
-KEPT_LIMIT_BYTES = 256 << 10  # input before our response at which reading pauses
-_SEND_BUFFER = socket.SOL_SOCKET, socket.SO_SNDBUF
-_NO_LOGIN = 2**32 - 1
+MAX_BUFFERED_BYTES = 256 << 10  # input before our response at which reading pauses
+_SEND_BUFFER_OPTION = socket.SOL_SOCKET, socket.SO_SNDBUF
+_UNSET_LOGIN_UID = 2**32 - 1
 
 
-class Hangups:
+class HangupWatcher:
     """Detects when a client closes a socket that it had half-closed before.
 
     The event loop stops watching such a socket, as it would be readable for ever. A second epoll,
@@ -47,14 +47,14 @@ class Hangups:
         self._loop = loop
         self._epoll = select.epoll()
         self._callbacks: dict[int, Callable[[], None]] = {}
-        loop.add_reader(self._epoll.fileno(), self._fire)
+        loop.add_reader(self._epoll.fileno(), self._run_callbacks)
 
     def watch(self, descriptor: int, callback: Callable[[], None]) -> None:
-        """Call `callback` once at a hang-up or error, unless `forget` comes first."""
+        """Call `callback` once at a hang-up or error, unless `unwatch` comes first."""
         self._callbacks[descriptor] = callback
         self._epoll.register(descriptor, 0)  # EPOLLHUP and EPOLLERR are always reported
 
-    def forget(self, descriptor: int) -> None:
+    def unwatch(self, descriptor: int) -> None:
         """Stop watching a descriptor, if it is watched. Call this before closing it."""
         if self._callbacks.pop(descriptor, None) is not None:
             with suppress(OSError):
@@ -66,11 +66,11 @@ class Hangups:
         self._loop.remove_reader(self._epoll.fileno())
         self._epoll.close()
 
-    def _fire(self) -> None:
+    def _run_callbacks(self) -> None:
         """Call, once each, the callbacks of the sockets that their clients have closed."""
         for descriptor, _ in self._epoll.poll(0):
             callback = self._callbacks.get(descriptor)
-            self.forget(descriptor)
+            self.unwatch(descriptor)
             if callback is not None:
                 callback()
 
@@ -82,7 +82,7 @@ class ClientConnection(web.RequestHandler):
         self,
         server: web.Server,
         *,
-        hangups: Hangups,
+        hangups: HangupWatcher,
         access: SocketAccess | None = None,
         loop: asyncio.AbstractEventLoop,
         **settings: Any,
@@ -92,11 +92,11 @@ class ClientConnection(web.RequestHandler):
         self.access = access  # None unless the socket is restricted
         self.disconnected: asyncio.Future[None] = loop.create_future()
         self._gate = UpgradeGate()
-        self._is_awaited = False  # see inlet.py and outlet.py
+        self._is_thread_waiting = False  # see inlet.py and outlet.py
         self._stalled_s = 0.0
         self._unsent_bytes = 0
         self._saw_eof = False
-        self._asked = False
+        self._has_received_data = False
         self._cause: Cause | None = None
 
     @property
@@ -105,16 +105,16 @@ class ClientConnection(web.RequestHandler):
         return self._gate.upgrading
 
     @property
-    def direct(self) -> bool:
+    def is_direct_http2(self) -> bool:
         """True if the client spoke HTTP/2 from its first byte, and so expects no 101 response."""
-        return self._gate.direct
+        return self._gate.is_direct_http2
 
     def identify_client(self) -> str:
         """Return `pid:N` for the process at the other end of a unix socket, else its address."""
         peer = self._socket.get_extra_info("peername")
         if isinstance(peer, tuple):
             return str(peer[0])
-        process = self._find_process()
+        process = self._find_peer_process()
         # The kernel reports pid 0 for every process outside our PID namespace.
         return f"pid:{process[0]}" if process and process[0] else "unknown"
 
@@ -129,16 +129,18 @@ class ClientConnection(web.RequestHandler):
                 name = dict(pair for part in subject for pair in part).get("commonName", "")
                 self._cause = Cause(address=str(peer[0]), certificate=name)
             else:
-                process = self._find_process()
+                process = self._find_peer_process()
                 self._cause = _identify_process(*process) if process else Cause()
         return self._cause
 
-    def _find_process(self) -> tuple[int, int] | None:
+    def _find_peer_process(self) -> tuple[int, int] | None:
         """Return the pid and uid at the other end of a unix socket; None once it is closed."""
         with suppress(OSError):
-            own = self._socket.get_extra_info("socket")
-            facts = own.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
-            return struct.unpack_from("iI", facts)
+            sock = self._socket.get_extra_info("socket")
+            credentials = sock.getsockopt(
+                socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i")
+            )
+            return struct.unpack_from("iI", credentials)
         return None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -147,9 +149,9 @@ class ClientConnection(web.RequestHandler):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         super().connection_lost(exc)
-        self.leave()
+        self.mark_disconnected()
 
-    def leave(self) -> None:
+    def mark_disconnected(self) -> None:
         """Complete `disconnected`, so that long calls stop: the client disconnected or the server
         stops.
         """
@@ -157,55 +159,62 @@ class ClientConnection(web.RequestHandler):
             self.disconnected.set_result(None)
 
     def data_received(self, data: bytes) -> None:
-        self.note_progress()
+        self.record_progress()
         if self._waiter is not None and not self._messages:
-            self._gate.next_request()  # idle: the last request is complete
-        passed = self._gate.feed(data) if data else data
-        self._asked = True
-        if passed or not data:
-            super().data_received(passed)
-        if len(self._gate.kept) >= KEPT_LIMIT_BYTES and self.transport is not None:
+            self._gate.expect_next_request()  # idle: the last request is complete
+        parser_data = self._gate.feed(data) if data else data
+        self._has_received_data = True
+        if parser_data or not data:
+            super().data_received(parser_data)
+        if len(self._gate.buffered) >= MAX_BUFFERED_BYTES and self.transport is not None:
             self.transport.pause_reading()
 
     def resume_writing(self) -> None:
-        self.note_progress()
+        self.record_progress()
         super().resume_writing()
 
-    def note_progress(self) -> None:
+    def record_progress(self) -> None:
         """Record that the client has read or sent something."""
         self._stalled_s = 0.0
 
-    def check_progress(self, passed_s: float, limit_s: float) -> None:
-        """Add `passed_s` to the time that the client has stalled; disconnect it at `limit_s`."""
+    def check_progress(self, elapsed_s: float, timeout_s: float) -> None:
+        """Add `elapsed_s` to the time that the client has stalled; disconnect it at `timeout_s`."""
         self.parse_upload()  # needed to tell whether the body is complete
-        before, self._unsent_bytes = self._unsent_bytes, self._socket.get_write_buffer_size()
+        previous_unsent, self._unsent_bytes = (
+            self._unsent_bytes,
+            self._socket.get_write_buffer_size(),
+        )
         request = self._current_request
-        owes_body = request is not None and not request.content.is_eof()
-        if self._unsent_bytes != before or not (
-            self._unsent_bytes or self._is_awaited or (owes_body and self._socket.is_reading())
+        is_body_pending = request is not None and not request.content.is_eof()
+        if self._unsent_bytes != previous_unsent or not (
+            self._unsent_bytes
+            or self._is_thread_waiting
+            or (is_body_pending and self._socket.is_reading())
         ):
-            self.note_progress()
+            self.record_progress()
             return
-        self._stalled_s += passed_s
-        if self._stalled_s > limit_s:
-            what = f"{request.method} {request.path}" if request else "finished"
-            log.warning(fields("stalled client disconnected", request=what, after_s=limit_s))
+        self._stalled_s += elapsed_s
+        if self._stalled_s > timeout_s:
+            description = f"{request.method} {request.path}" if request else "finished"
+            log.warning(
+                fields("stalled client disconnected", request=description, after_s=timeout_s)
+            )
             self._socket.abort()
 
-    def wait_in_thread(self, poll: "select.poll", limit_ms: int | None = None) -> dict[int, int]:
+    def wait_in_thread(self, poll: "select.poll", timeout_ms: int | None = None) -> dict[int, int]:
         """Block on `poll` and return the events by descriptor; the wait counts as a stall."""
-        self._is_awaited = True
-        ready = dict(poll.poll(limit_ms))
-        self._is_awaited = False
-        self.note_progress()
+        self._is_thread_waiting = True
+        ready = dict(poll.poll(timeout_ms))
+        self._is_thread_waiting = False
+        self.record_progress()
         return ready
 
     @property
-    def is_holding_upload(self) -> bool:
-        """True if `lend_upload` is possible."""
+    def has_buffered_upload(self) -> bool:
+        """True if `detach_upload` is possible."""
         return self._gate.uploading and not (self.ssl_context or self._socket.is_closing())
 
-    def lend_upload(self) -> tuple[socket.socket, bytes]:
+    def detach_upload(self) -> tuple[socket.socket, bytes]:
         """Pause reading until `parse_upload`; return a socket duplicate and the buffered bytes."""
         duplicate = self._socket.get_extra_info("socket").dup()
         self._socket.pause_reading()
@@ -228,16 +237,16 @@ class ClientConnection(web.RequestHandler):
             raise ConnectionResetError("client went away")
 
     @contextmanager
-    def holding_little(self) -> Iterator[None]:
+    def minimizing_send_buffer(self) -> Iterator[None]:
         """Minimize a unix socket's send buffer, so that `flush` blocks if the client doesn't read.
 
         TCP sockets are unchanged, because a small buffer would slow down distant clients.
         """
-        own = self._socket.get_extra_info("socket")
+        sock = self._socket.get_extra_info("socket")
         with ExitStack() as undo:
-            if own is not None and own.family == socket.AF_UNIX and not self.disconnected.done():
-                undo.callback(_set_send_buffer, own, own.getsockopt(*_SEND_BUFFER) // 2)
-                _set_send_buffer(own, 1)  # the kernel rounds up to its minimum
+            if sock is not None and sock.family == socket.AF_UNIX and not self.disconnected.done():
+                undo.callback(_set_send_buffer, sock, sock.getsockopt(*_SEND_BUFFER_OPTION) // 2)
+                _set_send_buffer(sock, 1)  # the kernel rounds up to its minimum
             yield
 
     async def duplicate_socket(self) -> socket.socket:
@@ -252,7 +261,7 @@ class ClientConnection(web.RequestHandler):
             self._saw_eof = True
             return True
         idle = self._waiter is not None and not self._waiter.done() and not self._messages
-        if idle or self._parser is None or not self._asked:
+        if idle or self._parser is None or not self._has_received_data:
             return None
         try:
             self._parser.feed_eof()
@@ -260,7 +269,7 @@ class ClientConnection(web.RequestHandler):
             return None  # in the middle of a body
         self._saw_eof = True
         self.close()  # after the response is sent
-        self.leave()
+        self.mark_disconnected()
         return True
 
     def take_over(self, protocol: asyncio.Protocol) -> tuple[asyncio.Transport, bytes, bool]:
@@ -276,25 +285,27 @@ class ClientConnection(web.RequestHandler):
         self._lingering_time = 0.0
         self.keep_alive(val=False)
         self.transport = None  # aiohttp must neither write to it nor close it any more
-        early = bytes(self._gate.kept)
-        self._gate.kept.clear()
-        if len(early) >= KEPT_LIMIT_BYTES:
+        early_data = bytes(self._gate.buffered)
+        self._gate.buffered.clear()
+        if len(early_data) >= MAX_BUFFERED_BYTES:
             transport.resume_reading()
-        return transport, early, self._saw_eof
+        return transport, early_data, self._saw_eof
 
 
 def _identify_process(pid: int, uid: int) -> Cause:
     program = ""
-    login_uid = _NO_LOGIN
+    login_uid = _UNSET_LOGIN_UID
     with suppress(OSError):  # the process exited, or the kernel has no loginuid
         program = Path(f"/proc/{pid}/comm").read_bytes().decode(errors="replace").strip()
         login_uid = int(Path(f"/proc/{pid}/loginuid").read_bytes())
-    return Cause(uid=uid, login_uid=None if login_uid == _NO_LOGIN else login_uid, program=program)
+    return Cause(
+        uid=uid, login_uid=None if login_uid == _UNSET_LOGIN_UID else login_uid, program=program
+    )
 
 
-def _set_send_buffer(own: socket.socket, size_bytes: int) -> None:
+def _set_send_buffer(sock: socket.socket, size_bytes: int) -> None:
     with suppress(OSError):  # the client has disconnected
-        own.setsockopt(*_SEND_BUFFER, size_bytes)
+        sock.setsockopt(*_SEND_BUFFER_OPTION, size_bytes)
 
 
 class NoResponse(web.StreamResponse):

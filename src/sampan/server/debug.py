@@ -38,11 +38,11 @@ class DebugRouter(Collaborator, kw_only=True):
         run = self.debugger.run(call.text("name"), await call.body(ExecCreate))
         async with AsyncExitStack() as cleanup:
             process = await cleanup.enter_async_context(run)
-            async with aclosing(self._report(process, cleanup)) as frames:
+            async with aclosing(self._stream_frames(process, cleanup)) as frames:
                 await bridge(await upgrade(call, tty=False), _DebugSession(process, frames))
         return NoResponse()
 
-    async def _report(
+    async def _stream_frames(
         self, process: DebugProcess, cleanup: AsyncExitStack
     ) -> AsyncGenerator[bytes, None]:
         """Yield the process's output, with a status frame before and after it.
@@ -50,25 +50,25 @@ class DebugRouter(Collaborator, kw_only=True):
         Yields empty keepalive frames while there is no output. Closes `cleanup` before the last
         frame.
         """
-        yield _frame_status(Id=process.id, Warnings=process.notices)
+        yield _encode_status_frame(Id=process.id, Warnings=process.notices)
         output = Demultiplexer()  # a keepalive must not split a frame
         while True:
-            reading = asyncio.ensure_future(process.session.read())
+            read_task = asyncio.ensure_future(process.session.read())
             try:
-                while not reading.done():
-                    await asyncio.wait([reading], timeout=_KEEPALIVE_INTERVAL_S)
-                    if not reading.done():
+                while not read_task.done():
+                    await asyncio.wait([read_task], timeout=_KEEPALIVE_INTERVAL_S)
+                    if not read_task.done():
                         # Over TCP, a killed client looks like the end of stdin until a write fails.
                         yield HEADER.pack(Stream.STDOUT, 0)
             finally:
-                reading.cancel()
-            if not (data := reading.result()):
+                read_task.cancel()
+            if not (data := read_task.result()):
                 break
             for stream, payload in output.feed(data):
                 yield frame(stream, payload)
         status = await self.debugger.read_exit_status(process.id)
         await cleanup.aclose()
-        yield _frame_status(StatusCode=status)
+        yield _encode_status_frame(StatusCode=status)
 
 
 class _DebugSession(Collaborator):
@@ -87,6 +87,6 @@ class _DebugSession(Collaborator):
         await self.process.session.close_stdin()
 
 
-def _frame_status(**status: object) -> bytes:
+def _encode_status_frame(**status: object) -> bytes:
     text = codec.encode(status)
     return HEADER.pack(STATUS_STREAM, len(text)) + text

@@ -41,7 +41,7 @@ class BodyTooLarge(InvalidArgument):
     """A JSON body exceeds the limit."""
 
 
-STATUS: dict[type[SampanError], int] = {
+STATUS_BY_ERROR: dict[type[SampanError], int] = {
     InvalidArgument: 400,
     BodyTooLarge: 413,
     NotFound: 404,
@@ -60,8 +60,8 @@ STATUS: dict[type[SampanError], int] = {
 
 def find_status(error: SampanError) -> int:
     for kind in type(error).__mro__:
-        if kind in STATUS:
-            return STATUS[kind]
+        if kind in STATUS_BY_ERROR:
+            return STATUS_BY_ERROR[kind]
     return 500
 
 
@@ -81,19 +81,19 @@ def make_error_response(error: SampanError) -> web.Response:
     )
 
 
-def describe_failure(error: Exception, *, what: str) -> dict[str, object]:
+def describe_failure(error: Exception, *, operation: str) -> dict[str, object]:
     """Return a failure as an in-stream error object, for use after the headers were sent."""
-    failure = convert_error(error, what=what)
+    failure = convert_error(error, operation=operation)
     return {"Status": find_status(failure), "Message": describe_error(failure)}
 
 
-def convert_error(error: Exception, *, what: str) -> SampanError:
+def convert_error(error: Exception, *, operation: str) -> SampanError:
     """Convert any exception to a SampanError; log an unexpected one with its traceback."""
     if isinstance(error, SampanError):
         return error
     if isinstance(error, OSError) and error.errno == errno.ENOSPC:
         return SystemFailed(error)
-    log.error("request failed what=%s", what, exc_info=error)
+    log.error("request failed what=%s", operation, exc_info=error)
     if isinstance(error, OSError):
         return SystemFailed(error)
     return Internal(f"{type(error).__name__}: {error}")

@@ -9,14 +9,14 @@ body (Content-Length) is passed to the parser, and the rest is buffered.
     head --complete, upgrade-----> body --Content-Length bytes--> kept
     head --complete, an archive in chunks--> upload (kept, for inlet.py) --release--> passing
 
-gRPC clients may speak HTTP/2 from the first byte on (`direct`). The parser then gets a synthetic
-`POST /grpc`, and everything that they sent is buffered.
+gRPC clients may speak HTTP/2 from the first byte on (`is_direct_http2`). The parser then gets a
+synthetic `POST /grpc`, and everything that they sent is buffered.
 """
 
 import re
 from enum import Enum, auto
 
-HEAD_LIMIT_BYTES = 2 << 20  # the parser rejects longer heads
+MAX_HEAD_BYTES = 2 << 20  # the parser rejects longer heads
 
 # h2c counts only on the gRPC routes, because some clients offer it with every request.
 _UPGRADE = re.compile(
@@ -24,16 +24,18 @@ _UPGRADE = re.compile(
     rb"|\APOST [^ ?]*/(?:grpc|session)[ ?].*\r\nupgrade:[ \t]*h2c[ \t]*\r\n",
     re.IGNORECASE | re.DOTALL,
 )
-_LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d+)[ \t]*\r\n", re.IGNORECASE)
+_CONTENT_LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*(\d+)[ \t]*\r\n", re.IGNORECASE)
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding:", re.IGNORECASE)
 _UPLOAD = re.compile(
     rb"(?:POST|PUT) [^ ?]*/(?:archive|build|import|images/load|images/create)[ ?]"
     rb".*\r\ntransfer-encoding: chunked\r\n",
     re.IGNORECASE | re.DOTALL,
 )
-_END = b"\r\n\r\n"
-_HTTP2 = b"PRI * HTTP/2.0\r\n\r\n"
-_GRPC = b"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
+_HEAD_END = b"\r\n\r\n"
+_HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\n"
+_SYNTHETIC_GRPC_REQUEST = (
+    b"POST /grpc HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n"
+)
 
 
 class _State(Enum):
@@ -45,14 +47,17 @@ class _State(Enum):
 
 
 class UpgradeGate:
-    """The filter before one connection's HTTP parser. `kept` has the bytes behind an upgrade."""
+    """The filter before one connection's HTTP parser.
+
+    `buffered` has the bytes behind an upgrade.
+    """
 
     def __init__(self) -> None:
-        self.kept = bytearray()
-        self.direct = False
+        self.buffered = bytearray()
+        self.is_direct_http2 = False
         self._state = _State.HEAD
         self._head = bytearray()
-        self._body_left = 0
+        self._body_remaining = 0
 
     @property
     def upgrading(self) -> bool:
@@ -66,10 +71,10 @@ class UpgradeGate:
 
     def release(self) -> bytes:
         """Return and clear the buffered upload, and pass further input to the parser."""
-        kept, self.kept, self._state = self.kept, bytearray(), _State.PASSING
-        return bytes(kept)
+        buffered, self.buffered, self._state = self.buffered, bytearray(), _State.PASSING
+        return bytes(buffered)
 
-    def next_request(self) -> None:
+    def expect_next_request(self) -> None:
         """Expect the head of a new request, after the response to the previous one."""
         if self._state is _State.PASSING:
             self._state = _State.HEAD
@@ -82,44 +87,44 @@ class UpgradeGate:
             case _State.HEAD:
                 return self._feed_head(data)
             case _State.UPLOAD:
-                self.kept += data
+                self.buffered += data
                 return b""
             case _:
                 return self._feed_body(data)
 
     def _feed_head(self, data: bytes) -> bytes:
         """Collect a request's head, then return the bytes that the HTTP parser may see."""
-        searched = max(0, len(self._head) - len(_END))
+        search_start = max(0, len(self._head) - len(_HEAD_END))
         self._head += data
-        end = self._head.find(_END, searched)
-        if end < 0 and len(self._head) < HEAD_LIMIT_BYTES:
+        end = self._head.find(_HEAD_END, search_start)
+        if end < 0 and len(self._head) < MAX_HEAD_BYTES:
             return b""
-        held = bytes(self._head)
+        received = bytes(self._head)
         self._head.clear()
-        if held.startswith(_HTTP2):
-            self.direct = True
+        if received.startswith(_HTTP2_PREFACE):
+            self.is_direct_http2 = True
             self._state = _State.KEPT
-            self.kept += held
-            return _GRPC
-        head = held[: end + 2] if end >= 0 else b""
-        cut = end + len(_END)
+            self.buffered += received
+            return _SYNTHETIC_GRPC_REQUEST
+        head = received[: end + 2] if end >= 0 else b""
+        body_start = end + len(_HEAD_END)
         if _UPLOAD.match(head):
             self._state = _State.UPLOAD
-            return held[:cut] + self.feed(held[cut:])
+            return received[:body_start] + self.feed(received[body_start:])
         if not _UPGRADE.search(head) or _CHUNKED.search(head):
             self._state = _State.PASSING
-            return held
-        length = _LENGTH.search(head)
-        self._body_left = int(length[1]) if length else 0
+            return received
+        length = _CONTENT_LENGTH.search(head)
+        self._body_remaining = int(length[1]) if length else 0
         self._state = _State.BODY
-        return held[:cut] + self._feed_body(held[cut:])
+        return received[:body_start] + self._feed_body(received[body_start:])
 
     def _feed_body(self, data: bytes) -> bytes:
         """Return the bytes of an upgrade request's body, and buffer those that follow it."""
-        body = data[: self._body_left]
-        rest = data[self._body_left :]
-        self._body_left -= len(body)
-        if not self._body_left:
+        body = data[: self._body_remaining]
+        rest = data[self._body_remaining :]
+        self._body_remaining -= len(body)
+        if not self._body_remaining:
             self._state = _State.KEPT
-        self.kept += rest
+        self.buffered += rest
         return body

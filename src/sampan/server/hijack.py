@@ -29,7 +29,7 @@ RAW = "application/vnd.docker.raw-stream"
 MULTIPLEXED = "application/vnd.docker.multiplexed-stream"
 MULTIPLEXED_SINCE = ApiVersion(1, 42)
 
-BUFFER_BYTES = 256 << 10  # unread input at which the client is paused
+MAX_BUFFER_BYTES = 256 << 10  # unread input at which the client is paused
 LINGER_S = 2.0  # the time a client has to close its side after the end of output
 
 
@@ -41,10 +41,10 @@ class HijackedProcess(Protocol):
     async def close_stdin(self) -> None: ...
 
 
-class ClientEnd(Protocol):
+class ClientStream(Protocol):
     """The client's side of `bridge`: a RawStream or a WebSocketStream."""
 
-    gone: "asyncio.Future[None]"
+    disconnected: "asyncio.Future[None]"
 
     async def read(self) -> bytes: ...
     async def write(self, data: bytes) -> None: ...
@@ -58,28 +58,28 @@ class RawStream(asyncio.Protocol):
 
     def __init__(self, connection: ClientConnection) -> None:
         self._connection = connection
-        self.gone = connection.disconnected
+        self.disconnected = connection.disconnected
         self._buffer = bytearray()
         self._changed = asyncio.Event()  # input, its end, or the loss of the client
         self._writable = asyncio.Event()
         self._writable.set()
         self._discarding = False
-        self._transport, early, self._eof = connection.take_over(self)
+        self._transport, early_data, self._eof = connection.take_over(self)
         self._descriptor: int = self._transport.get_extra_info("socket").fileno()
-        if early:
-            self.data_received(early)
+        if early_data:
+            self.data_received(early_data)
         if self._eof:
             self.eof_received()
 
     # --- called by the transport ------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        self._connection.note_progress()
+        self._connection.record_progress()
         if self._discarding:
             return
         self._buffer += data
         self._changed.set()
-        if len(self._buffer) >= BUFFER_BYTES:
+        if len(self._buffer) >= MAX_BUFFER_BYTES:
             self._transport.pause_reading()
 
     def eof_received(self) -> bool:
@@ -89,7 +89,7 @@ class RawStream(asyncio.Protocol):
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._connection.hangups.forget(self._descriptor)
+        self._connection.hangups.unwatch(self._descriptor)
         self._eof = True
         self._changed.set()
         self._writable.set()
@@ -99,7 +99,7 @@ class RawStream(asyncio.Protocol):
         self._writable.clear()
 
     def resume_writing(self) -> None:
-        self._connection.note_progress()
+        self._connection.record_progress()
         self._writable.set()
 
     # --- called by the bridge ---------------------------------------------------------------
@@ -156,26 +156,26 @@ def choose_content_type(call: EngineCall, *, tty: bool) -> str:
 
 async def upgrade(call: EngineCall, *, tty: bool) -> RawStream:
     """Respond 101 (200 if the client requested no upgrade) and take over the socket."""
-    kind = choose_content_type(call, tty=tty)
+    content_type = choose_content_type(call, tty=tty)
     stream = RawStream(call.connection)
     if call.request.headers.get("Upgrade"):
         head = (
-            f"HTTP/1.1 101 UPGRADED\r\nContent-Type: {kind}\r\n"
+            f"HTTP/1.1 101 UPGRADED\r\nContent-Type: {content_type}\r\n"
             "Connection: Upgrade\r\nUpgrade: tcp\r\n"
         )
     else:
-        head = f"HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\n"
+        head = f"HTTP/1.1 200 OK\r\nContent-Type: {content_type}\r\n"
     head += "".join(f"{name}: {value}\r\n" for name, value in call.base_headers.items())
     await stream.write(f"{head}\r\n".encode())
     return stream
 
 
-async def bridge(stream: ClientEnd, session: HijackedProcess) -> None:
+async def bridge(stream: ClientStream, session: HijackedProcess) -> None:
     """Copy bytes both ways until output ends or the client disconnects. Closes the stream."""
     inbound = asyncio.ensure_future(_copy_input(stream, session))
     try:
         with suppress(ConnectionError):
-            await run_while_connected(stream.gone, _copy_output(stream, session))
+            await run_while_connected(stream.disconnected, _copy_output(stream, session))
             await stream.finish()
     finally:
         inbound.cancel()
@@ -183,12 +183,12 @@ async def bridge(stream: ClientEnd, session: HijackedProcess) -> None:
         stream.close()
 
 
-async def _copy_output(stream: ClientEnd, session: HijackedProcess) -> None:
+async def _copy_output(stream: ClientStream, session: HijackedProcess) -> None:
     while data := await session.read():
         await stream.write(data)
 
 
-async def _copy_input(stream: ClientEnd, session: HijackedProcess) -> None:
+async def _copy_input(stream: ClientStream, session: HijackedProcess) -> None:
     """Copy input to the process and close its stdin at EOF; discard input after a failure."""
     try:
         while data := await stream.read():

@@ -18,15 +18,15 @@ from sampan.errors import Cancelled, InvalidArgument
 from sampan.lib.concurrency.thread_streams import CHUNK_BYTES, DirectSource
 from sampan.server.connection import ClientConnection
 
-_BETWEEN_CHUNKS = re.compile(rb"\r\n([0-9a-fA-F]{1,16})[ \t]*(?:;[^\r\n]*)?\r\n")
-_LONGEST_LINE_BYTES = 8 << 10
+_CHUNK_HEADER = re.compile(rb"\r\n([0-9a-fA-F]{1,16})[ \t]*(?:;[^\r\n]*)?\r\n")
+_MAX_LINE_BYTES = 8 << 10
 
 
 class SocketInlet(DirectSource):
     """The body of one request, for the event loop as an iterator or for a thread as a file."""
 
     _socket: socket.socket  # set by `open`
-    _wake = -1  # an eventfd, while open
+    _wake_fd = -1  # an eventfd, while open
 
     def __init__(self, content: StreamReader, connection: ClientConnection) -> None:
         self._content = content
@@ -34,9 +34,9 @@ class SocketInlet(DirectSource):
         self._loop = asyncio.get_running_loop()
         self._data = b"\r\n"  # so that the first chunk begins like the others
         self._poll = select.poll()
-        self._at = 0
-        self._left = 0  # bytes remaining in the current chunk
-        self._has_ended = False
+        self._offset = 0
+        self._chunk_remaining = 0  # bytes remaining in the current chunk
+        self._is_eof = False
 
     async def __anext__(self) -> bytes:
         self._connection.parse_upload()
@@ -46,48 +46,51 @@ class SocketInlet(DirectSource):
 
     def open(self) -> bool:
         """Take the socket from the event loop; return False if the parser has the body."""
-        if not self._connection.is_holding_upload:
+        if not self._connection.has_buffered_upload:
             return False
-        self._socket, early = self._connection.lend_upload()
-        self._data += early
-        self._wake = os.eventfd(0)
-        for descriptor in (self._socket, self._wake):
+        self._socket, early_data = self._connection.detach_upload()
+        self._data += early_data
+        self._wake_fd = os.eventfd(0)
+        for descriptor in (self._socket, self._wake_fd):
             self._poll.register(descriptor, select.POLLIN)
         self._connection.disconnected.add_done_callback(lambda _: self.interrupt())
         return True
 
     def read(self, size: int, /) -> bytes:
         """Return up to `size` bytes, waiting for at least one; b"" at the end of the body."""
-        pieces = []
-        while size and not self._has_ended:
-            if self._left and self._at < len(self._data):
-                piece = memoryview(self._data)[self._at : self._at + min(self._left, size)]
-                pieces.append(piece)
-                self._at += len(piece)
-                self._left -= len(piece)
-                size -= len(piece)
-            elif line := _BETWEEN_CHUNKS.match(self._data, self._at):
-                self._left = int(line[1], 16)
-                if self._left:
-                    self._at = line.end()
+        parts = []
+        while size and not self._is_eof:
+            if self._chunk_remaining and self._offset < len(self._data):
+                part = memoryview(self._data)[
+                    self._offset : self._offset + min(self._chunk_remaining, size)
+                ]
+                parts.append(part)
+                self._offset += len(part)
+                self._chunk_remaining -= len(part)
+                size -= len(part)
+            elif line := _CHUNK_HEADER.match(self._data, self._offset):
+                self._chunk_remaining = int(line[1], 16)
+                if self._chunk_remaining:
+                    self._offset = line.end()
                 else:  # the event loop must detect disconnects again
-                    self._has_ended = True
+                    self._is_eof = True
                     self._loop.call_soon_threadsafe(self.close)
-            elif not self._receive(may_wait=not pieces):
+            elif not self._receive(may_wait=not parts):
                 break
-        return b"".join(pieces)
+        return b"".join(parts)
 
     def _receive(self, *, may_wait: bool) -> bool:
         """Append socket data to the unparsed bytes; return False if none is available.
 
         Raises InvalidArgument for malformed chunks, Cancelled, or ConnectionResetError.
         """
-        rest = self._data = self._data[self._at :]  # limits the memory that a stalled client pins
-        self._at = 0
-        if rest.find(b"\n", 2) >= 0 or len(rest) > _LONGEST_LINE_BYTES:
+        # Limits the memory that a stalled client pins.
+        rest = self._data = self._data[self._offset :]
+        self._offset = 0
+        if rest.find(b"\n", 2) >= 0 or len(rest) > _MAX_LINE_BYTES:
             raise InvalidArgument("malformed chunked encoding")
         ready = self._connection.wait_in_thread(self._poll, None if may_wait else 0)
-        if self._wake in ready:
+        if self._wake_fd in ready:
             raise Cancelled("the stream was cancelled")
         if ready:
             data = self._socket.recv(CHUNK_BYTES)
@@ -98,13 +101,15 @@ class SocketInlet(DirectSource):
 
     def interrupt(self) -> None:
         """Make a blocked `read` raise Cancelled."""
-        if self._wake >= 0:
-            os.eventfd_write(self._wake, 1)
+        if self._wake_fd >= 0:
+            os.eventfd_write(self._wake_fd, 1)
 
     def close(self) -> None:
         """Hand the rest of the body back to the parser, in a synthetic chunk. Idempotent."""
-        if self._wake >= 0:
-            os.close(self._wake)
-            self._wake = -1
+        if self._wake_fd >= 0:
+            os.close(self._wake_fd)
+            self._wake_fd = -1
             self._socket.close()
-            self._connection.parse_upload(b"%x\r\n " % (self._left + 1) + self._data[self._at :])
+            self._connection.parse_upload(
+                b"%x\r\n " % (self._chunk_remaining + 1) + self._data[self._offset :]
+            )

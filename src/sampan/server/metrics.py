@@ -25,7 +25,7 @@ from prometheus_client.process_collector import ProcessCollector
 
 from sampan.wire.system import Info
 
-ACTIONS = {  # the `action` label, by route
+CONTAINER_ACTIONS = {  # the `action` label, by route
     ("GET", "/containers/{id}/changes"): "changes",
     ("POST", "/commit"): "commit",
     ("POST", "/containers/create"): "create",
@@ -36,7 +36,7 @@ NETWORK_ACTIONS = {
     ("POST", "/networks/{id}/connect"): "connect",
     ("POST", "/networks/{id}/disconnect"): "release",
 }
-BUILDS = frozenset({("POST", "/build")})
+BUILD_ROUTES = frozenset({("POST", "/build")})
 
 
 class EngineCounters(Struct, frozen=True):
@@ -61,7 +61,7 @@ class EngineMetrics:
         self._actions = self._make_histogram(
             "engine_daemon_container_actions_seconds",
             "The number of seconds it takes to process each container action",
-            ACTIONS.values(),
+            CONTAINER_ACTIONS.values(),
         )
         self._network_actions = self._make_histogram(
             "engine_daemon_network_actions_seconds",
@@ -77,17 +77,17 @@ class EngineMetrics:
         self._builds = Counter(
             "builder_builds_triggered", "Number of triggered image builds", registry=self._registry
         )
-        self._set_facts(info())
+        self._register_info_gauge(info())
 
-    def _make_histogram(self, name: str, about: str, actions: Iterable[str]) -> Histogram:
-        made = Histogram(name, about, ("action",), registry=self._registry)
+    def _make_histogram(self, name: str, description: str, actions: Iterable[str]) -> Histogram:
+        histogram = Histogram(name, description, ("action",), registry=self._registry)
         for action in actions:
-            made.labels(action)  # exported before the first use, as in dockerd
-        return made
+            histogram.labels(action)  # exported before the first use, as in dockerd
+        return histogram
 
-    def _set_facts(self, info: Info) -> None:
+    def _register_info_gauge(self, info: Info) -> None:
         """Register the gauge whose labels describe the engine and its operating system."""
-        facts = {
+        labels = {
             "architecture": info.Architecture,
             "daemon_id": info.ID,
             "graphdriver": info.Driver,
@@ -98,18 +98,20 @@ class EngineMetrics:
             "version": info.ServerVersion,
             "python": platform.python_version(),
         }
-        about = "The information related to the engine and the OS it is running on"
-        gauge = Gauge("engine_daemon_engine_info", about, tuple(facts), registry=self._registry)
-        gauge.labels(**facts).set(1)
+        description = "The information related to the engine and the OS it is running on"
+        gauge = Gauge(
+            "engine_daemon_engine_info", description, tuple(labels), registry=self._registry
+        )
+        gauge.labels(**labels).set(1)
 
     def observe(self, method: str, route: str, status: int, seconds: float) -> None:
         """Record a completed request; `route` is its template."""
         key = method, route
-        if key in ACTIONS:
-            self._actions.labels(ACTIONS[key]).observe(seconds)
+        if key in CONTAINER_ACTIONS:
+            self._actions.labels(CONTAINER_ACTIONS[key]).observe(seconds)
         elif key in NETWORK_ACTIONS:
             self._network_actions.labels(NETWORK_ACTIONS[key]).observe(seconds)
-        elif key in BUILDS:
+        elif key in BUILD_ROUTES:
             self._builds.inc()
         self._requests.labels(method, route, str(status)).observe(seconds)
 
@@ -126,18 +128,18 @@ class EngineMetrics:
         states.add_metric(["running"], info.ContainersRunning)
         states.add_metric(["stopped"], info.ContainersStopped)
         yield states
-        for name, about, value in (
+        for name, description, value in (
             ("engine_cpus_cpus", "The number of cpus that the host system has", info.NCPU),
             ("engine_memory_bytes", "The number of bytes of memory of the host", info.MemTotal),
             ("events_subscribers_total", "The number of subscribers to events", counts.subscribers),
         ):
-            yield GaugeMetricFamily(f"engine_daemon_{name}", about, value)
-        for name, about, value in (
+            yield GaugeMetricFamily(f"engine_daemon_{name}", description, value)
+        for name, description, value in (
             ("events", "The number of events logged", counts.events),
             ("health_checks", "The total number of health checks", counts.probes),
             ("health_checks_failed", "The number of failed health checks", counts.failed_probes),
         ):
-            yield CounterMetricFamily(f"engine_daemon_{name}", about, value)
+            yield CounterMetricFamily(f"engine_daemon_{name}", description, value)
 
     def render(self) -> bytes:
         return generate_latest(self._registry)
@@ -146,7 +148,7 @@ class EngineMetrics:
 class MetricsServer:
     def __init__(self, metrics: EngineMetrics) -> None:
         self._metrics = metrics
-        self._server = web.Server(self._answer)
+        self._server = web.Server(self._handle)
         self._listener: asyncio.Server | None = None
 
     async def listen(self, listener: socket.socket) -> None:
@@ -158,7 +160,7 @@ class MetricsServer:
             self._listener.close()
         await self._server.shutdown(1.0)
 
-    async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         if request.path != "/metrics":
             return web.Response(status=404, text="404 page not found\n")
         headers = {"Content-Type": "text/plain; version=0.0.4; charset=utf-8"}

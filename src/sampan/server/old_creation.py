@@ -9,7 +9,7 @@ from sampan.errors import InvalidArgument
 from sampan.wire.containers import CreateRequest, HostSettings, Mount
 from sampan.wire.versions import ApiVersion
 
-READ_ONLY_BELOW_SINCE = ApiVersion(1, 44)  # read-only bind mounts are recursive
+RECURSIVE_READ_ONLY_SINCE = ApiVersion(1, 44)  # read-only bind mounts are recursive
 
 
 def adapt_request(request: CreateRequest, version: ApiVersion) -> CreateRequest:
@@ -22,7 +22,7 @@ def adapt_request(request: CreateRequest, version: ApiVersion) -> CreateRequest:
     if version >= (1, 45):
         return request
     host = request.HostConfig
-    _refuse_newer_options(request, host, version)
+    _reject_newer_options(request, host, version)
     if version < (1, 44):
         host = _adapt_host(host, version)
         if health := request.Healthcheck:
@@ -43,15 +43,15 @@ def list_port_warnings(request: CreateRequest, version: ApiVersion) -> list[str]
     )
     if version < (1, 52) or not empty:
         return []
-    listed = ", ".join(empty)
-    text = f"Following container port(s) have an empty list of port-bindings: {listed}. "
+    port_list = ", ".join(empty)
+    text = f"Following container port(s) have an empty list of port-bindings: {port_list}. "
     return [
         text + "They are published at random ports; to request that explicitly, use a binding "
         "without a host port"
     ]
 
 
-def _refuse_newer_options(request: CreateRequest, host: HostSettings, version: ApiVersion) -> None:
+def _reject_newer_options(request: CreateRequest, host: HostSettings, version: ApiVersion) -> None:
     """Raise InvalidArgument for options that are newer than `version`."""
     endpoints = request.NetworkingConfig.EndpointsConfig or {}
     if version < (1, 44) and len(endpoints) > 1:
@@ -96,9 +96,9 @@ def _adapt_mount(mount: Mount, version: ApiVersion) -> Mount:
     """Drop the options that belong to other types of mounts, or to later versions."""
     bind = mount.BindOptions
     if bind is not None:
-        recursive = version < (1, 40)
+        is_always_recursive = version < (1, 40)
         bind = msgspec.structs.replace(
-            bind, CreateMountpoint=False, NonRecursive=bind.NonRecursive and not recursive
+            bind, CreateMountpoint=False, NonRecursive=bind.NonRecursive and not is_always_recursive
         )
     return msgspec.structs.replace(
         mount,

@@ -33,20 +33,20 @@ class SocketOutlet:
         self._socket = await self._connection.duplicate_socket()
         return True
 
-    def write(self, pieces: list[bytes | memoryview]) -> None:
+    def write(self, chunks: list[bytes | memoryview]) -> None:
         """Send the buffers as one HTTP chunk, blocking while the socket is full."""
-        size = b"%x\r\n" % sum(map(len, pieces))
-        left = [memoryview(piece) for piece in (size, *pieces, b"\r\n")]
-        while left:
+        size = b"%x\r\n" % sum(map(len, chunks))
+        unsent = [memoryview(buffer) for buffer in (size, *chunks, b"\r\n")]
+        while unsent:
             try:
-                sent = self._socket.sendmsg(left)
+                sent = self._socket.sendmsg(unsent)
             except BlockingIOError:
                 self._wait_until_writable()
                 continue
-            while left and sent >= len(left[0]):
-                sent -= len(left.pop(0))
+            while unsent and sent >= len(unsent[0]):
+                sent -= len(unsent.pop(0))
             if sent:
-                left[0] = left[0][sent:]
+                unsent[0] = unsent[0][sent:]
 
     def _wait_until_writable(self) -> None:
         poll = select.poll()

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 Body = TypeVar("Body")
 Handler = Callable[["EngineCall"], Awaitable[web.StreamResponse]]
 
-_HOLE = re.compile(r"\{(\w+)(?::(\.\*))?\}")
+_PARAMETER = re.compile(r"\{(\w+)(?::(\.\*))?\}")
 
 
 class EngineRoute(Struct, frozen=True):
@@ -36,9 +36,9 @@ class EngineRoute(Struct, frozen=True):
     since: ApiVersion = MINIMUM
 
 
-def answer(
+def json_route(
     endpoint: str,
-    work: Callable[["EngineCall"], object],
+    action: Callable[["EngineCall"], object],
     status: int = 200,
     since: ApiVersion = MINIMUM,
 ) -> EngineRoute:
@@ -48,7 +48,7 @@ def answer(
     """
 
     async def handle(call: "EngineCall") -> web.StreamResponse:
-        result = await _settle(work(call))
+        result = await _maybe_await(action(call))
         return call.empty(status) if result is None else call.reply(result, status=status)
 
     method, template = endpoint.split()
@@ -56,12 +56,12 @@ def answer(
 
 
 def with_body(
-    kind: type[Body], work: Callable[["EngineCall", Body], object]
+    kind: type[Body], action: Callable[["EngineCall", Body], object]
 ) -> Callable[["EngineCall"], object]:
     """Wrap `action` for `json_route`, so that it also gets the JSON body, decoded as `kind`."""
 
     async def read(call: "EngineCall") -> object:
-        return await _settle(work(call, await call.body(kind)))
+        return await _maybe_await(action(call, await call.body(kind)))
 
     return read
 
@@ -78,7 +78,7 @@ def refresh_before(
     return [replace(route, handler=partial(handle, route.handler)) for route in routes]
 
 
-async def _settle(result: object) -> object:
+async def _maybe_await(result: object) -> object:
     """Return `result`, awaiting it if it is awaitable."""
     return await result if isinstance(result, Awaitable) else result
 
@@ -87,20 +87,20 @@ def _compile_template(template: str) -> re.Pattern[str]:
     """Compile a route template to a regex with a named group for each parameter."""
     parts = []
     position = 0
-    for hole in _HOLE.finditer(template):
-        parts.append(re.escape(template[position : hole.start()]))
-        parts.append(f"(?P<{hole[1]}>{'.+' if hole[2] else '[^/]+'})")
-        position = hole.end()
+    for parameter in _PARAMETER.finditer(template):
+        parts.append(re.escape(template[position : parameter.start()]))
+        parts.append(f"(?P<{parameter[1]}>{'.+' if parameter[2] else '[^/]+'})")
+        position = parameter.end()
     parts.append(re.escape(template[position:]))
     return re.compile("".join(parts))
 
 
 def _is_greedy(route: EngineRoute) -> bool:
     """Return whether a parameter in the route's path can span slashes."""
-    return any(hole[2] for hole in _HOLE.finditer(route.template))
+    return any(parameter[2] for parameter in _PARAMETER.finditer(route.template))
 
 
-def _cut_first_segment(path: str) -> str:
+def _extract_first_segment(path: str) -> str:
     """Return the path's first segment, like `/images` of `/images/json`."""
     end = path.find("/", 1)
     return path if end < 0 else path[:end]
@@ -111,13 +111,15 @@ class RouteTable:
 
     def __init__(self, routes: Iterable[EngineRoute]) -> None:
         self._literal: dict[tuple[str, str], EngineRoute] = {}
-        self._open: dict[tuple[str, str], list[tuple[re.Pattern[str], EngineRoute]]] = {}
+        self._parameterized: dict[tuple[str, str], list[tuple[re.Pattern[str], EngineRoute]]] = {}
         for route in sorted(routes, key=_is_greedy):  # sorting is stable
             if "{" not in route.template:
                 self._literal[route.method, route.template] = route
             else:
-                key = (route.method, _cut_first_segment(route.template))
-                self._open.setdefault(key, []).append((_compile_template(route.template), route))
+                key = (route.method, _extract_first_segment(route.template))
+                self._parameterized.setdefault(key, []).append(
+                    (_compile_template(route.template), route)
+                )
 
     def find(
         self, method: str, path: str, version: ApiVersion
@@ -126,7 +128,7 @@ class RouteTable:
         literal = self._literal.get((method, path))
         if literal is not None and version >= literal.since:
             return literal, {}
-        for pattern, route in self._open.get((method, _cut_first_segment(path)), ()):
+        for pattern, route in self._parameterized.get((method, _extract_first_segment(path)), ()):
             match = pattern.fullmatch(path)
             if match is not None and version >= route.since:
                 return route, match.groupdict()

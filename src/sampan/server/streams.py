@@ -24,13 +24,13 @@ log = logging.getLogger(__name__)
 
 
 async def run_while_connected(
-    gone: "asyncio.Future[None]", work: Coroutine[Any, Any, Result]
+    disconnected: "asyncio.Future[None]", work: Coroutine[Any, Any, Result]
 ) -> Result:
     """Await `work`; if `disconnected` completes first, cancel it and raise ConnectionError."""
     task = asyncio.ensure_future(work)
     try:
-        waited: set[asyncio.Future[Any]] = {task, gone}
-        await asyncio.wait(waited, return_when=asyncio.FIRST_COMPLETED)
+        futures: set[asyncio.Future[Any]] = {task, disconnected}
+        await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
     finally:
         # This also runs if the caller is cancelled: the work never outlives its call.
         if not task.done():
@@ -45,15 +45,15 @@ async def send_progress(call: EngineCall, items: AsyncIterator[Progress]) -> web
     """Send each item as a JSON object; a failure after the first becomes an error object."""
 
     async def encode() -> AsyncIterator[bytes]:
-        has_begun = False
+        has_started = False
         try:
             async for item in items:
-                has_begun = True
+                has_started = True
                 yield wire.encode(item)
         except Exception as error:
-            if not has_begun or isinstance(error, ConnectionError):
+            if not has_started or isinstance(error, ConnectionError):
                 raise
-            failure = convert_error(error, what=f"{call.request.method} {call.request.path}")
+            failure = convert_error(error, operation=f"{call.request.method} {call.request.path}")
             yield wire.encode(wire.failure(describe_error(failure)))
         finally:
             await _close(items)
@@ -66,7 +66,7 @@ async def send_bytes(
     chunks: AsyncIterator[bytes],
     content_type: str,
     *,
-    at_once: bool = False,
+    eager_headers: bool = False,
     headers: Mapping[str, str] | None = None,
     outlet: SocketOutlet | None = None,
 ) -> web.StreamResponse:
@@ -82,7 +82,7 @@ async def send_bytes(
 
     async def send() -> web.StreamResponse:
         try:
-            first = b"" if at_once else await anext(chunks, b"")
+            first = b"" if eager_headers else await anext(chunks, b"")
             await response.prepare(call.request)
             if first:
                 await response.write(first)
@@ -98,7 +98,7 @@ async def send_bytes(
         finally:
             await _close(chunks)
 
-    return await run_while_connected(call.gone, send())
+    return await run_while_connected(call.disconnected, send())
 
 
 async def _close(items: AsyncIterator[Any]) -> None:

@@ -21,10 +21,10 @@ from typing import Any
 
 log = logging.getLogger(__name__)
 
-HANDSHAKE_S = 20.0
+HANDSHAKE_TIMEOUT_S = 20.0
 READ_BYTES = 64 << 10
 _HANDSHAKE_RECORD = 0x16  # ContentType.handshake, the first byte of every TLS connection
-_NOT_TLS = (
+_PLAIN_HTTP_RESPONSE = (
     b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n"
     b"Client sent an HTTP request to an HTTPS server.\n"
 )
@@ -33,15 +33,17 @@ _NOT_TLS = (
 class TlsLink(asyncio.Protocol):
     """The TLS layer of one client's socket; `protocol_factory` creates the protocol above it."""
 
-    def __init__(self, context: ssl.SSLContext, make: Callable[[], asyncio.Protocol]) -> None:
-        self._make = make
+    def __init__(
+        self, context: ssl.SSLContext, protocol_factory: Callable[[], asyncio.Protocol]
+    ) -> None:
+        self._protocol_factory = protocol_factory
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._lower: asyncio.Transport
         self._upper: TlsTransport | None = None
-        self._deadline: asyncio.TimerHandle | None = None
-        self._begun = False
+        self._handshake_timer: asyncio.TimerHandle | None = None
+        self._has_received_data = False
 
     # --- called by the socket's transport -----------------------------------------------------
 
@@ -49,17 +51,17 @@ class TlsLink(asyncio.Protocol):
         assert isinstance(transport, asyncio.Transport)
         self._lower = transport
         loop = asyncio.get_running_loop()
-        self._deadline = loop.call_later(HANDSHAKE_S, transport.abort)
+        self._handshake_timer = loop.call_later(HANDSHAKE_TIMEOUT_S, transport.abort)
 
     def data_received(self, data: bytes) -> None:
-        if not self._begun and data[0] != _HANDSHAKE_RECORD:
-            self._lower.write(_NOT_TLS)
+        if not self._has_received_data and data[0] != _HANDSHAKE_RECORD:
+            self._lower.write(_PLAIN_HTTP_RESPONSE)
             self._lower.close()
             return
-        self._begun = True
+        self._has_received_data = True
         self._incoming.write(data)
         if self._upper is None:
-            self._shake_hands()
+            self._do_handshake()
         if self._upper is not None:
             self._upper.deliver()
 
@@ -67,10 +69,10 @@ class TlsLink(asyncio.Protocol):
         """Let asyncio close the socket: the client has disconnected."""
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._deadline is not None:
-            self._deadline.cancel()
+        if self._handshake_timer is not None:
+            self._handshake_timer.cancel()
         if self._upper is not None:
-            self._upper.report_loss(exc)
+            self._upper.notify_connection_lost(exc)
 
     def pause_writing(self) -> None:
         if self._upper is not None:
@@ -82,7 +84,7 @@ class TlsLink(asyncio.Protocol):
 
     # --- internal -----------------------------------------------------------------------------
 
-    def _shake_hands(self) -> None:
+    def _do_handshake(self) -> None:
         """Advance the TLS handshake, and start the protocol above once it is complete."""
         if self._lower.is_closing():
             return
@@ -97,10 +99,10 @@ class TlsLink(asyncio.Protocol):
             self._lower.write(self._outgoing.read())  # the alert tells the client why
             self._lower.close()
             return
-        assert self._deadline is not None
-        self._deadline.cancel()
+        assert self._handshake_timer is not None
+        self._handshake_timer.cancel()
         self._lower.write(self._outgoing.read())
-        protocol = self._make()
+        protocol = self._protocol_factory()
         self._upper = TlsTransport(self._lower, self._tls, (self._incoming, self._outgoing))
         self._upper.set_protocol(protocol)
         protocol.connection_made(self._upper)
@@ -143,18 +145,18 @@ class TlsTransport(asyncio.Transport):
             if data:
                 self.protocol.data_received(data)
             else:
-                self._end_reading()
-        self._send()
+                self._handle_eof()
+        self._flush()
 
-    def report_loss(self, exc: Exception | None) -> None:
+    def notify_connection_lost(self, exc: Exception | None) -> None:
         self.protocol.connection_lost(exc)
 
-    def _end_reading(self) -> None:
+    def _handle_eof(self) -> None:
         self._eof = True
         if not self.protocol.eof_received():
             self.close()
 
-    def _send(self) -> None:
+    def _flush(self) -> None:
         """Write the pending encrypted bytes to the socket."""
         if self._outgoing.pending and not self._lower.is_closing():
             self._lower.write(self._outgoing.read())
@@ -209,7 +211,7 @@ class TlsTransport(asyncio.Transport):
         view = memoryview(data)
         while view:
             view = view[self._tls.write(view) :]
-        self._send()
+        self._flush()
 
     def writelines(self, list_of_data: "Iterable[bytes | bytearray | memoryview]") -> None:
         self.write(b"".join(list_of_data))
@@ -226,7 +228,7 @@ class TlsTransport(asyncio.Transport):
         self.deliver()
         with suppress(ssl.SSLError):
             self._tls.unwrap()
-        self._send()
+        self._flush()
 
     def get_write_buffer_size(self) -> int:
         return self._lower.get_write_buffer_size()

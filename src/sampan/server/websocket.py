@@ -24,20 +24,20 @@ from sampan.wire.stdcopy import Demultiplexer
 from sampan.wire.versions import ApiVersion
 
 BINARY_SINCE = ApiVersion(1, 28)
-CLOSE_S = 2.0  # the time a client has to acknowledge our close frame
-MESSAGE_LIMIT_BYTES = 4 << 20
+CLOSE_TIMEOUT_S = 2.0  # the time a client has to acknowledge our close frame
+MAX_MESSAGE_BYTES = 4 << 20
 
 
 class WebSocketStream:
     """The client's end of `hijack.bridge`, over a WebSocket."""
 
     def __init__(self, socket: web.WebSocketResponse, call: EngineCall, *, tty: bool) -> None:
-        self.gone = call.gone
+        self.disconnected = call.disconnected
         self._socket = socket
-        self._unframed: Callable[[bytes], bytes] = bytes if tty else _Unframing()
-        self._binary = call.version >= BINARY_SINCE
+        self._strip_frames: Callable[[bytes], bytes] = bytes if tty else _FrameStripper()
+        self._is_binary = call.version >= BINARY_SINCE
         self._decoder = codecs.getincrementaldecoder("utf-8")(errors="replace")
-        self._draining: asyncio.Future[None] | None = None
+        self._drain_task: asyncio.Future[None] | None = None
 
     async def read(self) -> bytes:
         """Return the next message that isn't empty, or b"" once the client has closed."""
@@ -55,17 +55,17 @@ class WebSocketStream:
 
     async def write(self, data: bytes) -> None:
         """Send output, without frame headers. Raises ConnectionResetError on a disconnect."""
-        payload = self._unframed(data)
+        payload = self._strip_frames(data)
         if not payload:
             return
-        if self._binary:
+        if self._is_binary:
             await self._socket.send_bytes(payload)
         elif text := self._decoder.decode(payload):
             await self._socket.send_str(text)
 
     def discard_input(self) -> None:
         """Drop all input from now on, but keep reading, so that the close is still seen."""
-        self._draining = asyncio.ensure_future(self._drain())
+        self._drain_task = asyncio.ensure_future(self._drain())
 
     async def _drain(self) -> None:
         """Read and discard the client's input until it ends."""
@@ -79,11 +79,11 @@ class WebSocketStream:
 
     def close(self) -> None:
         """Stop discarding the client's input; the socket itself stays open."""
-        if self._draining is not None:
-            self._draining.cancel()
+        if self._drain_task is not None:
+            self._drain_task.cancel()
 
 
-class _Unframing:
+class _FrameStripper:
     """Strips the frame headers from multiplexed output, joining stdout and stderr."""
 
     def __init__(self) -> None:
@@ -96,7 +96,7 @@ class _Unframing:
 async def accept(call: EngineCall, *, tty: bool) -> tuple[web.WebSocketResponse, WebSocketStream]:
     """Complete the WebSocket handshake. Raises InvalidArgument for any other request."""
     socket = web.WebSocketResponse(
-        timeout=CLOSE_S, compress=False, max_msg_size=MESSAGE_LIMIT_BYTES
+        timeout=CLOSE_TIMEOUT_S, compress=False, max_msg_size=MAX_MESSAGE_BYTES
     )
     if not socket.can_prepare(call.request):
         raise InvalidArgument("not websocket protocol")

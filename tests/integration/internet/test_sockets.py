@@ -13,7 +13,7 @@ import pytest
 
 from integration.harness import BUSYBOX, UnixConnection, eventually
 from integration.internet.servers import Server
-from sampan.server.restricted.levels import ALLOWED
+from sampan.server.restricted.levels import MIN_LEVEL_BY_ROUTE
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -82,10 +82,10 @@ def routes(server):
 
 def test_every_route_answers_only_from_its_level_on(sockets, routes):
     assert len(routes) > 140
-    assert set(ALLOWED) <= set(routes)
+    assert set(MIN_LEVEL_BY_ROUTE) <= set(routes)
     for route in routes:
         request = re.sub(r"\{.*?\}", "nothing", route) + "?until=1"
-        needed = ALLOWED.get(route)
+        needed = MIN_LEVEL_BY_ROUTE.get(route)
         for level, path in sockets.items():
             status, said = ask(path, request)
             if needed in LEVELS[: LEVELS.index(level) + 1]:
@@ -97,7 +97,7 @@ def test_every_route_answers_only_from_its_level_on(sockets, routes):
 
 
 def test_only_three_routes_change_anything():
-    changing = {route for route in ALLOWED if not route.startswith(("GET", "HEAD"))}
+    changing = {route for route in MIN_LEVEL_BY_ROUTE if not route.startswith(("GET", "HEAD"))}
     assert changing == {f"POST /containers/{{id}}/{verb}" for verb in ("start", "stop", "restart")}
 
 
@@ -147,7 +147,7 @@ def secrets(server):
 def test_no_answer_reveals_the_environment(server, sockets, secrets):
     query = f"?stdout=1&details=1&stream=0&one-shot=1&all=1&who=1&until={time.time()}"
     revealing = set()
-    for route in (route for route in ALLOWED if route.startswith("GET")):
+    for route in (route for route in MIN_LEVEL_BY_ROUTE if route.startswith("GET")):
         name = secrets.get(route.split("/")[1], "vault")
         for version in ("", "/v1.24", "/v1.44"):
             request = re.sub(r"\{.*?\}", name, route).replace(" ", f" {version}") + query

@@ -10,7 +10,7 @@ from sampan.errors import Conflict, NotModified
 from sampan.server.routers.services import make_service_routes
 from sampan.server.routers.swarm import make_swarm_routes
 from sampan.server.routers.swarm_files import make_swarm_file_routes
-from sampan.server.routers.unsupported import make_refusals
+from sampan.server.routers.unsupported import make_unsupported_routes
 from sampan.server.routes import EngineRoute, RouteTable
 from sampan.swarm.node.refusals import NotInSwarm, NotManager
 from sampan.wire.versions import ApiVersion
@@ -68,7 +68,11 @@ class Outside:
 @pytest.fixture
 def routes():
     makers = make_swarm_routes, make_service_routes, make_swarm_file_routes
-    return [*ROUTES, *make_refusals(), *(route for make in makers for route in make(Outside()))]
+    return [
+        *ROUTES,
+        *make_unsupported_routes(),
+        *(route for make in makers for route in make(Outside())),
+    ]
 
 
 async def test_a_client_that_has_said_all_it_will_gets_its_answer(client):
@@ -184,7 +188,7 @@ async def test_requests_for_routes_that_follow_wait_for_them(serve):
     await asyncio.sleep(0.05)
     assert not early.done()
     assert not unknown.done()
-    client.server.add([EngineRoute("GET", "/late/{name}", hello)])
+    client.server.add_routes([EngineRoute("GET", "/late/{name}", hello)])
     assert (await early).json["name"] == "a"
     assert (await unknown).json["message"] == "page not found"
     assert (await client.ask("GET /hello")).status == 200

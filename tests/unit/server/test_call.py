@@ -3,22 +3,22 @@
 import pytest
 
 from sampan.server.call import BODY_LIMIT_BYTES
-from sampan.server.routes import answer
+from sampan.server.routes import json_route
 
 READERS = {
     "flag": lambda call: call.flag("f"),
     "platform": lambda call: str(call.platform() or ""),
     "user": lambda call: call.credentials().username,
     "filters": lambda call: dict(call.filters().values),
-    "answers": lambda call: str(call.answers),
+    "answers": lambda call: str(call.response_version),
 }
 AMD64 = "%7B%22os%22:%22linux%22,%22architecture%22:%22amd64%22%7D"
 
 
 @pytest.fixture
 def routes():
-    readers = [answer(f"GET /{name}", read) for name, read in READERS.items()]
-    return [*readers, answer("POST /create", lambda call: call.body(dict))]
+    readers = [json_route(f"GET /{name}", read) for name, read in READERS.items()]
+    return [*readers, json_route("POST /create", lambda call: call.body(dict))]
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sampan.server.gate import HEAD_LIMIT_BYTES, UpgradeGate
+from sampan.server.gate import MAX_HEAD_BYTES, UpgradeGate
 
 PLAIN = b"GET /x HTTP/1.1\r\nHost: a\r\n\r\n"
 UPGRADE = b"POST /attach HTTP/1.1\r\nHost: a\r\nUpgrade: TCP\r\n\r\n"
@@ -17,7 +17,7 @@ def test_bytes_behind_an_upgrade_are_kept_however_they_are_cut(step):
     for start in range(0, len(data), step):
         passed += gate.feed(data[start : start + step])
     assert passed == WITH_BODY
-    assert gate.kept == b"early"
+    assert gate.buffered == b"early"
     assert gate.upgrading
 
 
@@ -25,7 +25,7 @@ def test_upgrade_without_body_passes_only_the_head():
     gate = UpgradeGate()
     assert gate.feed(UPGRADE + b"stdin") == UPGRADE
     assert gate.feed(b"more") == b""
-    assert gate.kept == b"stdinmore"
+    assert gate.buffered == b"stdinmore"
 
 
 def test_ordinary_requests_pass_whole_with_their_bodies():
@@ -39,7 +39,7 @@ def test_ordinary_requests_pass_whole_with_their_bodies():
 def test_next_request_is_looked_at_again():
     gate = UpgradeGate()
     gate.feed(PLAIN)
-    gate.next_request()
+    gate.expect_next_request()
     gate.feed(UPGRADE)
     assert gate.upgrading
 
@@ -47,7 +47,7 @@ def test_next_request_is_looked_at_again():
 def test_incomplete_head_is_held_until_it_is_too_long():
     gate = UpgradeGate()
     assert gate.feed(b"GET /x") == b""
-    flood = gate.feed(b"y" * HEAD_LIMIT_BYTES)
+    flood = gate.feed(b"y" * MAX_HEAD_BYTES)
     assert flood.startswith(b"GET /xyyy")
 
 
@@ -56,7 +56,7 @@ def test_what_follows_an_upgrade_to_http2_is_kept(path):
     gate = UpgradeGate()
     head = f"POST {path} HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: h2c\r\n\r\n".encode()
     assert gate.feed(head + b"PRI * HTTP/2.0") == head
-    assert gate.kept == b"PRI * HTTP/2.0"
+    assert gate.buffered == b"PRI * HTTP/2.0"
 
 
 def test_an_offer_of_http2_elsewhere_changes_nothing():
@@ -71,5 +71,5 @@ def test_http2_from_the_first_byte_is_a_request_for_grpc():
     preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04"
     assert gate.feed(preface[:9]) == b""
     assert gate.feed(preface[9:]).startswith(b"POST /grpc HTTP/1.1\r\n")
-    assert gate.direct
-    assert gate.kept == preface
+    assert gate.is_direct_http2
+    assert gate.buffered == preface

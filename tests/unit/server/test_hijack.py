@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from sampan.server.connection import NoResponse
-from sampan.server.hijack import BUFFER_BYTES, bridge, upgrade
+from sampan.server.hijack import MAX_BUFFER_BYTES, bridge, upgrade
 from sampan.server.routes import EngineRoute
 
 UPGRADE = b"POST /attach HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n"
@@ -132,7 +132,7 @@ async def test_client_is_paused_while_the_process_does_not_read(client, process)
     reader, writer = await attach(client)
     raw = writer.get_extra_info("socket")
     sent = await asyncio.to_thread(_fill, socket.fromfd(raw.fileno(), raw.family, raw.type))
-    assert sent < 8 * BUFFER_BYTES
+    assert sent < 8 * MAX_BUFFER_BYTES
     process.output.put_nowait(b"")
     await reader.read()
 
@@ -143,7 +143,7 @@ def _fill(copy):
     with copy:
         copy.settimeout(0.5)
         try:
-            while sent < 64 * BUFFER_BYTES:
+            while sent < 64 * MAX_BUFFER_BYTES:
                 sent += copy.send(b"x" * 65536)
         except TimeoutError:
             pass
@@ -174,7 +174,7 @@ async def test_client_that_vanishes_while_output_is_written_ends_the_session(cli
 
 async def test_stdin_after_the_end_of_the_process_is_dropped_without_hanging(client, process):
     process.write = AsyncMock(side_effect=BrokenPipeError)
-    reader, writer = await attach(client, b"x" * (4 * BUFFER_BYTES))
+    reader, writer = await attach(client, b"x" * (4 * MAX_BUFFER_BYTES))
     await writer.drain()
     process.output.put_nowait(b"last words")
     process.output.put_nowait(b"")

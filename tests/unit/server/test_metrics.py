@@ -1,4 +1,10 @@
-from sampan.server.metrics import ACTIONS, BUILDS, NETWORK_ACTIONS, EngineCounters, EngineMetrics
+from sampan.server.metrics import (
+    BUILD_ROUTES,
+    CONTAINER_ACTIONS,
+    NETWORK_ACTIONS,
+    EngineCounters,
+    EngineMetrics,
+)
 from sampan.wire.system import Info, PluginsInfo
 from unit.server.routers.test_unsupported import built
 
@@ -27,4 +33,4 @@ def test_dockerds_names_and_what_was_observed():
 
 def test_counted_routes_are_routes():
     routes = {(route.method, route.template) for route in built()}
-    assert {*ACTIONS, *NETWORK_ACTIONS, *BUILDS} <= routes
+    assert {*CONTAINER_ACTIONS, *NETWORK_ACTIONS, *BUILD_ROUTES} <= routes

@@ -43,7 +43,7 @@ class Calls:
                 await stream.write(PIECE)
 
         async def wait(call):
-            await call.gone
+            await call.disconnected
 
         named = [("POST", upload), ("GET", download), ("GET", attach), ("GET", wait)]
         return [
@@ -65,7 +65,7 @@ class Calls:
     async def pass_a_minute(self):
         await self.begun.wait()
         await asyncio.sleep(0.01)
-        self.connection.check_progress(60, limit_s=300)
+        self.connection.check_progress(60, timeout_s=300)
 
 
 @pytest.mark.parametrize(

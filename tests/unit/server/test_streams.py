@@ -47,7 +47,7 @@ def source():
 @pytest.fixture
 def routes(source):
     def send_bytes(call):
-        return streams.send_bytes(call, source.generate(), "a/b", at_once=call.flag("now"))
+        return streams.send_bytes(call, source.generate(), "a/b", eager_headers=call.flag("now"))
 
     return [
         EngineRoute("GET", "/pull", lambda call: streams.send_progress(call, source.generate())),

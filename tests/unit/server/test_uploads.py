@@ -96,7 +96,8 @@ async def test_an_archive_that_nobody_wants_is_read_to_its_end(serve):
     ],
 )
 async def test_a_broken_upload_fails_its_reader(serve, monkeypatch, body, then, failure):
-    monkeypatch.setattr("sampan.server.app.SHUTDOWN_S", 0.01)  # for the rest, which never comes
+    # For the rest, which never comes.
+    monkeypatch.setattr("sampan.server.app.SHUTDOWN_TIMEOUT_S", 0.01)
     calls = asyncio.Queue()
     failures = []
 
@@ -118,7 +119,7 @@ async def test_a_broken_upload_fails_its_reader(serve, monkeypatch, body, then, 
     await asyncio.sleep(0.02)
     while not reading.done():
         {"leave": writer.close, "cancel": reading.cancel}.get(then, list)()
-        connection.check_progress(then == "stall", limit_s=3)
+        connection.check_progress(then == "stall", timeout_s=3)
         await asyncio.wait([reading], timeout=0.01)
     assert failures == [failure]
 
@@ -129,7 +130,9 @@ async def test_a_client_that_leaves_behind_its_archive_is_noticed_while_the_thre
     async def handler(call):
         def work(source):
             source.read(10), source.read(10)
-            return asyncio.run_coroutine_threadsafe(asyncio.wait([call.gone]), loop).result(30)
+            return asyncio.run_coroutine_threadsafe(asyncio.wait([call.disconnected]), loop).result(
+                30
+            )
 
         loop = asyncio.get_running_loop()
         left.put_nowait(await stream_to_thread(call.chunks(), work))

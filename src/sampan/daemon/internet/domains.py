@@ -14,7 +14,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.domain_names import parse_domains
 from sampan.lib.labels import DOMAIN, DOMAIN_LOGIN, read_labels
 from sampan.linux.privileges import read_privileges
-from sampan.server.routes import EngineRoute, answer
+from sampan.server.routes import EngineRoute, json_route
 
 if TYPE_CHECKING:
     from sampan.engine.domains.service import Domains
@@ -65,8 +65,8 @@ class DomainWiring:
 
     def make_routes(self) -> list[EngineRoute]:
         return [
-            answer("GET /sampan/domains", lambda _: self.describe()),
-            answer(
+            json_route("GET /sampan/domains", lambda _: self.describe()),
+            json_route(
                 "DELETE /sampan/domains/guarded", lambda call: self.release(call.text("path")), 204
             ),
         ]

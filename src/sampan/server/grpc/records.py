@@ -29,8 +29,8 @@ from sampan.wire.buildkit.content import (
 from sampan.wire.buildkit.history import HistoryRequest, HistoryUpdate
 from sampan.wire.buildkit.protobuf import Message, encode
 
-_CONTROL = "/moby.buildkit.v1.Control/"
-_CHUNK = 1 << 20
+_CONTROL_PREFIX = "/moby.buildkit.v1.Control/"
+_CHUNK_BYTES = 1 << 20
 
 
 class RecordServices(Collaborator, kw_only=True):
@@ -40,13 +40,15 @@ class RecordServices(Collaborator, kw_only=True):
 
     def methods(self) -> Mapping[str, Handler]:
         return {
-            f"{_CONTROL}ListenBuildHistory": self._listen,
-            f"{_CONTROL}UpdateBuildHistory": make_unary_handler(HistoryUpdate, self._update),
+            f"{_CONTROL_PREFIX}ListenBuildHistory": self._listen_history,
+            f"{_CONTROL_PREFIX}UpdateBuildHistory": make_unary_handler(
+                HistoryUpdate, self._update_history
+            ),
             INFO: make_unary_handler(InfoRequest, self._describe_blob),
-            READ: self._read,
+            READ: self._read_blob,
         }
 
-    async def _listen(self, stream: GrpcStream) -> None:
+    async def _listen_history(self, stream: GrpcStream) -> None:
         """Stream the build history's events that the client's request selects."""
         request = await read_request(stream, HistoryRequest)
         events = self.history.listen(
@@ -58,7 +60,7 @@ class RecordServices(Collaborator, kw_only=True):
         async for event in events:
             await stream.send(encode(event))
 
-    async def _update(self, request: HistoryUpdate) -> Message:
+    async def _update_history(self, request: HistoryUpdate) -> Message:
         """Delete, pin or unpin a record of the build history."""
         if request.Delete:
             await self.history.remove(request.Ref)
@@ -70,13 +72,13 @@ class RecordServices(Collaborator, kw_only=True):
         path = await self.workers.run(self._find_blob, request.digest)
         return ContentInfoResponse(BlobInfo(request.digest, path.stat().st_size))
 
-    async def _read(self, stream: GrpcStream) -> None:
+    async def _read_blob(self, stream: GrpcStream) -> None:
         """Stream the requested range of a blob to the client."""
         request = await read_request(stream, ReadContentRequest)
         path = await self.workers.run(self._find_blob, request.digest)
-        pieces = _read_pieces(path, request.offset, request.size)
+        chunks = _read_chunks(path, request.offset, request.size)
         offset = request.offset
-        while data := await self.workers.run(next, pieces, b""):
+        while data := await self.workers.run(next, chunks, b""):
             await stream.send(encode(ReadContentResponse(offset, data)))
             offset += len(data)
 
@@ -85,17 +87,17 @@ class RecordServices(Collaborator, kw_only=True):
         blob = self.history.find_blob(digest)
         if blob is not None:
             return blob
-        known = Digest(parse_digest(digest))
-        if not self.content.has(known):
+        parsed = Digest(parse_digest(digest))
+        if not self.content.has(parsed):
             raise NotFound(f"content {digest}: not found")
-        return self.content.path(known)
+        return self.content.path(parsed)
 
 
-def _read_pieces(path: Path, offset: int, size_bytes: int) -> Iterator[bytes]:
+def _read_chunks(path: Path, offset: int, size_bytes: int) -> Iterator[bytes]:
     """Yield `size_bytes` of a file from `offset` on, in chunks; 0 means up to its end."""
     with path.open("rb") as source:
         source.seek(offset)
-        left = size_bytes if size_bytes > 0 else path.stat().st_size
-        while left > 0 and (data := source.read(min(_CHUNK, left))):
-            left -= len(data)
+        remaining = size_bytes if size_bytes > 0 else path.stat().st_size
+        while remaining > 0 and (data := source.read(min(_CHUNK_BYTES, remaining))):
+            remaining -= len(data)
             yield data

@@ -34,7 +34,7 @@ from sampan.wire.buildkit.control import (
 )
 from sampan.wire.buildkit.protobuf import Message, encode
 
-_CONTROL = "/moby.buildkit.v1.Control/"
+_CONTROL_PREFIX = "/moby.buildkit.v1.Control/"
 
 
 class BuildServices(Collaborator, kw_only=True):
@@ -45,12 +45,12 @@ class BuildServices(Collaborator, kw_only=True):
 
     def methods(self) -> Mapping[str, Handler]:
         return {
-            f"{_CONTROL}Solve": make_unary_handler(SolveRequest, self._solve),
-            f"{_CONTROL}Status": self._send_status,
-            f"{_CONTROL}ListWorkers": make_unary_handler(Empty, self._list_workers),
-            f"{_CONTROL}Info": make_unary_handler(Empty, self._report_version),
-            f"{_CONTROL}DiskUsage": make_unary_handler(DiskUsageRequest, self._list_cache),
-            f"{_CONTROL}Prune": self._prune,
+            f"{_CONTROL_PREFIX}Solve": make_unary_handler(SolveRequest, self._solve),
+            f"{_CONTROL_PREFIX}Status": self._send_status,
+            f"{_CONTROL_PREFIX}ListWorkers": make_unary_handler(Empty, self._list_workers),
+            f"{_CONTROL_PREFIX}Info": make_unary_handler(Empty, self._report_version),
+            f"{_CONTROL_PREFIX}DiskUsage": make_unary_handler(DiskUsageRequest, self._list_cache),
+            f"{_CONTROL_PREFIX}Prune": self._prune,
             **make_methods(self.bridge, self.worker),
         }
 
@@ -77,7 +77,7 @@ class BuildServices(Collaborator, kw_only=True):
 
     async def _prune(self, stream: GrpcStream) -> None:
         request = await read_request(stream, PruneRequest)
-        wish = CachePruneOptions(
+        options = CachePruneOptions(
             everything=request.all,
             filters=parse_buildkit_filters(request.filter),
             unused_for_ns=request.keepDuration,
@@ -85,7 +85,7 @@ class BuildServices(Collaborator, kw_only=True):
             max_used_bytes=request.maxUsedSpace,
             min_free_bytes=request.minFreeSpace,
         )
-        for record in (await self.cache.prune(wish)).records:
+        for record in (await self.cache.prune(options)).records:
             await stream.send(encode(_make_usage_record(record)))
 
 

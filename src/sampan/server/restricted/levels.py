@@ -24,7 +24,7 @@ from sampan.server.routes import EngineRoute
 
 DISCOVER, WATCH, RESTART = SOCKET_LEVELS
 
-ALLOWED: Mapping[str, str] = {
+MIN_LEVEL_BY_ROUTE: Mapping[str, str] = {
     "GET /_ping": DISCOVER,
     "HEAD /_ping": DISCOVER,
     "GET /version": DISCOVER,
@@ -55,24 +55,27 @@ ALLOWED: Mapping[str, str] = {
 }
 
 
-class AboveLevel(Denied):
-    def __init__(self, request: str, access: SocketAccess, needed: str | None) -> None:
-        needs = f"the level {needed}" if needed else "the full socket"
+class SocketLevelExceeded(Denied):
+    def __init__(self, request: str, access: SocketAccess, required_level: str | None) -> None:
+        needs = f"the level {required_level}" if required_level else "the full socket"
         super().__init__(f"this socket has the level {access.level}: {request} needs {needs}")
 
 
 def restrict(route: EngineRoute, path: str, access: SocketAccess) -> EngineRoute:
-    """Return the route with redaction applied. Raises AboveLevel if the socket may not call it."""
-    needed = ALLOWED.get(f"{route.method} {route.template}")
+    """Return the route with redaction applied.
+
+    Raises SocketLevelExceeded if the socket may not call it.
+    """
+    required_level = MIN_LEVEL_BY_ROUTE.get(f"{route.method} {route.template}")
     rank = SOCKET_LEVELS.index(access.level) if access.level in SOCKET_LEVELS else -1
-    if needed not in SOCKET_LEVELS[: rank + 1]:
-        raise AboveLevel(f"{route.method} {path}", access, needed)
+    if required_level not in SOCKET_LEVELS[: rank + 1]:
+        raise SocketLevelExceeded(f"{route.method} {path}", access, required_level)
 
     async def handle(call: EngineCall) -> web.StreamResponse:
         try:
             return redact(await route.handler(call))
         except SampanError as error:
-            if needed != RESTART or isinstance(error, NoSuchContainer | NotModified):
+            if required_level != RESTART or isinstance(error, NoSuchContainer | NotModified):
                 raise
             raise redact_error(error) from error
 

@@ -16,14 +16,14 @@ from sampan.engine.events import EngineEvent
 from sampan.errors import Internal, SampanError
 from sampan.lib.labels import BACKUP_DUMP, DOMAIN_LOGIN, guess_key
 from sampan.server.call import JSON
-from sampan.server.errors import STATUS
+from sampan.server.errors import STATUS_BY_ERROR
 
-_HIDDEN = frozenset(
+_SECRET_FIELDS = frozenset(
     {"Env", "HttpProxy", "HttpsProxy", "NoProxy"}
     | {"Args", "Cmd", "Command", "Entrypoint", "OnBuild", "Path", "Shell", "Test"}
     | {"Output", "Err", "Error"}
 )
-_HIDDEN_IN = {"LogConfig": "Config", "LogDriver": "Options", "DriverConfig": "Options"}
+_SECRET_FIELD_BY_PARENT = {"LogConfig": "Config", "LogDriver": "Options", "DriverConfig": "Options"}
 
 
 def redact(response: web.StreamResponse) -> web.StreamResponse:
@@ -31,7 +31,7 @@ def redact(response: web.StreamResponse) -> web.StreamResponse:
     if isinstance(response, web.Response) and response.body and response.content_type == JSON:
         assert isinstance(response.body, bytes | bytearray)
         document = msgspec.json.decode(response.body)
-        _empty_secrets(document)
+        _clear_secrets(document)
         response.body = msgspec.json.encode(document) + b"\n"
     return response
 
@@ -41,36 +41,39 @@ def redact_event(event: EngineEvent) -> EngineEvent:
 
     An error text may quote a container's output.
     """
-    verb, colon, _ = event.action.partition(":")
-    action = f"{verb}: " if colon and verb.startswith("exec_") else event.action
-    facts = {key: text for key, text in event.attributes.items() if key not in {"error", "reason"}}
-    _empty_secret_labels(facts)
-    return replace(event, action=action, attributes=facts)
+    action_name, colon, _ = event.action.partition(":")
+    action = f"{action_name}: " if colon and action_name.startswith("exec_") else event.action
+    attributes = {
+        key: text for key, text in event.attributes.items() if key not in {"error", "reason"}
+    }
+    _clear_secret_labels(attributes)
+    return replace(event, action=action, attributes=attributes)
 
 
 def redact_error(error: SampanError) -> SampanError:
     """Return a failed start's error with the same status, and without its text."""
-    kind = next((kind for kind in type(error).__mro__ if kind in STATUS), Internal)
+    kind = next((kind for kind in type(error).__mro__ if kind in STATUS_BY_ERROR), Internal)
     return kind("the request failed; only the full socket shows why")
 
 
-def _empty_secret_labels(labels: dict[str, str]) -> None:
+def _clear_secret_labels(labels: dict[str, str]) -> None:
     for key in labels:
         if "sampan" in key.lower() and guess_key(key) in {BACKUP_DUMP, DOMAIN_LOGIN}:
             labels[key] = ""
 
 
-def _empty_secrets(part: object, name: str = "") -> None:
+def _clear_secrets(node: object, name: str = "") -> None:
     """Recursively clear the secret fields of `node`, in place; `name` is its key."""
-    if isinstance(part, list):
-        for element in part:
-            _empty_secrets(element, name)
-    elif isinstance(part, dict) and name == "Labels":
-        _empty_secret_labels(part)
-    elif isinstance(part, dict) and name != "Networks":  # its keys are arbitrary network names
-        options = "Options" if "Mountpoint" in part else _HIDDEN_IN.get(name)  # a volume
-        for key, value in part.items():
-            if key in _HIDDEN or key == options:
-                part[key] = type(value)()
+    if isinstance(node, list):
+        for element in node:
+            _clear_secrets(element, name)
+    elif isinstance(node, dict) and name == "Labels":
+        _clear_secret_labels(node)
+    elif isinstance(node, dict) and name != "Networks":  # its keys are arbitrary network names
+        # A volume.
+        options_key = "Options" if "Mountpoint" in node else _SECRET_FIELD_BY_PARENT.get(name)
+        for key, value in node.items():
+            if key in _SECRET_FIELDS or key == options_key:
+                node[key] = type(value)()
             else:
-                _empty_secrets(value, key)
+                _clear_secrets(value, key)

@@ -12,9 +12,9 @@ from sampan.engine.backups.restore_runner import AbortReport, RestoreRunner
 from sampan.engine.backups.service import BackupService
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
-from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.server.routes import EngineRoute, json_route, with_body
 
-_ASKED: tuple[JobKind, ...] = ("save", "restore", "test", "list", "files", "dump", "plan")
+_JOB_KINDS: tuple[JobKind, ...] = ("save", "restore", "test", "list", "files", "dump", "plan")
 
 
 def make_backup_routes(
@@ -26,35 +26,39 @@ def make_backup_routes(
 
     async def pause(call: EngineCall) -> web.StreamResponse:
         """Pause the containers, respond, and keep them paused until the client disconnects."""
-        wanted = await call.optional_body(PauseRequest)
+        request = await call.optional_body(PauseRequest)
         ids = call.texts("id")
-        if not (wanted or ids):
+        if not (request or ids):
             return call.empty()
-        return await streams.send_bytes(call, pauses.hold(wanted or PauseRequest(), ids), JSON)
+        return await streams.send_bytes(call, pauses.hold(request or PauseRequest(), ids), JSON)
 
-    async def be_alone(call: EngineCall) -> web.StreamResponse:
+    async def hold_exclusive(call: EngineCall) -> web.StreamResponse:
         """Respond once the paths are unused, and block new users until the client disconnects."""
         return await streams.send_bytes(
             call, pauses.claim_exclusively(await call.body(list[str])), JSON
         )
 
-    async def keep_volumes(call: EngineCall) -> web.StreamResponse:
+    async def pin_volumes(call: EngineCall) -> web.StreamResponse:
         """Respond, and block removal of the named volumes until the client disconnects."""
         return await streams.send_bytes(
             call, pauses.protect_volumes(await call.body(list[str])), JSON
         )
 
     return [
-        *(EngineRoute("POST", f"/backups/{kind}", partial(run_job, kind)) for kind in _ASKED),
+        *(EngineRoute("POST", f"/backups/{kind}", partial(run_job, kind)) for kind in _JOB_KINDS),
         *_make_restore_routes(service.restores),
         EngineRoute("POST", "/backups/pause", pause),
-        EngineRoute("POST", "/backups/alone", be_alone),
-        EngineRoute("POST", "/backups/kept", keep_volumes),
-        answer("GET /backups/users", lambda call: pauses.list_users(call.texts("path"))),
-        answer("GET /backups/pause/{name}", lambda call: pauses.explain_interrupted(call.subject)),
-        answer("POST /backups/updated", lambda c: pauses.wait_for_update(c.text("container")), 204),
-        answer("GET /backups/data", lambda _: coverage.describe_data()),
-        answer("GET /backups/status", lambda _: coverage.describe()),
+        EngineRoute("POST", "/backups/alone", hold_exclusive),
+        EngineRoute("POST", "/backups/kept", pin_volumes),
+        json_route("GET /backups/users", lambda call: pauses.list_users(call.texts("path"))),
+        json_route(
+            "GET /backups/pause/{name}", lambda call: pauses.explain_interrupted(call.subject)
+        ),
+        json_route(
+            "POST /backups/updated", lambda c: pauses.wait_for_update(c.text("container")), 204
+        ),
+        json_route("GET /backups/data", lambda _: coverage.describe_data()),
+        json_route("GET /backups/status", lambda _: coverage.describe()),
     ]
 
 
@@ -68,8 +72,8 @@ def _make_restore_routes(runner: RestoreRunner) -> list[EngineRoute]:
     mark_staged = with_body(StagedItem, lambda _, staged: runner.store.mark_staged(staged))
     mark_done = with_body(list[str], lambda _, names: runner.store.mark_done(names))
     return [
-        answer("POST /backups/restore/abort", abort),
-        answer("POST /backups/restore/plan", add_plan, 204),
-        answer("POST /backups/restore/staged", mark_staged, 204),
-        answer("POST /backups/restore/done", mark_done, 204),
+        json_route("POST /backups/restore/abort", abort),
+        json_route("POST /backups/restore/plan", add_plan, 204),
+        json_route("POST /backups/restore/staged", mark_staged, 204),
+        json_route("POST /backups/restore/done", mark_done, 204),
     ]

@@ -26,7 +26,7 @@ from sampan.wire.batch import BringUpRequest, WantedContainer
 
 
 class BatchRouter(Collaborator, kw_only=True):
-    together: BatchStarter
+    starter: BatchStarter
 
     def routes(self) -> list[EngineRoute]:
         return [EngineRoute("POST", "/sampan/containers", self.bring_up)]
@@ -34,36 +34,36 @@ class BatchRouter(Collaborator, kw_only=True):
     async def bring_up(self, call: EngineCall) -> web.StreamResponse:
         """Create and start the request's containers, and stream a report of each step."""
         request = await call.body(BringUpRequest)
-        wanted = [_read_container(call, container) for container in request.Containers]
+        requested = [_parse_container(call, container) for container in request.Containers]
         return await streams.send_bytes(
-            call, _encode_reports(self.together.create_and_start(wanted)), JSON
+            call, _encode_reports(self.starter.create_and_start(requested)), JSON
         )
 
 
-def _read_container(call: EngineCall, wanted: WantedContainer) -> RequestedContainer:
+def _parse_container(call: EngineCall, spec: WantedContainer) -> RequestedContainer:
     return RequestedContainer(
-        name=wanted.Name,
-        request=adapt_request(wanted.Config, call.answers),
-        platform=wanted.Platform,
-        after=frozenset(wanted.After or ()),
-        warnings=list_port_warnings(wanted.Config, call.version),
+        name=spec.Name,
+        request=adapt_request(spec.Config, call.response_version),
+        platform=spec.Platform,
+        after=frozenset(spec.After or ()),
+        warnings=list_port_warnings(spec.Config, call.version),
     )
 
 
-async def _encode_reports(news: AsyncIterator[Sequence[BatchEvent]]) -> AsyncIterator[bytes]:
+async def _encode_reports(batches: AsyncIterator[Sequence[BatchEvent]]) -> AsyncIterator[bytes]:
     try:
-        async for happened in news:
+        async for events in batches:
             yield b"".join(
-                codec.encode({"Name": report.name, **_describe(report)}) for report in happened
+                codec.encode({"Name": event.name, **_describe_event(event)}) for event in events
             )
     finally:
-        await news.aclose()  # type: ignore[attr-defined]  # it's a generator
+        await batches.aclose()  # type: ignore[attr-defined]  # it's a generator
 
 
-def _describe(news: BatchEvent) -> dict[str, Any]:
+def _describe_event(event: BatchEvent) -> dict[str, Any]:
     """Return the JSON fields that report a container as created, failed or started."""
-    if news.created is not None:
-        return {"Id": news.created.id, "Warnings": news.created.warnings}
-    if news.failure is not None:
-        return {"Error": describe_failure(news.failure, what=f"bring up {news.name}")}
+    if event.created is not None:
+        return {"Id": event.created.id, "Warnings": event.created.warnings}
+    if event.failure is not None:
+        return {"Error": describe_failure(event.failure, operation=f"bring up {event.name}")}
     return {"Started": True}

@@ -33,18 +33,18 @@ log = logging.getLogger(__name__)
 
 HEALTH_INTERVAL_S = 20.0
 HEALTH_TIMEOUT_S = 30.0
-HEALTH_FAILURES = 2
+MAX_HEALTH_FAILURES = 2
 
-_NESTED_SESSION = "/moby.buildkit.v1.Control/Session"
-_SESSION_ID = "X-Docker-Expose-Session-Uuid"
-_SHARED_KEY = "X-Docker-Expose-Session-Sharedkey"
-_SESSION_METHOD = "X-Docker-Expose-Session-Grpc-Method"
+_NESTED_SESSION_METHOD = "/moby.buildkit.v1.Control/Session"
+_SESSION_ID_HEADER = "X-Docker-Expose-Session-Uuid"
+_SHARED_KEY_HEADER = "X-Docker-Expose-Session-Sharedkey"
+_SESSION_METHOD_HEADER = "X-Docker-Expose-Session-Grpc-Method"
 
 
 class NoUpgrade(InvalidArgument):
-    def __init__(self, wanted: str) -> None:
+    def __init__(self, protocol: str) -> None:
         super().__init__(
-            f"protocol {wanted} not supported" if wanted else "no upgrade proto in request"
+            f"protocol {protocol} not supported" if protocol else "no upgrade proto in request"
         )
 
 
@@ -81,8 +81,8 @@ class BuildKitRouter:
         connection = GrpcConnection(
             call.connection,
             is_client=False,
-            methods={**self._methods, _NESTED_SESSION: self._serve_nested_session},
-            greeting=b"" if call.connection.direct else SWITCHING_PROTOCOLS_RESPONSE,
+            methods={**self._methods, _NESTED_SESSION_METHOD: self._serve_nested_session},
+            greeting=b"" if call.connection.is_direct_http2 else SWITCHING_PROTOCOLS_RESPONSE,
             on_unexpected=_convert_failure,
             headers=_make_time_header,
         )
@@ -92,44 +92,44 @@ class BuildKitRouter:
     async def serve_session(self, call: EngineCall) -> web.StreamResponse:
         """Upgrade the connection to gRPC, so that builds can call the client's services."""
         _check_upgrade(call)
-        identifier = call.request.headers.get(_SESSION_ID, "")
-        self._sessions.check_id_available(identifier)
-        methods = call.request.headers.getall(_SESSION_METHOD, [])
+        session_id = call.request.headers.get(_SESSION_ID_HEADER, "")
+        self._sessions.check_id_available(session_id)
+        methods = call.request.headers.getall(_SESSION_METHOD_HEADER, [])
         connection = GrpcConnection(
             call.connection, is_client=True, methods={}, greeting=SWITCHING_PROTOCOLS_RESPONSE
         )
-        shared_key = call.request.headers.get(_SHARED_KEY, "")
-        await self._serve(identifier, methods, connection, shared_key)
+        shared_key = call.request.headers.get(_SHARED_KEY_HEADER, "")
+        await self._run_session(session_id, methods, connection, shared_key)
         return NoResponse()
 
     async def _serve_nested_session(self, stream: GrpcStream) -> None:
         """Serve a build client's session that is tunnelled through this gRPC call."""
-        identifier = stream.headers.get(_SESSION_ID.lower(), "")
-        self._sessions.check_id_available(identifier)
-        methods = stream.get_header_values(_SESSION_METHOD.lower())
+        session_id = stream.headers.get(_SESSION_ID_HEADER.lower(), "")
+        self._sessions.check_id_available(session_id)
+        methods = stream.get_header_values(_SESSION_METHOD_HEADER.lower())
         nested = GrpcTunnel(stream)
         connection = GrpcConnection(nested, is_client=True, methods={})
-        moving = asyncio.ensure_future(nested.run())
+        tunnel_task = asyncio.ensure_future(nested.run())
         try:
-            shared_key = stream.headers.get(_SHARED_KEY.lower(), "")
-            await self._serve(identifier, methods, connection, shared_key)
+            shared_key = stream.headers.get(_SHARED_KEY_HEADER.lower(), "")
+            await self._run_session(session_id, methods, connection, shared_key)
         finally:
-            moving.cancel()
-            await asyncio.wait([moving])
+            tunnel_task.cancel()
+            await asyncio.wait([tunnel_task])
 
-    async def _serve(
-        self, identifier: str, methods: Sequence[str], connection: GrpcConnection, shared_key: str
+    async def _run_session(
+        self, session_id: str, methods: Sequence[str], connection: GrpcConnection, shared_key: str
     ) -> None:
         """Register a client's session, run its connection, and unregister it when that closes."""
         client = ClientServices(connection, frozenset(method.lower() for method in methods))
-        watching = asyncio.ensure_future(_watch_health(client, connection))
+        health_task = asyncio.ensure_future(_watch_health(client, connection))
         try:
-            await self._sessions.add(identifier, client, shared_key)
+            await self._sessions.add(session_id, client, shared_key)
             await connection.run()
         finally:
-            self._sessions.remove(identifier)
-            watching.cancel()
-            await asyncio.wait([watching])
+            self._sessions.remove(session_id)
+            health_task.cancel()
+            await asyncio.wait([health_task])
             connection.close()
 
 
@@ -139,20 +139,20 @@ def _make_time_header() -> Metadata:
 
 
 def _convert_failure(error: Exception, path: str) -> SampanError:
-    return convert_error(error, what=path)
+    return convert_error(error, operation=path)
 
 
 def _check_upgrade(call: EngineCall) -> None:
     """Raise NoUpgrade unless the request asks for an upgrade to h2c."""
-    wanted = call.request.headers.get("Upgrade", "")
-    if wanted.lower() != "h2c":
-        raise NoUpgrade(wanted)
+    protocol = call.request.headers.get("Upgrade", "")
+    if protocol.lower() != "h2c":
+        raise NoUpgrade(protocol)
 
 
 async def _watch_health(client: ClientServices, connection: GrpcConnection) -> None:
     """Check the session's health periodically; close it after two consecutive failures."""
     failures = 0
-    while client.supports(HEALTH) and failures < HEALTH_FAILURES:
+    while client.supports(HEALTH) and failures < MAX_HEALTH_FAILURES:
         await asyncio.sleep(HEALTH_INTERVAL_S)
         try:
             async with asyncio.timeout(HEALTH_TIMEOUT_S):

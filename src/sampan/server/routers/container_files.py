@@ -9,7 +9,7 @@ from sampan.errors import InvalidArgument
 from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.outlet import SocketOutlet
-from sampan.server.routes import EngineRoute, answer
+from sampan.server.routes import EngineRoute, json_route
 from sampan.wire.containers import ContainerConfig
 
 TAR = "application/x-tar"
@@ -29,21 +29,21 @@ class ContainerFilesRouter:
             EngineRoute("GET", "/containers/{id}/changes", self.list_changes),
             EngineRoute("GET", "/containers/{id}/export", self.export),
             EngineRoute("POST", "/commit", self.commit),
-            answer("GET /sampan/files", self.describe),
+            json_route("GET /sampan/files", self.describe),
         ]
 
     async def describe(self, call: EngineCall) -> ProjectFileState:
         return await describe_files(self.archives, call.texts("path"), call.texts("container"))
 
     async def stat(self, call: EngineCall) -> web.Response:
-        facts = await self.archives.stat(call.params["id"], _read_path(call))
-        return web.Response(headers={STAT_HEADER: facts.header()})
+        path_stat = await self.archives.stat(call.params["id"], _read_path(call))
+        return web.Response(headers={STAT_HEADER: path_stat.header()})
 
     async def read(self, call: EngineCall) -> web.StreamResponse:
         """Send a path of the container as a tar archive."""
         outlet = SocketOutlet(call)
-        facts, chunks = await self.archives.get(call.params["id"], _read_path(call), outlet)
-        headers = {STAT_HEADER: facts.header()}
+        path_stat, chunks = await self.archives.get(call.params["id"], _read_path(call), outlet)
+        headers = {STAT_HEADER: path_stat.header()}
         return await streams.send_bytes(call, chunks, TAR, headers=headers, outlet=outlet)
 
     async def write(self, call: EngineCall) -> web.Response:

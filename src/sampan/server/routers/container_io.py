@@ -73,12 +73,12 @@ class ContainerIoRouter:
             timestamps=call.flag("timestamps"),
             details=call.flag("details") and not call.is_restricted,  # `--log-opt env`
             tail=parse_tail(call.text("tail")),
-            since_ns=read_moment_ns(call, "since"),
-            until_ns=read_moment_ns(call, "until") if call.version >= ApiVersion(1, 35) else 0,
+            since_ns=read_timestamp_ns(call, "since"),
+            until_ns=read_timestamp_ns(call, "until") if call.version >= ApiVersion(1, 35) else 0,
         )
         tty, chunks = self._logs.open(call.params["id"], options)
         return await streams.send_bytes(
-            call, chunks, choose_content_type(call, tty=tty), at_once=True
+            call, chunks, choose_content_type(call, tty=tty), eager_headers=True
         )
 
 
@@ -98,7 +98,7 @@ def parse_tail(text: str) -> int | None:
     return int(text) if text.isdecimal() else None
 
 
-def read_moment_ns(call: EngineCall, name: str) -> int:
+def read_timestamp_ns(call: EngineCall, name: str) -> int:
     """Return a time in the query as Unix nanoseconds, 0 if absent. Raises InvalidArgument."""
     text = call.text(name)
     if not text or text == "0":

@@ -24,19 +24,19 @@ from sampan.wire.events import make_event_message
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
 
-_AT_ONCE = 64  # events in one write
-_END = 2**63  # the latest possible time
-_SEQUENCE = "application/json-seq"
-_RECORD = b"\x1e"  # begins each object of a sequence (RFC 7464)
-_KINDS = {  # with the API version that introduced each
+_BATCH_SIZE = 64  # events in one write
+_MAX_TIME_NS = 2**63  # the latest possible time
+_JSON_SEQ = "application/json-seq"
+_RECORD_SEPARATOR = b"\x1e"  # begins each object of a sequence (RFC 7464)
+_CONTENT_TYPES = {  # with the API version that introduced each
     "application/jsonl": ApiVersion(1, 53),
     "application/x-ndjson": ApiVersion(1, 52),
-    _SEQUENCE: ApiVersion(1, 52),
+    _JSON_SEQ: ApiVersion(1, 52),
 }
 # Actions that carry a command or state after a colon; filters name them without it.
-_PREFIXED = ("health_status", "exec_create", "exec_start")
+_PREFIX_ACTIONS = ("health_status", "exec_create", "exec_start")
 # Filters that match a prefix of the actor's id or name, regardless of the event type.
-_ACTORS = ("container", "volume", "network", "daemon", "plugin", "service", "node", "secret")
+_ACTOR_FILTERS = ("container", "volume", "network", "daemon", "plugin", "service", "node", "secret")
 
 # Yields the recorded events of a time span that precede the given event number.
 EventArchive = Callable[[tuple[int, int], int], AsyncIterator[list[EngineEvent]]]
@@ -54,37 +54,41 @@ class EventsRouter:
         return [EngineRoute("GET", "/events", self.send_events)]
 
     async def send_events(self, call: EngineCall) -> web.StreamResponse:
-        since_ns = parse_moment_ns(call.text("since"))
-        until_ns = parse_moment_ns(call.text("until"))
+        since_ns = parse_timestamp_ns(call.text("since"))
+        until_ns = parse_timestamp_ns(call.text("until"))
         if since_ns is not None and until_ns is not None and until_ns < since_ns:
             raise InvalidArgument("`since` time cannot be after `until` time")
-        wanted = call.filters()
-        kind = _choose_content_type(call)
-        begin = _RECORD if kind == _SEQUENCE else b""
-        repeats = call.answers < recent.SINCE
+        filters = call.filters()
+        content_type = _choose_content_type(call)
+        prefix = _RECORD_SEPARATOR if content_type == _JSON_SEQ else b""
+        legacy_fields = call.response_version < recent.SINCE
 
         async def send() -> AsyncIterator[bytes]:
             async with aclosing(self._follow(since_ns, until_ns)) as batches:
                 async for batch in batches:
-                    shown = map(redact_event, batch) if call.is_restricted else batch
-                    matching = [event for event in shown if matches_filters(event, wanted)]
+                    visible = map(redact_event, batch) if call.is_restricted else batch
+                    matching = [event for event in visible if matches_filters(event, filters)]
                     if matching and call.flag("who") and not call.is_restricted:
-                        yield await asyncio.to_thread(_encode_with_causes, matching, begin, repeats)
+                        yield await asyncio.to_thread(
+                            _encode_with_causes, matching, prefix, legacy_fields
+                        )
                     elif matching:
-                        yield b"".join(begin + self._encode(event, repeats) for event in matching)
+                        yield b"".join(
+                            prefix + self._encode(event, legacy_fields) for event in matching
+                        )
                     if matching:
                         await call.connection.flush()  # don't buffer for a slow client
 
-        with call.connection.holding_little():
-            return await streams.send_bytes(call, send(), kind, at_once=True)
+        with call.connection.minimizing_send_buffer():
+            return await streams.send_bytes(call, send(), content_type, eager_headers=True)
 
-    def _encode(self, event: EngineEvent, repeats: bool) -> bytes:
+    def _encode(self, event: EngineEvent, legacy_fields: bool) -> bytes:
         """Encode an event through a small cache, which all up-to-date clients share."""
-        key = id(event), repeats
+        key = id(event), legacy_fields
         if key not in self._encoded:
-            if len(self._encoded) >= 2 * _AT_ONCE:
+            if len(self._encoded) >= 2 * _BATCH_SIZE:
                 self._encoded.clear()
-            self._encoded[key] = event, encode(event, repeats=repeats)
+            self._encoded[key] = event, encode(event, legacy_fields=legacy_fields)
         return self._encoded[key][1]
 
     async def _follow(
@@ -95,17 +99,19 @@ class EventsRouter:
         with self._events.subscribe() as live:
             if since_ns is not None or until_ns is not None:
                 past = self._events.list_history(since_ns or 0, until_ns)
-                if self._archive and (number := self._events.find_gap(since_ns or 0)):
-                    read = await asyncio.shield(self._archive)
-                    async for batch in read((since_ns or 0, min(until_ns or _END, _END)), number):
+                if self._archive and (before_number := self._events.find_gap(since_ns or 0)):
+                    read_archive = await asyncio.shield(self._archive)
+                    async for batch in read_archive(
+                        (since_ns or 0, min(until_ns or _MAX_TIME_NS, _MAX_TIME_NS)), before_number
+                    ):
                         yield batch
-                for first in range(0, len(past), _AT_ONCE):
-                    yield past[first : first + _AT_ONCE]
+                for start in range(0, len(past), _BATCH_SIZE):
+                    yield past[start : start + _BATCH_SIZE]
             while True:
-                left_s = None if until_ns is None else (until_ns - gotime.now_ns()) / NANOS
+                remaining_s = None if until_ns is None else (until_ns - gotime.now_ns()) / NANOS
                 try:
-                    async with asyncio.timeout(left_s):
-                        batch = [await anext(live), *live.pop_queued(_AT_ONCE)]
+                    async with asyncio.timeout(remaining_s):
+                        batch = [await anext(live), *live.pop_queued(_BATCH_SIZE)]
                 except (TimeoutError, StopAsyncIteration):
                     return
                 yield [event for event in batch if until_ns is None or event.time_ns <= until_ns]
@@ -113,7 +119,7 @@ class EventsRouter:
                     return
 
 
-def parse_moment_ns(text: str) -> int | None:
+def parse_timestamp_ns(text: str) -> int | None:
     """Parse a timestamp to Unix nanoseconds; None if empty. Raises InvalidArgument."""
     if not text:
         return None
@@ -126,18 +132,22 @@ def parse_moment_ns(text: str) -> int | None:
 def _choose_content_type(call: EngineCall) -> str:
     """Return the first offered content type that the client accepts, or plain JSON."""
     accepted = call.request.headers.get("Accept", "")
-    offered = [kind for kind, since in _KINDS.items() if call.version >= since]
-    return next((kind for kind in offered if kind in accepted), JSON)
+    offered = [
+        content_type for content_type, since in _CONTENT_TYPES.items() if call.version >= since
+    ]
+    return next((content_type for content_type in offered if content_type in accepted), JSON)
 
 
-def _encode_with_causes(events: list[EngineEvent], begin: bytes, repeats: bool) -> bytes:
+def _encode_with_causes(events: list[EngineEvent], prefix: bytes, legacy_fields: bool) -> bytes:
     """Encode events with the field `who`, "" for the engine. May block on a user name lookup."""
     causes = ("" if event.cause.reason == ENGINE else event.cause.describe() for event in events)
     pairs = zip(events, causes, strict=True)
-    return b"".join(begin + encode(event, repeats=repeats, who=who) for event, who in pairs)
+    return b"".join(
+        prefix + encode(event, legacy_fields=legacy_fields, who=who) for event, who in pairs
+    )
 
 
-def encode(event: EngineEvent, *, repeats: bool = True, **more: str) -> bytes:
+def encode(event: EngineEvent, *, legacy_fields: bool = True, **extra_fields: str) -> bytes:
     """Return an event as a JSON line; `legacy_fields` adds the fields removed in API 1.52."""
     message = make_event_message(
         kind=event.type,
@@ -146,48 +156,48 @@ def encode(event: EngineEvent, *, repeats: bool = True, **more: str) -> bytes:
         attributes=event.attributes,
         scope=event.scope,
         time_ns=event.time_ns,
-        repeats=repeats,
+        repeats=legacy_fields,
     )
-    return msgspec.json.encode(message | more) + b"\n"
+    return msgspec.json.encode(message | extra_fields) + b"\n"
 
 
-def matches_filters(event: EngineEvent, wanted: Filters) -> bool:
+def matches_filters(event: EngineEvent, filters: Filters) -> bool:
     """Return whether an event passes the filters of GET /events."""
-    return not wanted.values or (
-        _matches_action(event.action, wanted)
-        and wanted.match_exact("type", event.type)
-        and wanted.match_exact("scope", event.scope)
-        and all(_matches_actor(event, wanted, key) for key in _ACTORS)
-        and _matches_image(event, wanted)
-        and wanted.match_labels(event.attributes)
+    return not filters.values or (
+        _matches_action(event.action, filters)
+        and filters.match_exact("type", event.type)
+        and filters.match_exact("scope", event.scope)
+        and all(_matches_actor(event, filters, key) for key in _ACTOR_FILTERS)
+        and _matches_image(event, filters)
+        and filters.match_labels(event.attributes)
     )
 
 
-def _matches_action(action: str, wanted: Filters) -> bool:
-    if "event" not in wanted:
+def _matches_action(action: str, filters: Filters) -> bool:
+    if "event" not in filters:
         return True
     return any(
-        action == value or (value in _PREFIXED and action.startswith(value))
-        for value in wanted.get("event")
+        action == value or (value in _PREFIX_ACTIONS and action.startswith(value))
+        for value in filters.get("event")
     )
 
 
-def _matches_actor(event: EngineEvent, wanted: Filters, key: str) -> bool:
+def _matches_actor(event: EngineEvent, filters: Filters, key: str) -> bool:
     """Return whether the filter `key` is unset or has a prefix of the actor's id or name."""
-    if key not in wanted:
+    if key not in filters:
         return True
     name = event.attributes.get("name", "")
     return any(
-        event.actor_id.startswith(value) or name.startswith(value) for value in wanted.get(key)
+        event.actor_id.startswith(value) or name.startswith(value) for value in filters.get(key)
     )
 
 
-def _matches_image(event: EngineEvent, wanted: Filters) -> bool:
-    if "image" not in wanted:
+def _matches_image(event: EngineEvent, filters: Filters) -> bool:
+    if "image" not in filters:
         return True
     name = event.attributes.get("image" if event.type == "container" else "name", "")
-    known = {event.actor_id, name, _strip_tag(event.actor_id), _strip_tag(name)}
-    return any(value in known for value in wanted.get("image"))
+    candidates = {event.actor_id, name, _strip_tag(event.actor_id), _strip_tag(name)}
+    return any(value in candidates for value in filters.get("image"))
 
 
 def _strip_tag(name: str) -> str:

@@ -26,8 +26,8 @@ class ExecRouter:
         ]
 
     async def create(self, call: EngineCall) -> web.Response:
-        made = await self._execs.create(call.params["id"], await call.body(ExecCreate))
-        return call.reply({"Id": made}, status=201)
+        exec_id = await self._execs.create(call.params["id"], await call.body(ExecCreate))
+        return call.reply({"Id": exec_id}, status=201)
 
     async def start(self, call: EngineCall) -> web.StreamResponse:
         """Start an exec, detached or over the hijacked connection.
@@ -68,20 +68,20 @@ class ExecRouter:
         return call.reply(await self._execs.inspect(call.params["id"]))
 
 
-LARGEST_EXTENT = 0xFFFF  # struct winsize has 16 bits for each
+MAX_TERMINAL_DIMENSION = 0xFFFF  # struct winsize has 16 bits for each
 
 
 def read_terminal_size(call: EngineCall) -> tuple[int, int]:
     """Return the rows and columns of a resize request. Raises InvalidArgument."""
-    return _read_extent(call, "h", "height"), _read_extent(call, "w", "width")
+    return _read_dimension(call, "h", "height"), _read_dimension(call, "w", "width")
 
 
-def _read_extent(call: EngineCall, name: str, what: str) -> int:
+def _read_dimension(call: EngineCall, name: str, dimension: str) -> int:
     """Parse the query parameter `name` as a terminal's `dimension`. Raises InvalidArgument."""
     text = call.request.query.get(name, "")
     digits = text.removeprefix("-")
     if not (digits.isascii() and digits.isdecimal()):
-        raise InvalidArgument(f'invalid resize {what} "{text}": invalid syntax')
-    if digits != text or int(digits) > LARGEST_EXTENT:
-        raise InvalidArgument(f'invalid resize {what} "{text}": value out of range')
+        raise InvalidArgument(f'invalid resize {dimension} "{text}": invalid syntax')
+    if digits != text or int(digits) > MAX_TERMINAL_DIMENSION:
+        raise InvalidArgument(f'invalid resize {dimension} "{text}": value out of range')
     return int(digits)

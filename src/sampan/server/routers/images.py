@@ -23,8 +23,8 @@ from sampan.wire.versions import ApiVersion
 
 MANIFESTS_SINCE = ApiVersion(1, 47)
 IDENTITY_SINCE = ApiVersion(1, 54)
-INSPECTED_SINCE = ApiVersion(1, 48)
-COUNTED_SINCE = ApiVersion(1, 51)  # the list's `Containers` field
+INSPECT_MANIFESTS_SINCE = ApiVersion(1, 48)
+CONTAINER_COUNT_SINCE = ApiVersion(1, 51)  # the list's `Containers` field
 
 
 class ImagesRouter(Collaborator, kw_only=True):
@@ -62,7 +62,7 @@ class ImagesRouter(Collaborator, kw_only=True):
             all_=call.flag("all"),
             filters=_read_filters(call),
             shared_size=call.flag("shared-size"),
-            containers=call.version >= COUNTED_SINCE,
+            containers=call.version >= CONTAINER_COUNT_SINCE,
             manifests=call.version >= MANIFESTS_SINCE and call.flag("manifests"),
             identity=identity,
         )
@@ -72,13 +72,13 @@ class ImagesRouter(Collaborator, kw_only=True):
         image = await self.inspector.inspect(
             call.params["name"],
             platform=call.platform(),
-            manifests=call.version >= INSPECTED_SINCE and call.flag("manifests"),
+            manifests=call.version >= INSPECT_MANIFESTS_SINCE and call.flag("manifests"),
         )
-        shown = adapt_inspect(call.version, image)
-        return call.reply_plain(recent.adapt_image(shown, call.answers))
+        adapted = adapt_inspect(call.version, image)
+        return call.reply_plain(recent.adapt_image(adapted, call.response_version))
 
     async def list_attestations(self, call: EngineCall) -> web.Response:
-        platforms = call.every_platform()
+        platforms = call.repeated_platforms()
         if len(platforms) > 1:
             raise InvalidArgument("only one platform can be requested")
         attestations = await self.inspector.list_attestations(

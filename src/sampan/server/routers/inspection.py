@@ -29,22 +29,22 @@ class RowCache:
     """
 
     def __init__(
-        self, shape: Callable[[ContainerSummary], ContainerSummary] = lambda row: row
+        self, adapt: Callable[[ContainerSummary], ContainerSummary] = lambda row: row
     ) -> None:
-        self._shape = shape
-        self._last: dict[str, tuple[ContainerRow, msgspec.Raw]] = {}
+        self._adapt = adapt
+        self._cache: dict[str, tuple[ContainerRow, msgspec.Raw]] = {}
 
     def encode(self, rows: Iterable[ContainerRow]) -> list[msgspec.Raw]:
         """Return the JSON of each row, reusing unchanged ones; the cache then holds only these."""
-        self._last = {row.container.id: self._encode(row) for row in rows}
-        return [encoded for _, encoded in self._last.values()]
+        self._cache = {row.container.id: self._encode(row) for row in rows}
+        return [encoded for _, encoded in self._cache.values()]
 
     def _encode(self, row: ContainerRow) -> tuple[ContainerRow, msgspec.Raw]:
         """Return the row with its JSON, from the cache if the row hasn't changed."""
-        known = self._last.get(row.container.id)
-        if known is not None and known[0] == row:
-            return known
-        return row, codec.encode_part(self._shape(summarise_row(row)))
+        cached = self._cache.get(row.container.id)
+        if cached is not None and cached[0] == row:
+            return cached
+        return row, codec.encode_part(self._adapt(summarise_row(row)))
 
 
 class InspectionRouter(Collaborator, kw_only=True):
@@ -52,8 +52,8 @@ class InspectionRouter(Collaborator, kw_only=True):
     inspector: Inspector
     processes: Top
     sampler: Stats
-    _rows: RowCache = field(default_factory=RowCache)
-    _old_rows: RowCache = field(default_factory=lambda: RowCache(adapt_summary))
+    _row_cache: RowCache = field(default_factory=RowCache)
+    _legacy_row_cache: RowCache = field(default_factory=lambda: RowCache(adapt_summary))
 
     def routes(self) -> list[EngineRoute]:
         return [
@@ -70,15 +70,15 @@ class InspectionRouter(Collaborator, kw_only=True):
             limit=call.integer("limit") or 0,
             size=call.flag("size"),
         )
-        kept = self._old_rows if call.version < recent.SINCE else self._rows
-        return call.reply_plain(kept.encode(rows))
+        cache = self._legacy_row_cache if call.version < recent.SINCE else self._row_cache
+        return call.reply_plain(cache.encode(rows))
 
     async def inspect(self, call: EngineCall) -> web.Response:
         container = await self.inspector.inspect(call.params["id"], size=call.flag("size"))
-        shown = adapt_inspect(call.version, container)
-        if call.answers < recent.SINCE:
-            return call.reply(shown)
-        return call.reply_plain(recent.adapt_container(codec.to_plain(shown)))
+        adapted = adapt_inspect(call.version, container)
+        if call.response_version < recent.SINCE:
+            return call.reply(adapted)
+        return call.reply_plain(recent.adapt_container(codec.to_plain(adapted)))
 
     async def list_processes(self, call: EngineCall) -> web.Response:
         table = await self.processes.top(call.params["id"], call.text("ps_args", "-ef"))
@@ -91,11 +91,11 @@ class InspectionRouter(Collaborator, kw_only=True):
         samples = self.sampler.stream(
             call.params["id"], follow=follow, one_shot=call.flag("one-shot")
         )
-        encoded = _encode(samples, is_recent=call.answers >= recent.SINCE)
-        return await streams.send_bytes(call, encoded, JSON, at_once=True)
+        encoded = _encode_stats(samples, is_recent=call.response_version >= recent.SINCE)
+        return await streams.send_bytes(call, encoded, JSON, eager_headers=True)
 
 
-async def _encode(
+async def _encode_stats(
     samples: AsyncIterator[ContainerStats], *, is_recent: bool
 ) -> AsyncIterator[bytes]:
     async for sample in samples:
@@ -105,5 +105,5 @@ async def _encode(
 def _read_filters(call: EngineCall) -> Filters:
     """Return the list's filters, including the old parameters `before` and `since`."""
     filters = call.filters()
-    old = {name: (call.text(name),) for name in ("before", "since") if call.text(name)}
-    return Filters({**filters.values, **old}) if old else filters
+    legacy = {name: (call.text(name),) for name in ("before", "since") if call.text(name)}
+    return Filters({**filters.values, **legacy}) if legacy else filters

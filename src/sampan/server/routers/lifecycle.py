@@ -16,7 +16,7 @@ from sampan.lib.structs import Collaborator
 from sampan.runtime.spec.devices import BLOCK_IO_FIELDS
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
-from sampan.server.old_creation import READ_ONLY_BELOW_SINCE, adapt_request, list_port_warnings
+from sampan.server.old_creation import RECURSIVE_READ_ONLY_SINCE, adapt_request, list_port_warnings
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
 from sampan.wire.container_views import (
@@ -31,12 +31,12 @@ EMPTY_LISTS_SINCE = ApiVersion(1, 55)  # empty lists clear device limits; earlie
 PIDS_LIMIT_SINCE = ApiVersion(1, 40)  # older versions ignore PidsLimit in updates
 CONDITIONS_SINCE = ApiVersion(1, 30)  # older clients wait until the container doesn't run
 STOP_SIGNAL_SINCE = ApiVersion(1, 42)
-_NO_SETTINGS_BYTES = 7  # a start body this short (`null`, `{}`, a newline) has no settings
+_MAX_START_BODY_BYTES = 7  # a start body this short (`null`, `{}`, a newline) has no settings
 
 
 class LifecycleRouter(Collaborator, kw_only=True):
     creator: Creator
-    verbs: UpdateAwareOperations
+    actions: UpdateAwareOperations
     remover: Remover
     waiter: Waiter
     renamer: Renamer
@@ -61,55 +61,55 @@ class LifecycleRouter(Collaborator, kw_only=True):
         request = await call.optional_body(CreateRequest)
         if request is None:
             raise InvalidArgument("invalid JSON: EOF")
-        made = await self.creator.create(
-            adapt_request(request, call.answers),
+        created = await self.creator.create(
+            adapt_request(request, call.response_version),
             name=call.text("name") or None,
             platform=call.text("platform") or None,
-            recursive_read_only=call.version >= READ_ONLY_BELOW_SINCE,
+            recursive_read_only=call.version >= RECURSIVE_READ_ONLY_SINCE,
         )
-        warnings = [*made.warnings, *list_port_warnings(request, call.version)]
-        return call.reply({"Id": made.id, "Warnings": warnings}, status=201)
+        warnings = [*created.warnings, *list_port_warnings(request, call.version)]
+        return call.reply({"Id": created.id, "Warnings": warnings}, status=201)
 
     async def start(self, call: EngineCall) -> web.Response:
         if call.text("checkpoint"):
             raise Unsupported("starting from a checkpoint is not supported by this engine")
-        if (call.request.content_length or 0) > _NO_SETTINGS_BYTES:
+        if (call.request.content_length or 0) > _MAX_START_BODY_BYTES:
             raise InvalidArgument(
                 "starting container with non-empty request body was deprecated since API v1.22 and "
                 "removed in v1.24"
             )
-        await self.verbs.start(call.params["id"])
+        await self.actions.start(call.params["id"])
         return call.empty()
 
     async def stop(self, call: EngineCall) -> web.Response:
-        await self.verbs.stop(
+        await self.actions.stop(
             call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )
         return call.empty()
 
     async def restart(self, call: EngineCall) -> web.Response:
-        await self.verbs.restart(
+        await self.actions.restart(
             call.params["id"], timeout_s=call.integer("t"), signal_name=_read_stop_signal(call)
         )
         return call.empty()
 
     async def kill(self, call: EngineCall) -> web.Response:
-        await self.verbs.kill(call.params["id"], call.text("signal"))
+        await self.actions.kill(call.params["id"], call.text("signal"))
         return call.empty()
 
     async def pause(self, call: EngineCall) -> web.Response:
-        await self.verbs.pause(call.params["id"])
+        await self.actions.pause(call.params["id"])
         return call.empty()
 
     async def unpause(self, call: EngineCall) -> web.Response:
-        await self.verbs.unpause(call.params["id"])
+        await self.actions.unpause(call.params["id"])
         return call.empty()
 
     async def wait(self, call: EngineCall) -> web.StreamResponse:
         """Send the headers now and the exit code later; `docker run` waits for the headers."""
         condition = call.text("condition") if call.version >= CONDITIONS_SINCE else ""
-        ticket = self.waiter.register(call.params["id"], condition)
-        return await streams.send_bytes(call, _encode_outcome(ticket), JSON, at_once=True)
+        handle = self.waiter.register(call.params["id"], condition)
+        return await streams.send_bytes(call, _encode_outcome(handle), JSON, eager_headers=True)
 
     async def rename(self, call: EngineCall) -> web.Response:
         await self.renamer.rename(call.params["id"], call.text("name"))
@@ -119,20 +119,20 @@ class LifecycleRouter(Collaborator, kw_only=True):
         request = await call.body(UpdateRequest)
         if call.version < PIDS_LIMIT_SINCE:
             request = msgspec.structs.replace(request, PidsLimit=None)
-        if call.answers < EMPTY_LISTS_SINCE:
-            unsaid = (name for name in BLOCK_IO_FIELDS.values() if not getattr(request, name))
-            request = msgspec.structs.replace(request, **dict.fromkeys(unsaid))
-        warnings = await self.verbs.update(call.params["id"], request)
+        if call.response_version < EMPTY_LISTS_SINCE:
+            empty_fields = (name for name in BLOCK_IO_FIELDS.values() if not getattr(request, name))
+            request = msgspec.structs.replace(request, **dict.fromkeys(empty_fields))
+        warnings = await self.actions.update(call.params["id"], request)
         return call.reply(ContainerUpdated(Warnings=list(warnings) or None))
 
     async def remove(self, call: EngineCall) -> web.Response:
-        text = call.params["id"]
+        reference = call.params["id"]
         is_forced = call.flag("force")
-        if not call.flag("link") and await self.verbs.prepare_removal(text, force=is_forced):
+        if not call.flag("link") and await self.actions.prepare_removal(reference, force=is_forced):
             return call.empty()
         with call.using_trash():
             await self.remover.remove(
-                text,
+                reference,
                 force=is_forced,
                 volumes=call.flag("v"),
                 link=call.flag("link"),
@@ -141,9 +141,9 @@ class LifecycleRouter(Collaborator, kw_only=True):
 
     async def prune(self, call: EngineCall) -> web.Response:
         with call.using_trash():
-            removed, freed = await self.remover.prune(call.filters())
+            removed, freed_bytes = await self.remover.prune(call.filters())
         return call.reply(
-            ContainersPruned(ContainersDeleted=list(removed) or None, SpaceReclaimed=freed)
+            ContainersPruned(ContainersDeleted=list(removed) or None, SpaceReclaimed=freed_bytes)
         )
 
 
@@ -151,13 +151,13 @@ def _read_stop_signal(call: EngineCall) -> str | None:
     return call.text("signal") or None if call.version >= STOP_SIGNAL_SINCE else None
 
 
-async def _encode_outcome(ticket: WaitHandle) -> AsyncIterator[bytes]:
+async def _encode_outcome(handle: WaitHandle) -> AsyncIterator[bytes]:
     """Wait for the container's exit, and yield its exit code and any error as JSON."""
     try:
-        outcome = await ticket.result()
-        answer: dict[str, Any] = {"StatusCode": outcome.exit_code}
+        outcome = await handle.result()
+        result: dict[str, Any] = {"StatusCode": outcome.exit_code}
         if outcome.error:
-            answer["Error"] = {"Message": outcome.error}
-        yield codec.encode(answer)
+            result["Error"] = {"Message": outcome.error}
+        yield codec.encode(result)
     finally:
-        ticket.cancel()
+        handle.cancel()

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from sampan.engine.containers.service_verbs import UpdateAwareOperations
 from sampan.server.call import EngineCall
-from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire.filters import Filters
 from sampan.wire.networks import (
     NetworkConnect,
@@ -25,10 +25,10 @@ STATUS_SINCE = ApiVersion(1, 52)
 class NetworksBackend(Protocol):
     async def list(self, filters: Filters) -> Sequence[NetworkView]: ...
     async def inspect(
-        self, text: str, *, scope: str = "", verbose: bool = False
+        self, reference: str, *, scope: str = "", verbose: bool = False
     ) -> NetworkView: ...
     async def create(self, request: NetworkCreate) -> NetworkCreated: ...
-    async def remove(self, text: str) -> None: ...
+    async def remove(self, reference: str) -> None: ...
     async def prune(self, filters: Filters) -> NetworksPruned: ...
 
 
@@ -59,12 +59,12 @@ def make_network_routes(
         await connector.disconnect(call.subject, request.Container, force=request.Force)
 
     return [
-        answer("GET /networks", lambda call: networks.list(call.filters())),
-        answer("GET /networks/", lambda call: networks.list(call.filters())),  # old clients
-        answer("POST /networks/create", with_body(NetworkCreate, create), 201),
-        answer("POST /networks/prune", prune, since=ApiVersion(1, 25)),
-        answer("GET /networks/{id}", inspect),
-        answer("DELETE /networks/{id}", remove, 204),
-        answer("POST /networks/{id}/connect", with_body(NetworkConnect, connect)),
-        answer("POST /networks/{id}/disconnect", with_body(NetworkDisconnect, disconnect)),
+        json_route("GET /networks", lambda call: networks.list(call.filters())),
+        json_route("GET /networks/", lambda call: networks.list(call.filters())),  # old clients
+        json_route("POST /networks/create", with_body(NetworkCreate, create), 201),
+        json_route("POST /networks/prune", prune, since=ApiVersion(1, 25)),
+        json_route("GET /networks/{id}", inspect),
+        json_route("DELETE /networks/{id}", remove, 204),
+        json_route("POST /networks/{id}/connect", with_body(NetworkConnect, connect)),
+        json_route("POST /networks/{id}/disconnect", with_body(NetworkDisconnect, disconnect)),
     ]

@@ -25,7 +25,7 @@ from sampan.server.call import EngineCall
 from sampan.server.connection import NoResponse
 from sampan.server.errors import describe_failure
 from sampan.server.hijack import bridge, upgrade
-from sampan.server.old_creation import READ_ONLY_BELOW_SINCE, adapt_request, list_port_warnings
+from sampan.server.old_creation import RECURSIVE_READ_ONLY_SINCE, adapt_request, list_port_warnings
 from sampan.server.routes import EngineRoute
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest
@@ -35,7 +35,7 @@ STATUS_STREAM = 4  # a stream that Docker doesn't have
 
 
 class RunRouter(Collaborator, kw_only=True):
-    attendance: ForegroundRunner
+    runs: ForegroundRunner
 
     def routes(self) -> list[EngineRoute]:
         return [EngineRoute("POST", "/sampan/run", self.run)]
@@ -44,19 +44,19 @@ class RunRouter(Collaborator, kw_only=True):
         """Create, attach to, start and wait for a container over one hijacked connection."""
         request = await call.body(CreateRequest)
         streams = {name: call.flag(name) for name in ("stdin", "stdout", "stderr")}
-        run = await self.attendance.create(
-            adapt_request(request, call.answers),
+        run = await self.runs.create(
+            adapt_request(request, call.response_version),
             AttachOptions(**streams, stream=True, detach_keys=call.text("detachKeys")),
             name=call.text("name") or None,
             platform=call.text("platform") or None,
-            recursive_read_only=call.version >= READ_ONLY_BELOW_SINCE,
+            recursive_read_only=call.version >= RECURSIVE_READ_ONLY_SINCE,
         )
         warnings = [*run.created.warnings, *list_port_warnings(request, call.version)]
-        shown = _RunSession(run, warnings, stays=not call.flag("detach"))
+        session = _RunSession(run, warnings, is_attached=not call.flag("detach"))
         try:
-            await bridge(await upgrade(call, tty=False), shown)
+            await bridge(await upgrade(call, tty=False), session)
         finally:
-            await shown.aclose()
+            await session.aclose()
             await run.aclose()
         return NoResponse()
 
@@ -64,9 +64,9 @@ class RunRouter(Collaborator, kw_only=True):
 class _RunSession:
     """A run as a session for `bridge`: its output, with status frames before and after."""
 
-    def __init__(self, run: AttachedRun, warnings: list[str], *, stays: bool) -> None:
+    def __init__(self, run: AttachedRun, warnings: list[str], *, is_attached: bool) -> None:
         self._run = run
-        self._stays = stays
+        self._is_attached = is_attached
         self._frames = self._run_and_report(warnings)
 
     async def read(self) -> bytes:
@@ -86,14 +86,16 @@ class _RunSession:
     async def _run_and_report(self, warnings: list[str]) -> AsyncIterator[bytes]:
         """Start the container; yield its status frames and, unless detached, its output."""
         run = self._run
-        yield _frame_status({"Id": run.created.id, "Warnings": warnings})
+        yield _encode_status_frame({"Id": run.created.id, "Warnings": warnings})
         try:
             await run.start()
         except Exception as error:  # noqa: BLE001 - reported to the client
-            yield _frame_status({"Error": describe_failure(error, what=f"run {run.created.id}")})
+            yield _encode_status_frame(
+                {"Error": describe_failure(error, operation=f"run {run.created.id}")}
+            )
             return
-        yield _frame_status({"Started": True})
-        if not self._stays:
+        yield _encode_status_frame({"Started": True})
+        if not self._is_attached:
             return
         session = run.session
         while session is not None and (data := await session.read()):
@@ -105,10 +107,10 @@ class _RunSession:
         # Many commands normally exit with an error status, so a likely cause is left to `why`.
         if outcome.diagnosis and not outcome.diagnosis.IsLikely:
             status["Diagnosis"] = outcome.diagnosis.text
-        yield _frame_status(status)
+        yield _encode_status_frame(status)
 
 
-def _frame_status(what: dict[str, Any]) -> bytes:
+def _encode_status_frame(status: dict[str, Any]) -> bytes:
     """Encode a status message as JSON in a frame of the multiplexed stream."""
-    text = codec.encode(what)
+    text = codec.encode(status)
     return HEADER.pack(STATUS_STREAM, len(text)) + text

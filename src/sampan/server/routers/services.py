@@ -8,9 +8,9 @@ from aiohttp import web
 from sampan.server import streams
 from sampan.server.call import EngineCall
 from sampan.server.hijack import choose_content_type
-from sampan.server.routers.container_io import parse_tail, read_moment_ns
+from sampan.server.routers.container_io import parse_tail, read_timestamp_ns
 from sampan.server.routers.swarm import Swarm, read_version
-from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire.services import ServiceSpec
 
 if TYPE_CHECKING:
@@ -47,24 +47,26 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
     async def rebalance(call: EngineCall) -> object:
         return await swarm.control.services.rebalance(call.subject)
 
-    async def send_logs(call: EngineCall, *, of_task: bool = False) -> web.StreamResponse:
-        open_logs = swarm.control.logs.of_task if of_task else swarm.control.logs.of_service
+    async def send_logs(call: EngineCall, *, is_task: bool = False) -> web.StreamResponse:
+        open_logs = swarm.control.logs.of_task if is_task else swarm.control.logs.of_service
         is_raw, chunks = open_logs(call.subject, _read_log_request(call))
-        kind = choose_content_type(call, tty=is_raw)
-        return await streams.send_bytes(call, chunks, kind, at_once=True)
+        content_type = choose_content_type(call, tty=is_raw)
+        return await streams.send_bytes(call, chunks, content_type, eager_headers=True)
 
     return [
-        answer("GET /services", list_services),
-        answer("POST /services/create", with_body(ServiceSpec, create), 201),
-        answer("GET /services/{id}", inspect),
-        answer("DELETE /services/{id}", lambda call: swarm.control.services.remove(call.subject)),
-        answer("POST /services/{id}/update", with_body(ServiceSpec, update)),
-        answer("POST /services/{id}/rebalance", rebalance),
-        answer("GET /sampan/services/{id}/image", check_image),
+        json_route("GET /services", list_services),
+        json_route("POST /services/create", with_body(ServiceSpec, create), 201),
+        json_route("GET /services/{id}", inspect),
+        json_route(
+            "DELETE /services/{id}", lambda call: swarm.control.services.remove(call.subject)
+        ),
+        json_route("POST /services/{id}/update", with_body(ServiceSpec, update)),
+        json_route("POST /services/{id}/rebalance", rebalance),
+        json_route("GET /sampan/services/{id}/image", check_image),
         EngineRoute("GET", "/services/{id}/logs", send_logs),
-        answer("GET /tasks", lambda call: swarm.control.tasks.list(call.filters())),
-        answer("GET /tasks/{id}", lambda call: swarm.control.tasks.inspect(call.subject)),
-        EngineRoute("GET", "/tasks/{id}/logs", partial(send_logs, of_task=True)),
+        json_route("GET /tasks", lambda call: swarm.control.tasks.list(call.filters())),
+        json_route("GET /tasks/{id}", lambda call: swarm.control.tasks.inspect(call.subject)),
+        EngineRoute("GET", "/tasks/{id}/logs", partial(send_logs, is_task=True)),
     ]
 
 
@@ -77,8 +79,8 @@ def _read_log_request(call: EngineCall) -> "LogRequest":
         stderr=call.flag("stderr"),
         follow=call.flag("follow"),
         tail=parse_tail(call.text("tail")),
-        since_ns=read_moment_ns(call, "since"),
-        until_ns=read_moment_ns(call, "until"),
+        since_ns=read_timestamp_ns(call, "since"),
+        until_ns=read_timestamp_ns(call, "until"),
     )
     timestamps = call.flag("timestamps")
     details = call.flag("details")

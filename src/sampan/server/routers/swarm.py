@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from sampan.errors import InvalidArgument
 from sampan.server.call import EngineCall
-from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire.swarm import NodeSpec, SwarmSpec
 from sampan.wire.swarm_views import InitRequest, JoinRequest, UnlockKey
 
@@ -44,18 +44,20 @@ def make_swarm_routes(swarm: Swarm) -> list[EngineRoute]:
         await swarm.control.nodes.remove(call.subject, force=call.flag("force"))
 
     return [
-        answer("GET /swarm", lambda _: swarm.control.cluster.inspect()),
-        answer("POST /swarm/init", with_body(InitRequest, lambda _, body: swarm.init(body))),
-        answer("POST /swarm/join", with_body(JoinRequest, lambda _, body: swarm.join(body))),
-        answer("POST /swarm/leave", lambda call: swarm.leave(force=call.flag("force"))),
-        answer("POST /swarm/update", with_body(SwarmSpec, update)),
-        answer("GET /swarm/unlockkey", lambda _: swarm.control.cluster.unlock_key()),
-        answer("POST /swarm/unlock", with_body(UnlockKey, lambda _, k: swarm.unlock(k.UnlockKey))),
-        answer("POST /sampan/swarm/snapshot", lambda _: swarm.take_snapshot(), 204),
-        answer("GET /nodes", lambda call: swarm.control.nodes.list(call.filters())),
-        answer("GET /nodes/{id}", lambda call: swarm.control.nodes.inspect(call.subject)),
-        answer("POST /nodes/{id}/update", with_body(NodeSpec, update_node)),
-        answer("DELETE /nodes/{id}", remove_node),
+        json_route("GET /swarm", lambda _: swarm.control.cluster.inspect()),
+        json_route("POST /swarm/init", with_body(InitRequest, lambda _, body: swarm.init(body))),
+        json_route("POST /swarm/join", with_body(JoinRequest, lambda _, body: swarm.join(body))),
+        json_route("POST /swarm/leave", lambda call: swarm.leave(force=call.flag("force"))),
+        json_route("POST /swarm/update", with_body(SwarmSpec, update)),
+        json_route("GET /swarm/unlockkey", lambda _: swarm.control.cluster.unlock_key()),
+        json_route(
+            "POST /swarm/unlock", with_body(UnlockKey, lambda _, k: swarm.unlock(k.UnlockKey))
+        ),
+        json_route("POST /sampan/swarm/snapshot", lambda _: swarm.take_snapshot(), 204),
+        json_route("GET /nodes", lambda call: swarm.control.nodes.list(call.filters())),
+        json_route("GET /nodes/{id}", lambda call: swarm.control.nodes.inspect(call.subject)),
+        json_route("POST /nodes/{id}/update", with_body(NodeSpec, update_node)),
+        json_route("DELETE /nodes/{id}", remove_node),
     ]
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 from sampan.errors import InvalidArgument
 from sampan.server.call import EngineCall
 from sampan.server.routers.swarm import Swarm
-from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire.swarm import ConfigSpec, SecretSpec
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ def make_swarm_file_routes(swarm: Swarm) -> list[EngineRoute]:
 
 
 def _make_routes(
-    kind: str, body: type[Any], files: Callable[[], "SwarmFiles[Any, Any, Any]"]
+    kind: str, spec_type: type[Any], files: Callable[[], "SwarmFiles[Any, Any, Any]"]
 ) -> list[EngineRoute]:
     async def update(call: EngineCall, spec: object) -> None:
         """Update a secret or config.
@@ -32,13 +32,15 @@ def _make_routes(
 
         if not call.text("version").isdecimal():
             raise InvalidArgument(f"invalid {kind} version")
-        edition = ContentUpdate(content=call.text("content"), reaction=call.text("then"))
-        await files().update(call.subject, int(call.text("version")), spec, edition)
+        content_update = ContentUpdate(content=call.text("content"), reaction=call.text("then"))
+        await files().update(call.subject, int(call.text("version")), spec, content_update)
 
     return [
-        answer(f"GET /{kind}s", lambda call: files().list(call.filters())),
-        answer(f"POST /{kind}s/create", with_body(body, lambda _, spec: files().create(spec)), 201),
-        answer(f"GET /{kind}s/{{id}}", lambda call: files().inspect(call.subject)),
-        answer(f"DELETE /{kind}s/{{id}}", lambda call: files().remove(call.subject), 204),
-        answer(f"POST /{kind}s/{{id}}/update", with_body(body, update)),
+        json_route(f"GET /{kind}s", lambda call: files().list(call.filters())),
+        json_route(
+            f"POST /{kind}s/create", with_body(spec_type, lambda _, spec: files().create(spec)), 201
+        ),
+        json_route(f"GET /{kind}s/{{id}}", lambda call: files().inspect(call.subject)),
+        json_route(f"DELETE /{kind}s/{{id}}", lambda call: files().remove(call.subject), 204),
+        json_route(f"POST /{kind}s/{{id}}/update", with_body(spec_type, update)),
     ]

@@ -32,7 +32,7 @@ class SystemRouter:
         `on_client` is called on `HEAD /_ping`, which a Docker CLI sends when it begins a command.
         """
         self._on_client = on_client
-        self._builder = {"Builder-Version": "2" if buildkit else "1"}
+        self._builder_header = {"Builder-Version": "2" if buildkit else "1"}
         self._system = system
         self._list_devices = list_devices
 
@@ -50,7 +50,7 @@ class SystemRouter:
             body = b""
             if self._on_client is not None:
                 self._on_client()
-        headers = {**PING_HEADERS, **self._builder, "Swarm": self._describe_swarm()}
+        headers = {**PING_HEADERS, **self._builder_header, "Swarm": self._describe_swarm()}
         return web.Response(body=body, headers=headers)
 
     def _describe_swarm(self) -> str:
@@ -65,15 +65,15 @@ class SystemRouter:
 
     async def show_info(self, call: EngineCall) -> web.Response:
         info = self._system.info()
-        names, faults = await self._list_devices() if self._list_devices else ([], [])
-        warnings = [*(info.Warnings or ()), *faults, *(info.Swarm.Warnings or ())]
-        devices = [DiscoveredDevice(ID=name) for name in names if call.version >= (1, 50)]
-        shown = to_plain(replace(info, Warnings=warnings or None, DiscoveredDevices=devices))
+        device_names, device_errors = await self._list_devices() if self._list_devices else ([], [])
+        warnings = [*(info.Warnings or ()), *device_errors, *(info.Swarm.Warnings or ())]
+        devices = [DiscoveredDevice(ID=name) for name in device_names if call.version >= (1, 50)]
+        document = to_plain(replace(info, Warnings=warnings or None, DiscoveredDevices=devices))
         if call.version < (1, 50):  # below 1.42 clients warn if it's false; our rules don't need it
-            shown |= dict.fromkeys(
+            document |= dict.fromkeys(
                 ("BridgeNfIptables", "BridgeNfIp6tables"), call.version < (1, 42)
             )
         if call.version < (1, 49):
             for name in ("ContainerdCommit", "RuncCommit", "InitCommit"):
-                shown[name]["Expected"] = shown[name]["ID"]
-        return call.reply_plain(shown)
+                document[name]["Expected"] = document[name]["ID"]
+        return call.reply_plain(document)

@@ -19,7 +19,7 @@ from sampan.server.routes import EngineRoute
 TAR = "application/x-tar"
 
 
-class _ImportChoices(TypedDict):
+class _ImportOptions(TypedDict):
     repo: str
     tag: str
     changes: Sequence[str]
@@ -57,7 +57,7 @@ class TransfersRouter(Collaborator, kw_only=True):
             return await streams.send_progress(call, items)
         if not source:
             raise InvalidArgument("fromImage or fromSrc is needed")
-        choices: _ImportChoices = {
+        options: _ImportOptions = {
             "repo": call.text("repo"),
             "tag": call.text("tag"),
             "changes": call.texts("changes"),
@@ -65,9 +65,9 @@ class TransfersRouter(Collaborator, kw_only=True):
             "platform": call.platform(),
         }
         if source == "-":
-            items = self.importer.import_(call.chunks(), **choices)
+            items = self.importer.import_(call.chunks(), **options)
         else:
-            items = self.importer.import_url(source, **choices)
+            items = self.importer.import_url(source, **options)
         return await streams.send_progress(call, items)
 
     async def push(self, call: EngineCall) -> web.StreamResponse:
@@ -84,7 +84,7 @@ class TransfersRouter(Collaborator, kw_only=True):
         items = self.loader.load(
             call.chunks(),
             quiet=call.flag("quiet", default=True),
-            platforms=call.every_platform(),
+            platforms=call.repeated_platforms(),
         )
         return await streams.send_progress(call, items)
 
@@ -99,5 +99,5 @@ class TransfersRouter(Collaborator, kw_only=True):
 
     async def _send_archive(self, call: EngineCall, names: Sequence[str]) -> web.StreamResponse:
         outlet = SocketOutlet(call)
-        chunks = self.saver.save(names, call.every_platform(), outlet)
+        chunks = self.saver.save(names, call.repeated_platforms(), outlet)
         return await streams.send_bytes(call, chunks, TAR, outlet=outlet)

@@ -5,25 +5,25 @@ from collections.abc import Awaitable, Callable, Sequence
 from sampan.engine.prune_preview import PrunePreview
 from sampan.engine.trash.undo import TrashService
 from sampan.server.call import EngineCall
-from sampan.server.routes import EngineRoute, answer
+from sampan.server.routes import EngineRoute, json_route
 
 # Deletes the recorder's log lines of these containers, or of all removed containers for None.
-ForgetLogs = Callable[[Sequence[str] | None], Awaitable[None]]
+DeleteLogs = Callable[[Sequence[str] | None], Awaitable[None]]
 
 
 def make_trash_routes(
-    trash: TrashService, preview: PrunePreview, forget_logs: ForgetLogs
+    trash: TrashService, preview: PrunePreview, delete_logs: DeleteLogs
 ) -> list[EngineRoute]:
     async def empty(call: EngineCall) -> object:
         """Permanently delete the named or all trash entries, and their recorded logs."""
         report = await trash.empty(call.texts("name"))
-        await forget_logs([entry.Id for entry in report.Items] if call.texts("name") else None)
+        await delete_logs([entry.Id for entry in report.Items] if call.texts("name") else None)
         return report
 
     async def list_prunable(call: EngineCall) -> object:
         kinds = call.texts("type")
-        whole = call.flag("all-images")
-        return await preview.list_names(kinds, call.filters(), all_images=whole)
+        all_images = call.flag("all-images")
+        return await preview.list_names(kinds, call.filters(), all_images=all_images)
 
     async def restore(call: EngineCall) -> object:
         names = call.texts("name")
@@ -31,10 +31,10 @@ def make_trash_routes(
         return await trash.restore(names, call.text("as"), replacing=replacing)
 
     return [
-        answer("GET /trash", lambda _: trash.describe()),
-        answer("POST /trash/undo", lambda _: trash.undo()),
-        answer("POST /trash/restore", restore),
-        answer("POST /trash/empty", empty),
+        json_route("GET /trash", lambda _: trash.describe()),
+        json_route("POST /trash/undo", lambda _: trash.undo()),
+        json_route("POST /trash/restore", restore),
+        json_route("POST /trash/empty", empty),
         # not a prune option: an engine that ignored the option would delete data
-        answer("GET /system/prunable", list_prunable),
+        json_route("GET /system/prunable", list_prunable),
     ]

@@ -8,9 +8,9 @@ from functools import partial
 
 from sampan.errors import NotFound, Unsupported
 from sampan.server.call import EngineCall
-from sampan.server.routes import EngineRoute, answer
+from sampan.server.routes import EngineRoute, json_route
 
-_LACKING = {
+_UNSUPPORTED_FEATURES = {
     "GET /plugins/privileges": "managed plugins",
     "POST /plugins/pull": "managed plugins",
     "POST /plugins/create": "managed plugins",
@@ -20,21 +20,27 @@ _LACKING = {
 }
 
 
-def make_refusals() -> list[EngineRoute]:
+def make_unsupported_routes() -> list[EngineRoute]:
     actions = ("enable", "disable", "set", "push", "upgrade")
     return [
-        answer("GET /plugins", lambda _: []),
-        answer("GET /plugins/{name:.*}/json", _miss_plugin),
-        answer("DELETE /plugins/{name:.*}", _miss_plugin),
-        *(answer(f"POST /plugins/{{name:.*}}/{action}", _miss_plugin) for action in actions),
-        *(answer(endpoint, partial(_refuse, endpoint)) for endpoint in _LACKING),
+        json_route("GET /plugins", lambda _: []),
+        json_route("GET /plugins/{name:.*}/json", _raise_plugin_not_found),
+        json_route("DELETE /plugins/{name:.*}", _raise_plugin_not_found),
+        *(
+            json_route(f"POST /plugins/{{name:.*}}/{action}", _raise_plugin_not_found)
+            for action in actions
+        ),
+        *(
+            json_route(endpoint, partial(_raise_unsupported, endpoint))
+            for endpoint in _UNSUPPORTED_FEATURES
+        ),
     ]
 
 
-def _miss_plugin(call: EngineCall) -> None:
+def _raise_plugin_not_found(call: EngineCall) -> None:
     raise NotFound(f'plugin "{call.subject}" not found')
 
 
-def _refuse(endpoint: str, _call: EngineCall) -> None:
-    hint = f"it has no {_LACKING[endpoint]}"
+def _raise_unsupported(endpoint: str, _call: EngineCall) -> None:
+    hint = f"it has no {_UNSUPPORTED_FEATURES[endpoint]}"
     raise Unsupported(f"{endpoint} is not supported by this engine", hint=hint)

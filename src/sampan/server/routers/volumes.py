@@ -10,7 +10,7 @@ from sampan.engine.volumes import Volumes
 from sampan.errors import Unavailable, Unsupported
 from sampan.server import streams
 from sampan.server.call import EngineCall
-from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire.filters import Filters
 from sampan.wire.versions import ApiVersion
 from sampan.wire.volumes import VolumeCreate, VolumeSent
@@ -26,17 +26,17 @@ class VolumeSending(Protocol):
         ...
 
 
-def make_volume_routes(volumes: Volumes, sending: VolumeSending) -> list[EngineRoute]:
-    async def create(call: EngineCall, wanted: VolumeCreate) -> object:
-        if wanted.ClusterVolumeSpec is not None and call.version >= CLUSTER_VOLUMES_SINCE:
+def make_volume_routes(volumes: Volumes, sender: VolumeSending) -> list[EngineRoute]:
+    async def create(call: EngineCall, request: VolumeCreate) -> object:
+        if request.ClusterVolumeSpec is not None and call.version >= CLUSTER_VOLUMES_SINCE:
             raise Unsupported("cluster volumes are not supported by this engine")
-        return await volumes.create(wanted)
+        return await volumes.create(request)
 
     async def send(call: EngineCall) -> VolumeSent:
         """Copy a volume to another node, and respond when done. Not in the Docker API."""
-        return VolumeSent(Node=await sending.send(call.subject, call.text("node")))
+        return VolumeSent(Node=await sender.send(call.subject, call.text("node")))
 
-    def refuse_update(_call: EngineCall) -> None:
+    def reject_update(_call: EngineCall) -> None:
         raise Unavailable("volume update only valid for cluster volumes, but swarm is unavailable")
 
     async def remove(call: EngineCall) -> None:
@@ -51,13 +51,13 @@ def make_volume_routes(volumes: Volumes, sending: VolumeSending) -> list[EngineR
             return await volumes.prune(filters)
 
     return [
-        answer("GET /volumes", lambda call: volumes.list(call.filters())),
-        answer("POST /volumes/create", with_body(VolumeCreate, create), 201),
-        answer("POST /volumes/prune", prune, since=ApiVersion(1, 25)),
-        answer("POST /volumes/{name}/send", send),
-        answer("GET /volumes/{name:.*}", lambda call: volumes.inspect(call.subject)),
-        answer("PUT /volumes/{name:.*}", refuse_update, since=CLUSTER_VOLUMES_SINCE),
-        answer("DELETE /volumes/{name:.*}", remove, 204),
+        json_route("GET /volumes", lambda call: volumes.list(call.filters())),
+        json_route("POST /volumes/create", with_body(VolumeCreate, create), 201),
+        json_route("POST /volumes/prune", prune, since=ApiVersion(1, 25)),
+        json_route("POST /volumes/{name}/send", send),
+        json_route("GET /volumes/{name:.*}", lambda call: volumes.inspect(call.subject)),
+        json_route("PUT /volumes/{name:.*}", reject_update, since=CLUSTER_VOLUMES_SINCE),
+        json_route("DELETE /volumes/{name:.*}", remove, 204),
     ]
 
 
@@ -95,17 +95,17 @@ def make_copy_routes(copier: VolumeCopier) -> list[EngineRoute]:
     volume_path = "/volumes/{name}"
     volumes = copier.volumes
     return [
-        answer("GET /sampan/snapshots", lambda _: copier.list_all_snapshots()),
-        answer(f"POST {volume_path}/snapshots/list", list_snapshots),
+        json_route("GET /sampan/snapshots", lambda _: copier.list_all_snapshots()),
+        json_route(f"POST {volume_path}/snapshots/list", list_snapshots),
         EngineRoute("POST", f"{volume_path}/snapshots/create", snapshot),
-        answer(f"POST {volume_path}/snapshots/remove", remove_snapshot, 204),
+        json_route(f"POST {volume_path}/snapshots/remove", remove_snapshot, 204),
         EngineRoute("POST", f"{volume_path}/rollback", rollback),
         EngineRoute("POST", f"{volume_path}/clone", clone),
-        answer(
+        json_route(
             f"POST {volume_path}/rename", lambda c: volumes.rename(c.subject, c.text("to")), 204
         ),
         EngineRoute("POST", f"{volume_path}/export", export),
-        answer(
+        json_route(
             f"POST {volume_path}/import",
             lambda c: copier.import_archive(c.subject, c.chunks()),
             204,

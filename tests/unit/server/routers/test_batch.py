@@ -25,7 +25,7 @@ class Engine:
 
 async def ask(serve, *news):
     engine = Engine(news)
-    client = await serve(BatchRouter(together=engine).routes())
+    client = await serve(BatchRouter(starter=engine).routes())
     return engine, await client.ask("POST /sampan/containers", json.dumps(BODY).encode())
 
 

@@ -59,7 +59,7 @@ def frames(body):
 
 
 async def ask(serve, run, head=HEAD):
-    client = await serve(RunRouter(attendance=run).routes())
+    client = await serve(RunRouter(runs=run).routes())
     answer = await client.ask(head, b'{"Image": "busybox"}', Upgrade="tcp")
     await client.close()
     return answer

@@ -7,7 +7,7 @@ from importlib import import_module
 from unittest.mock import Mock
 
 from sampan.server import routers
-from sampan.server.routers.unsupported import make_refusals
+from sampan.server.routers.unsupported import make_unsupported_routes
 
 API = {
     "DELETE": """
@@ -61,6 +61,6 @@ def shape(method, template):
 
 def test_each_endpoint_of_the_api_is_served_or_refused():
     served = {shape(route.method, route.template) for route in built()}
-    refused = {shape(route.method, route.template) for route in make_refusals()}
+    refused = {shape(route.method, route.template) for route in make_unsupported_routes()}
     known = {(method, path) for method, paths in API.items() for path in paths.split()}
     assert refused == known - served

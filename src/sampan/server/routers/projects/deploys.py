@@ -34,11 +34,11 @@ from sampan.lib.structs import Collaborator
 from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_error, find_status
-from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire import codec
 from sampan.wire.projects.deploys import ChangeDriver, DeployRequest, RollbackRequest
 
-_PROJECT = "/sampan/projects/{name}"
+_PROJECT_PATH = "/sampan/projects/{name}"
 
 
 class DeployRouter(Collaborator, kw_only=True):
@@ -50,17 +50,20 @@ class DeployRouter(Collaborator, kw_only=True):
             RollbackRequest, lambda call, body: service.preview_rollback(call.subject, body)
         )
         return [
-            answer(f"GET {_PROJECT}/changes", lambda call: service.describe_head(call.subject)),
-            EngineRoute("POST", f"{_PROJECT}/changes", self._deploy),
-            answer(f"POST {_PROJECT}/rollback/preview", preview),
-            EngineRoute("POST", f"{_PROJECT}/rollback", self._roll_back),
-            EngineRoute("GET", f"{_PROJECT}/changes/{{id}}", self._join),
-            answer(f"POST {_PROJECT}/changes/{{id}}/cancel", self._cancel, 204),
-            answer(f"POST {_PROJECT}/changes/{{id}}/finish", self._finish),
-            answer(
-                f"GET {_PROJECT}/releases", lambda call: service.reports.list_releases(call.subject)
+            json_route(
+                f"GET {_PROJECT_PATH}/changes", lambda call: service.describe_head(call.subject)
             ),
-            answer("POST /sampan/updates/rollback", self._roll_back_container),
+            EngineRoute("POST", f"{_PROJECT_PATH}/changes", self._deploy),
+            json_route(f"POST {_PROJECT_PATH}/rollback/preview", preview),
+            EngineRoute("POST", f"{_PROJECT_PATH}/rollback", self._roll_back),
+            EngineRoute("GET", f"{_PROJECT_PATH}/changes/{{id}}", self._follow_change),
+            json_route(f"POST {_PROJECT_PATH}/changes/{{id}}/cancel", self._cancel, 204),
+            json_route(f"POST {_PROJECT_PATH}/changes/{{id}}/finish", self._finish),
+            json_route(
+                f"GET {_PROJECT_PATH}/releases",
+                lambda call: service.reports.list_releases(call.subject),
+            ),
+            json_route("POST /sampan/updates/rollback", self._roll_back_container),
         ]
 
     async def _deploy(self, call: EngineCall) -> web.StreamResponse:
@@ -68,13 +71,13 @@ class DeployRouter(Collaborator, kw_only=True):
         if request.Driver is ChangeDriver.NONE:
             await self.service.record_change(call.subject, request)
             return call.reply({"Result": "done"})
-        return await self._begin(call, self.service.deploy(call.subject, request))
+        return await self._start_change(call, self.service.deploy(call.subject, request))
 
     async def _roll_back(self, call: EngineCall) -> web.StreamResponse:
         request = await call.body(RollbackRequest)
-        return await self._begin(call, self.service.roll_back(call.subject, request))
+        return await self._start_change(call, self.service.roll_back(call.subject, request))
 
-    async def _begin(
+    async def _start_change(
         self, call: EngineCall, work: Coroutine[Any, Any, ChangeRun]
     ) -> web.StreamResponse:
         """Start the change and stream its events; respond "outdated" if the project changed.
@@ -88,20 +91,20 @@ class DeployRouter(Collaborator, kw_only=True):
         except ProjectChanged:
             return call.reply({"Result": "outdated"})
         if run.intent.driver is ChangeDriver.ENGINE:
-            return await streams.send_bytes(call, _follow(run), JSON, at_once=True)
+            return await streams.send_bytes(call, _stream_change(run), JSON, eager_headers=True)
         try:
             await self.service.actions.take_snapshots(run)
-            return await streams.send_bytes(call, _hold(run), JSON)
+            return await streams.send_bytes(call, _stream_held(run), JSON)
         finally:
             if not run.released.is_set():
                 await asyncio.shield(run.cancel(CancelMode.YIELD, CLIENT_LOST))
 
-    async def _join(self, call: EngineCall) -> web.StreamResponse:
+    async def _follow_change(self, call: EngineCall) -> web.StreamResponse:
         """Stream a running change's events; respond "outdated" if it isn't running."""
         run = self.service.find_run(call.subject)
         if run is None or run.intent.entry.Id != call.params["id"]:
             return call.reply({"Result": "outdated"})
-        return await streams.send_bytes(call, _follow(run), JSON, at_once=True)
+        return await streams.send_bytes(call, _stream_change(run), JSON, eager_headers=True)
 
     async def _cancel(self, call: EngineCall) -> None:
         await self.service.cancel(
@@ -148,13 +151,13 @@ class DeployRouter(Collaborator, kw_only=True):
             )
             await run.await_success()
             change = run.intent.entry.Id
-        if not call.gone.done():
+        if not call.disconnected.done():
             await service.journal.record_delivered(key, change)
         running = next(iter(service.journal.list_members(key)), container)
         return {"Id": running.id, "Image": running.image_name}
 
 
-async def _hold(run: ChangeRun) -> AsyncIterator[bytes]:
+async def _stream_held(run: ChangeRun) -> AsyncIterator[bytes]:
     """Yield the events so far and "held", then wait until the change is closed."""
     for event in list(run.events):
         yield codec.encode(event)
@@ -162,7 +165,7 @@ async def _hold(run: ChangeRun) -> AsyncIterator[bytes]:
     await run.await_closed()
 
 
-async def _follow(run: ChangeRun) -> AsyncIterator[bytes]:
+async def _stream_change(run: ChangeRun) -> AsyncIterator[bytes]:
     """Yield the change's events and then its result; there is no result at shutdown."""
     async for event in run.follow():
         yield codec.encode(event)

@@ -30,7 +30,7 @@ from sampan.server import streams
 from sampan.server.call import JSON, EngineCall
 from sampan.server.errors import describe_failure
 from sampan.server.old_creation import adapt_request
-from sampan.server.routes import EngineRoute, answer, with_body
+from sampan.server.routes import EngineRoute, json_route, with_body
 from sampan.wire import codec
 from sampan.wire.containers import CreateRequest
 from sampan.wire.projects.replacement import (
@@ -40,7 +40,7 @@ from sampan.wire.projects.replacement import (
     UpdateForecast,
 )
 
-PAUSE_S = 300.0
+PAUSE_TIMEOUT_S = 300.0
 
 
 class UpdateRouter(Collaborator, kw_only=True):
@@ -54,14 +54,14 @@ class UpdateRouter(Collaborator, kw_only=True):
             EngineRoute("POST", "/sampan/containers/{id}/replace", self.replace),
             EngineRoute("POST", "/sampan/containers/{id}/proceed", self.proceed),
             EngineRoute("GET", "/sampan/projects/{name}/history", self.list_changes),
-            EngineRoute("POST", "/sampan/projects/{name}/history", self.note_change),
-            answer(
+            EngineRoute("POST", "/sampan/projects/{name}/history", self.record_change),
+            json_route(
                 "POST /sampan/projects/{name}/data",
-                with_body(DataRollbackRequest, self.return_data),
+                with_body(DataRollbackRequest, self.roll_back_data),
             ),
-            answer("GET /sampan/containers/{id}/unsaved", self.list_unsaved),
-            answer(
-                "POST /sampan/containers/{id}/forecast", with_body(CreateRequest, self.forecast)
+            json_route("GET /sampan/containers/{id}/unsaved", self.list_unsaved),
+            json_route(
+                "POST /sampan/containers/{id}/forecast", with_body(CreateRequest, self.preview)
             ),
             EngineRoute("POST", "/sampan/containers/{id}/ready", self.await_ready),
         ]
@@ -72,42 +72,42 @@ class UpdateRouter(Collaborator, kw_only=True):
             await histories.describe_changes(call.subject, failed=call.flag("failed"))
         )
 
-    async def note_change(self, call: EngineCall) -> web.Response:
+    async def record_change(self, call: EngineCall) -> web.Response:
         """Record a change or its error in the project's history.
 
         Without an error, raises Conflict while another change of the project runs.
         """
-        asked = await call.body(ChangeRequest)
+        body = await call.body(ChangeRequest)
         histories = self.replacer.histories
-        containers = asked.Containers or ()
-        if asked.Error:
-            await histories.record_error(call.subject, asked.Error)
+        containers = body.Containers or ()
+        if body.Error:
+            await histories.record_error(call.subject, body.Error)
         else:
             self.check_idle(call.subject)
-        if asked.Command == "rollback":
+        if body.Command == "rollback":
             self.rollback.check_no_update(call.subject)
-        await histories.record_change(call.subject, asked.Command, containers, asked.Snapshot or ())
+        await histories.record_change(call.subject, body.Command, containers, body.Snapshot or ())
         return call.empty()
 
-    async def return_data(self, call: EngineCall, asked: DataRollbackRequest) -> object:
+    async def roll_back_data(self, call: EngineCall, body: DataRollbackRequest) -> object:
         """Roll back the project's data. Raises Conflict while a change of the project runs."""
         self.check_idle(call.subject)
-        return await self.rollback.roll_back(call.subject, asked)
+        return await self.rollback.roll_back(call.subject, body)
 
     async def list_unsaved(self, call: EngineCall) -> dict[str, str]:
         """Return why a stop-first update would take no snapshot, by volume or bind mount."""
         container = self.replacer.registry.get(call.subject)
         setting = call.text("snapshot") or "auto"
-        places = await self.rollback.data.plan(container, setting, own_ids=[container.id])
-        return {place.name: why for place, why in places.items() if why}
+        sources = await self.rollback.data.plan(container, setting, own_ids=[container.id])
+        return {source.name: reason for source, reason in sources.items() if reason}
 
-    async def forecast(self, call: EngineCall, asked: CreateRequest) -> UpdateForecast:
+    async def preview(self, call: EngineCall, body: CreateRequest) -> UpdateForecast:
         old = self.replacer.registry.get(call.subject)
-        return await preview_update(self.replacer, old, adapt_request(asked, call.answers))
+        return await preview_update(self.replacer, old, adapt_request(body, call.response_version))
 
     async def replace(self, call: EngineCall) -> web.StreamResponse:
-        asked = await call.body(ReplaceRequest)
-        return await streams.send_bytes(call, self._report_stages(call, asked), JSON)
+        body = await call.body(ReplaceRequest)
+        return await streams.send_bytes(call, self._report_stages(call, body), JSON)
 
     async def await_ready(self, call: EngineCall) -> web.StreamResponse:
         """Wait until the container is ready; with `progress`, stream the wait as stages."""
@@ -119,26 +119,26 @@ class UpdateRouter(Collaborator, kw_only=True):
 
     async def _report_readiness(self, container: Container) -> AsyncIterator[bytes]:
         """Yield progress until the container is ready or fails; closing cancels the wait."""
-        news: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
+        stages: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
 
         async def report(line: str) -> None:
-            news.put_nowait(_describe_stage("waiting", container, line))
+            stages.put_nowait(_describe_stage("waiting", container, line))
 
         async def run() -> None:
             try:
                 await self.replacer.await_first_ready(container.id, report)
-                news.put_nowait({"Stage": "done", "Id": container.id})
+                stages.put_nowait({"Stage": "done", "Id": container.id})
             except Exception as error:  # noqa: BLE001 - the status is sent already
-                failure = describe_failure(error, what="wait for a container")
-                news.put_nowait({"Stage": "done", "Error": failure})
+                failure = describe_failure(error, operation="wait for a container")
+                stages.put_nowait({"Stage": "done", "Error": failure})
 
-        waiting = self.replacer.background.spawn(run(), what="report a container's readiness")
+        task = self.replacer.background.spawn(run(), what="report a container's readiness")
         try:
-            while (stage := await news.get())["Stage"] != "done":
+            while (stage := await stages.get())["Stage"] != "done":
                 yield codec.encode(stage)
             yield codec.encode(stage)
         finally:
-            waiting.cancel()
+            task.cancel()
 
     async def proceed(self, call: EngineCall) -> web.Response:
         """Resume a paused update, as failed with `error`. Raises Conflict if none is paused."""
@@ -148,57 +148,57 @@ class UpdateRouter(Collaborator, kw_only=True):
         reply.set_result(call.text("error"))
         return call.empty()
 
-    async def _report_stages(self, call: EngineCall, asked: ReplaceRequest) -> AsyncIterator[bytes]:
+    async def _report_stages(self, call: EngineCall, body: ReplaceRequest) -> AsyncIterator[bytes]:
         """Replace the container in a background task, and yield its stages as JSON.
 
         A disconnect does not cancel the task, but fails a pause at "created" or "started".
         """
-        news: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
-        left: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        stages: asyncio.Queue[dict[str, Any]] = asyncio.Queue()
+        disconnected: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
-        async def listen(stage: str, container: Container, detail: str) -> None:
-            news.put_nowait(_describe_stage(stage, container, detail))
-            if stage in (asked.Pauses or ()):
-                error = await self._pause(container.id, left)
+        async def on_stage(stage: str, container: Container, detail: str) -> None:
+            stages.put_nowait(_describe_stage(stage, container, detail))
+            if stage in (body.Pauses or ()):
+                error = await self._wait_for_proceed(container.id, disconnected)
                 if error and stage in {"created", "started"}:
                     raise Conflict(error)
 
         async def run() -> None:
             options = ReplaceOptions(
-                asked.Platform or None,
-                asked.ImageId,
-                asked.RenewVolumes,
-                asked.StopTimeout,
-                listen,
-                asked.Files,
-                asked.IsPrepared,
+                body.Platform or None,
+                body.ImageId,
+                body.RenewVolumes,
+                body.StopTimeout,
+                on_stage,
+                body.Files,
+                body.IsPrepared,
             )
             try:
-                request = adapt_request(asked.Config, call.answers)
+                request = adapt_request(body.Config, call.response_version)
                 new = await self.replacer.replace(call.params["id"], request, options)
-                news.put_nowait({"Stage": "done", "Id": new.id})
+                stages.put_nowait({"Stage": "done", "Id": new.id})
             except Exception as error:  # noqa: BLE001 - the status is sent already
-                told = describe_failure(error, what="replace a container")
-                news.put_nowait({"Stage": "done", "Error": told})
+                failure = describe_failure(error, operation="replace a container")
+                stages.put_nowait({"Stage": "done", "Error": failure})
 
         self.replacer.background.spawn(run(), what="report a replacement")
         try:
-            while (stage := await news.get())["Stage"] != "done":
+            while (stage := await stages.get())["Stage"] != "done":
                 yield codec.encode(stage)
             yield codec.encode(stage)
         finally:
-            left.set_result("the client disconnected")
+            disconnected.set_result("the client disconnected")
 
-    async def _pause(self, identifier: str, left: asyncio.Future[str]) -> str:
+    async def _wait_for_proceed(self, container_id: str, disconnected: asyncio.Future[str]) -> str:
         """Wait for the client to proceed; return its error, a disconnect or timeout text, or ""."""
-        reply = self._paused[identifier] = asyncio.get_running_loop().create_future()
+        reply = self._paused[container_id] = asyncio.get_running_loop().create_future()
         try:
             done, _ = await asyncio.wait(
-                [reply, left], timeout=PAUSE_S, return_when=asyncio.FIRST_COMPLETED
+                [reply, disconnected], timeout=PAUSE_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED
             )
         finally:
-            self._paused.pop(identifier, None)
-        return done.pop().result() if done else f"the client took longer than {PAUSE_S:g} s"
+            self._paused.pop(container_id, None)
+        return done.pop().result() if done else f"the client took longer than {PAUSE_TIMEOUT_S:g} s"
 
 
 def _describe_stage(stage: str, container: Container, detail: str) -> dict[str, str]:
