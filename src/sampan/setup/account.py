@@ -15,23 +15,23 @@ from sampan.setup.service import find_own_command
 
 _CONTROLLERS = ("cpu", "cpuset", "io", "memory", "pids")
 # Sysctls that restrict user namespaces: (the disabling value, an enabling value).
-_CLOSING = {
+_USERNS_SYSCTLS = {
     "user.max_user_namespaces": ("0", "28633"),
     "kernel.unprivileged_userns_clone": ("0", "1"),  # Debian's
 }
-_BY_APPARMOR = "kernel.apparmor_restrict_unprivileged_userns"  # Ubuntu's
+_APPARMOR_USERNS_SYSCTL = "kernel.apparmor_restrict_unprivileged_userns"  # Ubuntu's
 
 
 def check_account() -> list[Finding]:
     return [
-        _check_ids(),
+        _check_subordinate_ids(),
         _check_namespaces(),
         _check_tun(),
         check_delegation(CgroupLayout.detect()),
     ]
 
 
-def _check_ids() -> Finding:
+def _check_subordinate_ids() -> Finding:
     status = FindingStatus.OK
     remedy = ""
     try:
@@ -41,28 +41,30 @@ def _check_ids() -> Finding:
             status, remedy = FindingStatus.OPTIONAL, f"images use up to {DEFAULT_RANGE_SIZE}"
     except Unsupported as error:
         status, observed, remedy = FindingStatus.MISSING, error.message, error.hint
-    why = "user IDs for containers"
-    return Finding(name="subordinate ids", status=status, found=observed, why=why, remedy=remedy)
+    purpose = "user IDs for containers"
+    return Finding(
+        name="subordinate ids", status=status, found=observed, why=purpose, remedy=remedy
+    )
 
 
 def _check_namespaces() -> Finding:
     """Report restrictions of user namespaces. The probe decides, as a profile may exempt us."""
-    closed = [
-        f"echo {name}={opening} >>/etc/sysctl.d/60-sampan.conf; sysctl --system"
-        for name, (closing, opening) in _CLOSING.items()
-        if _read_setting(name) == closing
+    fixes = [
+        f"echo {name}={enabling} >>/etc/sysctl.d/60-sampan.conf; sysctl --system"
+        for name, (disabling, enabling) in _USERNS_SYSCTLS.items()
+        if _read_setting(name) == disabling
     ]
-    if _read_setting(_BY_APPARMOR) == "1":  # exempt this program alone, and permanently
+    if _read_setting(_APPARMOR_USERNS_SYSCTL) == "1":  # exempt this program alone, and permanently
         program = Path(find_own_command(sys.argv[0], sys.executable)[0]).resolve()
         profile = f'abi <abi/4.0>, profile sampan "{program}" flags=(unconfined) {{ userns, }}'
         path = "/etc/apparmor.d/sampan"
-        closed.append(f"echo {shlex.quote(profile)} >{path}; apparmor_parser -r {path}")
+        fixes.append(f"echo {shlex.quote(profile)} >{path}; apparmor_parser -r {path}")
     return Finding(
         name="user namespaces",
-        status=FindingStatus.OPTIONAL if closed else FindingStatus.OK,
-        found="restricted" if closed else "allowed",
+        status=FindingStatus.OPTIONAL if fixes else FindingStatus.OK,
+        found="restricted" if fixes else "allowed",
         why="the engine runs as root in a user namespace",
-        remedy=f"as root: {'; '.join(closed)}" if closed else "",
+        remedy=f"as root: {'; '.join(fixes)}" if fixes else "",
     )
 
 
@@ -72,30 +74,30 @@ def _read_setting(name: str) -> str:
 
 
 def _check_tun() -> Finding:
-    is_open = os.access(TUN, os.R_OK | os.W_OK)
+    is_accessible = os.access(TUN, os.R_OK | os.W_OK)
     return Finding(
         name=str(TUN),
-        status=FindingStatus.OK if is_open else FindingStatus.OPTIONAL,
-        found="open" if is_open else "missing or not accessible to this user",
+        status=FindingStatus.OK if is_accessible else FindingStatus.OPTIONAL,
+        found="open" if is_accessible else "missing or not accessible to this user",
         why="outbound traffic from containers",
-        remedy="" if is_open else f"as root: modprobe tun; chmod 666 {TUN}",
+        remedy="" if is_accessible else f"as root: modprobe tun; chmod 666 {TUN}",
     )
 
 
 def check_delegation(layout: CgroupLayout) -> Finding:
     """Report the controllers that systemd delegates to this account's services."""
     uid = os.geteuid()
-    given = list[str]()
+    delegated = list[str]()
     group = layout.find_directory(f"user.slice/user-{uid}.slice/user@{uid}.service", "")
     remedy = "systemd with cgroup version 2"
     if layout.version is CgroupVersion.V2 and group is not None and group.is_dir():
-        given = (group / "cgroup.controllers").read_text().split()
+        delegated = (group / "cgroup.controllers").read_text().split()
         remedy = f"as root: systemctl edit user@.service; Delegate={' '.join(_CONTROLLERS)}"
-    absent = [name for name in _CONTROLLERS if name not in given]
+    missing = [name for name in _CONTROLLERS if name not in delegated]
     return Finding(
         name="limits",
-        status=FindingStatus.OPTIONAL if absent else FindingStatus.OK,
-        found=f"not delegated: {' '.join(absent)}" if absent else "all controllers",
+        status=FindingStatus.OPTIONAL if missing else FindingStatus.OK,
+        found=f"not delegated: {' '.join(missing)}" if missing else "all controllers",
         why="--memory, --cpus, --pids-limit, stats, pause",
-        remedy=remedy if absent else "",
+        remedy=remedy if missing else "",
     )

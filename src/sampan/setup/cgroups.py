@@ -16,7 +16,7 @@ _CONTROLLERS = (
     ("pids", "pids", "--pids-limit"),
     ("blkio", "io", "--blkio-weight, --device-read-bps"),
 )
-_KEPT_ON_V1 = ("devices", "freezer")  # version 2 has these without a controller
+_V1_ONLY_CONTROLLERS = ("devices", "freezer")  # version 2 has these without a controller
 
 
 def check_cgroups(layout: CgroupLayout) -> list[Finding]:
@@ -25,48 +25,51 @@ def check_cgroups(layout: CgroupLayout) -> list[Finding]:
 
 def _check_hierarchies(layout: CgroupLayout) -> Finding:
     mounted = True
-    lacking = []
+    missing = []
     if layout.version is CgroupVersion.V2:
         mounted = bool(layout.unified and (layout.unified / "cgroup.controllers").exists())
     else:
-        lacking = [name for name in _KEPT_ON_V1 if not _has_controller(layout, name, name)]
-    whole = mounted and not lacking
+        missing = [name for name in _V1_ONLY_CONTROLLERS if not _has_controller(layout, name, name)]
+    is_complete = mounted and not missing
     return Finding(
         name="cgroups",
-        status=FindingStatus.OK if whole else FindingStatus.MISSING,
-        found=_describe_layout(layout, lacking) if mounted else "not mounted",
+        status=FindingStatus.OK if is_complete else FindingStatus.MISSING,
+        found=_describe_layout(layout, missing) if mounted else "not mounted",
         why="limits, accounting, pausing, devices",
         remedy=""
-        if whole
+        if is_complete
         else "mount /sys/fs/cgroup (the packages systemd and cgroupfs-mount do this)",
     )
 
 
-def _describe_layout(layout: CgroupLayout, lacking: list[str]) -> str:
-    said = {"v1": "version 1", "v2": "version 2", "hybrid": "versions 1 and 2"}[layout.version]
+def _describe_layout(layout: CgroupLayout, missing: list[str]) -> str:
+    version = {"v1": "version 1", "v2": "version 2", "hybrid": "versions 1 and 2"}[layout.version]
     moved = layout.list_unified_controllers()
-    if lacking:
-        return f"{said}, without {' '.join(lacking)}"
-    return f"{said}; the engine moves {' '.join(moved)} to version 1" if moved else said
+    if missing:
+        return f"{version}, without {' '.join(missing)}"
+    return f"{version}; the engine moves {' '.join(moved)} to version 1" if moved else version
 
 
 def _check_limits(layout: CgroupLayout) -> Finding:
     """Report which cgroup controllers for resource limits are missing, if any."""
-    absent = [entry for entry in _CONTROLLERS if not _has_controller(layout, *entry[:2])]
-    names = [two if layout.version is CgroupVersion.V2 else v1_name for v1_name, two, _ in absent]
+    missing = [entry for entry in _CONTROLLERS if not _has_controller(layout, *entry[:2])]
+    names = [
+        v2_name if layout.version is CgroupVersion.V2 else v1_name
+        for v1_name, v2_name, _ in missing
+    ]
     return Finding(
         name="limits",
-        status=FindingStatus.OPTIONAL if absent else FindingStatus.OK,
-        found=f"no controller {' '.join(names)}" if absent else "all controllers",
-        why=", ".join(flags for _, _, flags in absent) or "--memory, --cpus, --pids-limit",
-        remedy="boot parameters (cgroup_enable=memory) or the kernel" if absent else "",
+        status=FindingStatus.OPTIONAL if missing else FindingStatus.OK,
+        found=f"no controller {' '.join(names)}" if missing else "all controllers",
+        why=", ".join(flags for _, _, flags in missing) or "--memory, --cpus, --pids-limit",
+        remedy="boot parameters (cgroup_enable=memory) or the kernel" if missing else "",
     )
 
 
-def _has_controller(layout: CgroupLayout, v1_name: str, two: str) -> bool:
+def _has_controller(layout: CgroupLayout, v1_name: str, v2_name: str) -> bool:
     """Return whether a controller is usable, given its names in versions 1 and 2."""
-    name = two if layout.version is CgroupVersion.V2 else v1_name
+    name = v2_name if layout.version is CgroupVersion.V2 else v1_name
     try:
-        return layout.has_controller(name) or two in layout.list_unified_controllers()
+        return layout.has_controller(name) or v2_name in layout.list_unified_controllers()
     except OSError:
         return False

@@ -33,7 +33,7 @@ class Finding:
     need: HostDependency | None = None  # the dependency to install, if a package fixes the finding
 
 
-def rate_absence(*, required: bool) -> FindingStatus:
+def get_absence_status(*, required: bool) -> FindingStatus:
     """Return the status of an absent feature: MISSING if it is required, else OPTIONAL."""
     return FindingStatus.MISSING if required else FindingStatus.OPTIONAL
 

@@ -18,7 +18,7 @@ from sampan.setup.findings import Finding, FindingStatus, can_engine_run
 
 
 @dataclass(frozen=True, slots=True)
-class EnginePlaces:
+class EngineLocations:
     """The data root, socket address and default bridge that the engine would use."""
 
     data_root: Path
@@ -26,57 +26,57 @@ class EnginePlaces:
     bridge: str
 
 
-def inspect(place: EnginePlaces, family: str) -> list[Finding]:
+def inspect_host(locations: EngineLocations, package_manager: str) -> list[Finding]:
     """Check this host. `package_manager` selects the install commands in the remedies."""
     layout = CgroupLayout.detect()
     # Controllers that are still on cgroup v2 block crun until the engine has moved them.
     runtime = "" if layout.list_unified_controllers() else needs.RUNTIME.find()
-    answers = (
+    probe_errors = (
         {}
         if os.geteuid()
-        else kernel.run_trial(machine.find_existing_folder(place.data_root), runtime)
+        else kernel.run_probe(machine.find_existing_directory(locations.data_root), runtime)
     )
     return [
         *machine.check_machine(),
-        *kernel.check_features(answers),
+        *kernel.check_features(probe_errors),
         *cgroups.check_cgroups(layout),
-        *programs.check_programs(family),
-        *_check_container_and_disk(place.data_root, runtime, answers),
-        *neighbours.check_neighbours(place.address, place.bridge),
+        *programs.check_programs(package_manager),
+        *_check_container_and_disk(locations.data_root, runtime, probe_errors),
+        *neighbours.check_coexistence(locations.address, locations.bridge),
     ]
 
 
-def inspect_rootless(data_root: Path, family: str) -> list[Finding]:
+def inspect_rootless(data_root: Path, package_manager: str) -> list[Finding]:
     """Check this machine and this unprivileged account for a rootless engine."""
-    wanted = (
+    dependencies = (
         needs.RUNTIME,
         needs.NFTABLES,
         needs.SECCOMP,
         needs.INIT,
         *needs.ROOTLESS_DEPENDENCIES,
     )
-    findings = [*programs.check_programs(family, wanted), *account.check_account()]
+    findings = [*programs.check_programs(package_manager, dependencies), *account.check_account()]
     if not can_engine_run(findings):
         return findings
     runtime = needs.RUNTIME.find()
-    answers = kernel.run_trial(machine.find_existing_folder(data_root), runtime)
+    probe_errors = kernel.run_probe(machine.find_existing_directory(data_root), runtime)
     return [
         *findings,
-        *(feature for feature in kernel.check_features(answers) if feature.area == "engine"),
-        *_check_container_and_disk(data_root, runtime, answers),
+        *(feature for feature in kernel.check_features(probe_errors) if feature.area == "engine"),
+        *_check_container_and_disk(data_root, runtime, probe_errors),
     ]
 
 
 def _check_container_and_disk(
-    data_root: Path, runtime: str, answers: Mapping[str, str]
+    data_root: Path, runtime: str, probe_errors: Mapping[str, str]
 ) -> Iterator[Finding]:
     """Yield findings for the probe's container, if it ran one, and for the data root's disk."""
-    if (said := answers.get("container")) is not None:
+    if (error := probe_errors.get("container")) is not None:
         yield Finding(
             name="a container",
-            status=FindingStatus.MISSING if said else FindingStatus.OK,
-            found=said or f"started and stopped by {Path(runtime).name}",
+            status=FindingStatus.MISSING if error else FindingStatus.OK,
+            found=error or f"started and stopped by {Path(runtime).name}",
             why="the host's `true`, with namespaces and limits",
-            remedy=NESTING_HINT if said and read_privileges().ids else "",
+            remedy=NESTING_HINT if error and read_privileges().ids else "",
         )
-    yield machine.check_disk(data_root, find_mount(data_root).fstype, answers)
+    yield machine.check_disk(data_root, find_mount(data_root).fstype, probe_errors)

@@ -16,9 +16,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from sampan.setup.findings import Finding, FindingStatus, rate_absence
+from sampan.setup.findings import Finding, FindingStatus, get_absence_status
 
-_TRIAL_S = 60.0
+_PROBE_TIMEOUT_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Feature:
     required: bool = True
 
 
-_NFT = ("NF_TABLES", "NFT_NAT", "NFT_MASQ", "NFT_CT")
+_NFT_OPTIONS = ("NF_TABLES", "NFT_NAT", "NFT_MASQ", "NFT_CT")
 FEATURES = (
     Feature("namespaces", "namespaces", "isolation of networks, hostnames and mounts", ("NET_NS",)),
     Feature("pids", "pid namespace", "process isolation", ("PID_NS",)),
@@ -44,9 +44,15 @@ FEATURES = (
     Feature("overlay", "overlay", "image layers", ("OVERLAY_FS",)),
     Feature("bridge", "bridge", "networks", ("BRIDGE",)),
     Feature("veth", "veth", "container network interfaces", ("VETH",)),
-    Feature("nat", "nftables, NAT", "published ports, isolation", (*_NFT, "NFT_FIB_IPV4")),
+    Feature("nat", "nftables, NAT", "published ports, isolation", (*_NFT_OPTIONS, "NFT_FIB_IPV4")),
     Feature("seccomp", "seccomp", "system call filtering", ("SECCOMP_FILTER",)),
-    Feature("nat6", "NAT for IPv6", "networks with IPv6", (*_NFT, "NFT_FIB_IPV6"), required=False),
+    Feature(
+        "nat6",
+        "NAT for IPv6",
+        "networks with IPv6",
+        (*_NFT_OPTIONS, "NFT_FIB_IPV6"),
+        required=False,
+    ),
     Feature("macvlan", "macvlan", "networks on a LAN", ("MACVLAN",), required=False),
     Feature(
         "ipvlan", "ipvlan", "networks on a LAN with one MAC address", ("IPVLAN",), required=False
@@ -64,24 +70,31 @@ FEATURES = (
 )
 
 
-def run_trial(folder: Path, runtime: str) -> dict[str, str]:
+def run_probe(directory: Path, runtime: str) -> dict[str, str]:
     """Try the features in a separate process, and return each one's error ("" if it works).
 
-    Returns {} if the probe process itself fails. Leaves nothing in `folder`.
+    Returns {} if the probe process itself fails. Leaves nothing in `directory`.
     """
     try:
-        with tempfile.TemporaryDirectory(prefix=".sampan-setup-", dir=folder) as place:
-            done = subprocess.run(
-                [sys.executable, "-P", "-m", "sampan.setup.trial", place, *filter(None, [runtime])],
+        with tempfile.TemporaryDirectory(prefix=".sampan-setup-", dir=directory) as temp_dir:
+            result = subprocess.run(
+                [
+                    sys.executable,
+                    "-P",
+                    "-m",
+                    "sampan.setup.trial",
+                    temp_dir,
+                    *filter(None, [runtime]),
+                ],
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
-                timeout=_TRIAL_S,
+                timeout=_PROBE_TIMEOUT_S,
                 check=False,
             )
-        answers: dict[str, str] = json.loads(done.stdout)
+        probe_errors: dict[str, str] = json.loads(result.stdout)
     except (OSError, subprocess.TimeoutExpired, ValueError):
         return {}
-    return answers
+    return probe_errors
 
 
 def read_configuration(release: str = "", root: Path = Path("/")) -> dict[str, str]:
@@ -98,16 +111,16 @@ def read_configuration(release: str = "", root: Path = Path("/")) -> dict[str, s
 
 
 def check_feature(
-    feature: Feature, answers: Mapping[str, str], options: Mapping[str, str]
+    feature: Feature, probe_errors: Mapping[str, str], options: Mapping[str, str]
 ) -> Finding:
     """Evaluate a feature from `probe_errors`, or else from the kernel's config `options`."""
-    absent = [name for name in feature.options if name not in options] if options else []
-    if feature.key in answers:
-        said = answers[feature.key]
-        status = rate_absence(required=feature.required) if said else FindingStatus.OK
-        observed = said or "works"
-    elif absent:
-        status = rate_absence(required=feature.required)
+    missing = [name for name in feature.options if name not in options] if options else []
+    if feature.key in probe_errors:
+        error = probe_errors[feature.key]
+        status = get_absence_status(required=feature.required) if error else FindingStatus.OK
+        observed = error or "works"
+    elif missing:
+        status = get_absence_status(required=feature.required)
         observed = "not in this kernel"
     elif not feature.options:
         status = FindingStatus.OK
@@ -124,22 +137,23 @@ def check_feature(
         found=observed,
         why=feature.why,
         area=feature.area,
-        remedy=_suggest_remedy(status, absent),
+        remedy=_suggest_remedy(status, missing),
     )
 
 
-def _suggest_remedy(status: FindingStatus, absent: list[str]) -> str:
+def _suggest_remedy(status: FindingStatus, missing: list[str]) -> str:
     """Return the fix for an unavailable feature: a kernel with the `missing` options, or root."""
     if status is FindingStatus.OK:
         return ""
-    if absent:
-        return f"a kernel with {' '.join(f'CONFIG_{name}' for name in absent)}"
+    if missing:
+        return f"a kernel with {' '.join(f'CONFIG_{name}' for name in missing)}"
     return "run as root" if os.geteuid() else ""
 
 
-def check_features(answers: Mapping[str, str]) -> list[Finding]:
+def check_features(probe_errors: Mapping[str, str]) -> list[Finding]:
     """Evaluate each kernel feature from `probe_errors` and the kernel's configuration."""
     options = read_configuration()
-    if answers.get("overlay") and "\toverlay\n" in Path("/proc/filesystems").read_text():
-        answers = {**answers, "overlay": ""}  # the kernel supports it; the file system doesn't
-    return [check_feature(feature, answers, options) for feature in FEATURES]
+    if probe_errors.get("overlay") and "\toverlay\n" in Path("/proc/filesystems").read_text():
+        # The kernel supports it; the file system doesn't.
+        probe_errors = {**probe_errors, "overlay": ""}
+    return [check_feature(feature, probe_errors, options) for feature in FEATURES]

@@ -14,9 +14,9 @@ from sampan.runtime.spec.facts import parse_capabilities
 from sampan.setup.findings import Finding, FindingStatus
 
 _GIB = 1 << 30
-LEAST_FREE_BYTES = _GIB // 2
-ROOMY_BYTES = 5 * _GIB
-_OLDEST_KERNEL = (5, 12)  # mount_setattr(2)
+MIN_FREE_BYTES = _GIB // 2
+RECOMMENDED_FREE_BYTES = 5 * _GIB
+_MIN_KERNEL_VERSION = (5, 12)  # mount_setattr(2)
 UID_MAP = Path("/proc/self/uid_map")
 
 
@@ -24,7 +24,7 @@ def check_machine() -> list[Finding]:
     """Check the kernel's version, Python, privileges, AppArmor and network settings."""
     return [
         _check_kernel_version(platform.release()),
-        check_processor(platform.machine(), sys.maxsize),
+        check_architecture(platform.machine(), sys.maxsize),
         Finding(
             name="python",
             status=FindingStatus.OK,  # or this line wouldn't be reached
@@ -39,66 +39,71 @@ def check_machine() -> list[Finding]:
 
 def _check_kernel_version(release: str) -> Finding:
     parts = release.split(".")
-    new = tuple(int(part) for part in parts[:2] if part.isdecimal()) >= _OLDEST_KERNEL
+    is_supported = tuple(int(part) for part in parts[:2] if part.isdecimal()) >= _MIN_KERNEL_VERSION
     return Finding(
         name="kernel",
-        status=FindingStatus.OK if new else FindingStatus.MISSING,
+        status=FindingStatus.OK if is_supported else FindingStatus.MISSING,
         found=release,
         why="Linux 5.12 or later",
-        remedy="" if new else "a newer kernel",
+        remedy="" if is_supported else "a newer kernel",
     )
 
 
-def check_processor(machine: str, largest: int) -> Finding:
+def check_architecture(machine: str, max_size: int) -> Finding:
     """Check for 64 bits by `sys.maxsize`, because a 32-bit system may have a 64-bit kernel."""
-    is_wide = largest > 2**32
+    is_64_bit = max_size > 2**32
     return Finding(
         name="processor",
-        status=FindingStatus.OK if is_wide else FindingStatus.MISSING,
-        found=machine if is_wide else f"a 32-bit system on {machine}",
+        status=FindingStatus.OK if is_64_bit else FindingStatus.MISSING,
+        found=machine if is_64_bit else f"a 32-bit system on {machine}",
         why="64-bit systems only: x86-64 or arm64",
-        remedy="" if is_wide else "install your distribution's 64-bit edition",
+        remedy="" if is_64_bit else "install your distribution's 64-bit edition",
     )
 
 
 def check_privileges(status: str, uid_map: str) -> Finding:
     """Check that root has the capabilities that an engine needs; `status` is /proc/self/status."""
-    held = parse_capabilities(status)
+    capabilities = parse_capabilities(status)
     name = "privileges"
-    why = "the engine runs as root; containers are limited to its privileges"
+    purpose = "the engine runs as root; containers are limited to its privileges"
     if os.geteuid():
         return Finding(
-            name=name, status=FindingStatus.OK, found="this check isn't running as root", why=why
+            name=name,
+            status=FindingStatus.OK,
+            found="this check isn't running as root",
+            why=purpose,
         )
-    vital = [
-        capability for capability in ("CAP_SYS_ADMIN", "CAP_NET_ADMIN") if capability not in held
+    missing = [
+        capability
+        for capability in ("CAP_SYS_ADMIN", "CAP_NET_ADMIN")
+        if capability not in capabilities
     ]
-    if vital:
+    if missing:
         return Finding(
             name=name,
             status=FindingStatus.MISSING,
-            found=f"root without {' '.join(vital)}",
-            why=why,
+            found=f"root without {' '.join(missing)}",
+            why=purpose,
             remedy="a dedicated machine, or a privileged container",
         )
     if uid_map.split() != ["0", "0", "4294967295"]:  # unprivileged LXC, say
         observed = "root in a user namespace: can't raise limits or create devices"
-        return Finding(name=name, status=FindingStatus.OPTIONAL, found=observed, why=why)
-    limits = "CAP_SYS_RESOURCE" in held
+        return Finding(name=name, status=FindingStatus.OPTIONAL, found=observed, why=purpose)
+    can_raise_limits = "CAP_SYS_RESOURCE" in capabilities
     return Finding(
         name=name,
-        status=FindingStatus.OK if limits else FindingStatus.OPTIONAL,
-        found="root" if limits else "root without CAP_SYS_RESOURCE: can't raise limits",
-        why=why,
+        status=FindingStatus.OK if can_raise_limits else FindingStatus.OPTIONAL,
+        found="root" if can_raise_limits else "root without CAP_SYS_RESOURCE: can't raise limits",
+        why=purpose,
     )
 
 
 def _check_apparmor() -> Finding:
-    on = apparmor.is_enabled()
+    is_enabled = apparmor.is_enabled()
     return Finding(
         name="AppArmor",
-        status=FindingStatus.OK if on else FindingStatus.OPTIONAL,
-        found="on" if on else "not in use",
+        status=FindingStatus.OK if is_enabled else FindingStatus.OPTIONAL,
+        found="on" if is_enabled else "not in use",
         why="confines containers; --security-opt apparmor=PROFILE",
     )
 
@@ -130,33 +135,33 @@ def _read_setting(path: str) -> str:
         return ""
 
 
-def find_existing_folder(path: Path) -> Path:
+def find_existing_directory(path: Path) -> Path:
     """Return `path`, or the nearest directory above it that exists."""
     path = path.absolute()
     return next(candidate for candidate in (path, *path.parents) if candidate.is_dir())
 
 
-def check_disk(data_root: Path, file_system: str, answers: Mapping[str, str]) -> Finding:
+def check_disk(data_root: Path, file_system: str, probe_errors: Mapping[str, str]) -> Finding:
     """Check that the data root's disk has free space and, per the probe, supports overlays."""
-    free_bytes = shutil.disk_usage(find_existing_folder(data_root)).free
-    said = answers.get("overlay", "")
-    room = f"{file_system or 'disk'}, {free_bytes / _GIB:.1f} GiB free"
+    free_bytes = shutil.disk_usage(find_existing_directory(data_root)).free
+    overlay_error = probe_errors.get("overlay", "")
+    summary = f"{file_system or 'disk'}, {free_bytes / _GIB:.1f} GiB free"
     status = FindingStatus.OK
     remedy = ""
-    if said:
+    if overlay_error:
         status = FindingStatus.MISSING
         remedy = "--data-root on ext4, XFS (ftype=1) or Btrfs"
-        room = f"{room}; overlay: {said}"
-    elif free_bytes < LEAST_FREE_BYTES:
+        summary = f"{summary}; overlay: {overlay_error}"
+    elif free_bytes < MIN_FREE_BYTES:
         status = FindingStatus.MISSING
         remedy = "free up disk space, or use --data-root on a larger disk"
-    elif free_bytes < ROOMY_BYTES:
+    elif free_bytes < RECOMMENDED_FREE_BYTES:
         status = FindingStatus.OPTIONAL
         remedy = "images are large: allow at least 5 GiB"
     return Finding(
         name="data root",
         status=status,
-        found=f"{data_root}: {room}",
+        found=f"{data_root}: {summary}",
         why="images, containers, volumes",
         remedy=remedy,
     )

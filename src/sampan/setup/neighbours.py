@@ -13,7 +13,7 @@ from sampan.network.model import DEFAULT_ADDRESS_POOLS
 from sampan.network.ports import exposure
 from sampan.setup.findings import Finding, FindingStatus
 
-_LINKS = Path("/sys/class/net")
+_NET_CLASS_DIRECTORY = Path("/sys/class/net")
 _SOCKETS = {
     "dockerd": Path("/run/docker.sock"),
     "containerd": Path("/run/containerd/containerd.sock"),
@@ -22,20 +22,20 @@ _SOCKETS = {
 _BRIDGES = {"docker0": "dockerd", "podman0": "podman", "cni0": "Kubernetes"}
 
 
-def check_neighbours(address: str, bridge: str) -> list[Finding]:
+def check_coexistence(address: str, bridge: str) -> list[Finding]:
     """Check the engine's socket `address`, other engines, and a subnet for `bridge`."""
-    ours = is_listening(Path(address.removeprefix("unix://")))
+    is_running = is_listening(Path(address.removeprefix("unix://")))
     with Netlink() as netlink:
         claimed = netlink.list_routed_subnets()
-    listener = f"{address}: {'an engine is listening' if ours else 'free'}"
+    listener = f"{address}: {'an engine is listening' if is_running else 'free'}"
     others = ", ".join(find_engines()) or "none"
-    beside = "they can run alongside this engine: nothing is shared"
+    explanation = "they can run alongside this engine: nothing is shared"
     return [
         Finding(
             name="socket", status=FindingStatus.OK, found=listener, why="where clients connect"
         ),
-        Finding(name="other engines", status=FindingStatus.OK, found=others, why=beside),
-        check_subnets(claimed, ours=ours or (_LINKS / bridge).exists()),
+        Finding(name="other engines", status=FindingStatus.OK, found=others, why=explanation),
+        check_subnets(claimed, has_subnet=is_running or (_NET_CLASS_DIRECTORY / bridge).exists()),
         *([] if os.geteuid() else _check_firewall()),
     ]
 
@@ -47,9 +47,9 @@ def _check_firewall() -> list[Finding]:
     except OSError:  # a kernel without nftables has its own finding
         return []
     status = FindingStatus.OPTIONAL
-    why = "blocks unauthorized access to containers"
+    purpose = "blocks unauthorized access to containers"
     finding = Finding(
-        name="firewall", status=status, found=firewall, why=why, remedy=exposure.EXPOSURE_HINT
+        name="firewall", status=status, found=firewall, why=purpose, remedy=exposure.EXPOSURE_HINT
     )
     return [finding] if firewall else []
 
@@ -67,7 +67,7 @@ def is_listening(path: Path) -> bool:
         return True
 
 
-def find_engines(links: Path = _LINKS) -> list[str]:
+def find_engines(links: Path = _NET_CLASS_DIRECTORY) -> list[str]:
     """Return the other engines that are running or have left a bridge.
 
     A symlinked socket is ignored: it points to Podman, or to this engine after a migration.
@@ -83,18 +83,18 @@ def find_engines(links: Path = _LINKS) -> list[str]:
     return engines
 
 
-def check_subnets(claimed: Sequence[Net], *, ours: bool) -> Finding:
+def check_subnets(claimed: Sequence[Net], *, has_subnet: bool) -> Finding:
     """Check that a default address pool has a free subnet, unless this engine already has one."""
     try:
         observed = f"free range in {choose_subnet(DEFAULT_ADDRESS_POOLS, claimed)}"
-        enough = True
+        is_ok = True
     except NotFound:
         observed = "this machine's routes overlap all default pools"
-        enough = ours
+        is_ok = has_subnet
     return Finding(
         name="subnets",
-        status=FindingStatus.OK if enough else FindingStatus.MISSING,
+        status=FindingStatus.OK if is_ok else FindingStatus.MISSING,
         found=observed,
         why="container IP addresses",
-        remedy="" if enough else "--bip and --default-address-pool with a free range",
+        remedy="" if is_ok else "--bip and --default-address-pool with a free range",
     )

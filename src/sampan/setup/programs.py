@@ -10,11 +10,11 @@ from pathlib import Path
 from sampan.lib import needs
 from sampan.lib.files.linkage import is_static
 from sampan.lib.needs import HostDependency
-from sampan.setup.findings import Finding, FindingStatus, rate_absence
+from sampan.setup.findings import Finding, FindingStatus, get_absence_status
 
-_ASK_S = 10.0
-_VERSION = re.compile(r"\d+(?:\.\d+)+")
-_ASKING = {
+_VERSION_TIMEOUT_S = 10.0
+_VERSION_PATTERN = re.compile(r"\d+(?:\.\d+)+")
+_VERSION_ARGS = {
     "ssh": "-V",
     "caddy": "version",
     "etcdctl": "version",
@@ -22,50 +22,52 @@ _ASKING = {
     "restic": "version",
 }
 # The oldest versions that are known to work.
-OLDEST = {"crun": (1, 8), "runc": (1, 1), "etcd": (3, 4)}
+MIN_VERSIONS = {"crun": (1, 8), "runc": (1, 1), "etcd": (3, 4)}
 
 
 def _read_version(path: str) -> str:
     """Run the program and return its version number; "" if it prints none."""
     program = path.rpartition("/")[2]
     try:
-        done = subprocess.run(
-            [path, _ASKING.get(program, "--version")],
+        result = subprocess.run(
+            [path, _VERSION_ARGS.get(program, "--version")],
             stdin=subprocess.DEVNULL,
             capture_output=True,
-            timeout=_ASK_S,
+            timeout=_VERSION_TIMEOUT_S,
             check=False,
             env={"PATH": "/usr/bin:/bin", "ETCDCTL_API": "3"},
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    match = _VERSION.search((done.stdout + done.stderr).decode(errors="replace"))
+    match = _VERSION_PATTERN.search((result.stdout + result.stderr).decode(errors="replace"))
     return match[0] if match else ""
 
 
-def is_too_old(program: str, said: str) -> bool:
+def is_too_old(program: str, version: str) -> bool:
     """Return whether `version` is below the program's oldest supported one."""
-    return bool(said) and tuple(map(int, said.split(".")[:2])) < OLDEST.get(program, (0, 0))
+    return bool(version) and tuple(map(int, version.split(".")[:2])) < MIN_VERSIONS.get(
+        program, (0, 0)
+    )
 
 
 def check_programs(
-    family: str, wanted: Sequence[HostDependency] = needs.DEPENDENCIES
+    package_manager: str, dependencies: Sequence[HostDependency] = needs.DEPENDENCIES
 ) -> list[Finding]:
     """Check the needed programs and libraries; `package_manager` selects the install command."""
-    return [_check_program(need, family) for need in wanted]
+    return [_check_program(need, package_manager) for need in dependencies]
 
 
-def _check_program(need: HostDependency, family: str) -> Finding:
-    there, observed = find_installed(need)
-    command = needs.make_install_command([need], family)
+def _check_program(need: HostDependency, package_manager: str) -> Finding:
+    is_installed, observed = find_installed(need)
+    command = needs.make_install_command([need], package_manager)
     return Finding(
         name=need.name,
-        status=FindingStatus.OK if there else rate_absence(required=need.required),
+        status=FindingStatus.OK if is_installed else get_absence_status(required=need.required),
         found=observed,
         why=need.purpose,
         area=need.area,
-        remedy="" if there else " ".join(command),
-        need=None if there else need,
+        remedy="" if is_installed else " ".join(command),
+        need=None if is_installed else need,
     )
 
 
@@ -87,8 +89,8 @@ def find_installed(need: HostDependency) -> tuple[bool, str]:
         return False, "not statically linked"
     program = path.rpartition("/")[2]
     # Few of these print one.
-    said = "" if need in needs.ROOTLESS_DEPENDENCIES else _read_version(path)
-    if is_too_old(program, said):
-        least = ".".join(map(str, OLDEST[program]))
-        return False, f"{program} {said}, older than {least}"
-    return True, f"{program} {said}".strip()
+    version = "" if need in needs.ROOTLESS_DEPENDENCIES else _read_version(path)
+    if is_too_old(program, version):
+        minimum = ".".join(map(str, MIN_VERSIONS[program]))
+        return False, f"{program} {version}, older than {minimum}"
+    return True, f"{program} {version}".strip()

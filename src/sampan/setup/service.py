@@ -21,21 +21,21 @@ from sampan.errors import Internal, Unsupported
 from sampan.lib.atomicfile import write_atomic
 
 GROUP = "sampan"
-_PACKAGED = "/usr/bin/sampan"
-_COMMAND_S = 300.0  # a slow machine compiles all of the program at its first start
+_PACKAGED_PATH = "/usr/bin/sampan"
+_COMMAND_TIMEOUT_S = 300.0  # a slow machine compiles all of the program at its first start
 
 
 @dataclass(frozen=True, slots=True)
-class Init:
+class InitSystem:
     """An init system: its files (name in the package, path, mode) and its commands."""
 
     name: str
     files: tuple[tuple[str, str, int], ...]
-    after_writing: tuple[str, ...]
-    enabling: tuple[tuple[str, ...], ...]
+    reload_command: tuple[str, ...]
+    enable_commands: tuple[tuple[str, ...], ...]
 
 
-SYSTEMD = Init(
+SYSTEMD = InitSystem(
     "systemd",
     (
         ("sampan.service", "etc/systemd/system/sampan.service", 0o644),
@@ -44,14 +44,14 @@ SYSTEMD = Init(
     ("systemctl", "daemon-reload"),
     (("systemctl", "enable", "--now", "sampan.socket", "sampan.service"),),
 )
-OPENRC = Init(
+OPENRC = InitSystem(
     "OpenRC",
     (("sampan.openrc", "etc/init.d/sampan", 0o755),),
     (),
     (("rc-update", "add", "sampan", "default"), ("rc-service", "sampan", "start")),
 )
 
-USER_SYSTEMD = Init(  # its file is below the user's configuration directory
+USER_SYSTEMD = InitSystem(  # its file is below the user's configuration directory
     "systemd",
     (("sampan-rootless.service", "systemd/user/sampan.service", 0o644),),
     ("systemctl", "--user", "daemon-reload"),
@@ -59,7 +59,7 @@ USER_SYSTEMD = Init(  # its file is below the user's configuration directory
 )
 
 
-class NoInit(Unsupported):
+class NoInitSystem(Unsupported):
     def __init__(self) -> None:
         super().__init__(
             "neither systemd nor OpenRC is on this machine",
@@ -67,10 +67,10 @@ class NoInit(Unsupported):
         )
 
 
-def detect(root: Path = Path("/")) -> tuple[Init, bool]:
+def detect_init(root: Path = Path("/")) -> tuple[InitSystem, bool]:
     """Return the machine's init system, and whether it runs (not in a chroot or an image).
 
-    Raises NoInit.
+    Raises NoInitSystem.
     """
     if (root / "run/systemd/system").is_dir():
         return SYSTEMD, True
@@ -79,13 +79,13 @@ def detect(root: Path = Path("/")) -> tuple[Init, bool]:
     for init, program in ((SYSTEMD, "systemctl"), (OPENRC, "openrc-run")):
         if shutil.which(program):
             return init, False
-    raise NoInit
+    raise NoInitSystem
 
 
-def find_own_command(argument_zero: str, interpreter: str) -> list[str]:
+def find_own_command(argv0: str, interpreter: str) -> list[str]:
     """Return the command that starts this program. Symlinks are kept: they outlast upgrades."""
-    path = shutil.which(argument_zero)
-    if path is None or argument_zero.endswith(".py"):
+    path = shutil.which(argv0)
+    if path is None or argv0.endswith(".py"):
         return [interpreter, "-m", "sampan.cli"]
     return [str(Path(path).absolute())]
 
@@ -93,28 +93,31 @@ def find_own_command(argument_zero: str, interpreter: str) -> list[str]:
 def render_file(name: str, command: Sequence[str]) -> str:
     """Return a packaged service file, with `command` instead of /usr/bin/sampan."""
     text = resources.files("sampan.setup").joinpath(f"units/{name}").read_text()
-    program, *more = command
+    program, *args = command
     if name.endswith(".openrc"):
-        arguments = " ".join([*more, "daemon"])
+        arguments = " ".join([*args, "daemon"])
         text = text.replace('command_args="daemon ', f'command_args="{arguments} ')
-        return text.replace(f'"{_PACKAGED}"', f'"{program}"')
-    return text.replace(f"{_PACKAGED} ", " ".join([*map(_quote, command), ""]))
+        return text.replace(f'"{_PACKAGED_PATH}"', f'"{program}"')
+    return text.replace(f"{_PACKAGED_PATH} ", " ".join([*map(_quote, command), ""]))
 
 
-def _quote(word: str) -> str:
+def _quote(argument: str) -> str:
     """Escape a word for systemd's ExecStart= (systemd.syntax(7))."""
-    word = word.replace("%", "%%")
-    return f'"{word}"' if " " in word else word
+    argument = argument.replace("%", "%%")
+    return f'"{argument}"' if " " in argument else argument
 
 
-def write(init: Init, command: Sequence[str], root: Path = Path("/")) -> list[Path]:
+def write_service_files(
+    init: InitSystem, command: Sequence[str], root: Path = Path("/")
+) -> list[Path]:
     """Write the service's files that are missing or differ, and return their paths."""
     written = []
-    for name, place, mode in init.files:
-        path = root / place
+    for name, relative_path, mode in init.files:
+        path = root / relative_path
         text = render_file(name, command)
-        in_force = path if path.exists() else root / place.replace("etc/", "usr/lib/")  # the .deb's
-        if in_force.exists() and in_force.read_text() == text:
+        # The .deb's.
+        effective = path if path.exists() else root / relative_path.replace("etc/", "usr/lib/")
+        if effective.exists() and effective.read_text() == text:
             continue
         path.parent.mkdir(parents=True, exist_ok=True)
         write_atomic(path, text.encode(), mode=mode)
@@ -127,25 +130,25 @@ def ensure_group() -> bool:
     try:
         grp.getgrnam(GROUP)
     except KeyError:
-        adding = ["groupadd", "--system"] if shutil.which("groupadd") else ["addgroup", "-S"]
-        run([*adding, GROUP])
+        command = ["groupadd", "--system"] if shutil.which("groupadd") else ["addgroup", "-S"]
+        run_command([*command, GROUP])
         return True
     return False
 
 
-def run(command: Sequence[str]) -> None:
+def run_command(command: Sequence[str]) -> None:
     """Run a command. Raises Internal with its output if it fails."""
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            timeout=_COMMAND_S,
+            timeout=_COMMAND_TIMEOUT_S,
             check=False,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Internal(f"{' '.join(command)}: {error}") from error
-    if done.returncode:
-        said = done.stdout.decode(errors="replace").strip()
-        raise Internal(f"{' '.join(command)}: {said or done.returncode}")
+    if result.returncode:
+        output = result.stdout.decode(errors="replace").strip()
+        raise Internal(f"{' '.join(command)}: {output or result.returncode}")

@@ -48,7 +48,7 @@ _CLONE_NEWPID = 0x20000000
 _NO_NEW_PRIVS, _SECCOMP, _FILTER = 38, 22, 2  # <linux/prctl.h>, <linux/seccomp.h>
 _ALLOW_ALL = struct.pack("=HBBI", 0x06, 0, 0, 0x7FFF0000)  # BPF: return SECCOMP_RET_ALLOW
 _TABLE = "sampan_trial"
-_CONTAINER_S = 20.0
+_CONTAINER_TIMEOUT_S = 20.0
 _MAC = "02:00:00:00:00:01"
 
 
@@ -65,23 +65,23 @@ def enter_namespaces() -> None:
         return
     # Only probe the cgroup namespace, then return: /sys/fs/cgroup is mounted for the original
     # namespace, so a runtime in another one wouldn't find the cgroups that it creates.
-    first = os.open("/proc/self/ns/cgroup", os.O_RDONLY | os.O_CLOEXEC)
+    original_fd = os.open("/proc/self/ns/cgroup", os.O_RDONLY | os.O_CLOEXEC)
     try:
         libc.unshare(_CLONE_NEWCGROUP)
-        libc.setns(first, _CLONE_NEWCGROUP)
+        libc.setns(original_fd, _CLONE_NEWCGROUP)
     finally:
-        os.close(first)
+        os.close(original_fd)
 
 
-def try_mount_calls(folder: Path) -> None:
+def try_mount_calls(directory: Path) -> None:
     """Try read-only binds (mount_setattr, Linux 5.12) and confined paths (openat2, 5.6)."""
-    source = folder / "source"
-    target = folder / "target"
+    source = directory / "source"
+    target = directory / "target"
     source.mkdir()
     target.mkdir()
     mounts.bind(source, target, readonly=True)
     try:
-        os.close(open_beneath(folder, "/target/..", os.O_PATH))
+        os.close(open_beneath(directory, "/target/..", os.O_PATH))
         (target / "file").touch()
     except OSError as error:
         if error.errno != errno.EROFS:
@@ -99,8 +99,8 @@ def try_overlay(folder: Path) -> None:
         directory.mkdir()
     (lower / "file").touch()
     options = read_privileges().overlay_options
-    wanted = mounts.describe_overlay([lower], upper=upper, work=work, options=options)
-    mounts.mount_one(wanted, merged)
+    overlay = mounts.describe_overlay([lower], upper=upper, work=work, options=options)
+    mounts.mount_one(overlay, merged)
     try:
         (merged / "file").unlink()
         (merged / "dir").rmdir()
@@ -129,8 +129,8 @@ def try_vxlan(netlink: Netlink) -> None:
 def try_interface(kind: str, netlink: Netlink) -> None:
     """Create and delete a macvlan, ipvlan or VLAN interface on an end of the veth pair."""
     parent = netlink.get_link("trial2").index
-    with namespaces.CURRENT_NETNS.open() as own:
-        child = rt.ChildLink("trial4", parent, own.fileno())
+    with namespaces.CURRENT_NETNS.open() as netns:
+        child = rt.ChildLink("trial4", parent, netns.fileno())
         requests = {
             "macvlan": rt.create_macvlan(child, _MAC),
             "ipvlan": rt.create_ipvlan(child),
@@ -169,38 +169,38 @@ def try_balancing() -> None:
         nft.run(render_mesh_table("trial0", [port]))
 
 
-def try_container(folder: Path, runtime: str) -> None:
+def try_container(directory: Path, runtime: str) -> None:
     """Run the host's `true` in a container, after mounting the cgroups that the engine would."""
     HierarchyMounts().mount_missing()
-    bundle = folder / "bundle"
+    bundle = directory / "bundle"
     (bundle / "rootfs").mkdir(parents=True)
     libc.mount("/", bundle / "rootfs", "", libc.MS_BIND | libc.MS_REC)
     name = f"sampan-setup-{os.getpid()}"
     (bundle / "config.json").write_text(json.dumps(_render_config(name)))
     try:
-        done = subprocess.run(
-            [runtime, "--root", str(folder / "state"), "run", "--bundle", str(bundle), name],
+        result = subprocess.run(
+            [runtime, "--root", str(directory / "state"), "run", "--bundle", str(bundle), name],
             env={"PATH": os.environ.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
-            timeout=_CONTAINER_S,
+            timeout=_CONTAINER_TIMEOUT_S,
             check=False,
         )
     finally:
         mounts.unmount(bundle / "rootfs", lazy=True)
-    if done.returncode:
-        said = done.stderr.decode(errors="replace").strip().splitlines()
-        raise OSError(errno.EIO, said[-1] if said else f"status {done.returncode}")
+    if result.returncode:
+        lines = result.stderr.decode(errors="replace").strip().splitlines()
+        raise OSError(errno.EIO, lines[-1] if lines else f"status {result.returncode}")
 
 
 def _render_config(name: str) -> dict[str, object]:
     """Return the OCI config of a trial container that runs `true` in the cgroup `name`."""
     kinds = ("pid", "mount", "ipc", "uts", "network")
-    lacking = find_unsupported(CgroupLayout.detect())  # the engine leaves these out, too
+    unsupported = find_unsupported(CgroupLayout.detect())  # the engine leaves these out, too
     limits = {"Memory": ("memory", {"limit": 64 << 20}), "PidsLimit": ("pids", {"limit": 100})}
-    resources = dict(limit for field, limit in limits.items() if field not in lacking)
-    limited = {"cgroupsPath": f"/{name}", "resources": resources}
+    resources = dict(limit for field, limit in limits.items() if field not in unsupported)
+    cgroup_settings = {"cgroupsPath": f"/{name}", "resources": resources}
     return {
         "ociVersion": "1.0.0",
         "process": {
@@ -217,7 +217,8 @@ def _render_config(name: str) -> dict[str, object]:
         ],
         "linux": {
             "namespaces": [{"type": kind} for kind in kinds],
-            **({} if read_privileges().ids else limited),  # a user namespace may have no limits
+            # A user namespace may have no limits.
+            **({} if read_privileges().ids else cgroup_settings),
         },
     }
 
@@ -235,11 +236,11 @@ def try_seccomp() -> None:
         raise OSError(ctypes.get_errno(), "the kernel rejects seccomp filters")
 
 
-def _list_steps(folder: Path, runtime: str, netlink: Netlink) -> dict[str, Callable[[], None]]:
+def _list_steps(directory: Path, runtime: str, netlink: Netlink) -> dict[str, Callable[[], None]]:
     """Return the trials of kernel features by name, in the order in which they must run."""
     return {
-        "mounts": partial(try_mount_calls, folder),
-        "overlay": partial(try_overlay, folder),
+        "mounts": partial(try_mount_calls, directory),
+        "overlay": partial(try_overlay, directory),
         "bridge": partial(netlink.execute, rt.set_up(1), rt.create_bridge("trial0", mac=_MAC)),
         "veth": partial(try_veth, netlink),
         "vxlan": partial(try_vxlan, netlink),
@@ -249,13 +250,13 @@ def _list_steps(folder: Path, runtime: str, netlink: Netlink) -> dict[str, Calla
         "nat": try_nat,
         "nat6": try_nat6,
         "balancing": try_balancing,
-        **({"container": partial(try_container, folder, runtime)} if runtime else {}),
+        **({"container": partial(try_container, directory, runtime)} if runtime else {}),
         "pids": partial(libc.unshare, _CLONE_NEWPID),
         "seccomp": try_seccomp,
     }
 
 
-def attempt(step: Callable[[], None]) -> str:
+def run_step(step: Callable[[], None]) -> str:
     """Run the step and return why it failed; "" if it works."""
     try:
         step()
@@ -268,14 +269,14 @@ def attempt(step: Callable[[], None]) -> str:
     return ""
 
 
-def run(folder: Path, runtime: str) -> dict[str, str]:
+def run(directory: Path, runtime: str) -> dict[str, str]:
     """Try all features, and return each one's error ("" if it works)."""
-    results = {"namespaces": attempt(enter_namespaces)}
+    results = {"namespaces": run_step(enter_namespaces)}
     if results["namespaces"]:
         return results  # further steps would modify the host
     with Netlink() as netlink:
-        for name, step in _list_steps(folder, runtime, netlink).items():
-            results[name] = attempt(step)
+        for name, step in _list_steps(directory, runtime, netlink).items():
+            results[name] = run_step(step)
     return results
 
 

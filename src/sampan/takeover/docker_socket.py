@@ -14,7 +14,7 @@ from pathlib import Path
 from sampan.client.api import Client
 from sampan.errors import Unavailable
 from sampan.lib.atomicfile import write_atomic
-from sampan.setup.service import run
+from sampan.setup.service import run_command
 from sampan.takeover import processes
 
 DROP_IN = Path("/etc/systemd/system/sampan.socket.d/docker.conf")
@@ -67,11 +67,11 @@ def take_place(docker: Client, ours: Client, drop_in: Path = DROP_IN) -> bool:
     if service == "systemd":
         drop_in.parent.mkdir(parents=True, exist_ok=True)
         write_atomic(drop_in, f"[Socket]\nSymlinks={socket}\n".encode(), mode=0o644)
-        run(["systemctl", "daemon-reload"])
-        run(["systemctl", "stop", *processes.SAMPAN])
-        run(["systemctl", "start", *processes.SAMPAN])
+        run_command(["systemctl", "daemon-reload"])
+        run_command(["systemctl", "stop", *processes.SAMPAN])
+        run_command(["systemctl", "start", *processes.SAMPAN])
     elif service == "openrc":
-        run(["rc-service", "sampan", "restart"])
+        run_command(["rc-service", "sampan", "restart"])
     if service and not await_answer(ours):
         raise Unavailable("this engine doesn't answer after its restart", hint="see its log")
     return bool(service)

@@ -19,7 +19,7 @@ from sampan.errors import Conflict, Unavailable
 from sampan.linux import libc
 from sampan.linux.net import rtmessages
 from sampan.linux.net.netlink import Netlink
-from sampan.setup.service import run
+from sampan.setup.service import run_command
 from sampan.takeover.bodies import Json
 
 DOCKER = ("docker.socket", "docker.service")
@@ -101,10 +101,10 @@ def switch_off(path: str, units: Sequence[str]) -> str:
     service = find_service(pid, units)
     name = units[-1].partition(".")[0]
     if service == "systemd":
-        run(["systemctl", "disable", "--now", *_find_installed(units)])
+        run_command(["systemctl", "disable", "--now", *_find_installed(units)])
     elif service == "openrc":
-        run(["rc-service", name, "stop"])
-        run(["rc-update", "del", name])
+        run_command(["rc-service", name, "stop"])
+        run_command(["rc-update", "del", name])
     else:
         _end(pid)
     return service
@@ -135,10 +135,10 @@ def switch_on(service: str, units: Sequence[str]) -> bool:
     """Enable and start an engine's service; return False if the engine isn't a service."""
     name = units[-1].partition(".")[0]
     if service == "systemd":
-        run(["systemctl", "enable", "--now", *_find_installed(units)])
+        run_command(["systemctl", "enable", "--now", *_find_installed(units)])
     elif service == "openrc":
-        run(["rc-update", "add", name, "default"])
-        run(["rc-service", name, "start"])
+        run_command(["rc-update", "add", name, "default"])
+        run_command(["rc-service", name, "start"])
     return bool(service)
 
 

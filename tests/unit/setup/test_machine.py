@@ -47,10 +47,10 @@ def test_the_disk_needs_overlay_and_room(tmp_path, monkeypatch, free, answers, s
 
 
 def test_the_folder_that_exists_is_found(tmp_path):
-    assert machine.find_existing_folder(tmp_path / "a/b") == tmp_path
-    assert machine.find_existing_folder(Path("/")) == Path("/")
+    assert machine.find_existing_directory(tmp_path / "a/b") == tmp_path
+    assert machine.find_existing_directory(Path("/")) == Path("/")
 
 
 @pytest.mark.parametrize(("largest", "status"), [(2**63 - 1, "ok"), (2**31 - 1, "missing")])
 def test_a_32_bit_system_is_refused_whatever_its_kernel_is(largest, status):
-    assert machine.check_processor("aarch64", largest).status == status
+    assert machine.check_architecture("aarch64", largest).status == status

@@ -34,7 +34,7 @@ def test_other_engines_are_known_by_socket_or_bridge(tmp_path, monkeypatch):
 
 
 def test_subnets_dodge_the_routes_of_the_machine():
-    finding = neighbours.check_subnets([ip_network("172.17.0.0/16")], ours=False)
+    finding = neighbours.check_subnets([ip_network("172.17.0.0/16")], has_subnet=False)
     assert (finding.status, finding.found) == (FindingStatus.OK, "free range in 172.18.0.0/16")
 
 
@@ -43,6 +43,6 @@ def test_subnets_dodge_the_routes_of_the_machine():
 )
 def test_without_a_free_subnet_no_engine_starts(ours, status):
     everything = [ip_network(base) for base, _ in DEFAULT_ADDRESS_POOLS]
-    finding = neighbours.check_subnets(everything, ours=ours)
+    finding = neighbours.check_subnets(everything, has_subnet=ours)
     assert finding.status is status
     assert ours or "--bip" in finding.remedy

@@ -2,14 +2,14 @@ import pytest
 
 from sampan.errors import Internal
 from sampan.setup import service
-from sampan.setup.service import OPENRC, SYSTEMD, NoInit
+from sampan.setup.service import OPENRC, SYSTEMD, NoInitSystem
 from support.programs import write_script
 
 PROGRAM = "/opt/venv/bin/sampan"
 
 
 def test_the_packaged_path_becomes_the_programs_own(tmp_path):
-    written = service.write(SYSTEMD, [PROGRAM], tmp_path)
+    written = service.write_service_files(SYSTEMD, [PROGRAM], tmp_path)
     assert [str(path.relative_to(tmp_path)) for path in written] == [
         "etc/systemd/system/sampan.service",
         "etc/systemd/system/sampan.socket",
@@ -28,17 +28,17 @@ def test_neither_service_hands_down_a_boundless_number_of_open_files():
 
 
 def test_writing_again_changes_nothing(tmp_path):
-    service.write(SYSTEMD, [PROGRAM], tmp_path)
-    assert service.write(SYSTEMD, [PROGRAM], tmp_path) == []
-    moved = service.write(SYSTEMD, ["/usr/local/bin/sampan"], tmp_path)
+    service.write_service_files(SYSTEMD, [PROGRAM], tmp_path)
+    assert service.write_service_files(SYSTEMD, [PROGRAM], tmp_path) == []
+    moved = service.write_service_files(SYSTEMD, ["/usr/local/bin/sampan"], tmp_path)
     assert [path.name for path in moved] == ["sampan.service"]
 
 
 def test_the_units_of_the_deb_are_not_shadowed_by_copies(tmp_path):
-    service.write(SYSTEMD, ["/usr/bin/sampan"], tmp_path)
+    service.write_service_files(SYSTEMD, ["/usr/bin/sampan"], tmp_path)
     (tmp_path / "usr").mkdir()
     (tmp_path / "etc").rename(tmp_path / "usr/lib")
-    assert service.write(SYSTEMD, ["/usr/bin/sampan"], tmp_path) == []
+    assert service.write_service_files(SYSTEMD, ["/usr/bin/sampan"], tmp_path) == []
 
 
 def test_a_program_of_several_words_is_quoted_for_systemd():
@@ -47,7 +47,9 @@ def test_a_program_of_several_words_is_quoted_for_systemd():
 
 
 def test_openrc_gets_a_script(tmp_path):
-    (path,) = service.write(OPENRC, ["/venv/bin/python", "-m", "sampan.cli"], tmp_path)
+    (path,) = service.write_service_files(
+        OPENRC, ["/venv/bin/python", "-m", "sampan.cli"], tmp_path
+    )
     assert path == tmp_path / "etc/init.d/sampan"
     assert path.stat().st_mode & 0o777 == 0o755
     text = path.read_text()
@@ -58,17 +60,17 @@ def test_openrc_gets_a_script(tmp_path):
 
 def test_process_1_is_known_by_its_folder(tmp_path, monkeypatch):
     monkeypatch.setattr(service.shutil, "which", lambda name: None)
-    with pytest.raises(NoInit):
-        service.detect(tmp_path)
+    with pytest.raises(NoInitSystem):
+        service.detect_init(tmp_path)
     (tmp_path / "run/openrc").mkdir(parents=True)
-    assert service.detect(tmp_path) == (OPENRC, True)
+    assert service.detect_init(tmp_path) == (OPENRC, True)
     (tmp_path / "run/systemd/system").mkdir(parents=True)
-    assert service.detect(tmp_path) == (SYSTEMD, True)
+    assert service.detect_init(tmp_path) == (SYSTEMD, True)
 
 
 def test_in_an_image_the_program_tells(tmp_path, monkeypatch):
     monkeypatch.setattr(service.shutil, "which", lambda name: name if "ctl" in name else None)
-    assert service.detect(tmp_path) == (SYSTEMD, False)
+    assert service.detect_init(tmp_path) == (SYSTEMD, False)
 
 
 def test_a_name_in_path_is_kept_as_it_is(tmp_path, monkeypatch):
@@ -82,6 +84,6 @@ def test_a_name_in_path_is_kept_as_it_is(tmp_path, monkeypatch):
 
 def test_a_command_that_fails_says_why():
     with pytest.raises(Internal, match="no good"):
-        service.run(["sh", "-c", "echo no good; exit 3"])
+        service.run_command(["sh", "-c", "echo no good; exit 3"])
     with pytest.raises(Internal, match="no-such-program"):
-        service.run(["no-such-program"])
+        service.run_command(["no-such-program"])

@@ -40,7 +40,7 @@ def test_a_service_is_disabled_too_or_it_would_come_back(monkeypatch, tmp_path):
     ran = []
     monkeypatch.setattr(processes, "_UNITS", (tmp_path,))
     monkeypatch.setattr(processes, "find_server", lambda path: 1)
-    monkeypatch.setattr(processes, "run", ran.append)
+    monkeypatch.setattr(processes, "run_command", ran.append)
     assert processes.switch_off("/x", processes.DOCKER) == "systemd"
     assert processes.switch_on("systemd", processes.DOCKER)
     assert ran == [

@@ -25,8 +25,8 @@ from sampan.lib import needs, user_places
 from sampan.lib.text.flags import Flag, Flags
 from sampan.setup import service
 from sampan.setup.findings import Finding, FindingStatus, can_engine_run, list_needs
-from sampan.setup.inspection import EnginePlaces, inspect, inspect_rootless
-from sampan.setup.service import Init
+from sampan.setup.inspection import EngineLocations, inspect_host, inspect_rootless
+from sampan.setup.service import InitSystem
 
 DEFAULT_DATA_ROOT = "/var/lib/sampan"  # the daemon's defaults
 DEFAULT_BRIDGE = "sampan0"
@@ -100,7 +100,7 @@ def _set_up_rootless(context: Context, flags: Flags) -> int:
         return 0
     command = service.find_own_command(sys.argv[0], sys.executable)
     directory = Path(user_places.find_base_directory("CONFIG", environment))
-    for path in service.write(service.USER_SYSTEMD, command, directory):
+    for path in service.write_service_files(service.USER_SYSTEMD, command, directory):
         context.println(f"wrote {path}")
     if _enable_service(context, service.USER_SYSTEMD, yes=flags.get_bool("yes")):
         context.println(
@@ -122,8 +122,8 @@ def _run_migration(context: Context, flags: Flags) -> int:
 def _inspect_host(data_root: str) -> list[Finding]:
     """Inspect this machine for what an engine, a hub and a swarm need."""
 
-    return inspect(
-        EnginePlaces(Path(data_root), DEFAULT_HOST, DEFAULT_BRIDGE), needs.find_package_manager()
+    return inspect_host(
+        EngineLocations(Path(data_root), DEFAULT_HOST, DEFAULT_BRIDGE), needs.find_package_manager()
     )
 
 
@@ -214,12 +214,12 @@ def _install_service(context: Context, *, yes: bool) -> int:
     `yes` skips the prompt. Raises Exit unless run as root.
     """
 
-    init, is_init_running = service.detect()
+    init, is_init_running = service.detect_init()
     _require_root("--service")
     command = service.find_own_command(sys.argv[0], sys.executable)
     if service.ensure_group():
         context.println(f"created the group {service.GROUP}: its members may use the socket")
-    for path in service.write(init, command):
+    for path in service.write_service_files(init, command):
         context.println(f"wrote {path}")
     if not is_init_running:
         context.println(
@@ -235,22 +235,22 @@ def _install_service(context: Context, *, yes: bool) -> int:
     return 0
 
 
-def _enable_service(context: Context, init: Init, *, yes: bool) -> bool:
+def _enable_service(context: Context, init: InitSystem, *, yes: bool) -> bool:
     """Enable and start the written service if the user agrees; return whether that was done."""
 
-    if init.after_writing:
-        service.run(init.after_writing)
+    if init.reload_command:
+        service.run_command(init.reload_command)
     if not yes and not context.confirm(f"This will run:{_format_enable_commands(init)}"):
         context.println(f"To enable it later:{_format_enable_commands(init)}")
         return False
-    for step in init.enabling:
-        service.run(step)
+    for step in init.enable_commands:
+        service.run_command(step)
     return True
 
 
-def _format_enable_commands(init: Init) -> str:
+def _format_enable_commands(init: InitSystem) -> str:
     """Format the commands that enable the engine's service, one on each line."""
-    return "".join(f"\n  {' '.join(step)}" for step in init.enabling)
+    return "".join(f"\n  {' '.join(step)}" for step in init.enable_commands)
 
 
 SETUP = Command(

@@ -83,10 +83,10 @@ def test_installing_needs_root(machine, ran, monkeypatch, sampan):
 @pytest.mark.parametrize("words", [["--yes"], []])
 def test_the_service_is_enabled_if_wanted(words, ran, monkeypatch, sampan):
     steps = []
-    monkeypatch.setattr(service, "detect", lambda: (service.SYSTEMD, True))
+    monkeypatch.setattr(service, "detect_init", lambda: (service.SYSTEMD, True))
     monkeypatch.setattr(service, "ensure_group", lambda: True)
-    monkeypatch.setattr(service, "write", lambda init, program: [])
-    monkeypatch.setattr(service, "run", lambda words: steps.append(words[1]))
+    monkeypatch.setattr(service, "write_service_files", lambda init, program: [])
+    monkeypatch.setattr(service, "run_command", lambda words: steps.append(words[1]))
     status, told, _ = sampan("setup --service", *words, stdin=b"n\n")
     assert steps == (["daemon-reload", "enable"] if words else ["daemon-reload"])
     assert (status, "created the group sampan" in told) == (0, True)
