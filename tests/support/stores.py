@@ -73,7 +73,7 @@ class ImageEngine:
         self.garbage = garbage or GarbageCollector(**stores, active=tuple)
         self.registries = Registries(settings or RegistrySettings())
         self.trash = Trash(
-            documents=storage.documents("trash"),
+            documents=storage.open_documents("trash"),
             snapshots=self.snapshots,
             homes=root / "containers",
             directory=root / ".trash",
@@ -97,7 +97,7 @@ class ImageEngine:
         self.saver = Saver(**telling)
         resolver = ManifestResolver(self.registries)
         self.puller = Puller(**telling, resolver=resolver, fetcher=LayerFetcher(**stores))
-        pushed = PushedBlobs(storage.documents("pushed"))
+        pushed = PushedBlobs(storage.open_documents("pushed"))
         self.pusher = Pusher(**telling, registries=self.registries, pushed=pushed)
 
     async def close(self):
@@ -123,7 +123,7 @@ class ImageEngine:
 
     def layer(self, diff_ids, size_bytes):
         chains = compute_chain_ids(diff_ids)
-        stage = self.snapshots.stage()
+        stage = self.snapshots.create_stage()
         parent = chains[-2] if len(chains) > 1 else None
         self.snapshots.commit_stage(stage, chains[-1], parent, Usage(size_bytes, 1))
 

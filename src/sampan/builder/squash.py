@@ -33,7 +33,7 @@ async def squash(workspaces: Workspaces, state: ImageState, *, onto: ImageState)
     chains = compute_chain_ids(state.spec.rootfs.diff_ids)[len(base_diff_ids) :]
     if not chains:
         return state
-    uppers = map(workspaces.snapshots.upper, reversed(chains))
+    uppers = map(workspaces.snapshots.get_upper_dir, reversed(chains))
     async with workspaces.stacked(onto) as work:
         await workspaces.workers.run(lambda: merge_layers(list(uppers), work.path))
         layer = await work.commit()

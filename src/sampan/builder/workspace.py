@@ -149,7 +149,7 @@ class Workspace(Collaborator):
         mounts.unmount(self.path, lazy=True)  # a backup may have a file open
         snapshots = self.owner.snapshots
         content = self.owner.content
-        upper = snapshots.upper(self.key)
+        upper = snapshots.get_upper_dir(self.key)
         _remove_stubs(upper, self._stubs)
         if not any(upper.iterdir()):
             return None
@@ -158,7 +158,9 @@ class Workspace(Collaborator):
         )
         with content.writer() as writer:
             epoch_ns = self.owner.epoch_ns
-            usage = Usage(*write_layer(upper, writer, latest_ns=epoch_ns, is_still=True, fill=fill))
+            usage = Usage(
+                *write_layer(upper, writer, max_mtime_ns=epoch_ns, is_static=True, fill=fill)
+            )
             digest = writer.digest
             # Lease first, so that garbage collection can't delete the blob once it is visible.
             self.owner.lease.add_content(digest)
@@ -266,7 +268,7 @@ class Workspaces(StoreUser, kw_only=True):
         key = make_snapshot_key()
         try:
             await self.workers.run(self.snapshots.prepare, key, state.chain_id)
-            path = await self.workers.run(self.snapshots.upper, key)
+            path = await self.workers.run(self.snapshots.get_upper_dir, key)
             yield Workspace(self, state, path, key=key)
         finally:
             await run_shielded(
@@ -281,7 +283,7 @@ class Workspaces(StoreUser, kw_only=True):
     def adopt(self, key: SnapshotKey, path: Path) -> None:
         """Move files of the scratch directory into a new snapshot, at /files. Blocks."""
         self.snapshots.prepare(key, None)
-        shutil.move(path, self.snapshots.upper(key) / "files")
+        shutil.move(path, self.snapshots.get_upper_dir(key) / "files")
 
     async def restack(self, state: ImageState, layer: LocalLayer) -> NewLayer:
         """Put a finished layer over `state`. Raises NotFound if its blob is gone."""
@@ -292,7 +294,7 @@ class Workspaces(StoreUser, kw_only=True):
         self.lease.add_content(layer.blob.digest)
         diff_ids = (*state.spec.rootfs.diff_ids, layer.diff_id)
         self.unpacker.ensure_unpacked(diff_ids, (*state.layers, layer.blob), lease=self.lease)
-        size_bytes = self.snapshots.usage(extend_chain(state, layer.diff_id)).size_bytes
+        size_bytes = self.snapshots.get_usage(extend_chain(state, layer.diff_id)).size_bytes
         return NewLayer(layer.diff_id, layer.blob, size_bytes)
 
     def readable(

@@ -84,7 +84,7 @@ async def make_builds(
     )
     cache_mounts = CacheMounts(core.instance.data_root / "cache-mounts", workers)
     copies = ContextCopies(core.instance.data_root / "contexts", workers)
-    cache = BuildCache(storage.documents("buildcache"), storage.images, workers)
+    cache = BuildCache(storage.open_documents("buildcache"), storage.images, workers)
     pushed = images.pusher.pushed
     remote = RegistryCaches(
         **storage.stores, registries=registries, fetcher=images.fetcher, pushed=pushed

@@ -192,7 +192,7 @@ class ContainerWiring:
         data = UpdateData(**shared, store=self._mechanisms.volume_store)
         histories = ProjectHistories(
             **shared,
-            documents=self._core.storage.documents(DOCUMENT_KIND),
+            documents=self._core.storage.open_documents(DOCUMENT_KIND),
             data=data,
             definitions=self.definitions,
         )
@@ -253,7 +253,7 @@ class ContainerWiring:
         self.sockets = make_container_sockets(core, listeners, self._mechanisms.remapping)
         self.kept_tags = RetainedTags(
             **self._shared,
-            documents=core.storage.documents("update-tags"),
+            documents=core.storage.open_documents("update-tags"),
             images=core.storage.images,
             pull=pull,
         )

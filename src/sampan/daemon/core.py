@@ -92,10 +92,10 @@ async def make_core(
     uses_systemd_cgroups: bool,
 ) -> Core:
     """Load the container records, and create the objects that all operations share."""
-    registry = ContainerRegistry(documents=storage.documents(DOCUMENT_KIND), workers=workers)
+    registry = ContainerRegistry(documents=storage.open_documents(DOCUMENT_KIND), workers=workers)
     await registry.load()
     trash = Trash(
-        documents=storage.documents("trash"),
+        documents=storage.open_documents("trash"),
         snapshots=storage.snapshots,
         homes=instance.containers,
         directory=instance.volumes / ".trash",
@@ -103,7 +103,7 @@ async def make_core(
         workers=workers,
     )
     live = LiveContainers()
-    volume_store = VolumeStore(documents=storage.documents("volume"), root=instance.volumes)
+    volume_store = VolumeStore(documents=storage.open_documents("volume"), root=instance.volumes)
     return Core(
         config=config,
         instance=instance,
@@ -124,7 +124,7 @@ async def make_core(
         collector=GarbageCollector(
             **storage.stores,
             active=lambda: trash.list_ids() | registry.list_claimed_snapshots() | trash.list_ids(),
-            by_layer=[storage.documents("pushed")],
+            by_layer=[storage.open_documents("pushed")],
         ),
         trash=trash,
     )
@@ -139,5 +139,5 @@ def count_objects(registry: ContainerRegistry, images: ImageStore) -> ObjectCoun
         running=running - paused,
         paused=paused,
         stopped=len(states) - running,
-        images=len(images.identifiers() - images.tops.companions()),
+        images=len(images.list_ids() - images.root_manifests.list_secondary_images()),
     )

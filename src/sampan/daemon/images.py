@@ -83,7 +83,7 @@ class ImageWiring:
         self.pusher = Pusher(
             **stores,
             registries=registries,
-            pushed=PushedBlobs(storage.documents("pushed")),
+            pushed=PushedBlobs(storage.open_documents("pushed")),
             events=events,
         )
 

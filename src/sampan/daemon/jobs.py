@@ -43,15 +43,15 @@ async def start_jobs(core: Core, operations: ContainerVerbs) -> JobAccess:
     async def put(name: str, spec: JobSpec | None) -> None:
         await (await load()).put(name, spec)
 
-    if await core.workers.run(core.storage.documents("jobs").identifiers, "job/"):
+    if await core.workers.run(core.storage.open_documents("jobs").list_ids, "job/"):
         await load()
     return JobAccess({"/org.mobyproject.extension.jobs.api.v0.Jobs/": serve}, restore, put)
 
 
 def list_job_images(core: Core) -> list[str]:
     """Return the names of the images that jobs run or mount. Blocks."""
-    documents = core.storage.documents("jobs")
-    if not documents.identifiers("job/"):
+    documents = core.storage.open_documents("jobs")
+    if not documents.list_ids("job/"):
         return []
     from sampan.engine.jobs.store import JobStore
 
@@ -68,7 +68,7 @@ async def _load_service(core: Core, operations: ContainerVerbs) -> "JobService":
 
     dependencies = JobDependencies(
         **core.shared,
-        store=JobStore(core.storage.documents("jobs")),
+        store=JobStore(core.storage.open_documents("jobs")),
         clock=SystemClock(),
         find_next=lambda cron, zone, at_ns: parse_schedule(cron, zone).find_next_after(at_ns) or 0,
         creator=operations.creator,

@@ -92,7 +92,8 @@ async def make_lazy_components(
 
     Also resumes jobs and deploys, and cleans up the previous daemon's builds and pauses.
     """
-    await core.workers.run(core.storage.snapshots.check)  # must run before any layer is added
+    # Must run before any layer is added.
+    await core.workers.run(core.storage.snapshots.check_overlay)
     registries = Registries(make_registry_settings(core.config, dict(os.environ)))
     images = ImageWiring(core, registries)
     await containers.definitions.correct_labels()
@@ -103,7 +104,7 @@ async def make_lazy_components(
     deploys = await start_deploys(core, containers, copier, files.archives, jobs)
     updates = UpdateWiring(core, containers, images, registries, deploys)
     await updates.start()
-    stored_jobs = JobStore(core.storage.documents("jobs"))
+    stored_jobs = JobStore(core.storage.open_documents("jobs"))
     results = BackupResults(**core.shared, directory=core.instance.data_root / "backup")
     backups = make_backups(core, containers, results)
     domains = DomainWiring(core)
@@ -176,7 +177,7 @@ def _watch_swarm(core: Core, swarm: LazySwarm, recorder: Recorder) -> None:
 
 
 def _make_networks(core: Core, mechanisms: Mechanisms, swarm: LazySwarm) -> LocalNetworks:
-    jobs = JobStore(core.storage.documents("jobs"))
+    jobs = JobStore(core.storage.open_documents("jobs"))
     return LocalNetworks(
         service=mechanisms.network,
         containers=core.containers,
@@ -265,7 +266,7 @@ async def _start_copier(core: Core, mechanisms: Mechanisms, images: ImageWiring)
         **core.shared,
         volumes=mechanisms.volumes,
         pauser=Pauser(**core.shared),
-        paused=core.storage.documents("paused-for-copy"),
+        paused=core.storage.open_documents("paused-for-copy"),
         sweeper=images.sweeper,
     )
     await copier.resume_paused()
@@ -295,7 +296,7 @@ async def _start_trash(
         ),
         sweeper=images.sweeper,
         scrub=core.storage.database.scrub,
-        list_unscheduled=JobStore(core.storage.documents("jobs")).list_unscheduled,
+        list_unscheduled=JobStore(core.storage.open_documents("jobs")).list_unscheduled,
     )
     await operations.recover()
     core.background.spawn(images.sweeper.enforce_limits(), what="limits of the trash")

@@ -65,7 +65,7 @@ async def start_mechanisms(core: Core, stack: AsyncExitStack) -> Mechanisms:
         runtimes.fall_back_from_crun(f"cgroup controllers on version 2: {' '.join(unmovable)}")
     remapping = await start_remapping(core, runtimes, stack)
     network = NodeNetworking(
-        documents=core.storage.documents("network"),
+        documents=core.storage.open_documents("network"),
         settings=make_network_settings(config, instance),
         share=lambda owner, udp, response: share_dns_response(
             core.paths.task_dirs / owner, udp, response
@@ -109,7 +109,7 @@ def _list_job_volumes(core: Core) -> set[str]:
     from sampan.engine.jobs.needs import list_job_volumes
     from sampan.engine.jobs.store import JobStore
 
-    return list_job_volumes(JobStore(core.storage.documents("jobs")))
+    return list_job_volumes(JobStore(core.storage.open_documents("jobs")))
 
 
 async def _close_network(network: NodeNetworking, layout: CgroupLayout, core: Core) -> None:

@@ -25,7 +25,7 @@ from sampan.linux.userns import IdmapUnsupported, UserNamespace
 from sampan.runtime.runtimes import Runtimes
 from sampan.runtime.subids import resolve_remap
 from sampan.runtime.system_user import create_system_user
-from sampan.store.overlay_trial import UnfitFolder
+from sampan.store.overlay_trial import OverlayUnsupported
 from sampan.store.snapshots import ShiftedView
 
 log = logging.getLogger(__name__)
@@ -88,8 +88,8 @@ def _mount_view(core: Core, userns: UserNamespace, view: Path) -> None:
     view.mkdir(exist_ok=True)
     userns.mount_idmapped(snapshots.root, view)
     try:
-        snapshots.show(ShiftedView(view, userns.ids))
-    except UnfitFolder as error:
+        snapshots.set_shifted_view(ShiftedView(view, userns.ids))
+    except OverlayUnsupported as error:
         raise IdmapUnsupported(snapshots.root, error.message) from error
 
 

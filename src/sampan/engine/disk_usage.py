@@ -26,7 +26,7 @@ from sampan.engine.volumes import Volumes
 from sampan.errors import NotFound
 from sampan.lib.go import gotime
 from sampan.store.disk import measure_allocated
-from sampan.store.image_uses import LAYER
+from sampan.store.image_uses import LAYER_PREFIX
 from sampan.store.storage import StoreUser
 from sampan.wire.container_views import ContainerSummary
 from sampan.wire.filters import Filters
@@ -85,7 +85,9 @@ class DiskUsages(StoreUser, kw_only=True):
         First has the sweeper review the images in the trash.
         """
         self.sweeper.sweep_images()
-        layers = [LAYER + snapshot.key for snapshot in self.snapshots.walk() if snapshot.committed]
+        layers = [
+            LAYER_PREFIX + snapshot.key for snapshot in self.snapshots.walk() if snapshot.committed
+        ]
         return Counter(
             {layer: self.measure_part(layer) for layer in layers} | self.content.measure_all()
         )
@@ -114,7 +116,7 @@ class DiskUsages(StoreUser, kw_only=True):
         rows = []
         for row in summaries:
             with suppress(NotFound):  # removed meanwhile
-                rw_bytes = measure_allocated(self.snapshots.upper(row.Id), below_only=True)
+                rw_bytes = measure_allocated(self.snapshots.get_upper_dir(row.Id), below_only=True)
                 lower_bytes = self._measure_lowers(row.Id)
                 rows.append(
                     msgspec.structs.replace(row, SizeRw=rw_bytes, SizeRootFs=rw_bytes + lower_bytes)
@@ -124,10 +126,10 @@ class DiskUsages(StoreUser, kw_only=True):
     def _measure_lowers(self, key: str) -> int:
         """Return the bytes of all layers below the snapshot `key`."""
         total = 0
-        parent = self.snapshots.parent(key)
+        parent = self.snapshots.get_parent(key)
         while parent is not None:
             total += self.snapshots.measure_allocated(parent)
-            parent = self.snapshots.parent(parent)
+            parent = self.snapshots.get_parent(parent)
         return total
 
     async def _list_cache_rows(self) -> list[BuildCacheRecord]:

@@ -12,18 +12,18 @@ from sampan.oci.descriptor import Descriptor, Platform
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index, Manifest
 from sampan.store.image_records import NamedImage
-from sampan.store.root_manifests import Tops
+from sampan.store.root_manifests import RootManifests
 
-STATEMENT = "application/vnd.in-toto+json"
-PREDICATE = "in-toto.io/predicate-type"
+STATEMENT_MEDIA_TYPE = "application/vnd.in-toto+json"
+PREDICATE_ANNOTATION = "in-toto.io/predicate-type"
 REFERENCE_TYPE = "vnd.docker.reference.type"
 REFERENCE_DIGEST = "vnd.docker.reference.digest"
-ATTESTATION = "attestation-manifest"
-ARTIFACT = "application/vnd.docker.attestation.manifest.v1+json"
-NOWHERE = Platform(architecture="unknown", os="unknown")
+ATTESTATION_MANIFEST = "attestation-manifest"
+ATTESTATION_ARTIFACT_TYPE = "application/vnd.docker.attestation.manifest.v1+json"
+UNKNOWN_PLATFORM = Platform(architecture="unknown", os="unknown")
 
 
-class Stated(Struct, frozen=True):
+class StoredStatement(Struct, frozen=True):
     """A locally stored statement."""
 
     blob: Descriptor
@@ -40,21 +40,27 @@ def list_attestation_entries(
 
 def find_subject(entry: Descriptor) -> str:
     """Return the digest of the manifest that an attestation's entry is about; else ""."""
-    told = entry.annotations or {}
-    return told.get(REFERENCE_DIGEST, "") if told.get(REFERENCE_TYPE) == ATTESTATION else ""
+    annotations = entry.annotations or {}
+    return (
+        annotations.get(REFERENCE_DIGEST, "")
+        if annotations.get(REFERENCE_TYPE) == ATTESTATION_MANIFEST
+        else ""
+    )
 
 
-def find_statements(tops: Tops, named_image: NamedImage) -> list[Stated]:
+def find_statements(
+    root_manifests: RootManifests, named_image: NamedImage
+) -> list[StoredStatement]:
     """Return the stored statements about one platform's image. Blocks."""
-    manifest = tops.manifest_of(named_image)
+    manifest = root_manifests.find_platform_manifest(named_image)
     if manifest is None or named_image.top is None:
         return []
-    entries = list_attestation_entries(tops.document(named_image.top), manifest)
-    documents = [tops.document(entry.digest) for entry in entries]
+    entries = list_attestation_entries(root_manifests.find_document(named_image.top), manifest)
+    documents = [root_manifests.find_document(entry.digest) for entry in entries]
     return [
-        Stated(layer, (layer.annotations or {}).get(PREDICATE, ""))
+        StoredStatement(layer, (layer.annotations or {}).get(PREDICATE_ANNOTATION, ""))
         for document in documents
         if isinstance(document, Manifest)
         for layer in document.layers
-        if layer.mediaType == STATEMENT
+        if layer.mediaType == STATEMENT_MEDIA_TYPE
     ]

@@ -32,15 +32,15 @@ from sampan.oci.digest import SHA256_PREFIX, Digest, get_hex, parse_digest
 from sampan.store.disk import measure_allocated
 from sampan.store.trees.members import NoSpace, is_full
 
-PARTIAL_LEAST_BYTES = 1 << 20  # smaller downloads are not worth resuming
+MIN_PARTIAL_BYTES = 1 << 20  # smaller downloads are not worth resuming
 
-_FLUSH_EVERY = 8 << 20
-_PIECE = 1 << 20
-_SMALL = 64 << 10
-_GATHERED = 256 << 10
+_WRITEBACK_INTERVAL_BYTES = 8 << 20
+_CHUNK_BYTES = 1 << 20
+_SMALL_WRITE_BYTES = 64 << 10
+_BUFFER_BYTES = 256 << 10
 
-PARTIAL_AGE_S = 24 * 3600
-PARTIAL_TOTAL_BYTES = 10 << 30
+PARTIAL_RETENTION_S = 24 * 3600
+MAX_PARTIAL_TOTAL_BYTES = 10 << 30
 
 
 class ContentBlob(Struct, frozen=True):
@@ -58,14 +58,14 @@ class WrongBlobDigest(DataLoss):
     def __init__(self, *, expected: Digest, actual: Digest) -> None:
         super().__init__(f"content has digest {actual}, expected {expected}")
         self.expected = expected
-        self.found = actual
+        self.actual = actual
 
 
 class WrongSize(DataLoss):
-    def __init__(self, *, expected_bytes: int, found_bytes: int) -> None:
-        super().__init__(f"content has {found_bytes} bytes, expected {expected_bytes}")
+    def __init__(self, *, expected_bytes: int, actual_bytes: int) -> None:
+        super().__init__(f"content has {actual_bytes} bytes, expected {expected_bytes}")
         self.expected_bytes = expected_bytes
-        self.found_bytes = found_bytes
+        self.actual_bytes = actual_bytes
 
 
 @contextmanager
@@ -93,54 +93,54 @@ class BlobWriter:
         self._descriptor = descriptor
         self._hash = hashlib.sha256()
         self._size = 0  # bytes hashed and written, excluding the buffer
-        self._gathered = bytearray()
+        self._buffer = bytearray()
         self._flushed = 0
-        self._open = True
+        self._is_open = True
 
     @property
     def digest(self) -> Digest:
         """The digest of the bytes written so far."""
-        self._write_gathered()
+        self._flush_buffer()
         return Digest(SHA256_PREFIX + self._hash.hexdigest())
 
     @property
     def size_bytes(self) -> int:
-        return self._size + len(self._gathered)
+        return self._size + len(self._buffer)
 
     @property
-    def kept_bytes(self) -> int:
+    def resumed_bytes(self) -> int:
         """The number of bytes from an earlier download; new bytes are appended."""
         return 0
 
-    def open_kept(self) -> BinaryIO:
+    def open_reader(self) -> BinaryIO:
         """Open a separate reader of the file, which grows as it is written."""
         return open(f"/proc/self/fd/{self._descriptor}", "rb", buffering=0)  # noqa: PTH123 - unbuffered
 
-    def take_kept(self, is_stopped: Callable[[], bool]) -> None:
+    def hash_resumed(self, is_stopped: Callable[[], bool]) -> None:
         """Hash the bytes that an earlier download left. Call this before `write`."""
-        while self._size < self.kept_bytes and not is_stopped():
-            piece = os.pread(self._descriptor, _PIECE, self._size)
-            self._hash.update(piece)
-            self._size += len(piece)
+        while self._size < self.resumed_bytes and not is_stopped():
+            chunk = os.pread(self._descriptor, _CHUNK_BYTES, self._size)
+            self._hash.update(chunk)
+            self._size += len(chunk)
         self._flushed = self._size
 
-    def keep(self) -> None:
+    def suspend(self) -> None:
         """Leave the file for a later download to resume; only a PartialWriter can."""
 
     def write(self, data: bytes | bytearray | memoryview, /) -> None:
-        if len(data) < _SMALL:
-            self._gathered += data
-            if len(self._gathered) >= _GATHERED:
-                self._write_gathered()
+        if len(data) < _SMALL_WRITE_BYTES:
+            self._buffer += data
+            if len(self._buffer) >= _BUFFER_BYTES:
+                self._flush_buffer()
             return
-        self._write_gathered()
+        self._flush_buffer()
         self._write(data)
 
-    def _write_gathered(self) -> None:
+    def _flush_buffer(self) -> None:
         """Write out the small writes that were buffered."""
-        if self._gathered:
-            gathered, self._gathered = self._gathered, bytearray()
-            self._write(gathered)
+        if self._buffer:
+            buffered, self._buffer = self._buffer, bytearray()
+            self._write(buffered)
 
     def _write(self, data: bytes | bytearray | memoryview) -> None:
         rest = memoryview(data)
@@ -148,7 +148,7 @@ class BlobWriter:
         self._size += len(rest)
         with _reporting_full_disk():
             write_all(self._descriptor, rest)
-        if self._size - self._flushed >= _FLUSH_EVERY:
+        if self._size - self._flushed >= _WRITEBACK_INTERVAL_BYTES:
             start_writeback(self._descriptor, self._flushed, self._size - self._flushed)
             self._flushed = self._size
 
@@ -160,11 +160,11 @@ class BlobWriter:
         Raises WrongBlobDigest or WrongSize without publishing the blob, NoSpace if the disk is
         full, and Internal if the writer is closed.
         """
-        if not self._open:
+        if not self._is_open:
             raise Internal("the content writer is closed")
-        self._write_gathered()
+        self._flush_buffer()
         if expected_size is not None and expected_size != self._size:
-            raise WrongSize(expected_bytes=expected_size, found_bytes=self._size)
+            raise WrongSize(expected_bytes=expected_size, actual_bytes=self._size)
         if expected is not None and expected != self.digest:
             raise WrongBlobDigest(expected=expected, actual=self.digest)
         with _reporting_full_disk():
@@ -176,7 +176,7 @@ class BlobWriter:
         return ContentBlob(self.digest, self._size)
 
     def _close(self) -> None:
-        self._open = False
+        self._is_open = False
         os.close(self._descriptor)
 
     def __enter__(self) -> Self:
@@ -188,7 +188,7 @@ class BlobWriter:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if self._open:
+        if self._is_open:
             self._path.unlink(missing_ok=True)  # before closing, which releases the lock
             self._close()
 
@@ -200,20 +200,20 @@ class PartialWriter(BlobWriter):
         self, publish: Callable[[Path, Digest], None], path: Path, descriptor: int
     ) -> None:
         super().__init__(publish, path, descriptor)
-        self._kept = os.lseek(descriptor, 0, os.SEEK_END)
+        self._resumed_bytes = os.lseek(descriptor, 0, os.SEEK_END)
 
     def write(self, data: bytes | bytearray | memoryview, /) -> None:
         """Write without buffering, so that all received bytes survive a process crash."""
         self._write(data)
 
     @property
-    def kept_bytes(self) -> int:
+    def resumed_bytes(self) -> int:
         """The number of bytes that an earlier download left in the file."""
-        return self._kept
+        return self._resumed_bytes
 
-    def keep(self) -> None:
+    def suspend(self) -> None:
         """Close the file and leave it for a later download, if it is large enough."""
-        if self._open and max(self._size, self._kept) >= PARTIAL_LEAST_BYTES:
+        if self._is_open and max(self._size, self._resumed_bytes) >= MIN_PARTIAL_BYTES:
             self._close()
 
 
@@ -322,10 +322,10 @@ class ContentStore:
 
     def measure_all(self) -> dict[str, int]:
         """Return the disk space of each blob; each is measured once."""
-        known = self._allocated
+        cached = self._allocated
         sizes = {}
         for digest in (SHA256_PREFIX + name for name in os.listdir(self._blobs)):  # noqa: PTH208 - thousands
-            sizes[digest] = known.get(digest) or measure_allocated(self.path(Digest(digest)))
+            sizes[digest] = cached.get(digest) or measure_allocated(self.path(Digest(digest)))
         self._allocated = sizes
         return sizes
 
@@ -338,13 +338,13 @@ class ContentStore:
     def clean_partial(self) -> None:
         """Delete abandoned partial downloads that are too old or exceed the total size."""
         partial_files = sorted(self._partial.iterdir(), key=_read_mtime_s, reverse=True)
-        total = 0
+        total_bytes = 0
         for path in partial_files:
             with suppress(FileNotFoundError):
-                status = path.stat()
-                total += status.st_size
-                is_old = status.st_mtime < time.time() - PARTIAL_AGE_S
-                if is_old or total > PARTIAL_TOTAL_BYTES:
+                file_stat = path.stat()
+                total_bytes += file_stat.st_size
+                is_expired = file_stat.st_mtime < time.time() - PARTIAL_RETENTION_S
+                if is_expired or total_bytes > MAX_PARTIAL_TOTAL_BYTES:
                     _remove_partial(path)
 
 

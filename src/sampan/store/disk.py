@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import nullcontext, suppress
 from pathlib import Path
 
-_BLOCK = 512  # the unit of st_blocks, regardless of the file system's block size
+_STAT_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
 
 
 def measure_allocated(path: Path, *, below_only: bool = False) -> int:
@@ -15,12 +15,12 @@ def measure_allocated(path: Path, *, below_only: bool = False) -> int:
     `below_only` excludes the directory itself, so that an empty directory measures 0.
     """
     try:
-        top = path.lstat()
+        root_stat = path.lstat()
     except OSError:
         return 0
-    below = _walk(path) if stat.S_ISDIR(top.st_mode) else ()
-    blocks = sum(file_stat.st_blocks for file_stat, is_first in below if is_first)
-    return (blocks + (0 if below_only else top.st_blocks)) * _BLOCK
+    entries = _walk(path) if stat.S_ISDIR(root_stat.st_mode) else ()
+    blocks = sum(file_stat.st_blocks for file_stat, is_first in entries if is_first)
+    return (blocks + (0 if below_only else root_stat.st_blocks)) * _STAT_BLOCK_BYTES
 
 
 def measure_files(path: Path) -> tuple[int, int]:
@@ -50,16 +50,16 @@ def walk_tree(
 
     If the tree `is_changing`, unreadable entries are skipped. Otherwise they raise OSError.
     """
-    passing = suppress(OSError) if is_changing else nullcontext()
-    with passing:
+    error_policy = suppress(OSError) if is_changing else nullcontext()
+    with error_policy:
         yield "", os.lstat(root)
     pending = [""] if os.path.isdir(root) else []  # noqa: PTH112 - never raises
     while pending:
-        folder = pending.pop()
-        with passing, os.scandir(f"{root}{folder}") as entries:
+        directory = pending.pop()
+        with error_policy, os.scandir(f"{root}{directory}") as entries:
             for entry in entries:
-                with passing:
-                    path, file_stat = f"{folder}/{entry.name}", entry.stat(follow_symlinks=False)
+                with error_policy:
+                    path, file_stat = f"{directory}/{entry.name}", entry.stat(follow_symlinks=False)
                     yield path, file_stat
                     if stat.S_ISDIR(file_stat.st_mode):
                         pending.append(path)

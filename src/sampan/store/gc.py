@@ -20,14 +20,15 @@ from msgspec import Struct, field
 
 from sampan.oci.digest import Digest
 from sampan.store.content import BlobNotFound
-from sampan.store.image_uses import LAYER
+from sampan.store.image_uses import LAYER_PREFIX
 from sampan.store.metadata import Documents
 from sampan.store.removal import remove_tree
 from sampan.store.snapshots import Snapshot
 from sampan.store.storage import StoreUser
 
-_AT_ONCE = 32  # snapshots in one commit: it must fit into the log's reserve (lib/sqlitespare.py)
-_THREADS = 4  # for deleting files; each thread waits for the file system's journal
+# Snapshots in one commit: it must fit into the log's reserve (lib/sqlitespare.py).
+_UNLINK_BATCH_SIZE = 32
+_DELETE_THREADS = 4  # for deleting files; each thread waits for the file system's journal
 
 
 class CollectedGarbage(Struct, frozen=True):
@@ -45,48 +46,53 @@ class GarbageCollector(StoreUser, kw_only=True):
 
     active: Callable[[], Iterable[str]]
     by_layer: Sequence[Documents] = ()
-    _running: threading.Lock = field(default_factory=threading.Lock)
+    _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def collect(self, *, only_released: bool = False) -> CollectedGarbage:
         """Delete unreferenced blobs and snapshots, and expired partial downloads. Blocks.
 
         `only_released` considers only released parts, and skips the `by_layer` documents.
         """
-        with self._running, self.leases.collecting():
+        with self._lock, self.leases.collecting():
             # List the candidates before marking, so that nothing created in between is swept.
-            released = set(filter(self._is_here, self.images.uses.take_released()))
+            released = set(filter(self._exists, self.images.uses.take_released()))
             if only_released:
                 keys = [
-                    resource.removeprefix(LAYER)
+                    resource.removeprefix(LAYER_PREFIX)
                     for resource in released
-                    if resource.startswith(LAYER)
+                    if resource.startswith(LAYER_PREFIX)
                 ]
                 candidates = list(map(self.snapshots.get, keys))
                 digests = [
-                    Digest(resource) for resource in released if not resource.startswith(LAYER)
+                    Digest(resource)
+                    for resource in released
+                    if not resource.startswith(LAYER_PREFIX)
                 ]
             else:
                 candidates, digests = list(self.snapshots.walk()), list(self.content.list())
-            everything: dict[str, Snapshot] = {snapshot.key: snapshot for snapshot in candidates}
-            marked = self._mark([*digests, *(LAYER + key for key in everything)])
-            marked.update(() if only_released else self.images.tops.reachable())  # late documents
-            removed, snapshot_bytes = self._sweep_snapshots(everything, marked)
+            snapshots_by_key: dict[str, Snapshot] = {
+                snapshot.key: snapshot for snapshot in candidates
+            }
+            marked = self._mark([*digests, *(LAYER_PREFIX + key for key in snapshots_by_key)])
+            # Late documents.
+            marked.update(() if only_released else self.images.root_manifests.walk_all())
+            removed, snapshot_bytes = self._sweep_snapshots(snapshots_by_key, marked)
             blobs, blob_bytes = self._sweep_content(digests, marked)
             # Parts that a lease protected remain candidates for the next collection.
-            self.images.uses.release(list(filter(self._is_here, released - marked)))
+            self.images.uses.release(list(filter(self._exists, released - marked)))
             self.content.clean_partial()
             if not only_released:
                 self._sweep_documents()
         return CollectedGarbage(blobs, removed, snapshot_bytes + blob_bytes)
 
-    def _is_here(self, part: str) -> bool:
-        if part.startswith(LAYER):
-            return self.snapshots.exists(part.removeprefix(LAYER))
+    def _exists(self, part: str) -> bool:
+        if part.startswith(LAYER_PREFIX):
+            return self.snapshots.exists(part.removeprefix(LAYER_PREFIX))
         return self.content.has(Digest(part))
 
     def _mark(self, parts: Iterable[str]) -> set[str]:
         """Return a set of referenced parts that includes every referenced member of `parts`."""
-        marked = {*(LAYER + key for key in self.active()), *self.images.uses.count(parts)}
+        marked = {*(LAYER_PREFIX + key for key in self.active()), *self.images.uses.count(parts)}
         # Read pruned images last: a prune copies an image there before deleting its row.
         return marked.union(
             *(pruned_image.parts for pruned_image in self.images.pruned.read_all().values())
@@ -95,42 +101,45 @@ class GarbageCollector(StoreUser, kw_only=True):
     def _sweep_documents(self) -> None:
         """Delete the `by_layer` documents of layers that no image has."""
         for documents in self.by_layer:
-            if unused := set(documents.identifiers("")):
+            if unused := set(documents.list_ids("")):
                 for image in self.images.list():
                     unused.difference_update(image.spec.rootfs.diff_ids)
             if unused:
                 documents.remove_many(unused)
 
     def _sweep_snapshots(
-        self, everything: Mapping[str, Snapshot], marked: set[str]
+        self, snapshots_by_key: Mapping[str, Snapshot], marked: set[str]
     ) -> tuple[int, int]:
         """Remove snapshots that nothing marked or leased needs; return their number and bytes."""
-        kept: set[str] = set()
-        for key, snapshot in everything.items():
-            if LAYER + key in marked or self._is_leased(snapshot):
-                kept.update(_list_lineage(snapshot, everything))
-        doomed = [snapshot for key, snapshot in everything.items() if key not in kept]
+        retained: set[str] = set()
+        for key, snapshot in snapshots_by_key.items():
+            if LAYER_PREFIX + key in marked or self._is_leased(snapshot):
+                retained.update(_list_lineage(snapshot, snapshots_by_key))
+        garbage = [snapshot for key, snapshot in snapshots_by_key.items() if key not in retained]
         # Children first, because a snapshot with children cannot be deleted.
-        doomed.sort(key=lambda snapshot: len(_list_lineage(snapshot, everything)), reverse=True)
-        gone: dict[str, Path] = {}
-        emptying = []
-        with ThreadPoolExecutor(_THREADS, "gc") as threads:  # starts none before there is work
-            for first in range(0, len(doomed), _AT_ONCE):
-                unlinked = self._unlink(doomed[first : first + _AT_ONCE])
-                gone |= unlinked
-                emptying += [threads.submit(_remove_files, path) for path in unlinked.values()]
-        for future in emptying:
+        garbage.sort(
+            key=lambda snapshot: len(_list_lineage(snapshot, snapshots_by_key)), reverse=True
+        )
+        removed: dict[str, Path] = {}
+        deletions = []
+        # Starts none before there is work.
+        with ThreadPoolExecutor(_DELETE_THREADS, "gc") as threads:
+            for start in range(0, len(garbage), _UNLINK_BATCH_SIZE):
+                unlinked = self._unlink(garbage[start : start + _UNLINK_BATCH_SIZE])
+                removed |= unlinked
+                deletions += [threads.submit(_remove_files, path) for path in unlinked.values()]
+        for future in deletions:
             future.result()
-        return len(gone), sum(everything[key].usage.size_bytes for key in gone)
+        return len(removed), sum(snapshots_by_key[key].usage.size_bytes for key in removed)
 
     def _is_leased(self, snapshot: Snapshot) -> bool:
         return self.leases.covers_snapshot(snapshot.key, snapshot.created_ns)
 
-    def _unlink(self, doomed: Sequence[Snapshot]) -> dict[str, Path]:
+    def _unlink(self, garbage: Sequence[Snapshot]) -> dict[str, Path]:
         """Unregister the unleased snapshots; return their directories to delete, by key."""
         with self.leases.lock:
             return self.snapshots.unlink(
-                [snapshot.key for snapshot in doomed if not self._is_leased(snapshot)]
+                [snapshot.key for snapshot in garbage if not self._is_leased(snapshot)]
             )
 
     def _sweep_content(self, digests: Iterable[Digest], marked: set[str]) -> tuple[int, int]:
@@ -159,12 +168,12 @@ def _remove_files(path: Path) -> None:
         remove_tree(path)
 
 
-def _list_lineage(snapshot: Snapshot, everything: Mapping[str, Snapshot]) -> list[str]:
+def _list_lineage(snapshot: Snapshot, snapshots_by_key: Mapping[str, Snapshot]) -> list[str]:
     """Return the keys of a snapshot and of its ancestors in the mapping."""
     lineage: list[str] = []
-    following: Snapshot | None = snapshot
-    while following is not None:
-        lineage.append(following.key)
-        parent = following.parent
-        following = None if parent is None else everything.get(parent)
+    current: Snapshot | None = snapshot
+    while current is not None:
+        lineage.append(current.key)
+        parent = current.parent
+        current = None if parent is None else snapshots_by_key.get(parent)
     return lineage

@@ -21,56 +21,58 @@ _HAS_OTHER_PLATFORMS = (
     " UNION SELECT top FROM image_members WHERE image = ?1)"
 )
 
-NAMES = (
+NAMES_QUERY = (
     "SELECT reference FROM image_refs WHERE image = ?1"
     " UNION ALL SELECT name || '@' || digest FROM image_digests WHERE image = ?1"
 )
-RELEASE = (
+RELEASE_QUERY = (
     "UPDATE images SET tagged_ns = -1"
     " WHERE id = ?1 AND EXISTS (SELECT 1 FROM images WHERE parent = ?1)"
 )
 
 
-class Cleared(Struct, frozen=True):
+class RemovalResult(Struct, frozen=True):
     """The names that one image lost, in order, and whether it was removed."""
 
     names: Sequence[Reference]
     is_removed: bool
 
 
-def clear_images(
-    cursor: sqlite3.Cursor, identifiers: Iterable[Digest], *, untagged: bool
-) -> list[Cleared]:
+def remove_images(
+    cursor: sqlite3.Cursor, image_ids: Iterable[Digest], *, only_untagged: bool
+) -> list[RemovalResult]:
     """Remove images with their names, stopping before the first that has other platforms.
 
     With `only_untagged`, tagged images are skipped. Returns one result for each processed image.
     """
-    done = []
-    for identifier in identifiers:
-        if cursor.execute(_HAS_OTHER_PLATFORMS, (identifier,)).fetchone():
+    results = []
+    for image_id in image_ids:
+        if cursor.execute(_HAS_OTHER_PLATFORMS, (image_id,)).fetchone():
             break
-        done.append(_clear(cursor, identifier, untagged=untagged))
-    return done
+        results.append(_remove_image(cursor, image_id, only_untagged=only_untagged))
+    return results
 
 
-def _clear(cursor: sqlite3.Cursor, identifier: Digest, *, untagged: bool) -> Cleared:
+def _remove_image(
+    cursor: sqlite3.Cursor, image_id: Digest, *, only_untagged: bool
+) -> RemovalResult:
     """Delete the image's names and, if it has no children, the image; else mark it released.
 
     With `only_untagged`, a tagged image is skipped.
     """
-    names = parse_names(cursor.execute(NAMES, (identifier,)))
-    if untagged and any(name.tag is not None for name in names):
-        return Cleared((), is_removed=False)
-    cursor.execute("DELETE FROM image_refs WHERE image = ?", (identifier,))
-    cursor.execute("DELETE FROM image_digests WHERE image = ?", (identifier,))
+    names = parse_names(cursor.execute(NAMES_QUERY, (image_id,)))
+    if only_untagged and any(name.tag is not None for name in names):
+        return RemovalResult((), is_removed=False)
+    cursor.execute("DELETE FROM image_refs WHERE image = ?", (image_id,))
+    cursor.execute("DELETE FROM image_digests WHERE image = ?", (image_id,))
     removed = cursor.execute(
         "DELETE FROM images WHERE id = ?1 AND NOT EXISTS (SELECT 1 FROM images WHERE parent = ?1)",
-        (identifier,),
+        (image_id,),
     ).rowcount
-    cursor.execute(RELEASE, (identifier,))
-    return Cleared(names, is_removed=removed > 0)
+    cursor.execute(RELEASE_QUERY, (image_id,))
+    return RemovalResult(names, is_removed=removed > 0)
 
 
 def parse_names(rows: Iterable[tuple[str]]) -> list[Reference]:
-    """Return the references in the rows of `NAMES`, sorted."""
+    """Return the references in the rows of `NAMES_QUERY`, sorted."""
     return sorted((parse_reference(text) for (text,) in rows), key=str)

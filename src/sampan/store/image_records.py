@@ -58,10 +58,10 @@ def top_layer(image: Image) -> LocalLayer | None:
     return LocalLayer(image.spec.rootfs.diff_ids[-1], image.layers[-1])
 
 
-def replace_layers(column: bytes, others: Mapping[Digest, Descriptor]) -> bytes:
+def replace_layers(column: bytes, replacements: Mapping[Digest, Descriptor]) -> bytes:
     """Return the column `layers` with blobs replaced according to `replacements`."""
     return msgspec.json.encode(
-        [others.get(layer.digest, layer) for layer in _decode_layers(column)]
+        [replacements.get(layer.digest, layer) for layer in _decode_layers(column)]
     )
 
 

@@ -17,13 +17,19 @@ from sampan.oci.digest import Digest, compute_chain_ids
 from sampan.oci.image_config import ImageSpec
 from sampan.oci.reference import Reference
 from sampan.store.content import ContentStore
-from sampan.store.image_clearing import NAMES, RELEASE, Cleared, clear_images, parse_names
+from sampan.store.image_clearing import (
+    NAMES_QUERY,
+    RELEASE_QUERY,
+    RemovalResult,
+    parse_names,
+    remove_images,
+)
 from sampan.store.image_records import COLUMNS, Image, from_row, replace_layers, to_row
 from sampan.store.metadata import Database
-from sampan.store.root_manifests import FORGET_UNNAMED
+from sampan.store.root_manifests import DELETE_UNNAMED_SQL
 
 Images = list[Image]  # the store has a method named list
-RECLAIM = "UPDATE images SET tagged_ns = max(tagged_ns, ?) WHERE id = ?"
+RECLAIM_QUERY = "UPDATE images SET tagged_ns = max(tagged_ns, ?) WHERE id = ?"
 
 
 class NoSuchImage(NotFound):
@@ -35,11 +41,11 @@ class ImageRows:
     """The image table. Thread-safe; methods block on the disk."""
 
     def __init__(self, database: Database, content: ContentStore) -> None:
-        self._replaced: dict[Digest, Descriptor] = {}
+        self._replacements: dict[Digest, Descriptor] = {}
         self._database = database
         self._content = content
         self._specs: dict[Digest, ImageSpec] = {}
-        self._most_specs = 2048  # cache size; grows so that two long listings both fit
+        self._max_specs = 2048  # cache size; grows so that two long listings both fit
         self._specs_lock = threading.Lock()
 
     def add(
@@ -61,10 +67,10 @@ class ImageRows:
             spec = image_config.decode(config)
         else:
             spec, config = config, image_config.encode(config)
-        identifier = self._content.put(config).digest
+        image_id = self._content.put(config).digest
         chains = compute_chain_ids(spec.rootfs.diff_ids)
         image = Image(
-            id=identifier,
+            id=image_id,
             spec=spec,
             manifest=manifest,
             layers=tuple(map(self._follow_replacement, layers)),
@@ -75,133 +81,137 @@ class ImageRows:
             tagged_ns=0,
             built_here=built_here,
         )
-        marks = ", ".join("?" * len(to_row(image)))
+        placeholders = ", ".join("?" * len(to_row(image)))
         with self._database.transaction() as cursor:
             cursor.execute(
-                f"INSERT INTO images ({COLUMNS}) VALUES ({marks})"  # noqa: S608 - only constants
+                f"INSERT INTO images ({COLUMNS}) VALUES ({placeholders})"  # noqa: S608 - only constants
                 " ON CONFLICT (id) DO UPDATE SET"
                 " manifest = coalesce(excluded.manifest, manifest), layers = excluded.layers,"
                 " parent = coalesce(excluded.parent, parent),"
                 " built_here = max(built_here, excluded.built_here)",
                 to_row(image),
             )
-        self._remember(identifier, spec)
-        return self.get(identifier)
+        self._cache_spec(image_id, spec)
+        return self.get(image_id)
 
-    def get(self, identifier: Digest) -> Image:
+    def get(self, image_id: Digest) -> Image:
         """Return the image with this full ID. Raises NoSuchImage."""
-        images = self._select("WHERE id = ?", (identifier,))
+        images = self._select("WHERE id = ?", (image_id,))
         if not images:
-            raise NoSuchImage(identifier)
+            raise NoSuchImage(image_id)
         return images[0]
 
     def list(self) -> Images:
         """Return all images, newest first."""
         return self._select("ORDER BY created_ns DESC, id", ())
 
-    def get_many(self, identifiers: Collection[str]) -> Images:
+    def get_many(self, image_ids: Collection[str]) -> Images:
         """Return those of the images that exist, newest first."""
-        self._most_specs = max(self._most_specs, 2 * len(identifiers))
-        rest = "WHERE id IN (SELECT value FROM json_each(?)) ORDER BY created_ns DESC, id"
-        return self._select(rest, (json.dumps([*identifiers]),))
+        self._max_specs = max(self._max_specs, 2 * len(image_ids))
+        clause = "WHERE id IN (SELECT value FROM json_each(?)) ORDER BY created_ns DESC, id"
+        return self._select(clause, (json.dumps([*image_ids]),))
 
-    def has_children(self, identifier: Digest) -> bool:
+    def has_children(self, image_id: Digest) -> bool:
         query = "SELECT 1 FROM images WHERE parent = ? LIMIT 1"
-        return bool(self._database.query(query, (identifier,)))
+        return bool(self._database.query(query, (image_id,)))
 
-    def identifiers(self) -> set[Digest]:
+    def list_ids(self) -> set[Digest]:
         """Return the ids of all images, without reading their configs."""
-        return {identifier for (identifier,) in self._database.query("SELECT id FROM images")}
+        return {image_id for (image_id,) in self._database.query("SELECT id FROM images")}
 
-    def is_in_memory(self, identifier: Digest) -> bool:
+    def is_in_memory(self, image_id: Digest) -> bool:
         """Return whether the image was read recently and not removed since. Doesn't block."""
-        return identifier in self._specs
+        return image_id in self._specs
 
-    def children(self, identifier: Digest) -> Images:
+    def list_children(self, image_id: Digest) -> Images:
         """Return the images that were built directly from this one."""
-        return self._select("WHERE parent = ? ORDER BY created_ns", (identifier,))
+        return self._select("WHERE parent = ? ORDER BY created_ns", (image_id,))
 
     def find_parent(self, image: Image) -> Image | None:
         return next(iter(self._select("WHERE id = ?", (image.parent,))), None)
 
-    def list_names(self, identifier: Digest) -> Sequence[Reference]:
+    def list_names(self, image_id: Digest) -> Sequence[Reference]:
         """Return the image's tags and digests, sorted."""
-        return parse_names(self._database.query(NAMES, (identifier,)))
+        return parse_names(self._database.query(NAMES_QUERY, (image_id,)))
 
-    def set_parent(self, identifier: Digest, parent: Digest) -> None:
+    def set_parent(self, image_id: Digest, parent: Digest) -> None:
         """Set the image's parent; do nothing if either image does not exist."""
         with self._database.transaction() as cursor:
             cursor.execute(
                 "UPDATE images SET parent = ?1 WHERE id = ?2"
                 " AND EXISTS (SELECT 1 FROM images WHERE id = ?1)",
-                (parent, identifier),
+                (parent, image_id),
             )
 
-    def replace_blobs(self, others: Mapping[Digest, Descriptor]) -> None:
+    def replace_blobs(self, replacements: Mapping[Digest, Descriptor]) -> None:
         """Replace layer blobs by their compressed `replacements`, in all images."""
-        self._replaced.update(others)
+        self._replacements.update(replacements)
         with self._database.transaction() as cursor:
-            for old in others:
+            for old in replacements:
                 rows = cursor.execute(
                     "SELECT id, layers FROM images WHERE instr(layers, ?)", (old.encode(),)
                 ).fetchall()
                 cursor.executemany(
                     "UPDATE images SET layers = ? WHERE id = ?",
-                    [(replace_layers(layers, others), identifier) for identifier, layers in rows],
+                    [(replace_layers(layers, replacements), image_id) for image_id, layers in rows],
                 )
 
     def _follow_replacement(self, layer: Descriptor) -> Descriptor:
         """Return the blob that replaced this layer's, if the old one is gone."""
-        other = self._replaced.get(layer.digest)
-        return layer if other is None or self._content.has(layer.digest) else other
+        replacement = self._replacements.get(layer.digest)
+        return layer if replacement is None or self._content.has(layer.digest) else replacement
 
-    def remove(self, identifier: Digest) -> None:
+    def remove(self, image_id: Digest) -> None:
         """Delete the image with its tags and digests, and detach its children. Idempotent.
 
         Its blobs and snapshots remain until garbage collection.
         """
         with self._database.transaction() as cursor:
-            cursor.execute("UPDATE images SET parent = NULL WHERE parent = ?", (identifier,))
-            cursor.execute("DELETE FROM images WHERE id = ?", (identifier,))
-            cursor.execute(FORGET_UNNAMED)
+            cursor.execute("UPDATE images SET parent = NULL WHERE parent = ?", (image_id,))
+            cursor.execute("DELETE FROM images WHERE id = ?", (image_id,))
+            cursor.execute(DELETE_UNNAMED_SQL)
         with self._specs_lock:
-            self._specs.pop(identifier, None)
+            self._specs.pop(image_id, None)
 
-    def release(self, identifier: Digest) -> None:
+    def release(self, image_id: Digest) -> None:
         """Mark an image as removed by the user, if it has children."""
         with self._database.transaction() as cursor:
-            cursor.execute(RELEASE, (identifier,))
+            cursor.execute(RELEASE_QUERY, (image_id,))
 
-    def reclaim(self, identifier: Digest) -> None:
+    def reclaim(self, image_id: Digest) -> None:
         """Undo `release`: mark the image as owned by the user again."""
         with self._database.transaction() as cursor:
-            cursor.execute(RECLAIM, (0, identifier))
+            cursor.execute(RECLAIM_QUERY, (0, image_id))
 
-    def clear(self, images: Sequence[Image], *, untagged: bool) -> Sequence[Cleared]:
+    def remove_many(
+        self, images: Sequence[Image], *, only_untagged: bool
+    ) -> Sequence[RemovalResult]:
         """Remove images with their names in one commit; see `remove_images` for the rules."""
         with self._database.transaction() as cursor:
-            done = clear_images(cursor, [image.id for image in images], untagged=untagged)
-            if any(outcome.names or outcome.is_removed for outcome in done):
-                cursor.execute(FORGET_UNNAMED)
+            results = remove_images(
+                cursor, [image.id for image in images], only_untagged=only_untagged
+            )
+            if any(outcome.names or outcome.is_removed for outcome in results):
+                cursor.execute(DELETE_UNNAMED_SQL)
         with self._specs_lock:
-            for image, outcome in zip(images, done, strict=False):
+            for image, outcome in zip(images, results, strict=False):
                 if outcome.is_removed:
                     self._specs.pop(image.id, None)
-        return done
+        return results
 
-    def _select(self, rest: str, values: Sequence[object]) -> Images:
-        rows = self._database.query(f"SELECT {COLUMNS} FROM images {rest}", values)  # noqa: S608 - `rest` is ours
+    def _select(self, clause: str, values: Sequence[object]) -> Images:
+        rows = self._database.query(f"SELECT {COLUMNS} FROM images {clause}", values)  # noqa: S608 - `clause` is ours
         return [from_row(row, self._read_spec(row[0])) for row in rows]
 
-    def _read_spec(self, identifier: Digest) -> ImageSpec:
+    def _read_spec(self, image_id: Digest) -> ImageSpec:
         with self._specs_lock:
-            known = self._specs.get(identifier)
-        if known is not None:
-            return known
-        return self._remember(identifier, image_config.decode(self._content.read(identifier)))
+            cached = self._specs.get(image_id)
+        if cached is not None:
+            return cached
+        return self._cache_spec(image_id, image_config.decode(self._content.read(image_id)))
 
-    def _remember(self, identifier: Digest, spec: ImageSpec) -> ImageSpec:
+    def _cache_spec(self, image_id: Digest, spec: ImageSpec) -> ImageSpec:
         with self._specs_lock:
-            if len(self._specs) >= self._most_specs:
+            if len(self._specs) >= self._max_specs:
                 del self._specs[next(iter(self._specs))]
-            return self._specs.setdefault(identifier, spec)
+            return self._specs.setdefault(image_id, spec)

@@ -15,11 +15,17 @@ from sampan.oci.platform import Platform, PlatformMismatch, find_best_platform, 
 from sampan.oci.reference import Reference, parse_reference
 from sampan.store.content import ContentStore
 from sampan.store.image_records import Image, NamedImage
-from sampan.store.image_rows import RECLAIM, ImageRows, Images, NoSuchImage
+from sampan.store.image_rows import RECLAIM_QUERY, ImageRows, Images, NoSuchImage
 from sampan.store.image_uses import ImageUses
 from sampan.store.metadata import Database
 from sampan.store.pruned_images import PrunedImages
-from sampan.store.root_manifests import FORGET_UNNAMED, Tops, forget_member, is_there, write_top
+from sampan.store.root_manifests import (
+    DELETE_UNNAMED_SQL,
+    RootManifests,
+    has_image,
+    remove_member,
+    write_root_manifest,
+)
 
 __all__ = ["Image", "ImageStore", "NamedImage", "NoSuchImage"]
 
@@ -28,8 +34,8 @@ References = list[Reference]
 Digests = list[Digest]
 Texts = list[str]
 
-_WHOLE_ID = re.compile(r"[0-9a-f]{64}")
-_NOTE_DIGEST = (  # a no-op if the image was removed during the push
+_FULL_ID = re.compile(r"[0-9a-f]{64}")
+_INSERT_DIGEST = (  # a no-op if the image was removed during the push
     "INSERT OR REPLACE INTO image_digests SELECT ?1, ?2, id FROM images WHERE id = ?3"
 )
 
@@ -39,23 +45,23 @@ class ImageStore(ImageRows):
 
     def __init__(self, database: Database, content: ContentStore) -> None:
         super().__init__(database, content)
-        self.tops = Tops(database, content)
-        self.uses = ImageUses(database, self, self.tops)
+        self.root_manifests = RootManifests(database, content)
+        self.uses = ImageUses(database, self, self.root_manifests)
         self.pruned = PrunedImages(database, self.uses)
-        self._publishing = threading.Lock()
+        self._publish_lock = threading.Lock()
 
-    def replace_blobs(self, others: Mapping[Digest, Descriptor]) -> None:
+    def replace_blobs(self, replacements: Mapping[Digest, Descriptor]) -> None:
         """Replace layer blobs in all images, and release the old blobs for collection."""
-        super().replace_blobs(others)
-        if others:
-            self.uses.release(others)
+        super().replace_blobs(replacements)
+        if replacements:
+            self.uses.release(replacements)
 
     # --- names ------------------------------------------------------------------------------
 
     def tag(
         self,
         reference: Reference,
-        identifier: Digest,
+        image_id: Digest,
         *,
         by_user: bool = True,
         top: Digest | None = None,
@@ -70,14 +76,14 @@ class ImageStore(ImageRows):
             row = cursor.execute(
                 "SELECT image FROM image_refs WHERE reference = ?", (name,)
             ).fetchone()
-            if not is_there(cursor, identifier):
-                raise NoSuchImage(identifier)
+            if not has_image(cursor, image_id):
+                raise NoSuchImage(image_id)
             cursor.execute(
-                "INSERT OR REPLACE INTO image_refs VALUES (?, ?, ?)", (name, identifier, top)
+                "INSERT OR REPLACE INTO image_refs VALUES (?, ?, ?)", (name, image_id, top)
             )
-            cursor.execute(FORGET_UNNAMED)
-            cursor.execute(RECLAIM, (gotime.now_ns() if by_user else 0, identifier))
-        return row[0] if row and row[0] != identifier else None
+            cursor.execute(DELETE_UNNAMED_SQL)
+            cursor.execute(RECLAIM_QUERY, (gotime.now_ns() if by_user else 0, image_id))
+        return row[0] if row and row[0] != image_id else None
 
     def publish(
         self,
@@ -85,35 +91,45 @@ class ImageStore(ImageRows):
         members: Mapping[Digest, Digest],
         *,
         tags: Sequence[Reference] = (),
-        known_as: Sequence[str] = (),
+        repositories: Sequence[str] = (),
         by_user: bool = False,
     ) -> Image:
         """Record `members` as the platforms of `top`; return the best image for this host.
 
         `members` maps manifest digests to image IDs; earlier members remain. `top` gets the `tags`,
-        and a repository digest in each of `known_as`. All documents must be in the content store,
-        under a lease. Raises NoSuchImage.
+        and a repository digest in each of `repositories`. All documents must be in the content
+        store, under a lease. Raises NoSuchImage.
         """
-        with self._publishing:
-            known = {member.manifest: member.image for member in self.tops.members(top)}
-            images = [self.get(identifier) for identifier in {**known, **members}.values()]
-            chosen = _choose_for_host(images)
+        with self._publish_lock:
+            existing = {
+                member.manifest: member.image for member in self.root_manifests.list_members(top)
+            }
+            images = [self.get(image_id) for image_id in {**existing, **members}.values()]
+            host_image_id = _choose_for_host(images)
             with self._database.transaction() as cursor:
-                for identifier in members.values():
-                    if not is_there(cursor, identifier):
-                        raise NoSuchImage(identifier)
-                write_top(cursor, top, members, chosen, tags=tags, known_as=known_as)
+                for image_id in members.values():
+                    if not has_image(cursor, image_id):
+                        raise NoSuchImage(image_id)
+                write_root_manifest(
+                    cursor, top, members, host_image_id, tags=tags, repositories=repositories
+                )
                 tagged_ns = gotime.now_ns() if by_user else 0
-                cursor.executemany(RECLAIM, [(tagged_ns, member) for member in members.values()])
-        return self.get(chosen)
+                cursor.executemany(
+                    RECLAIM_QUERY, [(tagged_ns, member) for member in members.values()]
+                )
+        return self.get(host_image_id)
 
-    def withdraw(self, top: Digest, image: Digest) -> None:
+    def remove_platform(self, top: Digest, image: Digest) -> None:
         """Remove one platform's image from `top`, which must have another."""
-        with self._publishing:
-            left = [member.image for member in self.tops.members(top) if member.image != image]
-            chosen = _choose_for_host([self.get(identifier) for identifier in left])
+        with self._publish_lock:
+            remaining = [
+                member.image
+                for member in self.root_manifests.list_members(top)
+                if member.image != image
+            ]
+            host_image_id = _choose_for_host([self.get(image_id) for image_id in remaining])
             with self._database.transaction() as cursor:
-                forget_member(cursor, top, image, chosen)
+                remove_member(cursor, top, image, host_image_id)
 
     def untag(self, reference: Reference) -> None:
         """Remove a tag or a name@digest. Idempotent; the image is retained."""
@@ -125,41 +141,41 @@ class ImageStore(ImageRows):
                 )
             name = str(reference.with_default_tag())
             cursor.execute("DELETE FROM image_refs WHERE reference = ?", (name,))
-            cursor.execute(FORGET_UNNAMED)
+            cursor.execute(DELETE_UNNAMED_SQL)
 
-    def references(self, identifier: Digest) -> References:
+    def list_tags(self, image_id: Digest) -> References:
         """Return an image's tags, sorted."""
         rows = self._database.query(
             "SELECT reference FROM image_refs WHERE image = ? ORDER BY reference",
-            (identifier,),
+            (image_id,),
         )
         return [parse_reference(text) for (text,) in rows]
 
-    def record_digest(self, name: str, digest: Digest, identifier: Digest) -> None:
+    def record_digest(self, name: str, digest: Digest, image_id: Digest) -> None:
         """Record the repository digest name@digest; `name` is canonical.
 
         Idempotent. Does nothing if the image was removed.
         """
         with self._database.transaction() as cursor:
-            cursor.execute(_NOTE_DIGEST, (name, digest, identifier))
+            cursor.execute(_INSERT_DIGEST, (name, digest, image_id))
 
-    def set_top(self, identifier: Digest, top: Digest, repository: str) -> None:
+    def set_top(self, image_id: Digest, top: Digest, repository: str) -> None:
         """Record that a locally built image was pushed as `top`; ignore a removed image."""
         with self._database.transaction() as cursor:
-            cursor.execute(_NOTE_DIGEST, (repository, top, identifier))
+            cursor.execute(_INSERT_DIGEST, (repository, top, image_id))
             cursor.execute(
-                "UPDATE image_refs SET top = ? WHERE image = ? AND top IS NULL", (top, identifier)
+                "UPDATE image_refs SET top = ? WHERE image = ? AND top IS NULL", (top, image_id)
             )
 
-    def digests(self, identifier: Digest) -> Texts:
+    def list_digests(self, image_id: Digest) -> Texts:
         """Return an image's RepoDigests, such as "busybox@sha256:..."."""
         rows = self._database.query(
             "SELECT name, digest FROM image_digests WHERE image = ? ORDER BY name, digest",
-            (identifier,),
+            (image_id,),
         )
         return [parse_reference(f"{name}@{digest}").familiar for name, digest in rows]
 
-    def all_references(self) -> dict[Digest, References]:
+    def list_all_tags(self) -> dict[Digest, References]:
         """Return the tags of all images, with one query."""
         rows = self._database.query("SELECT image, reference FROM image_refs ORDER BY reference")
         references: dict[Digest, References] = {}
@@ -167,7 +183,7 @@ class ImageStore(ImageRows):
             references.setdefault(image, []).append(parse_reference(text))
         return references
 
-    def all_digests(self) -> dict[Digest, References]:
+    def list_all_digests(self) -> dict[Digest, References]:
         """Return the repository digests of all images, with one query."""
         rows = self._database.query(
             "SELECT image, name, digest FROM image_digests ORDER BY name, digest"
@@ -205,43 +221,50 @@ class ImageStore(ImageRows):
     def resolve_named(self, text: str, platform: Platform | None = None) -> NamedImage:
         """Resolve an image as `resolve` does, with the manifest or index it was published as."""
         named_image = self._resolve(text)
-        return named_image if platform is None else self.for_platform(text, named_image, platform)
+        return (
+            named_image if platform is None else self.select_platform(text, named_image, platform)
+        )
 
-    def for_platform(self, text: str, named_image: NamedImage, platform: Platform) -> NamedImage:
+    def select_platform(self, text: str, named_image: NamedImage, platform: Platform) -> NamedImage:
         """Pick the best of an image's platforms. Raises PlatformMismatch, naming `text`."""
-        images = [named_image.image, *self.companions(named_image)]
-        place = find_best_platform([image.spec.platform for image in images], platform)
-        if place is None:
+        images = [named_image.image, *self.list_other_platforms(named_image)]
+        index = find_best_platform([image.spec.platform for image in images], platform)
+        if index is None:
             raise PlatformMismatch(text, requested=platform, actual=named_image.image.spec.platform)
-        return NamedImage(images[place], named_image.top)
+        return NamedImage(images[index], named_image.top)
 
-    def companions(self, named_image: NamedImage) -> Images:
+    def list_other_platforms(self, named_image: NamedImage) -> Images:
         """Return the image's other locally stored platforms."""
-        members = self.tops.members(named_image.top) if named_image.top is not None else []
-        others = dict.fromkeys(member.image for member in members)
-        return [self.get(identifier) for identifier in others if identifier != named_image.image.id]
+        members = (
+            self.root_manifests.list_members(named_image.top) if named_image.top is not None else []
+        )
+        replacements = dict.fromkeys(member.image for member in members)
+        return [self.get(image_id) for image_id in replacements if image_id != named_image.image.id]
 
-    def all_meant(self, text: str) -> set[Digest]:
+    def resolve_all_platforms(self, text: str) -> set[Digest]:
         """Return the ids of all local platforms of an image. Raises as `resolve` does."""
         named_image = self._resolve(text)
-        return {named_image.image.id, *(image.id for image in self.companions(named_image))}
+        return {
+            named_image.image.id,
+            *(image.id for image in self.list_other_platforms(named_image)),
+        }
 
     def _resolve(self, text: str) -> NamedImage:
-        identifier = _parse_whole_id(text)
-        if identifier is not None:
-            return self._resolve_id(identifier)
+        image_id = _parse_full_id(text)
+        if image_id is not None:
+            return self._resolve_id(image_id)
         reference = parse_reference(text)
         named_image = self.find_named(reference) or self._find_by_prefix(text)
         if named_image is None:
             raise NoSuchImage(reference.with_default_tag().familiar)
         return named_image
 
-    def _resolve_id(self, identifier: Digest) -> NamedImage:
+    def _resolve_id(self, image_id: Digest) -> NamedImage:
         """Resolve an image id, or a manifest digest, which newer clients show as id."""
         try:
-            return NamedImage(self.get(identifier), self.tops.of_image(identifier))
+            return NamedImage(self.get(image_id), self.root_manifests.find_for_image(image_id))
         except NoSuchImage:
-            published = self.tops.find_published(identifier)
+            published = self.root_manifests.find_published(image_id)
             if published is None:
                 raise
             return NamedImage(self.get(published[0]), published[1])
@@ -258,17 +281,17 @@ class ImageStore(ImageRows):
         rows = self._database.query(
             "SELECT id FROM images WHERE id >= ? AND id < ? LIMIT 2", (prefix, prefix + "g")
         )
-        return [identifier for (identifier,) in rows]
+        return [image_id for (image_id,) in rows]
 
 
 def _choose_for_host(images: Images) -> Digest:
     """Return the id of the image that best fits this host's platform, or else the first."""
-    place = find_best_platform([image.spec.platform for image in images], host_platform())
-    return images[place or 0].id
+    index = find_best_platform([image.spec.platform for image in images], host_platform())
+    return images[index or 0].id
 
 
-def _parse_whole_id(text: str) -> Digest | None:
-    if _WHOLE_ID.fullmatch(text):
+def _parse_full_id(text: str) -> Digest | None:
+    if _FULL_ID.fullmatch(text):
         return Digest(SHA256_PREFIX + text)
     try:
         return parse_digest(text)

@@ -25,20 +25,20 @@ from sampan.oci.image_config import ImageSpec, RootFS, encode
 from sampan.oci.manifest import Index, Manifest
 from sampan.oci.reference import Reference
 from sampan.store.attestations import (
-    ARTIFACT,
-    ATTESTATION,
-    NOWHERE,
-    PREDICATE,
+    ATTESTATION_ARTIFACT_TYPE,
+    ATTESTATION_MANIFEST,
+    PREDICATE_ANNOTATION,
     REFERENCE_DIGEST,
     REFERENCE_TYPE,
-    STATEMENT,
+    STATEMENT_MEDIA_TYPE,
+    UNKNOWN_PLATFORM,
 )
 from sampan.store.images import Image
 from sampan.store.leases import Lease
 from sampan.store.storage import StoreUser
-from sampan.store.trees.compress import Form, pack
+from sampan.store.trees.compress import LayerFormat, ensure_format
 
-DEFAULT_FORM = Form()
+DEFAULT_FORM = LayerFormat()
 
 
 class Attestation(Struct, frozen=True):
@@ -69,37 +69,37 @@ class IndexWriter(StoreUser, kw_only=True):
         image: Image,
         lease: Lease,
         annotations: Mapping[str, str] | None = None,
-        form: Form = DEFAULT_FORM,
+        form: LayerFormat = DEFAULT_FORM,
     ) -> Descriptor:
         """Pack an image's layers in `form` and store a manifest of them.
 
         Compressed blobs replace the plain ones in all images.
         """
-        own = self.images.get(image.id).layers
+        layers = self.images.get(image.id).layers
         packed: dict[Digest, Descriptor] = {}
-        for layer in own:
+        for layer in layers:
             lease.add_content(layer.digest)
             if layer.digest not in packed:
-                packed[layer.digest] = pack(self.content, layer, lease, form)
+                packed[layer.digest] = ensure_format(self.content, layer, lease, form)
         config_type = mediatypes.OCI_CONFIG if form.is_oci else mediatypes.DOCKER_CONFIG
         manifest_type = mediatypes.OCI_MANIFEST if form.is_oci else mediatypes.DOCKER_MANIFEST
         size = self.content.size(image.id)
         document = Manifest(
             mediaType=manifest_type,
             config=Descriptor(mediaType=config_type, digest=image.id, size=size),
-            layers=tuple(packed[layer.digest] for layer in own),
+            layers=tuple(packed[layer.digest] for layer in layers),
             annotations=dict(annotations) if annotations else msgspec.UNSET,
         )
-        written = self._write(manifests.encode(document), manifest_type, lease)
+        manifest = self._write_blob(manifests.encode(document), manifest_type, lease)
         self.images.replace_blobs(
             {
                 layer.digest: packed[layer.digest]
-                for layer in own
+                for layer in layers
                 if layer.mediaType in mediatypes.UNCOMPRESSED_LAYERS
                 and packed[layer.digest].digest != layer.digest
             }
         )
-        return written
+        return manifest
 
     def write_index(
         self,
@@ -118,7 +118,7 @@ class IndexWriter(StoreUser, kw_only=True):
         media_type = mediatypes.OCI_INDEX if is_oci else mediatypes.DOCKER_INDEX
         entries = [_make_index_entry(part) for part in parts]
         entries += [
-            self._attest(part, lease, as_artifact=as_artifacts)
+            self._write_attestations(part, lease, as_artifact=as_artifacts)
             for part in parts
             if part.attestations
         ]
@@ -127,7 +127,7 @@ class IndexWriter(StoreUser, kw_only=True):
             manifests=tuple(entries),
             annotations=dict(annotations) if annotations else msgspec.UNSET,
         )
-        return self._write(manifests.encode(document), media_type, lease)
+        return self._write_blob(manifests.encode(document), media_type, lease)
 
     def publish(
         self,
@@ -135,28 +135,30 @@ class IndexWriter(StoreUser, kw_only=True):
         parts: Sequence[IndexPart],
         *,
         tags: Sequence[Reference],
-        known_as: Sequence[str] = (),
+        repositories: Sequence[str] = (),
     ) -> Image:
         """Give the index its tags and repositories; return the image for this host."""
         members = {part.manifest.digest: part.image.id for part in parts}
         return self.images.publish(
-            top.digest, members, tags=tags, known_as=known_as, by_user=bool(tags)
+            top.digest, members, tags=tags, repositories=repositories, by_user=bool(tags)
         )
 
-    def _attest(self, part: IndexPart, lease: Lease, *, as_artifact: bool) -> Descriptor:
+    def _write_attestations(
+        self, part: IndexPart, lease: Lease, *, as_artifact: bool
+    ) -> Descriptor:
         """Write the manifest of an image's attestations, and return its entry for the index."""
         layers = [
             msgspec.structs.replace(
-                self._write(attestation.statement, STATEMENT, lease),
-                annotations={PREDICATE: attestation.predicate_type},
+                self._write_blob(attestation.statement, STATEMENT_MEDIA_TYPE, lease),
+                annotations={PREDICATE_ANNOTATION: attestation.predicate_type},
             )
             for attestation in part.attestations
         ]
         if as_artifact:
             document = Manifest(
                 mediaType=mediatypes.OCI_MANIFEST,
-                artifactType=ARTIFACT,
-                config=self._write(b"{}", mediatypes.OCI_EMPTY, lease),
+                artifactType=ATTESTATION_ARTIFACT_TYPE,
+                config=self._write_blob(b"{}", mediatypes.OCI_EMPTY, lease),
                 layers=tuple(layers),
                 subject=part.manifest,
             )
@@ -165,14 +167,17 @@ class IndexWriter(StoreUser, kw_only=True):
             config = encode(ImageSpec(architecture="unknown", os="unknown", rootfs=rootfs))
             document = Manifest(
                 mediaType=mediatypes.OCI_MANIFEST,
-                config=self._write(config, mediatypes.OCI_CONFIG, lease),
+                config=self._write_blob(config, mediatypes.OCI_CONFIG, lease),
                 layers=tuple(layers),
             )
-        written = self._write(manifests.encode(document), mediatypes.OCI_MANIFEST, lease)
-        told = {REFERENCE_DIGEST: str(part.manifest.digest), REFERENCE_TYPE: ATTESTATION}
-        return msgspec.structs.replace(written, annotations=told, platform=NOWHERE)
+        manifest = self._write_blob(manifests.encode(document), mediatypes.OCI_MANIFEST, lease)
+        annotations = {
+            REFERENCE_DIGEST: str(part.manifest.digest),
+            REFERENCE_TYPE: ATTESTATION_MANIFEST,
+        }
+        return msgspec.structs.replace(manifest, annotations=annotations, platform=UNKNOWN_PLATFORM)
 
-    def _write(self, data: bytes, media_type: str, lease: Lease) -> Descriptor:
+    def _write_blob(self, data: bytes, media_type: str, lease: Lease) -> Descriptor:
         lease.add_content(sha256_of(data))
         digest = self.content.put(data).digest
         return Descriptor(mediaType=media_type, digest=digest, size=len(data))

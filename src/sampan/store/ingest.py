@@ -9,10 +9,10 @@ other extracts it. A third thread decompresses and hashes compressed data, which
 the extraction. `write` blocks while a pipe is full. On an event loop, call `try_write` first, and
 use a worker thread only if it returns False.
 
-With `resume`, the blob may begin with `kept_bytes` from an earlier attempt, and the caller writes
-the rest. Leaving the context without a successful `finish` deletes the stage and the unfinished
-blob; `suspend` retains the blob's bytes for the next attempt. A blob that was committed although
-its extraction failed is left to garbage collection.
+With `resume`, the blob may begin with `resumed_bytes` from an earlier attempt, and the caller
+writes the rest. Leaving the context without a successful `finish` deletes the stage and the
+unfinished blob; `suspend` retains the blob's bytes for the next attempt. A blob that was committed
+although its extraction failed is left to garbage collection.
 """
 
 import threading
@@ -29,12 +29,12 @@ from sampan.oci.digest import Digest
 from sampan.store.content import ContentBlob, ContentStore
 from sampan.store.leases import Lease
 from sampan.store.snapshots import LayerStage, Snapshotter, Usage
-from sampan.store.trees.apply import Unpacked, extract
+from sampan.store.trees.apply import ExtractResult, extract
 from sampan.store.trees.decompress import Compression
 
 _CAPACITY_BYTES = 4 << 20
 _BATCH_BYTES = 1 << 20
-_BATCH_S = 0.02
+_BATCH_TIMEOUT_S = 0.02
 
 
 class IngestedLayer(Struct, frozen=True):
@@ -57,32 +57,32 @@ class _Pipe:
     def __init__(self) -> None:
         self._changed = threading.Condition()
         self._chunks: deque[Bytes] = deque()
-        self._waiting_bytes = 0
+        self._queued_bytes = 0
         self._ended = False
         self._aborted = False
-        self._deaf = False
+        self._is_reader_closed = False
         self._is_idle = True
 
     @property
-    def full(self) -> bool:
-        return self._waiting_bytes >= _CAPACITY_BYTES and not self._deaf
+    def is_full(self) -> bool:
+        return self._queued_bytes >= _CAPACITY_BYTES and not self._is_reader_closed
 
     def write(self, chunk: Bytes) -> None:
         """Queue a chunk, blocking while the pipe is full; drop it if the reader has closed."""
         with self._changed:
-            while self.full:
+            while self.is_full:
                 self._changed.wait()
-            if not self._deaf:
+            if not self._is_reader_closed:
                 self._chunks.append(chunk)
-                self._waiting_bytes += len(chunk)
-                if self._waiting_bytes >= _BATCH_BYTES or self._is_idle:
+                self._queued_bytes += len(chunk)
+                if self._queued_bytes >= _BATCH_BYTES or self._is_idle:
                     self._changed.notify_all()
 
     def read(self, size: int, /) -> Bytes:
         """Wait for up to `size` bytes; return b"" at the end. Raises Cancelled if aborted."""
         with self._changed:
             while not (self._chunks or self._ended or self._aborted):
-                self._changed.wait(None if self._is_idle else _BATCH_S)
+                self._changed.wait(None if self._is_idle else _BATCH_TIMEOUT_S)
                 self._is_idle = not self._chunks
             if self._aborted:
                 raise Cancelled("the transfer was aborted")
@@ -92,8 +92,8 @@ class _Pipe:
             if len(chunk) > size:
                 self._chunks.appendleft(chunk[size:])
                 chunk = chunk[:size]
-            self._waiting_bytes -= len(chunk)
-            if self._waiting_bytes <= _CAPACITY_BYTES - _BATCH_BYTES:
+            self._queued_bytes -= len(chunk)
+            if self._queued_bytes <= _CAPACITY_BYTES - _BATCH_BYTES:
                 self._changed.notify_all()
             return chunk
 
@@ -114,30 +114,30 @@ class _Pipe:
     def close(self) -> None:
         """Close the reading side: discard queued chunks and all later writes."""
         with self._changed:
-            self._deaf = True
+            self._is_reader_closed = True
             self._chunks.clear()
-            self._waiting_bytes = 0
+            self._queued_bytes = 0
             self._changed.notify_all()
 
 
-class _Joined:
+class _ResumingReader:
     """Reads the bytes of an earlier attempt, then the pipe."""
 
-    def __init__(self, kept: BinaryIO, kept_bytes: int, pipe: _Pipe) -> None:
-        self._kept = kept
-        self._left_bytes = kept_bytes
+    def __init__(self, partial_file: BinaryIO, resumed_bytes: int, pipe: _Pipe) -> None:
+        self._partial_file = partial_file
+        self._remaining_bytes = resumed_bytes
         self._pipe = pipe
 
     def read(self, size: int, /) -> Bytes:
-        if not self._left_bytes:
+        if not self._remaining_bytes:
             return self._pipe.read(size)
         if self._pipe.aborted:
             raise Cancelled("the transfer was aborted")
-        piece = self._kept.read(min(size, self._left_bytes))
-        if not piece:
+        chunk = self._partial_file.read(min(size, self._remaining_bytes))
+        if not chunk:
             raise DataLoss("a partial download has lost bytes")
-        self._left_bytes -= len(piece)
-        return piece
+        self._remaining_bytes -= len(chunk)
+        return chunk
 
 
 class LayerIngest:
@@ -161,21 +161,21 @@ class LayerIngest:
         self._decompressed = _Pipe()
         self._expected: tuple[Digest | None, int | None] = (None, None)
         self._info: ContentBlob | None = None
-        self._unpacked: Unpacked | None = None
+        self._unpacked: ExtractResult | None = None
         self._failure: BaseException | None = None
         self._handed_over = False
         self._writer = content.resume(*resume) if resume else content.writer()
-        self.kept_bytes = self._writer.kept_bytes
-        self._kept = self._writer.open_kept()
+        self.resumed_bytes = self._writer.resumed_bytes
+        self._partial_file = self._writer.open_reader()
         try:
-            self._stage = snapshotter.stage()
+            self._stage = snapshotter.create_stage()
         except BaseException:
-            self._forget_writer()
+            self._discard_writer()
             raise
         self._threads = [
-            threading.Thread(target=self._guard, args=(work, pipe), name=f"layer-{name}")
+            threading.Thread(target=self._run_worker, args=(work, pipe), name=f"layer-{name}")
             for name, work, pipe in (
-                ("blob", self._store, self._to_blob),
+                ("blob", self._store_blob, self._to_blob),
                 ("tree", self._extract, self._to_tree),
             )
         ]
@@ -190,14 +190,14 @@ class LayerIngest:
 
     def write(self, chunk: Bytes) -> None:
         """Queue the next chunk, blocking while the threads are behind. Raises their failure."""
-        self._check()
+        self._raise_if_failed()
         self._to_blob.write(chunk)
         self._to_tree.write(chunk)
 
     def try_write(self, chunk: Bytes) -> bool:
         """Queue the next chunk unless that would block; return whether it was queued."""
-        self._check()
-        if self._to_blob.full or self._to_tree.full:
+        self._raise_if_failed()
+        if self._to_blob.is_full or self._to_tree.is_full:
             return False
         self._to_blob.write(chunk)
         self._to_tree.write(chunk)
@@ -210,12 +210,12 @@ class LayerIngest:
 
         Raises WrongBlobDigest, WrongSize, or the error that made the archive unreadable.
         """
-        self._check()
+        self._raise_if_failed()
         self._expected = (expected, expected_size)
         self._to_blob.end()
         self._to_tree.end()
         self._join()
-        self._check()
+        self._raise_if_failed()
         assert self._info is not None
         assert self._unpacked is not None
         diff_id = self._unpacked.diff_id or self._info.digest
@@ -248,7 +248,7 @@ class LayerIngest:
         self._handed_over = False
         self.abort()
 
-    def _check(self) -> None:
+    def _raise_if_failed(self) -> None:
         """Raise the first failure of the worker threads, if there was one."""
         if self._failure is not None:
             raise self._failure
@@ -257,7 +257,7 @@ class LayerIngest:
         for thread in self._threads:
             thread.join()
 
-    def _guard(self, work: Callable[[], None], pipe: _Pipe) -> None:
+    def _run_worker(self, work: Callable[[], None], pipe: _Pipe) -> None:
         """Run `work`, record its failure for the caller, and close the pipe that it reads."""
         try:
             work()
@@ -275,25 +275,25 @@ class LayerIngest:
         for pipe in (self._to_blob, self._to_tree, self._decompressed):
             pipe.abort()
 
-    def _store(self) -> None:
+    def _store_blob(self) -> None:
         """Write the incoming bytes to the content store; commit the blob unless suspended."""
         with self._writer as writer:
-            writer.take_kept(lambda: self._to_blob.aborted or self._suspended)
+            writer.hash_resumed(lambda: self._to_blob.aborted or self._suspended)
             while chunk := self._to_blob.read(CHUNK):
                 writer.write(chunk)
                 self._snapshotter.early_sync.record_write(len(chunk))
             if self._suspended:
-                writer.keep()
+                writer.suspend()
                 return
             self._lease.add_content(writer.digest)
             self._info = writer.commit(*self._expected)
 
     def _extract(self) -> None:
         # the blob's thread hashes the same bytes if they aren't compressed
-        with self._kept:
-            source = _Joined(self._kept, self.kept_bytes, self._to_tree)
+        with self._partial_file:
+            source = _ResumingReader(self._partial_file, self.resumed_bytes, self._to_tree)
             self._unpacked = extract(
-                source, self._stage.path, hash_uncompressed=False, ahead=self._read_ahead
+                source, self._stage.path, hash_uncompressed=False, read_ahead=self._read_ahead
             )
 
     @contextmanager
@@ -301,13 +301,13 @@ class LayerIngest:
         """Yield a reader of `plain` that another thread fills in advance."""
 
         def work() -> None:
-            while piece := plain.read(CHUNK):
-                self._decompressed.write(piece)
-                self._snapshotter.early_sync.record_write(len(piece))
+            while chunk := plain.read(CHUNK):
+                self._decompressed.write(chunk)
+                self._snapshotter.early_sync.record_write(len(chunk))
             self._decompressed.end()
 
         thread = threading.Thread(
-            target=self._guard, args=(work, self._to_tree), name="layer-plain"
+            target=self._run_worker, args=(work, self._to_tree), name="layer-plain"
         )
         thread.start()
         try:
@@ -319,8 +319,8 @@ class LayerIngest:
             self._decompressed.close()
             thread.join()
 
-    def _forget_writer(self) -> None:
+    def _discard_writer(self) -> None:
         """Close the partial file's reader, and delete the blob without committing it."""
-        self._kept.close()
+        self._partial_file.close()
         with self._writer:
             pass  # exiting without a commit deletes the file

@@ -28,7 +28,7 @@ class Lease:
 
     def __init__(self, lock: threading.RLock) -> None:
         self._lock = lock
-        self.begun_ns = gotime.now_ns()
+        self.started_ns = gotime.now_ns()
         self._content: set[str] = set()
         self._snapshots: set[str] = set()
 
@@ -50,7 +50,7 @@ class Lease:
 
     def covers_age(self, created_ns: int) -> bool:
         """Return whether an object is protected because it is as new as the lease."""
-        return created_ns >= self.begun_ns - CLOCK_SLACK_NS
+        return created_ns >= self.started_ns - CLOCK_SLACK_NS
 
 
 class Leases:
@@ -59,7 +59,7 @@ class Leases:
     def __init__(self) -> None:
         self.lock = threading.RLock()  # held by gc across each lease check and removal
         self._active: set[Lease] = set()
-        self._ended: set[Lease] = set()
+        self._released: set[Lease] = set()
         self._collecting = False
 
     @contextmanager
@@ -74,7 +74,7 @@ class Leases:
             with self.lock:
                 self._active.discard(lease)
                 if self._collecting:
-                    self._ended.add(lease)
+                    self._released.add(lease)
 
     @contextmanager
     def collecting(self) -> Iterator[None]:
@@ -86,14 +86,14 @@ class Leases:
         finally:
             with self.lock:
                 self._collecting = False
-                self._ended.clear()
+                self._released.clear()
 
     def covers_content(self, digest: str, committed_ns: int) -> bool:
         """Return whether a lease protects the blob, explicitly or by its commit time."""
         with self.lock:
             return any(
                 lease.covers_content(digest) or lease.covers_age(committed_ns)
-                for lease in self._active | self._ended
+                for lease in self._active | self._released
             )
 
     def covers_snapshot(self, key: str, created_ns: int) -> bool:
@@ -101,5 +101,5 @@ class Leases:
         with self.lock:
             return any(
                 lease.covers_snapshot(key) or lease.covers_age(created_ns)
-                for lease in self._active | self._ended
+                for lease in self._active | self._released
             )

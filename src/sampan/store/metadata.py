@@ -27,8 +27,8 @@ from sampan.lib.sqlitespare import CHECKPOINT_PAGES, ensure_spare_pages, reserve
 from sampan.store import schema
 from sampan.store.trees.members import NoSpace
 
-_CHECK_EVERY = 200  # transactions
-_PUT = "INSERT OR REPLACE INTO documents VALUES (?, ?, ?)"
+_SPARE_CHECK_INTERVAL = 200  # transactions
+_PUT_SQL = "INSERT OR REPLACE INTO documents VALUES (?, ?, ?)"
 Rows = Sequence[tuple[object, ...]]
 
 
@@ -42,7 +42,7 @@ class _Write:
         self.error: BaseException | None = None
 
 
-class SharedCommits:
+class GroupCommitter:
     """Commits the writes of several threads together, so that they share one sync.
 
     The first of the threads that waited for a commit commits for all; each gets its own error.
@@ -51,13 +51,13 @@ class SharedCommits:
     def __init__(self, transaction: Callable[[], AbstractContextManager[sqlite3.Cursor]]) -> None:
         self._transaction = transaction
         self._waiting: deque[_Write] = deque()
-        self._turn = Lock()
+        self._commit_lock = Lock()
 
     def write(self, statement: str, rows: Rows) -> None:
         """Run `statement` for each of `rows`, atomically; durable on return."""
         write = _Write(statement, rows)
         self._waiting.append(write)
-        with self._turn:
+        with self._commit_lock:
             if not write.is_done:
                 self._commit([self._waiting.popleft() for _ in range(len(self._waiting))])
         if write.error is not None:
@@ -87,11 +87,11 @@ class Database:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._lock = threading.Lock()
-        self._reading = threading.Lock()
-        self._unchecked = 0  # transactions since the spare pages were counted
+        self._write_lock = threading.Lock()
+        self._read_lock = threading.Lock()
+        self._commits_since_check = 0  # transactions since the spare pages were counted
         self._changed: set[Any] = set()  # see `watch`
-        self.shared = SharedCommits(self.transaction)
+        self.group_commit = GroupCommitter(self.transaction)
         self._connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         try:
             schema.read_version(self._connection)  # refuses a newer file before a pragma changes it
@@ -119,7 +119,7 @@ class Database:
         later durable transaction. An exception rolls it back. Raises NoSpace if the disk is full,
         and Internal for other SQLite operational errors.
         """
-        with self._lock, self._syncing(durable):
+        with self._write_lock, self._sync_mode(durable):
             cursor = self._connection.cursor()
             try:
                 cursor.execute("BEGIN IMMEDIATE")
@@ -135,13 +135,13 @@ class Database:
                 raise
             finally:
                 cursor.close()
-            self._unchecked += 1
-            if self._unchecked >= _CHECK_EVERY:
-                self._unchecked = 0
+            self._commits_since_check += 1
+            if self._commits_since_check >= _SPARE_CHECK_INTERVAL:
+                self._commits_since_check = 0
                 ensure_spare_pages(self._connection)
 
     @contextmanager
-    def _syncing(self, durable: bool) -> Iterator[None]:
+    def _sync_mode(self, durable: bool) -> Iterator[None]:
         """Turn off the sync at each commit for the block, unless `durable`."""
         if durable:
             yield
@@ -154,29 +154,29 @@ class Database:
 
     def query(self, statement: str, values: Sequence[object] = ()) -> list[Any]:
         """Return the rows of one SELECT, without waiting for writers."""
-        with self._reading:
+        with self._read_lock:
             return self._reader.execute(statement, values).fetchall()
 
     def watch(self, columns: Mapping[str, Sequence[str]]) -> None:
-        """Start collecting the old and new values of these columns, for `add_changed`."""
+        """Start collecting the old and new values of these columns, for `drain_changed`."""
         events = {"INSERT": ["new"], "UPDATE": ["old", "new"], "DELETE": ["old"]}
-        with self._lock:
+        with self._write_lock:
             self._connection.create_function("note", 1, self._changed.add)
             self._connection.execute("PRAGMA recursive_triggers = ON")  # REPLACE deletes, too
             for (table, names), (event, rows) in product(columns.items(), events.items()):
-                notes = ", ".join(f"note({row}.{name})" for row, name in product(rows, names))
+                calls = ", ".join(f"note({row}.{name})" for row, name in product(rows, names))
                 self._connection.execute(
                     f"CREATE TEMP TRIGGER IF NOT EXISTS {table}_{event} AFTER {event} ON {table}"
-                    f" BEGIN SELECT {notes}; END"
+                    f" BEGIN SELECT {calls}; END"
                 )
 
-    def add_changed(self, values: set[Any]) -> set[Any]:
+    def drain_changed(self, values: set[Any]) -> set[Any]:
         """Move the values that `watch` collected into `values`, and return `values`.
 
         If any were collected, waits for the running transaction to finish first.
         """
         if self._changed:
-            with self._lock:
+            with self._write_lock:
                 values |= self._changed - {None}
                 self._changed.clear()
         return values
@@ -186,20 +186,20 @@ class Database:
 
         Returns whether the WAL was truncated.
         """
-        with self._lock:
+        with self._write_lock:
             with suppress(sqlite3.OperationalError):  # without disk space, rely on `secure_delete`
                 self._connection.execute("VACUUM")
             ensure_spare_pages(self._connection)
             is_busy = True
-            with self._reading, suppress(sqlite3.OperationalError):
+            with self._read_lock, suppress(sqlite3.OperationalError):
                 is_busy = self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()[0]
             reserve_wal(self._path)
         return not is_busy
 
     def close(self) -> None:
-        with self._reading:
+        with self._read_lock:
             self._reader.close()
-        with self._lock:
+        with self._write_lock:
             self._connection.close()
 
 
@@ -217,12 +217,12 @@ class Documents:
     def put_unsynced(self, identifier: str, body: bytes) -> None:
         """Create or replace a document; it is durable after the next durable write."""
         with self._database.transaction(durable=False) as cursor:
-            cursor.execute(_PUT, (self._kind, identifier, body))
+            cursor.execute(_PUT_SQL, (self._kind, identifier, body))
 
     def put_many(self, bodies: Mapping[str, bytes]) -> None:
         """Create or replace documents, all or none."""
         rows = [(self._kind, identifier, body) for identifier, body in bodies.items()]
-        self._database.shared.write(_PUT, rows)
+        self._database.group_commit.write(_PUT_SQL, rows)
 
     def get(self, identifier: str) -> bytes:
         """Return a document's body. Raises NotFound."""
@@ -246,11 +246,11 @@ class Documents:
     def remove_many(self, identifiers: Iterable[str]) -> None:
         """Delete those of the documents that exist, all or none."""
         statement = "DELETE FROM documents WHERE kind = ? AND id = ?"
-        self._database.shared.write(
+        self._database.group_commit.write(
             statement, [(self._kind, identifier) for identifier in identifiers]
         )
 
-    def identifiers(self, prefix: str) -> list[str]:
+    def list_ids(self, prefix: str) -> list[str]:
         """Return the ids that begin with `prefix`, without reading any body."""
         rows = self._database.query(
             "SELECT id FROM documents WHERE kind = ? AND id >= ? AND id < ?",

@@ -13,10 +13,10 @@ from sampan.linux.mountinfo import find_mount
 from sampan.linux.mounts import describe_overlay, mount_all, unmount, unmount_below
 from sampan.linux.privileges import NESTING_HINT, read_privileges
 
-_PREFIX = "trial-"
+_PROBE_PREFIX = "trial-"
 
 
-class UnfitFolder(Unsupported):
+class OverlayUnsupported(Unsupported):
     def __init__(self, root: Path, reason: str) -> None:
         super().__init__(
             f"{root} can't hold images: its file system ({find_mount(root).fstype}) refuses overlay"
@@ -26,33 +26,33 @@ class UnfitFolder(Unsupported):
         )
 
 
-def end_trial(folder: Path) -> None:
+def unmount_stale_probe(directory: Path) -> None:
     """Unmount a probe mount that a killed daemon left in `directory`."""
-    if folder.name.startswith(_PREFIX):
-        unmount_below(folder)
+    if directory.name.startswith(_PROBE_PREFIX):
+        unmount_below(directory)
 
 
-def try_overlay(
+def probe_overlay(
     root: Path,
     options: tuple[str, ...],
     *,
-    seen_at: Path | None = None,
+    shifted_root: Path | None = None,
     owner: tuple[int, int] | None = None,
 ) -> None:
     """Mount and remove a test overlay in `root`. Raises OverlayUnsupported on failure.
 
     `shifted_root` is the ID-mapped mount of `root` for `owner`.
     """
-    with tempfile.TemporaryDirectory(dir=root, prefix=_PREFIX) as folder:
+    with tempfile.TemporaryDirectory(dir=root, prefix=_PROBE_PREFIX) as directory:
         names = ("l", "u", "w", "t")
         for name in names:
-            (Path(folder) / name).mkdir()
-        seen = (seen_at or root) / Path(folder).name
-        lower, upper, work = (seen / name for name in names[:3])
-        target = Path(folder) / "t"
-        wanted = describe_overlay([lower], upper=upper, work=work, options=options, owner=owner)
+            (Path(directory) / name).mkdir()
+        base = (shifted_root or root) / Path(directory).name
+        lower, upper, work = (base / name for name in names[:3])
+        target = Path(directory) / "t"
+        overlay = describe_overlay([lower], upper=upper, work=work, options=options, owner=owner)
         try:
-            mount_all([wanted], target)
+            mount_all([overlay], target)
         except OSError as error:
-            raise UnfitFolder(root, os.strerror(error.errno or 0).lower()) from error
+            raise OverlayUnsupported(root, os.strerror(error.errno or 0).lower()) from error
         unmount(target)

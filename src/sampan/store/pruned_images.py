@@ -10,7 +10,7 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
-from sampan.store.image_rows import RECLAIM
+from sampan.store.image_rows import RECLAIM_QUERY
 from sampan.store.image_uses import ImageUses
 from sampan.store.metadata import Database, Documents
 
@@ -25,12 +25,16 @@ class PrunedImage(msgspec.Struct, frozen=True):
     parts: frozenset[str]
 
     @property
-    def identifiers(self) -> set[str]:
+    def image_ids(self) -> set[str]:
         return {row[0] for row in self.images}
 
 
-_TABLES = {"images": "id"} | dict.fromkeys(PrunedImage.__struct_fields__[1:4], "image")
-_UNPARENT = "UPDATE images SET parent = NULL WHERE id = ? AND parent NOT IN (SELECT id FROM images)"
+_IMAGE_COLUMN_BY_TABLE = {"images": "id"} | dict.fromkeys(
+    PrunedImage.__struct_fields__[1:4], "image"
+)
+_CLEAR_MISSING_PARENT_SQL = (
+    "UPDATE images SET parent = NULL WHERE id = ? AND parent NOT IN (SELECT id FROM images)"
+)
 
 
 class PrunedImages:
@@ -44,36 +48,38 @@ class PrunedImages:
         rows = self._documents.list_all()
         return {key: msgspec.json.decode(body, type=PrunedImage) for key, body in rows}
 
-    def keep(self, image: str, others: Collection[str]) -> None:
+    def retain(self, image: str, others: Collection[str]) -> None:
         """Copy the rows of an image and its other platforms into the image's document.
 
         Merges them with the rows of an existing document. Durable on return.
         """
-        family = [image, *others]
+        image_ids = [image, *others]
         query = "SELECT * FROM {} WHERE {} IN (SELECT value FROM json_each(?))"
         rows = [
-            frozenset(self._database.query(query.format(*table), (json.dumps(family),)))
-            for table in _TABLES.items()
+            frozenset(self._database.query(query.format(*table), (json.dumps(image_ids),)))
+            for table in _IMAGE_COLUMN_BY_TABLE.items()
         ]
-        tops = {row[2] for row in rows[1]} | {row[1] for row in rows[2]}
-        rows.append(frozenset(self._uses.list_parts([*family, *tops, *(r[0] for r in rows[3])])))
+        roots = {row[2] for row in rows[1]} | {row[1] for row in rows[2]}
+        rows.append(
+            frozenset(self._uses.list_parts([*image_ids, *roots, *(r[0] for r in rows[3])]))
+        )
         for body in self._documents.get_many([image]).values():
-            earlier = msgspec.structs.astuple(msgspec.json.decode(body, type=PrunedImage))
-            rows = [new | old for new, old in zip(rows, earlier, strict=True)]
+            previous = msgspec.structs.astuple(msgspec.json.decode(body, type=PrunedImage))
+            rows = [new | old for new, old in zip(rows, previous, strict=True)]
         self._documents.put(image, msgspec.json.encode(PrunedImage(*rows)))
 
     def restore(self, pruned: PrunedImage) -> None:
         """Reinsert the rows, except reassigned names. The caller must lease the parts."""
         with self._database.transaction() as cursor:
-            for table in _TABLES:
+            for table in _IMAGE_COLUMN_BY_TABLE:
                 for row in getattr(pruned, table):
-                    marks = ", ".join("?" * len(row))
-                    cursor.execute(f"INSERT OR IGNORE INTO {table} VALUES ({marks})", row)  # noqa: S608 - ours
+                    placeholders = ", ".join("?" * len(row))
+                    cursor.execute(f"INSERT OR IGNORE INTO {table} VALUES ({placeholders})", row)  # noqa: S608 - ours
             for row in pruned.images:
-                cursor.execute(_UNPARENT, row[:1])
-                cursor.execute(RECLAIM, (row[7], row[0]))
+                cursor.execute(_CLEAR_MISSING_PARENT_SQL, row[:1])
+                cursor.execute(RECLAIM_QUERY, (row[7], row[0]))
 
-    def forget(self, keys: Sequence[str]) -> None:
+    def release(self, keys: Sequence[str]) -> None:
         """Delete documents; the next collection frees the parts that nothing else uses."""
         for key, body in self._documents.get_many(keys).items():
             self._documents.remove(key)

@@ -10,7 +10,7 @@ import secrets
 import stat
 from pathlib import Path
 
-_DEPTH = 64
+_MAX_DEPTH = 64
 _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
@@ -20,47 +20,47 @@ def remove_tree(path: Path | str, *, dir_fd: int | None = None) -> None:
     try:
         while names := os.listdir(top):  # noqa: PTH208 - a descriptor
             for name in names:
-                _remove(top, name, top)
+                _remove_entry(top, name, top)
     finally:
         os.close(top)
     os.rmdir(path, dir_fd=dir_fd)
 
 
-def _remove(folder: int, name: str, top: int) -> None:
+def _remove_entry(directory: int, name: str, top: int) -> None:
     """Remove the tree `name` in the open directory, moving too deep subtrees up into `top`."""
-    stack = _enter(folder, name, [])
+    stack = _unlink_or_push(directory, name, [])
     try:
         while stack:
-            current, names, parent, own_name = stack[-1]
+            current, names, parent, current_name = stack[-1]
             if not names:
                 os.close(stack.pop()[0])
-                os.rmdir(own_name, dir_fd=parent)
-            elif len(stack) < _DEPTH:
-                _enter(current, names.pop(), stack)
+                os.rmdir(current_name, dir_fd=parent)
+            elif len(stack) < _MAX_DEPTH:
+                _unlink_or_push(current, names.pop(), stack)
             else:
-                below = names.pop()
-                if _is_directory(current, below):
-                    os.rename(below, secrets.token_hex(16), src_dir_fd=current, dst_dir_fd=top)
+                child = names.pop()
+                if _is_directory(current, child):
+                    os.rename(child, secrets.token_hex(16), src_dir_fd=current, dst_dir_fd=top)
                 else:
-                    os.unlink(below, dir_fd=current)
+                    os.unlink(child, dir_fd=current)
     finally:
-        for descriptor, _, _, _ in stack:
-            os.close(descriptor)
+        for fd, _, _, _ in stack:
+            os.close(fd)
 
 
 Level = tuple[int, list[str], int, str]  # fd, remaining names, parent's fd, name
 
 
-def _enter(folder: int, name: str, stack: list[Level]) -> list[Level]:
+def _unlink_or_push(directory: int, name: str, stack: list[Level]) -> list[Level]:
     """Unlink a file, or open a directory and push it onto `stack`; return `stack`."""
-    if _is_directory(folder, name):
-        descriptor = os.open(name, _DIR_FLAGS, dir_fd=folder)
-        names = os.listdir(descriptor)  # noqa: PTH208 - a descriptor
-        stack.append((descriptor, names, folder, name))
+    if _is_directory(directory, name):
+        fd = os.open(name, _DIR_FLAGS, dir_fd=directory)
+        names = os.listdir(fd)  # noqa: PTH208 - a descriptor
+        stack.append((fd, names, directory, name))
     else:
-        os.unlink(name, dir_fd=folder)
+        os.unlink(name, dir_fd=directory)
     return stack
 
 
-def _is_directory(folder: int, name: str) -> bool:
-    return stat.S_ISDIR(os.stat(name, dir_fd=folder, follow_symlinks=False).st_mode)
+def _is_directory(directory: int, name: str) -> bool:
+    return stat.S_ISDIR(os.stat(name, dir_fd=directory, follow_symlinks=False).st_mode)

@@ -21,23 +21,23 @@ from sampan.store.content import ContentStore
 from sampan.store.image_records import Image, NamedImage
 from sampan.store.metadata import Database
 
-_IS_UNNAMED = (
+_IS_UNNAMED_SQL = (
     "NOT EXISTS (SELECT 1 FROM image_refs WHERE image_refs.top = image_members.top)"
     " AND NOT EXISTS (SELECT 1 FROM image_digests WHERE digest = image_members.top)"
 )
 # Deletes unnamed root manifests whose images have a newer one.
-FORGET_UNNAMED = (
-    f"DELETE FROM image_members WHERE {_IS_UNNAMED}"  # noqa: S608 - a constant
+DELETE_UNNAMED_SQL = (
+    f"DELETE FROM image_members WHERE {_IS_UNNAMED_SQL}"  # noqa: S608 - a constant
     " AND EXISTS (SELECT 1 FROM image_members AS other"
     " WHERE other.image = image_members.image AND other.rowid > image_members.rowid)"
 )
-NAMED_TOPS = (
+REFERENCED_ROOTS_SQL = (
     "SELECT top FROM image_refs WHERE top IS NOT NULL"
     " UNION ALL SELECT digest FROM image_digests UNION ALL SELECT top FROM image_members"
 )
 
 
-class TopMember(Struct, frozen=True):
+class PlatformImage(Struct, frozen=True):
     """A platform manifest of a root manifest, and the image that it describes."""
 
     manifest: Digest
@@ -49,41 +49,43 @@ class _Links(Struct, frozen=True):
     blobs: tuple[Digest, ...] = ()
 
 
-class Tops:
+class RootManifests:
     """Queries on root manifests. Thread-safe; methods block on disk I/O."""
 
     def __init__(self, database: Database, content: ContentStore) -> None:
         self._database = database
         self._content = content
-        self._links: dict[Digest, _Links] = {}
+        self._links_cache: dict[Digest, _Links] = {}
 
-    def document(self, digest: Digest) -> Manifest | Index | None:
+    def find_document(self, digest: Digest) -> Manifest | Index | None:
         """Read a manifest or index; return None if it is not stored."""
         try:
             return parse_manifest(self._content.read(digest), skip_unsupported=True)
         except NotFound:
             return None
 
-    def descriptor(self, digest: Digest) -> Descriptor | None:
+    def find_descriptor(self, digest: Digest) -> Descriptor | None:
         """Describe a manifest or index; return None if it is not stored."""
-        document = self.document(digest)
+        document = self.find_document(digest)
         if document is None:
             return None
-        plain = mediatypes.OCI_INDEX if isinstance(document, Index) else mediatypes.OCI_MANIFEST
+        default_type = (
+            mediatypes.OCI_INDEX if isinstance(document, Index) else mediatypes.OCI_MANIFEST
+        )
         return Descriptor(
-            mediaType=document.mediaType or plain,
+            mediaType=document.mediaType or default_type,
             digest=digest,
             size=self._content.size(digest),
         )
 
-    def members(self, top: Digest) -> list[TopMember]:
+    def list_members(self, root: Digest) -> list[PlatformImage]:
         """Return the local images of a root manifest, in insertion order."""
         rows = self._database.query(
-            "SELECT manifest, image FROM image_members WHERE top = ? ORDER BY rowid", (top,)
+            "SELECT manifest, image FROM image_members WHERE top = ? ORDER BY rowid", (root,)
         )
-        return [TopMember(manifest, image) for manifest, image in rows]
+        return [PlatformImage(manifest, image) for manifest, image in rows]
 
-    def of_image(self, image: Digest) -> Digest | None:
+    def find_for_image(self, image: Digest) -> Digest | None:
         """Return the root manifest that resolves to the image, else its own manifest, or None."""
         query = (
             "SELECT coalesce("
@@ -92,8 +94,8 @@ class Tops:
             "(SELECT iif(chosen, top, manifest) FROM image_members"
             " WHERE image = ?1 ORDER BY -chosen))"
         )
-        top: Digest | None = self._database.query(query, (image,))[0][0]
-        return top
+        root: Digest | None = self._database.query(query, (image,))[0][0]
+        return root
 
     def find_published(self, digest: Digest) -> tuple[Digest, Digest] | None:
         """Return (image ID, `digest`) for a manifest or index on this host, or None."""
@@ -105,7 +107,7 @@ class Tops:
         )
         return (rows[0][0], digest) if rows else None
 
-    def names(self, image: Digest) -> list[Reference]:
+    def list_tags(self, image: Digest) -> list[Reference]:
         """Return the tags of an image and of the indexes that it is a platform of."""
         rows = self._database.query(
             "SELECT reference FROM image_refs WHERE image = ?1 OR top IN"
@@ -114,22 +116,22 @@ class Tops:
         )
         return [parse_reference(text) for (text,) in rows]
 
-    def manifest_of(self, named_image: NamedImage) -> Digest | None:
+    def find_platform_manifest(self, named_image: NamedImage) -> Digest | None:
         """Return the digest of the image's platform manifest, else of its root, or None."""
-        members = self.members(named_image.top) if named_image.top is not None else []
+        members = self.list_members(named_image.top) if named_image.top is not None else []
         return next(
             (member.manifest for member in members if member.image == named_image.image.id),
             named_image.top,
         )
 
-    def repositories(self, top: Digest) -> list[Reference]:
+    def list_repo_digests(self, root: Digest) -> list[Reference]:
         """Return the root manifest's repository digests, newest first."""
         rows = self._database.query(
-            "SELECT name FROM image_digests WHERE digest = ? ORDER BY rowid DESC", (top,)
+            "SELECT name FROM image_digests WHERE digest = ? ORDER BY rowid DESC", (root,)
         )
-        return [parse_reference(name).with_digest(top) for (name,) in rows]
+        return [parse_reference(name).with_digest(root) for (name,) in rows]
 
-    def companions(self) -> set[Digest]:
+    def list_secondary_images(self) -> set[Digest]:
         """Return the images that exist only as another platform of a listed image."""
         rows = self._database.query(
             "SELECT other.image FROM image_members AS shown JOIN image_members AS other"
@@ -139,7 +141,7 @@ class Tops:
         )
         return {image for (image,) in rows}
 
-    def others(self) -> dict[Digest, set[Digest]]:
+    def map_other_platforms(self) -> dict[Digest, set[Digest]]:
         """Map each listed image to the images of its other platforms."""
         rows = self._database.query(
             "SELECT shown.image, other.image FROM image_members AS shown JOIN image_members"
@@ -150,13 +152,15 @@ class Tops:
             others.setdefault(image, set()).add(other)
         return others
 
-    def reachable(self) -> Iterator[Digest]:
+    def walk_all(self) -> Iterator[Digest]:
         """Yield all root manifests and the digests reachable from them, stored or not."""
-        return self.walk(top for (top,) in self._database.query(NAMED_TOPS))
+        return self.walk(root for (root,) in self._database.query(REFERENCED_ROOTS_SQL))
 
-    def is_named(self, top: Digest) -> bool:
+    def is_referenced(self, root: Digest) -> bool:
         """Return whether a tag, a repository digest or an image refers to the root manifest."""
-        return bool(self._database.query(f"SELECT 1 FROM ({NAMED_TOPS}) WHERE top = ?", (top,)))  # noqa: S608 - a constant
+        return bool(
+            self._database.query(f"SELECT 1 FROM ({REFERENCED_ROOTS_SQL}) WHERE top = ?", (root,))
+        )  # noqa: S608 - a constant
 
     def walk(self, start: Iterable[Digest]) -> Iterator[Digest]:
         """Yield these documents and the manifests and blobs that they refer to, each once."""
@@ -175,17 +179,17 @@ class Tops:
 
     def _read_links(self, digest: Digest) -> _Links:
         """Return the manifests and blobs that the document with this digest refers to, cached."""
-        known = self._links.get(digest)
-        if known is None:
+        links = self._links_cache.get(digest)
+        if links is None:
             try:
-                document = self.document(digest)
+                document = self.find_document(digest)
             except (InvalidArgument, Unsupported):  # not a manifest, so treat it as a leaf blob
-                known = self._links[digest] = _Links()
-                return known
+                links = self._links_cache[digest] = _Links()
+                return links
             if document is None:
                 return _Links()  # not cached, because it may be stored later
-            known = self._links[digest] = _extract_links(document)
-        return known
+            links = self._links_cache[digest] = _extract_links(document)
+        return links
 
 
 def find_manifest(content: ContentStore, image: Image) -> Manifest | None:
@@ -201,30 +205,33 @@ def _extract_links(document: Manifest | Index) -> _Links:
     """Return the digests of the manifests and of the other blobs that the document refers to."""
     if isinstance(document, Manifest):
         return _Links((), (document.config.digest, *(layer.digest for layer in document.layers)))
-    known = mediatypes.MANIFESTS | mediatypes.INDEXES  # the index of a build cache has layers
-    documents = [entry.digest for entry in document.manifests if entry.mediaType in known]
-    others = [entry.digest for entry in document.manifests if entry.mediaType not in known]
-    return _Links(tuple(documents), tuple(others))
+    # The index of a build cache has layers.
+    manifest_types = mediatypes.MANIFESTS | mediatypes.INDEXES
+    documents = [entry.digest for entry in document.manifests if entry.mediaType in manifest_types]
+    blobs = [entry.digest for entry in document.manifests if entry.mediaType not in manifest_types]
+    return _Links(tuple(documents), tuple(blobs))
 
 
-def forget_member(cursor: sqlite3.Cursor, top: Digest, image: Digest, chosen: Digest) -> None:
+def remove_member(
+    cursor: sqlite3.Cursor, root: Digest, image: Digest, default_image: Digest
+) -> None:
     """Remove an image from a root manifest, and point its names at `default_image`."""
-    cursor.execute("DELETE FROM image_members WHERE top = ? AND image = ?", (top, image))
-    _choose(cursor, top, chosen)
+    cursor.execute("DELETE FROM image_members WHERE top = ? AND image = ?", (root, image))
+    _set_default_image(cursor, root, default_image)
 
 
-def is_there(cursor: sqlite3.Cursor, image: Digest) -> bool:
+def has_image(cursor: sqlite3.Cursor, image: Digest) -> bool:
     return cursor.execute("SELECT 1 FROM images WHERE id = ?", (image,)).fetchone() is not None
 
 
-def write_top(
+def write_root_manifest(
     cursor: sqlite3.Cursor,
-    top: Digest,
+    root: Digest,
     members: Mapping[Digest, Digest],
-    chosen: Digest,
+    default_image: Digest,
     *,
     tags: Iterable[Reference],
-    known_as: Iterable[str],
+    repositories: Iterable[str],
 ) -> None:
     """Write a root manifest's members and names, and point the names at `default_image`.
 
@@ -233,22 +240,22 @@ def write_top(
     cursor.executemany(
         "INSERT INTO image_members VALUES (?, ?, ?, 0)"
         " ON CONFLICT (top, manifest) DO UPDATE SET image = excluded.image",
-        [(top, manifest, image) for manifest, image in members.items()],
+        [(root, manifest, image) for manifest, image in members.items()],
     )
     cursor.executemany(
         "INSERT OR REPLACE INTO image_refs VALUES (?, ?, ?)",
-        [(str(tag.with_default_tag()), chosen, top) for tag in tags],
+        [(str(tag.with_default_tag()), default_image, root) for tag in tags],
     )
     cursor.executemany(
         "INSERT OR REPLACE INTO image_digests VALUES (?, ?, ?)",
-        [(name, top, chosen) for name in known_as],
+        [(name, root, default_image) for name in repositories],
     )
-    _choose(cursor, top, chosen)
-    cursor.execute(FORGET_UNNAMED)
+    _set_default_image(cursor, root, default_image)
+    cursor.execute(DELETE_UNNAMED_SQL)
 
 
-def _choose(cursor: sqlite3.Cursor, top: Digest, image: Digest) -> None:
+def _set_default_image(cursor: sqlite3.Cursor, root: Digest, image: Digest) -> None:
     """Point all names of a root manifest at one of its images."""
-    cursor.execute("UPDATE image_members SET chosen = image = ? WHERE top = ?", (image, top))
-    cursor.execute("UPDATE image_refs SET image = ? WHERE top = ?", (image, top))
-    cursor.execute("UPDATE image_digests SET image = ? WHERE digest = ?", (image, top))
+    cursor.execute("UPDATE image_members SET chosen = image = ? WHERE top = ?", (image, root))
+    cursor.execute("UPDATE image_refs SET image = ? WHERE top = ?", (image, root))
+    cursor.execute("UPDATE image_digests SET image = ? WHERE digest = ?", (image, root))

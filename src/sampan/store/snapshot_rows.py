@@ -20,8 +20,8 @@ SnapshotKey = NewType("SnapshotKey", str)
 # key, parent, committed, directory, size_bytes, inodes, created_ns
 Row = tuple[str, str | None, int, str, int, int, int]
 
-_ROW = "SELECT * FROM snapshots WHERE key = ?"
-_CHAIN = (
+_SELECT_ROW_SQL = "SELECT * FROM snapshots WHERE key = ?"
+_SELECT_CHAIN_SQL = (
     "WITH RECURSIVE chain(depth, key) AS (SELECT 0, ?1 UNION ALL"
     " SELECT depth + 1, snapshots.parent FROM chain JOIN snapshots USING (key)"
     " WHERE snapshots.parent IS NOT NULL)"
@@ -63,50 +63,50 @@ class SnapshotRows:
     def __init__(self, root: Path, database: Database) -> None:
         self._root = root
         self._database = database
-        self._allocated: dict[str, int] = {}  # by key
+        self._allocated_bytes: dict[str, int] = {}  # by key
 
     @property
     def root(self) -> Path:
         return self._root
 
-    def upper(self, key: str) -> Path:
+    def get_upper_dir(self, key: str) -> Path:
         """Return the directory of the snapshot's own files."""
         return self._locate_files(self._get_directory(key))
 
-    def lowers(self, key: str) -> list[Path]:
+    def list_lower_dirs(self, key: str) -> list[Path]:
         """Return the directories of the layers below the snapshot, uppermost first."""
         return [self._locate_files(row[3]) for row in self._read_chain(key)[1:]]
 
-    def _find(self, key: str) -> Row | None:
-        return next(iter(self._database.query(_ROW, (key,))), None)
+    def _find_row(self, key: str) -> Row | None:
+        return next(iter(self._database.query(_SELECT_ROW_SQL, (key,))), None)
 
     def _get_row(self, key: str) -> Row:
-        row = self._find(key)
+        row = self._find_row(key)
         if row is None:
             raise SnapshotNotFound(key)
         return row
 
     def exists(self, key: str) -> bool:
-        return self._find(key) is not None
+        return self._find_row(key) is not None
 
     def get(self, key: str) -> Snapshot:
         return _parse_row(self._get_row(key))
 
-    def parent(self, key: str) -> SnapshotKey | None:
+    def get_parent(self, key: str) -> SnapshotKey | None:
         return self.get(key).parent
 
-    def usage(self, key: str) -> Usage:
+    def get_usage(self, key: str) -> Usage:
         """Return a layer's own size: as recorded if it is committed, else as measured now."""
         snapshot = self.get(key)
-        return snapshot.usage if snapshot.committed else measure(self.upper(key))
+        return snapshot.usage if snapshot.committed else measure_usage(self.get_upper_dir(key))
 
-    def measure_allocated(self, chain: str) -> int:
+    def measure_allocated(self, chain_id: str) -> int:
         """Return a layer's disk usage in bytes, cached; 0 if it is not stored."""
-        if chain not in self._allocated and (row := self._find(chain)):
-            self._allocated[chain] = measure_allocated(self._root / row[3])
-        return self._allocated.get(chain, 0)
+        if chain_id not in self._allocated_bytes and (row := self._find_row(chain_id)):
+            self._allocated_bytes[chain_id] = measure_allocated(self._root / row[3])
+        return self._allocated_bytes.get(chain_id, 0)
 
-    def chain_usage(self, key: str) -> Usage:
+    def get_chain_usage(self, key: str) -> Usage:
         """Return the size of a committed snapshot with all layers below it."""
         rows = self._read_chain(key)
         return Usage(sum(row[4] for row in rows), sum(row[5] for row in rows))
@@ -124,7 +124,7 @@ class SnapshotRows:
 
     def _read_chain(self, key: str) -> list[Row]:
         """Return the rows of a snapshot and of all below it, uppermost first."""
-        chain: list[Row] = self._database.query(_CHAIN, (key,))
+        chain: list[Row] = self._database.query(_SELECT_CHAIN_SQL, (key,))
         missing = chain[-1][1] if chain else key
         if missing is not None:
             raise SnapshotNotFound(missing)
@@ -132,7 +132,7 @@ class SnapshotRows:
 
 
 def find_row(cursor: sqlite3.Cursor, key: str) -> Row | None:
-    row: Row | None = cursor.execute(_ROW, (key,)).fetchone()
+    row: Row | None = cursor.execute(_SELECT_ROW_SQL, (key,)).fetchone()
     return row
 
 
@@ -142,11 +142,11 @@ def insert_row(
     parent: str | None,
     directory: str,
     *,
-    committed: Usage | None = None,
+    committed_usage: Usage | None = None,
 ) -> None:
     """Insert a snapshot's row: committed if `committed_usage` is given, else active."""
-    usage = committed or Usage(0, 0)
-    row = (key, parent, committed is not None, directory, usage.size_bytes, usage.inodes)
+    usage = committed_usage or Usage(0, 0)
+    row = (key, parent, committed_usage is not None, directory, usage.size_bytes, usage.inodes)
     cursor.execute("INSERT INTO snapshots VALUES (?, ?, ?, ?, ?, ?, ?)", (*row, gotime.now_ns()))
 
 
@@ -172,5 +172,5 @@ def _parse_row(row: Row) -> Snapshot:
     )
 
 
-def measure(path: Path) -> Usage:
+def measure_usage(path: Path) -> Usage:
     return Usage(*measure_files(path))

@@ -37,7 +37,7 @@ from sampan.linux.privileges import read_privileges
 from sampan.linux.sync import EarlySync, sync_file_system
 from sampan.oci.digest import ChainId
 from sampan.store.metadata import Database
-from sampan.store.overlay_trial import UnfitFolder, end_trial, try_overlay
+from sampan.store.overlay_trial import OverlayUnsupported, probe_overlay, unmount_stale_probe
 from sampan.store.removal import remove_tree
 from sampan.store.snapshot_rows import (
     Row,
@@ -50,7 +50,7 @@ from sampan.store.snapshot_rows import (
     find_row,
     insert_active,
     insert_row,
-    measure,
+    measure_usage,
 )
 
 __all__ = ["Snapshot", "SnapshotExists", "SnapshotKey", "SnapshotNotFound", "Usage"]
@@ -58,11 +58,11 @@ __all__ = ["Snapshot", "SnapshotExists", "SnapshotKey", "SnapshotNotFound", "Usa
 MAX_LAYERS = 500  # OVL_MAX_STACK of fs/overlayfs/params.h
 log = logging.getLogger(__name__)
 
-OPTIONS = read_privileges().overlay_options
+OVERLAY_OPTIONS = read_privileges().overlay_options
 _SYNC_EVERY_BYTES = 200 << 20  # for smaller images it costs more than it saves
-_EMPTY = "empty"
-_DEAD = "dead-"
-_MARK = "work/incompat/volatile"
+_EMPTY_DIR = "empty"
+_DELETED_PREFIX = "dead-"
+_VOLATILE_MARKER = "work/incompat/volatile"
 
 
 class LayerStage(Struct, frozen=True):
@@ -100,16 +100,16 @@ class Snapshotter(SnapshotRows):
     def __init__(self, root: Path, database: Database) -> None:
         super().__init__(root, database)
         root.mkdir(parents=True, exist_ok=True, mode=0o700)
-        (root / _EMPTY).mkdir(exist_ok=True, mode=0o755)
+        (root / _EMPTY_DIR).mkdir(exist_ok=True, mode=0o755)
         self._stages: set[str] = set()
-        self._unfit: UnfitFolder | None = None
+        self._overlay_error: OverlayUnsupported | None = None
         self._view: ShiftedView | None = None
         self.early_sync = EarlySync(root, _SYNC_EVERY_BYTES)  # shortens the sync of a commit
 
-    def show(self, view: ShiftedView | None) -> None:
+    def set_shifted_view(self, view: ShiftedView | None) -> None:
         """Use `view` for shifted mounts. Raises OverlayUnsupported if overlay can't use it."""
         if view is not None:
-            try_overlay(self._root, OPTIONS, seen_at=view.root, owner=view.ids.root)
+            probe_overlay(self._root, OVERLAY_OPTIONS, shifted_root=view.root, owner=view.ids.root)
         self._view = view
 
     @property
@@ -117,7 +117,7 @@ class Snapshotter(SnapshotRows):
         """Return the user namespace's id map by which layers are shifted, or None."""
         return self._view.ids if self._view else None
 
-    def check(self) -> None:
+    def check_overlay(self) -> None:
         """Probe overlay support if the store is empty.
 
         A failure is logged, and raised by later calls of `create_stage`.
@@ -125,42 +125,42 @@ class Snapshotter(SnapshotRows):
         if self._database.query("SELECT 1 FROM snapshots LIMIT 1"):
             return
         try:
-            try_overlay(self._root, OPTIONS)
-        except UnfitFolder as refusal:
-            log.warning(fields("snapshots.unfit", reason=refusal.message, hint=refusal.hint))
-            self._unfit = refusal
+            probe_overlay(self._root, OVERLAY_OPTIONS)
+        except OverlayUnsupported as error:
+            log.warning(fields("snapshots.unfit", reason=error.message, hint=error.hint))
+            self._overlay_error = error
 
-    def clean(self) -> None:
+    def recover(self) -> None:
         """At startup, delete orphaned directories and recreate lost active snapshots, empty."""
         rows: list[Row] = self._database.query("SELECT * FROM snapshots")
-        known = {row[3] for row in rows} | {_EMPTY} | self._stages
-        for name in set(os.listdir(self._root)) - known:  # noqa: PTH208 - faster for thousands
-            end_trial(self._root / name)
+        in_use = {row[3] for row in rows} | {_EMPTY_DIR} | self._stages
+        for name in set(os.listdir(self._root)) - in_use:  # noqa: PTH208 - faster for thousands
+            unmount_stale_probe(self._root / name)
             remove_tree(self._root / name)
         for key, parent, committed, directory, *_ in rows:
             if not committed and not os.path.isdir(f"{self._root}/{directory}/work"):  # noqa: PTH112 - thousands
                 log.warning(fields("snapshot.remade", key=key))
                 with suppress(OSError):  # on a full disk, only this snapshot is unmountable
-                    self._remake(directory, parent)
+                    self._recreate_active(directory, parent)
 
-    def _remake(self, directory: str, parent: str | None) -> None:
+    def _recreate_active(self, directory: str, parent: str | None) -> None:
         """Recreate an active snapshot's directories; `work` comes last and marks completion."""
         path = self._locate_files(directory)
         path.mkdir(parents=True, exist_ok=True)
         path.chmod(0o755)
         if parent is not None:
-            _copy_root_attributes(self.upper(parent), path)
+            _copy_root_attributes(self.get_upper_dir(parent), path)
         (self._root / directory / "work").mkdir(mode=0o700)
 
     # --- layers -----------------------------------------------------------------------------
 
-    def stage(self) -> LayerStage:
+    def create_stage(self) -> LayerStage:
         """Create an empty staging directory for a layer.
 
         Raises OverlayUnsupported if `check_overlay` failed.
         """
-        if self._unfit:
-            raise self._unfit
+        if self._overlay_error:
+            raise self._overlay_error
         name = secrets.token_hex(4)
         self._stages.add(name)
         path = self._root / name / "fs"
@@ -172,7 +172,7 @@ class Snapshotter(SnapshotRows):
         """Delete a stage; do nothing if it was already committed or dropped."""
         if stage.key in self._stages:
             self._stages.discard(stage.key)
-            self._discard(stage.key)
+            self._delete_directory(stage.key)
 
     def commit_stage(
         self, stage: LayerStage, name: ChainId, parent: ChainId | None, usage: Usage | None = None
@@ -186,19 +186,19 @@ class Snapshotter(SnapshotRows):
         """
         if not layers:
             return
-        used = [layer.usage or measure(layer.stage.path) for layer in layers]
+        usages = [layer.usage or measure_usage(layer.stage.path) for layer in layers]
         # Sync the files before the rows, so that a committed layer is always complete.
         self._sync()
-        unused = []
+        duplicates = []
         with self._database.transaction() as cursor:
-            for layer, usage in zip(layers, used, strict=True):
+            for layer, usage in zip(layers, usages, strict=True):
                 if find_row(cursor, layer.name) is not None:
-                    unused.append(layer.stage)
+                    duplicates.append(layer.stage)
                     continue
                 if layer.parent is not None and find_row(cursor, layer.parent) is None:
                     raise SnapshotNotFound(layer.parent)
-                insert_row(cursor, layer.name, layer.parent, layer.stage.key, committed=usage)
-        for stage in unused:
+                insert_row(cursor, layer.name, layer.parent, layer.stage.key, committed_usage=usage)
+        for stage in duplicates:
             self.drop_stage(stage)
         self._stages.difference_update(layer.stage.key for layer in layers)
 
@@ -208,13 +208,15 @@ class Snapshotter(SnapshotRows):
 
     def prepare_all(self, parents: Mapping[SnapshotKey, ChainId | None]) -> None:
         """Make active snapshots, all or none. Raises SnapshotExists, SnapshotNotFound."""
-        models = {parent: self.upper(parent) for parent in {*parents.values()} if parent}
+        parent_dirs = {
+            parent: self.get_upper_dir(parent) for parent in {*parents.values()} if parent
+        }
         stages: dict[SnapshotKey, LayerStage] = {}
         try:
             for key, parent in parents.items():
-                stage = stages[key] = self.stage()
+                stage = stages[key] = self.create_stage()
                 if parent is not None:
-                    _copy_root_attributes(models[parent], stage.path)
+                    _copy_root_attributes(parent_dirs[parent], stage.path)
                 (self._root / stage.key / "work").mkdir(mode=0o700)
             # No sync is needed: the later commit of the record that uses the snapshot covers it.
             with self._database.transaction(durable=False) as cursor:
@@ -231,7 +233,7 @@ class Snapshotter(SnapshotRows):
         directory = self._get_directory(key)
         with suppress(FileNotFoundError):  # already removed if this is a retry after a crash
             remove_tree(self._root / directory / "work")
-        usage = usage or measure(self._root / directory / "fs")
+        usage = usage or measure_usage(self._root / directory / "fs")
         self._sync()
         with self._database.transaction() as cursor:
             exists = find_row(cursor, name) is not None
@@ -244,11 +246,11 @@ class Snapshotter(SnapshotRows):
                     (name, usage.size_bytes, usage.inodes, gotime.now_ns(), key),
                 )
         if exists:
-            self._discard(directory)
+            self._delete_directory(directory)
 
     def remove(self, key: str) -> None:
         """Delete a snapshot and its files. Idempotent. Raises Conflict if it has children."""
-        row = self._find(key)
+        row = self._find_row(key)
         if row is None:
             return
         statement = "DELETE FROM snapshots WHERE key = ? AND directory = ?"  # key may be reused
@@ -259,7 +261,7 @@ class Snapshotter(SnapshotRows):
         except sqlite3.IntegrityError as error:
             raise Conflict(f"snapshot {key} has dependent snapshots") from error
         # Delete the files last: startup removes a directory that has no row.
-        self._discard(row[3])
+        self._delete_directory(row[3])
 
     def unlink(self, keys: Iterable[str]) -> dict[str, Path]:
         """Delete the rows of childless snapshots; return their renamed directories to delete."""
@@ -271,9 +273,11 @@ class Snapshotter(SnapshotRows):
                     with suppress(sqlite3.IntegrityError):
                         cursor.execute("DELETE FROM snapshots WHERE key = ?", (key,))
                         directories[key] = row[3]
-                        self._allocated.pop(key, None)
-        aside = {key: self._set_aside(directory) for key, directory in directories.items()}
-        return {key: path for key, path in aside.items() if path is not None}
+                        self._allocated_bytes.pop(key, None)
+        renamed = {
+            key: self._rename_for_deletion(directory) for key, directory in directories.items()
+        }
+        return {key: path for key, path in renamed.items() if path is not None}
 
     # --- mounting ---------------------------------------------------------------------------
 
@@ -295,33 +299,37 @@ class Snapshotter(SnapshotRows):
         if committed:
             # overlay without an upper directory requires two lower directories
             return [
-                describe_overlay([*lowers, root / _EMPTY], options=(*OPTIONS, "ro"), owner=owner)
+                describe_overlay(
+                    [*lowers, root / _EMPTY_DIR], options=(*OVERLAY_OPTIONS, "ro"), owner=owner
+                )
             ]
-        below = lowers[1:] or [root / _EMPTY]
+        lower_dirs = lowers[1:] or [root / _EMPTY_DIR]
         with suppress(FileNotFoundError):
-            remove_tree(self._root / directory / "work" / _MARK)
-        options = (*OPTIONS, "volatile") if volatile else OPTIONS
+            remove_tree(self._root / directory / "work" / _VOLATILE_MARKER)
+        options = (*OVERLAY_OPTIONS, "volatile") if volatile else OVERLAY_OPTIONS
         work = root / directory / "work"
-        return [describe_overlay(below, upper=lowers[0], work=work, options=options, owner=owner)]
+        return [
+            describe_overlay(lower_dirs, upper=lowers[0], work=work, options=options, owner=owner)
+        ]
 
     # --- internals --------------------------------------------------------------------------
 
-    def _discard(self, directory: str) -> None:
+    def _delete_directory(self, directory: str) -> None:
         """Move a snapshot's directory aside and delete it, ignoring errors of the deletion."""
-        doomed = self._set_aside(directory)
-        if doomed is not None:
+        renamed = self._rename_for_deletion(directory)
+        if renamed is not None:
             with suppress(OSError):
-                remove_tree(doomed)
+                remove_tree(renamed)
 
-    def _set_aside(self, directory: str) -> Path | None:
+    def _rename_for_deletion(self, directory: str) -> Path | None:
         """Rename a directory for deletion and return its new path; None if it is missing.
 
         If the deletion fails, the next startup deletes the directory.
         """
-        doomed = self._root / (_DEAD + secrets.token_hex(4))
+        renamed = self._root / (_DELETED_PREFIX + secrets.token_hex(4))
         with suppress(FileNotFoundError):
-            (self._root / directory).rename(doomed)
-            return doomed
+            (self._root / directory).rename(renamed)
+            return renamed
         return None
 
     def _sync(self) -> None:

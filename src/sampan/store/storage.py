@@ -11,7 +11,7 @@ from sampan.lib.structs import Collaborator
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
 from sampan.store.disk import measure_allocated
-from sampan.store.image_uses import LAYER
+from sampan.store.image_uses import LAYER_PREFIX
 from sampan.store.images import ImageStore
 from sampan.store.leases import Leases
 from sampan.store.metadata import Database, Documents
@@ -51,26 +51,28 @@ class StoreUser(Collaborator, kw_only=True):
 
     def measure_part(self, part: str) -> int:
         """Return the disk space of a layer or blob (image_uses.py); 0 if it is not stored."""
-        if part.startswith(LAYER):
-            return self.snapshots.measure_allocated(part.removeprefix(LAYER))
+        if part.startswith(LAYER_PREFIX):
+            return self.snapshots.measure_allocated(part.removeprefix(LAYER_PREFIX))
         return measure_allocated(self.content.path(Digest(part)))
 
 
 class Storage(StoreUser, kw_only=True):
     database: Database
 
-    def documents(self, kind: str) -> Documents:
+    def open_documents(self, kind: str) -> Documents:
         """Return the database's collection of documents of one kind."""
         return Documents(self.database, kind)
 
 
-def open_stores(database: Database, content: Path, snapshots: Path, workers: Workers) -> Storage:
+def open_stores(
+    database: Database, content_dir: Path, snapshots_dir: Path, workers: Workers
+) -> Storage:
     """Open the stores, and remove the unfinished work of a crashed process. Blocks."""
-    blobs = ContentStore(content)
-    layers = Snapshotter(snapshots, database)
+    blobs = ContentStore(content_dir)
+    layers = Snapshotter(snapshots_dir, database)
     blobs.clean_ingest()
     blobs.clean_partial()
-    layers.clean()
+    layers.recover()
     return Storage(
         database=database,
         content=blobs,

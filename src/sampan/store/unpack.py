@@ -19,7 +19,7 @@ from sampan.store.leases import Lease
 from sampan.store.snapshots import Snapshotter, StagedLayer, Usage
 from sampan.store.trees.apply import extract
 
-PARALLEL = 2  # decompression is CPU-bound, and writing is disk-bound
+MAX_PARALLEL_EXTRACTIONS = 2  # decompression is CPU-bound, and writing is disk-bound
 
 
 class LayersMismatch(InvalidArgument):
@@ -61,15 +61,15 @@ class Unpacker:
             return Usage(0, 0)
         chain = compute_chain_ids(diff_ids)
         # Lease before checking which layers exist, so that gc can't remove one afterwards.
-        for name in chain:
-            lease.add_snapshot(name)
+        for chain_id in chain:
+            lease.add_snapshot(chain_id)
         first = self._find_first_missing(chain)
         if first < len(chain):
             with self._locks_lock:
                 lock = self._locks.setdefault(chain[first], threading.Lock())
             with lock:
                 self._unpack_missing(diff_ids, layers, {} if staged is None else staged)
-        return self._snapshotter.chain_usage(chain[-1])
+        return self._snapshotter.get_chain_usage(chain[-1])
 
     def _find_first_missing(self, chain: Sequence[ChainId]) -> int:
         """Return the index of the lowest missing layer; all above it are missing too."""
@@ -89,33 +89,37 @@ class Unpacker:
         # Check again: another thread may have unpacked layers while we waited for the lock.
         first = self._find_first_missing(chain)
         ready: dict[int, StagedLayer] = {}
-        own: list[StagedLayer] = []
+        to_drop: list[StagedLayer] = []
 
-        def place(index: int) -> None:
+        def prepare_layer(index: int) -> None:
             parent = chain[index - 1] if index else None
-            there = staged.pop(diff_ids[index], None)  # a diff id may occur twice in a stack
-            if there is not None:
-                existing = StagedLayer(there.stage, chain[index], parent, there.usage)
+            ingested = staged.pop(diff_ids[index], None)  # a diff id may occur twice in a stack
+            if ingested is not None:
+                staged_layer = StagedLayer(ingested.stage, chain[index], parent, ingested.usage)
             else:
-                existing = self._stage(layers[index], diff_ids[index], chain[index], parent)
-            own.append(existing)
-            ready[index] = existing
+                staged_layer = self._stage_layer(
+                    layers[index], diff_ids[index], chain[index], parent
+                )
+            to_drop.append(staged_layer)
+            ready[index] = staged_layer
 
         try:
-            with ThreadPoolExecutor(PARALLEL, thread_name_prefix="unpack") as pool:
-                for done in [pool.submit(place, index) for index in range(first, len(chain))]:
-                    done.result()
+            with ThreadPoolExecutor(MAX_PARALLEL_EXTRACTIONS, thread_name_prefix="unpack") as pool:
+                for future in [
+                    pool.submit(prepare_layer, index) for index in range(first, len(chain))
+                ]:
+                    future.result()
             self._snapshotter.commit_stages([ready[index] for index in sorted(ready)])
         except BaseException:
-            for layer in own:
+            for layer in to_drop:
                 self._snapshotter.drop_stage(layer.stage)
             raise
 
-    def _stage(
-        self, layer: Descriptor, diff_id: Digest, name: ChainId, parent: ChainId | None
+    def _stage_layer(
+        self, layer: Descriptor, diff_id: Digest, chain_id: ChainId, parent: ChainId | None
     ) -> StagedLayer:
         """Extract the layer's blob into a new staging directory, and verify its diff id."""
-        stage = self._snapshotter.stage()
+        stage = self._snapshotter.create_stage()
         try:
             with self._content.open(layer.digest) as blob:
                 extracted = extract(blob, stage.path)
@@ -123,7 +127,7 @@ class Unpacker:
         except BaseException:
             self._snapshotter.drop_stage(stage)
             raise
-        return StagedLayer(stage, name, parent, Usage(extracted.size_bytes, extracted.inodes))
+        return StagedLayer(stage, chain_id, parent, Usage(extracted.size_bytes, extracted.inodes))
 
 
 def _check_diff_id(actual: Digest | None, expected: Digest) -> None:

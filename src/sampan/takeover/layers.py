@@ -21,9 +21,9 @@ from sampan.lib.tar.reader import TarReader
 from sampan.linux.beneath import open_beneath
 from sampan.linux.idmap import IdMap
 from sampan.runtime.placeholders import find_placeholders
-from sampan.store.trees.entry_owners import OwnerTranslation, to_machine
+from sampan.store.trees.entry_owners import OwnerTranslation, make_extract_transform
 from sampan.store.trees.extractor import Extractor
-from sampan.store.trees.tree_copy import AS_IT_IS, Progress, TreeCopy, remove_entry
+from sampan.store.trees.tree_copy import IDENTITY_TRANSLATION, Progress, TreeCopy, remove_entry
 from sampan.takeover.bodies import Json
 from sampan.takeover.processes import find_server
 
@@ -63,7 +63,10 @@ def read_upper(mounts: str, identifier: str) -> Path | None:
 
 
 def copy_upper(
-    container: Json, target: Path, progress: Progress, translation: OwnerTranslation = AS_IT_IS
+    container: Json,
+    target: Path,
+    progress: Progress,
+    translation: OwnerTranslation = IDENTITY_TRANSLATION,
 ) -> None:
     """Copy the container's upper directory, without the mount points that the engine made there."""
     data = container["GraphDriver"]["Data"]
@@ -114,7 +117,7 @@ def _copy_members(pieces: Iterator[bytes], out: tarfile.TarFile, wanted: set[str
 
 def apply_changes(path: Path, target: Path, ids: IdMap | None = None) -> None:
     """Unpack a `save_changes` archive into an upper directory, with owners shifted by `ids`."""
-    change = to_machine(ids) if ids else None
+    change = make_extract_transform(ids) if ids else None
     with path.open("rb") as file, Extractor(target, layer=True) as extractor:
         reader = TarReader(file)
         for entry in reader:

@@ -11,7 +11,7 @@ import msgspec
 
 from sampan.client.api import Client
 from sampan.errors import Conflict, Unavailable
-from sampan.store.trees.tree_copy import TreeCopy, translate_owners
+from sampan.store.trees.tree_copy import TreeCopy, make_owner_translation
 from sampan.takeover import layers, processes
 from sampan.takeover.bodies import name_container, sort_to_start
 from sampan.takeover.containers import keep_stopped, recall_state, start_again, stop_containers
@@ -193,7 +193,7 @@ class MovingBack:
         data = self._journal.data
         assert data.docker is not None
         places = {volume["Name"]: Path(volume["Mountpoint"]) for volume in data.docker.volumes}
-        owners = translate_owners(data.source.ids, data.docker.ids)
+        owners = make_owner_translation(data.source.ids, data.docker.ids)
         for volume in data.source.volumes:
             name = volume["Name"]
             if data.volumes.get(name) is False and name in places and has_own_folder(volume):
@@ -207,7 +207,7 @@ class MovingBack:
         data = self._journal.data
         assert data.docker is not None
         ours = {container["Id"]: container for container in data.source.containers}
-        owners = translate_owners(data.source.ids, data.docker.ids)
+        owners = make_owner_translation(data.source.ids, data.docker.ids)
         for container in data.docker.containers:
             identifier = container["Id"]
             present = ours.get(data.containers.get(identifier, ""))

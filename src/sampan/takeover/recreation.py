@@ -26,7 +26,7 @@ from sampan.errors import Conflict
 from sampan.lib.go.gotime import parse_ns
 from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.oci.image_config import ImageRunConfig
-from sampan.store.trees.tree_copy import Progress, TreeCopy, translate_owners
+from sampan.store.trees.tree_copy import Progress, TreeCopy, make_owner_translation
 from sampan.takeover import layers
 from sampan.takeover.bodies import Json, name_container, outline, render_container, sort_to_start
 from sampan.takeover.containers import remove_container
@@ -88,7 +88,7 @@ class Maker:
         self._images = images
         info = client.get("/info")
         self._ids = find_shift(info)
-        self._translation = translate_owners(old.ids, self._ids)
+        self._translation = make_owner_translation(old.ids, self._ids)
         self._homes = Path(info["DockerRootDir"]) / "containers"
         self._names = {
             resource["Id"]: name_container(resource)

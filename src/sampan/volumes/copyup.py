@@ -15,7 +15,7 @@ from sampan.lib.tar.file_entries import find_kind, make_entry
 from sampan.lib.tar.reader import CHUNK, TarEntry, TarKind, TarReader
 from sampan.linux.idmap import IdMap
 from sampan.store.disk import walk_tree
-from sampan.store.trees.entry_owners import to_machine
+from sampan.store.trees.entry_owners import make_extract_transform
 from sampan.store.trees.extractor import Extractor
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -27,7 +27,7 @@ def copy_tree(source: Path, target: Path, ids: IdMap | None = None) -> None:
 
     With `ids`, the owners are mapped from that user namespace to host IDs.
     """
-    change = to_machine(ids) if ids else None
+    change = make_extract_transform(ids) if ids else None
     with Extractor(target, layer=False) as extractor:
         for path, entry in _walk(source):
             extractor.add(change(entry) if change else entry, _Data(path))

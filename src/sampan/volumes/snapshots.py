@@ -31,7 +31,7 @@ from sampan.lib.units import NANOS
 from sampan.linux import libc
 from sampan.store.trees.decompress import open_decompressed
 from sampan.store.trees.diff import write_path
-from sampan.store.trees.extractor import Extractor, clean_parts
+from sampan.store.trees.extractor import Extractor, split_clean
 from sampan.volumes.folders import remove_folder, sign_tree
 from sampan.volumes.model import LocalVolume
 
@@ -226,7 +226,7 @@ def read_archive(draft: Path, source: BlockingSource) -> None:
     with Extractor(data, layer=False) as extractor:
         for entry in reader:
             extractor.add(entry, reader)
-            if not clean_parts(entry.name):
+            if not split_clean(entry.name):
                 os.chown(data, entry.uid, entry.gid)
                 data.chmod(entry.mode & 0o7777)
         reader.drain()

@@ -27,8 +27,8 @@ from sampan.lib.tar.sparse_maps import MAX_RUNS
 from sampan.lib.tar.writer import TarWriter, Writable
 from sampan.linux.beneath import open_beneath
 from sampan.linux.sync import write_back
-from sampan.store.trees.directories import Directories
-from sampan.store.trees.extractor import Extractor, clean_parts
+from sampan.store.trees.directories import DirectoryFdCache
+from sampan.store.trees.extractor import Extractor, split_clean
 
 ROOT = "."
 SETTLED_NS = 1_500_000_000  # file timestamps have a granularity of milliseconds to seconds
@@ -222,9 +222,11 @@ def read_tree(source: Readable, target: Path, before: Path | None) -> None:
     Raises TruncatedStream, CorruptTar, InvalidArgument, OSError.
     """
     own: TarEntry | None = None
-    earlier = None if before is None else Directories(before, layer=False, keep=True)
+    earlier = (
+        None if before is None else DirectoryFdCache(before, layer=False, keep_directories=True)
+    )
     try:
-        with Extractor(target, layer=False, keep_overlay_marks=True) as extractor:
+        with Extractor(target, layer=False, keep_overlay_xattrs=True) as extractor:
             reader = TarReader(source)
             for entry in reader:
                 if entry.name.rstrip("/") == ROOT:
@@ -242,12 +244,12 @@ def read_tree(source: Readable, target: Path, before: Path | None) -> None:
     _set_root_attributes(target, own)
 
 
-def _share(extractor: Extractor, name: str, earlier: Directories | None) -> None:
+def _share(extractor: Extractor, name: str, earlier: DirectoryFdCache | None) -> None:
     """Hard-link the unchanged file from the base copy. Raises TruncatedStream without a base."""
     if earlier is None:
         raise TruncatedStream
     earlier.trim()
-    extractor.share(name, earlier.open(clean_parts(name)[:-1], create=False))
+    extractor.link_from(name, earlier.open(split_clean(name)[:-1], create=False))
 
 
 def _set_root_attributes(target: Path, own: TarEntry) -> None:

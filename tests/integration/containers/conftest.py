@@ -75,7 +75,7 @@ class World:
         self.changes = Changes(**self.shared, rootfs=self.rootfs, images=None)
 
     def add_busybox(self):
-        stage = self.snapshots.stage()
+        stage = self.snapshots.create_stage()
         done = extract(BytesIO(busybox_rootfs()), stage.path)
         (chain,) = compute_chain_ids([done.diff_id])
         self.snapshots.commit_stage(stage, chain, None)

@@ -61,7 +61,7 @@ async def test_a_copy_has_the_digest_of_what_was_pulled(registry, make_engine):
     assert f"Digest: {digest}" in texts(items)
     assert len(engine.images.list()) == 1
     named_image = engine.images.resolve_named(f"{name}:1")
-    (statement,) = find_statements(engine.images.tops, named_image)
+    (statement,) = find_statements(engine.images.root_manifests, named_image)
     assert statement.predicate_type == "https://slsa.dev/provenance/v1"
     for target in (f"{name}:2", f"{registry.host}/other:1"):
         repo, _, tag = target.rpartition(":")

@@ -42,7 +42,7 @@ async def test_what_was_pushed_is_pulled_back_the_same(registry, make_engine):
     again = engine.images.resolve(f"{name}:v1")
     assert again.id == image.id
     assert again.spec.config.Env == ["A=b"]
-    assert (engine.snapshots.upper(again.chain_id) / "etc/x").read_bytes() == b"hello"
+    assert (engine.snapshots.get_upper_dir(again.chain_id) / "etc/x").read_bytes() == b"hello"
     assert again.size_bytes == image.size_bytes
 
     items = await pulled(engine, name, "v1")
@@ -191,7 +191,7 @@ async def test_a_layer_that_another_image_has_is_not_fetched(registry, make_engi
     again = engine.images.resolve(f"{name}:v1")
     assert (again.id, again.layers) == (image.id, engine.images.get(other.id).layers)
     await removed(engine, "other:x")
-    assert (engine.snapshots.upper(again.chain_id) / "big").read_bytes() == files["big"]
+    assert (engine.snapshots.get_upper_dir(again.chain_id) / "big").read_bytes() == files["big"]
     digest = items[-2]["status"].removeprefix("Digest: ")
     assert (await pushed(engine, f"{name}", "v1"))[-1]["aux"]["Digest"] == digest
 

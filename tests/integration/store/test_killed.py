@@ -48,14 +48,14 @@ def check(store, root):
     for digest in store.content.list():
         assert sha256_of(store.content.read(digest)) == digest
     directories = {
-        store.snapshots.upper(snapshot.key).parent for snapshot in store.snapshots.walk()
+        store.snapshots.get_upper_dir(snapshot.key).parent for snapshot in store.snapshots.walk()
     }
     assert set((root / "snapshots").iterdir()) == directories | {root / "snapshots/empty"}
     assert list((root / "content/ingest").iterdir()) == []
     for image in store.images.list():
         assert store.images.references(image.id) or image.tagged_ns == 0
         for layer, name in enumerate(compute_chain_ids(image.spec.rootfs.diff_ids)):
-            files = list((store.snapshots.upper(name) / f"d{layer}").iterdir())
+            files = list((store.snapshots.get_upper_dir(name) / f"d{layer}").iterdir())
             assert {file.stat().st_size for file in files} == {40_000}
             assert len(files) == 5
 

@@ -10,7 +10,7 @@ import pytest
 from sampan.linux.mounts import list_mounts_below, mount_all, unmount
 from sampan.oci.digest import compute_chain_ids, sha256_of
 from sampan.store.metadata import Database
-from sampan.store.overlay_trial import UnfitFolder
+from sampan.store.overlay_trial import OverlayUnsupported
 from sampan.store.snapshots import Snapshotter, StagedLayer
 from sampan.store.trees.apply import extract
 from sampan.store.trees.diff import list_changes, write_layer
@@ -41,7 +41,7 @@ def mounted(snapshotter, tmp_path):
 
 def stack(snapshotter, *layers):
     """Commit layers given as {name: data}; returns the chain id of the uppermost."""
-    stages = [snapshotter.stage() for _ in layers]
+    stages = [snapshotter.create_stage() for _ in layers]
     tars = [io.BytesIO(make_tar(files)) for files in layers]
     chain = compute_chain_ids(
         [extract(tar, stage.path).diff_id for tar, stage in zip(tars, stages, strict=True)]
@@ -90,7 +90,7 @@ def test_what_a_container_does_becomes_a_layer_that_does_the_same(snapshotter, m
     write_layer(upper, out)
     unmount(root)
 
-    stage = snapshotter.stage()
+    stage = snapshotter.create_stage()
     extract(io.BytesIO(out.getvalue()), stage.path)
     name = compute_chain_ids([top, sha256_of(out.getvalue())])[-1]
     snapshotter.commit_stage(stage, name, top)
@@ -140,11 +140,13 @@ def test_a_volatile_mount_may_be_followed_by_another_one(snapshotter, mounted, l
 
 
 def test_a_folder_that_is_on_overlay_itself_says_so(tmp_path, mounted, snapshotter):
-    snapshotter.check()
+    snapshotter.check_overlay()
     snapshotter.prepare("a", None)
     with closing(Database(tmp_path / "inner")) as database:
         inner = Snapshotter(mounted("a") / "snapshots", database)
-        inner.check()
-        with pytest.raises(UnfitFolder, match=r"file system \(overlay\) refuses overlay mounts"):
-            inner.stage()
+        inner.check_overlay()
+        with pytest.raises(
+            OverlayUnsupported, match=r"file system \(overlay\) refuses overlay mounts"
+        ):
+            inner.create_stage()
     assert {path.name for path in (mounted("a") / "snapshots").iterdir()} == {"empty"}

@@ -12,7 +12,7 @@ from sampan.engine.builds.buildkit.legacy import make_solve_request
 from sampan.engine.builds.caches import CacheOption, check_targets
 from sampan.engine.builds.request import parse_build_query
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.store.trees.compress import Form
+from sampan.store.trees.compress import LayerFormat
 from sampan.store.trees.decompress import Compression
 from sampan.wire.buildkit.control import Exporter
 
@@ -164,10 +164,10 @@ def test_archives_and_files_have_their_own(kind, name, value):
 def test_how_layers_are_to_be_packed():
     attributes = {"compression": "zstd", "compression-level": "5", "force-compression": ""}
     form = parse_exporter_format(Exporter("image", attributes))
-    assert form == Form(Compression.ZSTD, 5, forces=True, is_oci=True)
-    assert parse_exporter_format(Exporter("docker")) == Form()
+    assert form == LayerFormat(Compression.ZSTD, 5, forces=True, is_oci=True)
+    assert parse_exporter_format(Exporter("docker")) == LayerFormat()
     docker = Exporter("oci", {"oci-mediatypes": "false", "compression": "uncompressed"})
-    assert parse_exporter_format(docker) == Form(Compression.PLAIN, is_oci=False)
+    assert parse_exporter_format(docker) == LayerFormat(Compression.PLAIN, is_oci=False)
 
 
 @pytest.mark.parametrize(

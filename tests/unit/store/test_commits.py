@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from sampan.store.metadata import SharedCommits
+from sampan.store.metadata import GroupCommitter
 
 PUT = "INSERT INTO things VALUES (?)"
 
@@ -58,7 +58,7 @@ def test_a_write_that_fails_takes_no_other_with_it(counted):
 
 def write_beside(counted, names):
     """One write that is being committed, and the others behind it; the failure of each."""
-    shared = SharedCommits(counted.transaction)
+    shared = GroupCommitter(counted.transaction)
     with ThreadPoolExecutor(len(names)) as pool:
         writes = [pool.submit(shared.write, PUT, [(names[0],)])]
         assert counted.begun.wait(10)

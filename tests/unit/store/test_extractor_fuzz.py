@@ -18,7 +18,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from sampan.errors import SampanError
-from sampan.store.trees.apply import extract, plain_extract
+from sampan.store.trees.apply import extract, extract_archive
 from support.tarballs import member, packed
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="device nodes need root")
@@ -128,7 +128,7 @@ def test_archives_stay_inside_or_are_refused_in_our_words(world, data, pack, lay
         if layer:
             extract(io.BytesIO(pack(data)), root)
         else:
-            plain_extract(io.BytesIO(pack(data)), root, into="/up/../a")
+            extract_archive(io.BytesIO(pack(data)), root, into="/up/../a")
     except SampanError:
         pass
     except (FileNotFoundError, NotADirectoryError):

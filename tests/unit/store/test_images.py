@@ -37,7 +37,7 @@ def test_adding_again_keeps_times_and_adds_what_is_new(store, add):
     assert (again.id, again.parent, again.built_here) == (image.id, parent.id, True)
     assert again.tagged_ns == tagged_ns > 0
     assert add("x").parent == parent.id
-    assert [child.id for child in store.images.children(parent.id)] == [image.id]
+    assert [child.id for child in store.images.list_children(parent.id)] == [image.id]
 
 
 def test_an_image_that_users_removed_is_theirs_again_with_a_name(store, add):
@@ -164,8 +164,8 @@ def test_all_names_are_what_each_image_says(store, add):
     for text in ("b", "a"):
         store.images.tag(named(text), first.id)
     store.images.record_digest("docker.io/library/app", DIGEST, two.id)
-    assert store.images.all_references() == {first.id: store.images.references(first.id)}
-    digests = store.images.all_digests()
+    assert store.images.list_all_tags() == {first.id: store.images.references(first.id)}
+    digests = store.images.list_all_digests()
     assert [digest.familiar for digest in digests.pop(two.id)] == store.images.digests(two.id)
     assert digests == {}
 

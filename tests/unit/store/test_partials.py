@@ -8,7 +8,7 @@ import pytest
 
 from sampan.errors import DataLoss
 from sampan.oci.digest import get_hex, sha256_of
-from sampan.store.content import PARTIAL_AGE_S
+from sampan.store.content import PARTIAL_RETENTION_S
 from sampan.store.ingest import LayerIngest
 from support.tarballs import make_tar
 
@@ -26,15 +26,15 @@ def partial(tmp_path):
 def leave(content, data, digest=DIGEST, size=SIZE):
     with content.resume(digest, size) as writer:
         writer.write(data)
-        writer.keep()
+        writer.suspend()
 
 
 def test_a_download_goes_on_where_it_stopped(store, partial):
     leave(store.content, DATA[: 2 << 20])
     assert partial() == {get_hex(DIGEST)}
     with store.content.resume(DIGEST, SIZE) as writer:
-        assert writer.kept_bytes == 2 << 20
-        writer.take_kept(lambda: False)
+        assert writer.resumed_bytes == 2 << 20
+        writer.hash_resumed(lambda: False)
         writer.write(DATA[2 << 20 :])
         assert writer.commit(DIGEST, SIZE).digest == DIGEST
     assert store.content.read(DIGEST) == DATA
@@ -50,7 +50,7 @@ def test_little_isnt_worth_keeping(store, partial, size):
 def test_what_isnt_kept_is_gone(store, partial):
     leave(store.content, DATA[: 2 << 20])
     with store.content.resume(DIGEST, SIZE) as writer:
-        writer.take_kept(lambda: False)
+        writer.hash_resumed(lambda: False)
         writer.write(bytes(1 << 20))
         with pytest.raises(DataLoss):
             writer.commit(DIGEST)
@@ -60,20 +60,20 @@ def test_what_isnt_kept_is_gone(store, partial):
 def test_more_than_the_blob_has_is_dropped(store):
     leave(store.content, DATA)
     with store.content.resume(DIGEST, 2 << 20) as writer:
-        assert writer.kept_bytes == 0
+        assert writer.resumed_bytes == 0
 
 
 def test_a_second_writer_has_a_file_of_its_own(store, partial):
     with store.content.resume(DIGEST, SIZE) as first:
         first.write(DATA[: 2 << 20])
         with store.content.resume(DIGEST, SIZE) as two:
-            assert two.kept_bytes == 0
+            assert two.resumed_bytes == 0
             two.write(DATA)
-            two.keep()  # which means nothing here
-        first.keep()
+            two.suspend()  # which means nothing here
+        first.suspend()
     assert partial() == {get_hex(DIGEST)}
     with store.content.resume(DIGEST, SIZE) as writer:
-        assert writer.kept_bytes == 2 << 20
+        assert writer.resumed_bytes == 2 << 20
 
 
 def test_old_ones_and_too_many_are_cleaned(store, partial, tmp_path, monkeypatch):
@@ -82,13 +82,13 @@ def test_old_ones_and_too_many_are_cleaned(store, partial, tmp_path, monkeypatch
     for number, blob in enumerate(blobs):
         leave(store.content, blob, sha256_of(blob), len(blob))
         path = tmp_path / "content/partial" / names[number]
-        age_s = PARTIAL_AGE_S + 1 if number == 0 else number
+        age_s = PARTIAL_RETENTION_S + 1 if number == 0 else number
         os.utime(path, times=(time.time() - age_s,) * 2)
-    monkeypatch.setattr("sampan.store.content.PARTIAL_TOTAL_BYTES", 5 << 20)
+    monkeypatch.setattr("sampan.store.content.MAX_PARTIAL_TOTAL_BYTES", 5 << 20)
     with store.content.resume(sha256_of(blobs[3]), len(blobs[3])) as writer:  # the older of three
         store.content.clean_partial()
         assert partial() == set(names[1:])
-        writer.keep()
+        writer.suspend()
     store.content.clean_partial()
     assert partial() == set(names[1:3])
 
@@ -101,13 +101,13 @@ def test_a_suspended_layer_is_finished_by_the_next(store, partial, stages, pack)
     half = len(data) // 2
     with store.leases.hold() as lease:
         first = LayerIngest(store.content, store.snapshots, lease, (digest, len(data)))
-        assert first.kept_bytes == 0
+        assert first.resumed_bytes == 0
         first.write(data[:half])
         first.suspend()
         assert partial() == {get_hex(digest)}
         assert not stages()
         second = LayerIngest(store.content, store.snapshots, lease, (digest, len(data)))
-        assert second.kept_bytes == half
+        assert second.resumed_bytes == half
         second.write(data[half:])
         layer = second.finish(digest, len(data))
         assert layer.diff_id == sha256_of(plain)
@@ -126,4 +126,4 @@ def test_a_suspended_resumption_keeps_what_there_was(store, partial):
         ingest.suspend()
     assert partial() == {get_hex(digest)}
     with store.content.resume(digest, len(data)) as writer:
-        assert writer.kept_bytes == 2 << 20
+        assert writer.resumed_bytes == 2 << 20

@@ -17,7 +17,7 @@ from sampan.store.gc import GarbageCollector
 from sampan.store.index_writer import Attestation, IndexPart, IndexWriter
 from sampan.store.layout.load import ImageLoader
 from sampan.store.layout.save import ImageSaver
-from sampan.store.layout.save_published import find_copy
+from sampan.store.layout.save_published import find_published_copy
 from support.stores import open_storage
 from support.tarballs import make_tar
 
@@ -70,7 +70,7 @@ def test_a_name_means_the_image_for_this_machine_or_the_one_asked_for(store, add
     assert images.resolve("app:1", OTHER).id == foreign.id
     assert images.resolve(own.id, OTHER).id == foreign.id
     assert images.resolve_named("app:1").top == top.digest
-    assert images.tops.companions() == {foreign.id}
+    assert images.root_manifests.list_secondary_images() == {foreign.id}
     with pytest.raises(NotFound, match="does not match"):
         images.resolve("app:1", parse_platform("linux/riscv64"))
 
@@ -80,7 +80,7 @@ def test_digests_of_the_index_and_of_its_manifests_are_ids(store, add, publish):
     own = add(HOST)
     top = publish(foreign, own)
     assert store.images.resolve(top.digest).id == own.id
-    for member in store.images.tops.members(top.digest):
+    for member in store.images.root_manifests.list_members(top.digest):
         assert store.images.resolve(member.manifest).id == member.image
     with pytest.raises(NotFound):
         store.images.resolve("sha256:" + "0" * 64)
@@ -90,11 +90,13 @@ def test_a_platform_that_comes_later_joins_the_others(store, add, publish):
     foreign = add(OTHER)
     own = add(HOST)
     top = publish(foreign, own, tags=())
-    first, second = (entry.digest for entry in store.images.tops.document(top.digest).manifests)
-    store.images.withdraw(top.digest, own.id)
+    first, second = (
+        entry.digest for entry in store.images.root_manifests.find_document(top.digest).manifests
+    )
+    store.images.remove_platform(top.digest, own.id)
     store.images.publish(top.digest, {first: foreign.id}, tags=[parse_reference("app")])
     assert store.images.resolve("app").id == foreign.id
-    store.images.publish(top.digest, {second: own.id}, known_as=["docker.io/library/app"])
+    store.images.publish(top.digest, {second: own.id}, repositories=["docker.io/library/app"])
     assert store.images.resolve("app").id == own.id
     assert store.images.resolve(f"app@{top.digest}", OTHER).id == foreign.id
 
@@ -106,14 +108,15 @@ def test_all_of_an_index_outlives_gc_as_long_as_it_has_a_name(store, add, publis
     foreign = add(OTHER)
     top = publish(own, foreign, attestations=(Attestation("https://slsa.dev", statement),))
     collect()
-    reachable = set(store.images.tops.walk([top.digest]))
+    reachable = set(store.images.root_manifests.walk([top.digest]))
     assert len(reachable) == 9  # index, 2 manifests, 2 configs, a layer, 3 for what is attested
     assert all(store.content.has(digest) for digest in reachable)
     assert not store.content.has(plain)  # compressed now: no layer is there twice
     assert store.images.get(own.id).layers[0].digest in reachable
     store.images.untag(APP)
     collect()
-    assert store.images.tops.of_image(own.id) == top.digest  # as long as there is no newer one
+    # As long as there is no newer one.
+    assert store.images.root_manifests.find_for_image(own.id) == top.digest
     publish(own)
     store.images.remove(foreign.id)
     collect()
@@ -129,16 +132,17 @@ def test_an_index_is_kept_by_whatever_name_it_gets(store, add, publish, collect)
     store.images.untag(APP)
     collect()
     assert store.images.resolve_named("copy").top == top.digest
-    assert len(store.images.tops.members(top.digest)) == 2
-    assert len(store.images.tops.companions()) == 1
+    assert len(store.images.root_manifests.list_members(top.digest)) == 2
+    assert len(store.images.root_manifests.list_secondary_images()) == 1
     store.images.remove(own.id)
-    assert store.images.tops.companions() == set()  # nobody hides the other one now
+    # Nobody hides the other one now.
+    assert store.images.root_manifests.list_secondary_images() == set()
 
 
 def test_a_document_that_is_no_manifest_stops_no_gc(store):
     wrong = store.content.put(b'{"manifests": 5}').digest
     with store.leases.hold():
-        assert list(store.images.tops.walk([wrong])) == [wrong]
+        assert list(store.images.root_manifests.walk([wrong])) == [wrong]
 
 
 @pytest.fixture
@@ -146,7 +150,7 @@ def archive(store, add, publish):
     """Of an image for two platforms with provenance, and its digest."""
     statement = Attestation("https://slsa.dev/provenance/v1", b'{"predicate":{}}')
     top = publish(add(OTHER, "other"), add(HOST), attestations=(statement,))
-    copy = find_copy(store.images, store.content, store.images.find_named(APP), [APP])
+    copy = find_published_copy(store.images, store.content, store.images.find_named(APP), [APP])
     out = io.BytesIO()
     ImageSaver(store.content).save([], out, [copy])
     return out.getvalue(), top.digest
@@ -170,7 +174,7 @@ def test_all_of_it_comes_back_from_an_archive(archive, elsewhere):
     assert named_image.top == digest
     assert named_image.image.spec.architecture == HOST.architecture
     assert images.resolve("app:1", OTHER).spec.architecture == "s390x"
-    assert len(find_statements(images.tops, named_image)) == 1
+    assert len(find_statements(images.root_manifests, named_image)) == 1
 
 
 def test_one_platform_can_be_loaded(archive, elsewhere):

@@ -23,7 +23,7 @@ def snapshotter(store):
 
 
 def layer(snapshotter, name, parent=None, file="f"):
-    stage = snapshotter.stage()
+    stage = snapshotter.create_stage()
     (stage.path / file).write_text(name)
     snapshotter.commit_stage(stage, name, parent)
 
@@ -43,22 +43,22 @@ def test_a_layer_that_is_there_drops_the_second_stage(snapshotter, stages):
 
 
 def test_a_chain_is_committed_wholly_or_not_at_all(snapshotter):
-    lower = StagedLayer(snapshotter.stage(), TWO, None)
-    upper = snapshotter.stage()
+    lower = StagedLayer(snapshotter.create_stage(), TWO, None)
+    upper = snapshotter.create_stage()
     with pytest.raises(NotFound):
         snapshotter.commit_stages([lower, StagedLayer(upper, THREE, sha256_of(b"unknown"))])
     assert not snapshotter.exists(TWO)
     snapshotter.commit_stages([lower, StagedLayer(upper, THREE, TWO, Usage(5, 1))])
     assert snapshotter.parent(THREE) == TWO
-    assert snapshotter.chain_usage(THREE).size_bytes == 5
+    assert snapshotter.get_chain_usage(THREE).size_bytes == 5
 
 
 def test_dropping_a_stage_is_idempotent_and_spares_committed_ones(snapshotter):
-    stage = snapshotter.stage()
+    stage = snapshotter.create_stage()
     snapshotter.drop_stage(stage)
     snapshotter.drop_stage(stage)
     assert not stage.path.exists()
-    stage = snapshotter.stage()
+    stage = snapshotter.create_stage()
     snapshotter.commit_stage(stage, TWO, None)
     snapshotter.drop_stage(stage)
     assert stage.path.exists()
@@ -84,7 +84,7 @@ def test_prepare_refuses_taken_keys_and_unknown_parents(snapshotter, stages):
 
 
 def test_the_root_directory_of_an_active_snapshot_is_that_of_its_parent(snapshotter):
-    stage = snapshotter.stage()
+    stage = snapshotter.create_stage()
     stage.path.chmod(0o1750)
     os.chown(stage.path, 3, 4)
     snapshotter.commit_stage(stage, TWO, None)
@@ -123,8 +123,8 @@ def test_directories_that_nobody_names_are_garbage_at_start(
 ):
     snapshotter.prepare("c", ONE)
     kept = stages()
-    snapshotter.stage()  # of a process that died
-    Snapshotter(tmp_path / "snapshots", database).clean()
+    snapshotter.create_stage()  # of a process that died
+    Snapshotter(tmp_path / "snapshots", database).recover()
     assert stages() == kept
 
 
@@ -134,7 +134,7 @@ def test_an_active_snapshot_whose_directory_is_lost_is_made_anew(snapshotter):
     snapshotter.prepare("whole", ONE)
     (snapshotter.upper("whole") / "written").touch()
     shutil.rmtree(snapshotter.upper("active").parent)
-    snapshotter.clean()
+    snapshotter.recover()
     assert os.listdir(snapshotter.upper("active")) == []
     assert snapshotter.upper("active").stat().st_mode & 0o777 == 0o711
     assert os.listdir(snapshotter.upper("whole")) == ["written"]
@@ -142,7 +142,7 @@ def test_an_active_snapshot_whose_directory_is_lost_is_made_anew(snapshotter):
 
 
 def test_hard_links_are_counted_once(snapshotter):
-    stage = snapshotter.stage()
+    stage = snapshotter.create_stage()
     (stage.path / "a").write_text("12345")
     (stage.path / "b").hardlink_to(stage.path / "a")
     snapshotter.commit_stage(stage, TWO, None)
@@ -158,7 +158,7 @@ def test_the_mount_of_a_broken_off_trial_goes_before_its_folder(store, tmp_path,
     monkeypatch.setattr(
         overlay_trial, "unmount_below", lambda path: ended.append((path, path.exists()))
     )
-    store.snapshots.clean()
+    store.snapshots.recover()
     assert ended == [(left, True)]
     assert not left.exists()
     assert not other.exists()
@@ -170,7 +170,7 @@ def test_a_commit_learns_of_a_failure_of_the_sync_in_the_background(snapshotter,
         raise OSError(errno.EIO, "lost")
 
     monkeypatch.setattr("sampan.linux.sync.syncfs", fail_once)
-    stage = snapshotter.stage()
+    stage = snapshotter.create_stage()
     name = sha256_of(b"layer")
     for _ in range(3):
         snapshotter.early_sync.record_write(1 << 30)

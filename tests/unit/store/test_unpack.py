@@ -34,13 +34,13 @@ def test_missing_layers_are_extracted_and_present_ones_reused(store, unpack):
     store.content.remove(ONE.digest)  # nobody reads it again
     assert unpack([FIRST, SECOND], [ONE, TWO]) == 3
     top = compute_chain_ids([FIRST, SECOND])[-1]
-    assert [path.name for path in store.snapshots.lowers(top)] == ["fs"]
-    assert (store.snapshots.upper(top) / "b").read_text() == "22"
+    assert [path.name for path in store.snapshots.list_lower_dirs(top)] == ["fs"]
+    assert (store.snapshots.get_upper_dir(top) / "b").read_text() == "22"
 
 
 def test_equal_layers_in_one_stack(store, unpack):
     unpack([FIRST] * 3, [ONE] * 3)
-    assert len(store.snapshots.lowers(compute_chain_ids([FIRST] * 3)[-1])) == 2
+    assert len(store.snapshots.list_lower_dirs(compute_chain_ids([FIRST] * 3)[-1])) == 2
 
 
 @pytest.mark.parametrize(

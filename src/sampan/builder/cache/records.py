@@ -34,7 +34,7 @@ from sampan.lib.concurrency.workers import Workers
 from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 from sampan.store.image_records import LocalLayer, top_layer
-from sampan.store.image_uses import RESULT
+from sampan.store.image_uses import RESULT_PREFIX
 from sampan.store.images import ImageStore
 from sampan.store.metadata import Documents
 from sampan.store.storage import StoreUser
@@ -212,7 +212,7 @@ class BuildCache:
             self._entries = _summarize_entries(documents)
             entries = dict(self._entries)
         # Read the images last, so that the set covers every entry read above.
-        alive: set[str] = {*self._images.identifiers()}
+        alive: set[str] = {*self._images.list_ids()}
         alive.update([key for key, entry in entries.items() if entry.image in alive])
         self.forget(
             name
@@ -220,7 +220,7 @@ class BuildCache:
             if (
                 body.decode()
                 if name.startswith((_LOCATION_PREFIX, _LAYER_KEY_PREFIX))
-                else name.removeprefix(RESULT)
+                else name.removeprefix(RESULT_PREFIX)
             )
             not in alive
         )
@@ -332,7 +332,7 @@ class BuildCache:
 
     def _mark_result(self, image: Digest) -> None:
         """Record the image as the final result of a build."""
-        name = f"{RESULT}{image}"
+        name = f"{RESULT_PREFIX}{image}"
         try:
             self._documents.get(name)
         except NotFound:

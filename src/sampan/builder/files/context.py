@@ -25,7 +25,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.reader import CHUNK, Readable, TarEntry, TarKind, TarReader
 from sampan.store.trees.decompress import open_decompressed
-from sampan.store.trees.members import BadEntry, clean_parts, strict_parts
+from sampan.store.trees.members import BadEntry, split_clean, split_strict
 
 _BUFFER_BYTES = 1 << 20
 _MAX_TEXT_BYTES = 8 << 20  # a Dockerfile or .dockerignore longer than this is a mistake
@@ -123,7 +123,7 @@ class ContextTree:
         Raises ContextPathForbidden, ContextFileMissing, NotAFile.
         """
         try:
-            relative_path = "/".join(strict_parts(path))
+            relative_path = "/".join(split_strict(path))
         except InvalidArgument:
             raise ContextPathForbidden(path) from None
         resolved = resolve(self, relative_path)
@@ -237,7 +237,7 @@ def _index_archive(
     entries: dict[str, TarEntry] = {}
     blobs: dict[str, SpooledFile] = {}
     for entry in reader:
-        parts = clean_parts(entry.name)
+        parts = split_clean(entry.name)
         if len(parts) > _MAX_DEPTH:
             raise InvalidArgument("the build context has too many levels of directories")
         path = "/".join(parts)
@@ -245,7 +245,7 @@ def _index_archive(
         if not path or kind is TarKind.UNKNOWN:
             continue
         if kind is TarKind.HARD_LINK:
-            target = "/".join(clean_parts(entry.link))
+            target = "/".join(split_clean(entry.link))
             if target not in blobs:
                 raise InvalidArgument(f"link target {entry.link!r} doesn't exist in the context")
             blobs[path] = blobs[target]

@@ -23,7 +23,7 @@ from sampan.builder.files.context_copies import ContextCopy, CopiedFile
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.reader import TarEntry, TarKind
-from sampan.store.trees.members import strict_parts
+from sampan.store.trees.members import split_strict
 
 _MAX_DEPTH = 255
 _MAX_GROWTH_BYTES = 64 << 20  # of a file that grows during the transfer
@@ -89,14 +89,14 @@ class IncomingContext:
         """
         index = self._count
         self._count += 1
-        parts = strict_parts(entry.name)
+        parts = split_strict(entry.name)
         if len(parts) > _MAX_DEPTH:
             raise InvalidArgument("the build context has too many levels of directories")
         path = "/".join(parts)
         if not path or entry.kind is TarKind.UNKNOWN:
             return None
         if entry.kind is TarKind.HARD_LINK:
-            target = "/".join(strict_parts(entry.link))
+            target = "/".join(split_strict(entry.link))
             if target not in self._entries:
                 raise InvalidArgument(f"link target {entry.link!r} doesn't exist in the context")
             entry = msgspec.structs.replace(entry, kind=TarKind.HARD_LINK, link=target)

@@ -110,7 +110,7 @@ class _DirectoryFiller(Struct, frozen=True):
             if entry.kind is TarKind.REGULAR:
                 self._add_file(tree, entry, target_entry)
             elif entry.kind is TarKind.DIRECTORY:
-                self.archive.add_known(target_entry)
+                self.archive.add_entry(target_entry)
                 self.batch.append((target_entry, _NO_DATA))
             else:
                 self._add_other(target_entry)
@@ -137,7 +137,7 @@ class _DirectoryFiller(Struct, frozen=True):
         if first == path:
             if entry.size_bytes <= _SMALL_FILE_BYTES:
                 data = b"".join(tree.data(entry))
-                self.archive.add_known(target_entry, io.BytesIO(data))
+                self.archive.add_entry(target_entry, io.BytesIO(data))
                 self.batch.append((target_entry, _BytesReader(data)))
             else:
                 self._write_now(
@@ -148,7 +148,7 @@ class _DirectoryFiller(Struct, frozen=True):
         link = msgspec.structs.replace(target_entry, kind=TarKind.HARD_LINK, link=first, xattrs={})
         if first in self.archived:
             self._write_now(link)
-            self.archive.add_known(link)
+            self.archive.add_entry(link)
         else:
             self._add_other(link)
 
@@ -158,7 +158,7 @@ class _DirectoryFiller(Struct, frozen=True):
             # In a layer, this device is a whiteout; overlayfs also forbids creating it.
             raise BadEntry("mknod", target_entry.name, "operation not permitted")
         self._write_now(target_entry)
-        self.archive.add_one(self.root_fd, target_entry.name, target_entry.name)
+        self.archive.add_path(self.root_fd, target_entry.name, target_entry.name)
 
 
 class _BytesReader(TarReader):
@@ -185,7 +185,7 @@ class _TeeReader(TarReader):
     def copy_to(self, descriptor: int) -> None:
         """Write the file's content both to `descriptor` and to the archive."""
         self._descriptor = descriptor
-        self._archive.add_known(self._placed, self)
+        self._archive.add_entry(self._placed, self)
 
     def read(self, size: int = CHUNK) -> memoryview:
         """Return the file's next chunk, after also writing the chunk to the disk."""

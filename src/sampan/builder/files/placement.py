@@ -29,7 +29,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import write_all
 from sampan.lib.tar.reader import BLOCK, CorruptTar, TarEntry, TarKind, TarReader
 from sampan.linux.beneath import make_dirs_beneath, resolve_beneath
-from sampan.store.trees.apply import plain_extract
+from sampan.store.trees.apply import extract_archive
 from sampan.store.trees.decompress import Compression, CorruptCompression, open_decompressed
 from sampan.store.trees.extractor import BadEntry, DirectoryInTheWay, Extractor
 
@@ -142,7 +142,7 @@ def _copy_source(
         directory = _ensure_destination(root, rules, owner)
         source = ChunkStreamReader(selection.tree.data(selection.entry))
         into = "/" + str(directory.relative_to(root))
-        plain_extract(source, root, into=into, owner=owner, keep_directories=True)
+        extract_archive(source, root, into=into, owner=owner, keep_directories=True)
         return
     target = resolve_beneath(root, rules.destination)
     if into_directory or target.is_dir():

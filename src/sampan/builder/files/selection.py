@@ -22,7 +22,7 @@ from sampan.builder.files.context import ContextTree
 from sampan.builder.files.trees import FileTree, resolve, walk
 from sampan.errors import InvalidArgument
 from sampan.lib.tar.reader import TarEntry, TarKind
-from sampan.store.trees.members import clean_parts
+from sampan.store.trees.members import split_clean
 
 _DIRECTORY_ENTRY = TarEntry(name="", kind=TarKind.DIRECTORY, mode=0o755)
 _WILDCARD = re.compile(r"[*?\[\\]")
@@ -132,7 +132,7 @@ def select_with_parents(
     Raises the same errors as `select`.
     """
     stripped = source.partition("/./")[0] if "/./" in source else ""
-    start = max(len(clean_parts(stripped)), 1) if stripped else 0
+    start = max(len(split_clean(stripped)), 1) if stripped else 0
     selections = []
     for selection in select(tree, source, keyword=keyword, from_context=from_context):
         parts = selection.called.split("/")[start:]
@@ -148,7 +148,7 @@ def select(
 
     Raises SourceMissing for a missing path, and InvalidArgument for a bad pattern.
     """
-    path = "/".join(clean_parts(source))  # `..` stops at the root, as in BuildKit
+    path = "/".join(split_clean(source))  # `..` stops at the root, as in BuildKit
     if not _WILDCARD.search(path):
         selection = _select_path(tree, path)
         if selection is None:
@@ -166,7 +166,7 @@ def select(
 
 def match_paths(tree: FileTree, pattern: str) -> list[str]:
     """Return the paths that match a pattern, without following a final symlink."""
-    return list(_match_parts(tree, "", list(clean_parts(pattern)) or [""]))
+    return list(_match_parts(tree, "", list(split_clean(pattern)) or [""]))
 
 
 def _select_path(tree: FileTree, path: str) -> SelectedSource | None:

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from sampan.lib.units import NANOS
 from sampan.store.trees.archive import is_opaque
-from sampan.store.trees.members import OVERLAY_XATTRS
+from sampan.store.trees.members import OVERLAY_XATTR_PREFIX
 
 _DELETED = None
 
@@ -167,7 +167,7 @@ def _read_xattrs(path: str) -> dict[str, bytes]:
     return {
         name: os.getxattr(path, name, follow_symlinks=False)
         for name in names
-        if not name.startswith(OVERLAY_XATTRS)
+        if not name.startswith(OVERLAY_XATTR_PREFIX)
     }
 
 

@@ -55,7 +55,7 @@ class LayerStacker(Collaborator):
         for index in range(start, len(layers)):
             lower_chain = chain[index - 1] if index else None
             upper_chain = chain[index]
-            upper = self.tools.workspaces.snapshots.upper(upper_chain)
+            upper = self.tools.workspaces.snapshots.get_upper_dir(upper_chain)
             layer: ImageLayer | None = layers[index]
             if skip_unchanged or await self.tools.workers.run(has_opaque_directory, upper):
                 layer = await self.compare(lower_chain, upper_chain, layers[index])
@@ -76,7 +76,7 @@ class LayerStacker(Collaborator):
         ):
             layer_path = None
             if layer is not None and upper_chain is not None:
-                layer_path = self.tools.workspaces.snapshots.upper(upper_chain)
+                layer_path = self.tools.workspaces.snapshots.get_upper_dir(upper_chain)
             difference = TreeDifference(lower.root, upper.root, layer_path)
             await self.tools.workers.run(difference.compare)
             if layer is not None and difference.is_whole_layer:

@@ -15,7 +15,7 @@ from pathlib import Path
 from sampan.errors import InvalidArgument
 from sampan.lib.atomicfile import is_special_file, write_all
 from sampan.lib.tar.reader import TarEntry, TarKind
-from sampan.store.trees.members import strict_parts
+from sampan.store.trees.members import split_strict
 
 _DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _NEW_FILE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -41,7 +41,7 @@ class DirectorySink:
         """Create an entry; for a regular file return the index of its content, else None."""
         index = self._count
         self._count += 1
-        parts = strict_parts(entry.name)
+        parts = split_strict(entry.name)
         if not parts:
             return None
         self._announced.add("/".join(parts))
@@ -97,7 +97,7 @@ class DirectorySink:
             os.close(descriptor)
         for entry in reversed(self._directories):
             with suppress(OSError):
-                directory = self._open_directory(strict_parts(entry.name))
+                directory = self._open_directory(split_strict(entry.name))
                 os.fchmod(directory, entry.mode)
                 os.utime(directory, ns=(entry.mtime_ns, entry.mtime_ns))
                 os.close(directory)
@@ -107,7 +107,7 @@ class DirectorySink:
         if index not in self._files:
             raise InvalidArgument(f"content of file {index} was not requested")
         if index not in self._open_fds:
-            parts = strict_parts(self._files[index].name)
+            parts = split_strict(self._files[index].name)
             directory = self._open_directory(parts[:-1])
             try:
                 self._open_fds[index] = os.open(parts[-1], _NEW_FILE_FLAGS, 0o600, dir_fd=directory)
@@ -152,7 +152,7 @@ class DirectorySink:
             case TarKind.SYMLINK:
                 os.symlink(entry.link, name, dir_fd=directory)
             case TarKind.HARD_LINK:
-                parts = strict_parts(entry.link)
+                parts = split_strict(entry.link)
                 source = self._open_directory(parts[:-1])
                 try:
                     os.link(

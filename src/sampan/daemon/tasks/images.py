@@ -161,7 +161,7 @@ class SharedImages(Collaborator):
         image = None if reference.digest else self.images.find(reference)
         if image is None:
             return None
-        repositories = {digest.partition("@")[0] for digest in self.images.digests(image.id)}
+        repositories = {digest.partition("@")[0] for digest in self.images.list_digests(image.id)}
         return ManagerImage(
             id=image.id,
             created_ns=image.created_ns,
@@ -201,7 +201,7 @@ class SharedImages(Collaborator):
             raise NotFound(f"{name} isn't on this node, or isn't part of the task's image")
         if params["kind"] != "manifests":
             return web.FileResponse(self.content.path(name))
-        descriptor = await self.workers.run(self.images.tops.descriptor, name)
+        descriptor = await self.workers.run(self.images.root_manifests.find_descriptor, name)
         media_type = descriptor.mediaType if descriptor is not None else grant.top.mediaType
         body = await self.workers.run(self.content.read, name)
         return web.Response(
@@ -229,10 +229,10 @@ class SharedImages(Collaborator):
     def _list_published(self, image: str) -> tuple[Descriptor, frozenset[str]]:
         """Return the root descriptor and digests. Raises NotFound for an unpublished image."""
         root = self.images.resolve_named(image).top
-        descriptor = self.images.tops.descriptor(root) if root is not None else None
+        descriptor = self.images.root_manifests.find_descriptor(root) if root is not None else None
         if root is None or descriptor is None:
             raise NotFound(f"{image} was never published")
-        return descriptor, frozenset(self.images.tops.walk([root]))
+        return descriptor, frozenset(self.images.root_manifests.walk([root]))
 
 
 def parse_tagged(image: str) -> Reference:

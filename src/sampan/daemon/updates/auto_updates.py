@@ -52,7 +52,7 @@ class UpdateWiring:
         self._images = images
         self._registries = registries
         self._deploys = deploys
-        self._hook_documents = core.storage.documents("update-hook")
+        self._hook_documents = core.storage.open_documents("update-hook")
         self._reconnector: Reconnector | None = None
         self._updater: ImageUpdater | None = None
 
@@ -81,7 +81,9 @@ class UpdateWiring:
         """Return the stored update history and webhook documents, by kind and key."""
         exported: dict[str, dict[str, str]] = {}
         for kind in _BACKED_UP_KINDS:
-            if rows := await self._core.workers.run(self._core.storage.documents(kind).list_all):
+            if rows := await self._core.workers.run(
+                self._core.storage.open_documents(kind).list_all
+            ):
                 exported[kind] = {key: body.decode() for key, body in rows}
         return exported
 
@@ -93,7 +95,7 @@ class UpdateWiring:
             missing = {
                 key: body.encode() for key, body in rows if key not in existing.get(kind, ())
             }
-            await self._core.workers.run(self._core.storage.documents(kind).put_many, missing)
+            await self._core.workers.run(self._core.storage.open_documents(kind).put_many, missing)
         if self._updater:
             await self._updater.checker.load()
         await self._serve_hook()
@@ -162,7 +164,7 @@ class UpdateWiring:
             images=self._core.storage.images,
             puller=self._images.puller,
             tagger=self._images.tagger,
-            documents=self._core.storage.documents("update-history"),
+            documents=self._core.storage.open_documents("update-history"),
         )
 
     def _make_installer(self) -> "ReleaseInstaller":

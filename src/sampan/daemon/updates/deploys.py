@@ -42,14 +42,14 @@ async def start_deploys(
     replacer = containers.replacer
     await replacer.histories.load()
     change_jobs = ChangeJobs(
-        store=JobStore(core.storage.documents("jobs")),
+        store=JobStore(core.storage.open_documents("jobs")),
         images=core.storage.images,
         workers=core.workers,
         put=jobs.put,
     )
     journal = ChangeJournal(
         **shared,
-        documents=core.storage.documents("project-changes"),
+        documents=core.storage.open_documents("project-changes"),
         histories=replacer.histories,
         jobs=change_jobs,
     )
@@ -73,7 +73,7 @@ async def start_deploys(
         rollbacks=RollbackPlanner(**shared, journal=journal),
         reports=ReleaseReports(**shared, journal=journal),
     )
-    await upgrade_histories(journal, core.storage.documents("update-unfinished"))
+    await upgrade_histories(journal, core.storage.open_documents("update-unfinished"))
     await service.resume()
     containers.lifecycle.remover.sparing_rules.append(service.is_changing)
     _watch_problems(core, containers, service)

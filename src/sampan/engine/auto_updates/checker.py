@@ -229,7 +229,7 @@ class ReleaseChecker(Collaborator, kw_only=True):
 
         def resolves_to_image(digest: Digest) -> bool:
             named = self.images.find_named(watched.reference.with_digest(digest))
-            images = [named.image, *self.images.companions(named)] if named else []
+            images = [named.image, *self.images.list_other_platforms(named)] if named else []
             return any(image.id == image_id for image in images)
 
         sighted = [sighting.digest for sighting in self.get_history(watched).sightings]

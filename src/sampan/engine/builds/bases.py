@@ -84,7 +84,7 @@ class BaseImageResolver(Collaborator, kw_only=True):
 
     def _describe(self, image: Image) -> SourceImageMetadata:
         """Return the image's published digest, or else its id, and its encoded config."""
-        published = self.images.tops.of_image(image.id)
+        published = self.images.root_manifests.find_for_image(image.id)
         return SourceImageMetadata(published or image.id, image_config.encode(image.spec))
 
     async def _get_or_pull(

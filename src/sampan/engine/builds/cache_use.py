@@ -30,7 +30,7 @@ from sampan.errors import NotFound
 from sampan.lib.go import gotime
 from sampan.oci.digest import Digest
 from sampan.store.gc import GarbageCollector
-from sampan.store.image_uses import LAYER
+from sampan.store.image_uses import LAYER_PREFIX
 from sampan.store.images import Image
 from sampan.store.storage import StoreUser
 from sampan.wire.filters import Filters
@@ -189,7 +189,7 @@ class BuildCacheUsage(StoreUser, kw_only=True):
         history = image.spec.history
         if image.chain_id is None or not history or history[-1].empty_layer:
             return 0
-        return sum(map(self.measure_part, (image.layers[-1].digest, LAYER + image.chain_id)))
+        return sum(map(self.measure_part, (image.layers[-1].digest, LAYER_PREFIX + image.chain_id)))
 
     def _remove_steps(self, keys: Sequence[str], container_images: set[str]) -> set[str]:
         """Remove cached steps, and free what only they need; return the removed keys."""

@@ -46,7 +46,7 @@ from sampan.oci.reference import parse_reference
 from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
 from sampan.store.storage import StoreUser
-from sampan.store.trees.compress import Form, pack
+from sampan.store.trees.compress import LayerFormat, ensure_format
 from sampan.store.trees.decompress import Compression
 
 INLINE = "inline"
@@ -96,7 +96,7 @@ class CacheOption(Struct, frozen=True):
         return value
 
     @property
-    def compression_options(self) -> Form | None:
+    def compression_options(self) -> LayerFormat | None:
         """The requested compression of layers, or None."""
         return (
             parse_compression_options(self.options)
@@ -224,11 +224,11 @@ class BuildCaches(StoreUser, kw_only=True):
         return {}
 
     def _recompress(
-        self, layers: Sequence[LocalLayer], compression: Form, lease: Lease
+        self, layers: Sequence[LocalLayer], compression: LayerFormat, lease: Lease
     ) -> list[LocalLayer]:
         """Return the layers with their blobs converted to the requested compression. Blocks."""
         return [
-            LocalLayer(layer.diff_id, pack(self.content, layer.blob, lease, compression))
+            LocalLayer(layer.diff_id, ensure_format(self.content, layer.blob, lease, compression))
             for layer in layers
         ]
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from sampan.errors import InvalidArgument
 from sampan.lib.go.gobool import BOOLEANS
-from sampan.store.trees.compress import Form
+from sampan.store.trees.compress import LayerFormat
 from sampan.store.trees.decompress import Compression
 
 COMPRESSIONS = {
@@ -26,7 +26,7 @@ class InvalidCompressionOptions(InvalidArgument):
     pass
 
 
-def parse_compression_options(options: Mapping[str, str], *, is_oci: bool = True) -> Form:
+def parse_compression_options(options: Mapping[str, str], *, is_oci: bool = True) -> LayerFormat:
     """Parse the compression options; `is_oci` selects OCI media types.
 
     Raises InvalidCompressionOptions.
@@ -40,7 +40,7 @@ def parse_compression_options(options: Mapping[str, str], *, is_oci: bool = True
     force = options.get("force-compression", "false") or "true"
     if force not in BOOLEANS:
         raise InvalidCompressionOptions(f"non-bool value specified for force-compression: {force}")
-    return Form(
+    return LayerFormat(
         compression,
         _parse_level(options.get("compression-level", ""), name, _MAX_LEVELS[compression]),
         forces=BOOLEANS[force],

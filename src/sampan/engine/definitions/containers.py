@@ -24,7 +24,7 @@ from sampan.errors import NotFound
 from sampan.lib.ids import shorten_id
 from sampan.lib.labels import COMPOSE_PREFIX, UPDATE, read_labels
 from sampan.oci.image_config import ImageRunConfig
-from sampan.store.trees.apply import plain_extract
+from sampan.store.trees.apply import extract_archive
 from sampan.wire.containers import ContainerConfig, CreateRequest, HostSettings, NetworkingRequest
 from sampan.wire.projects.replacement import InjectedFile
 
@@ -117,7 +117,7 @@ class ContainerDefinitions(ContainerOperation, kw_only=True):
         user_config = container.own_config or self._recover_settings(container)
         if not container.own_config and f"{COMPOSE_PREFIX}service" in container.explicit_labels:
             with suppress(NotFound, FileNotFoundError):  # the container is being removed
-                upper = self.creator.rootfs.snapshots.upper(container.id)
+                upper = self.creator.rootfs.snapshots.get_upper_dir(container.id)
                 detected = injected.detect_files(
                     upper, container.created_ns, container.state.started_ns
                 )
@@ -240,9 +240,9 @@ def _inject(files: list[InjectedFile], container: Container, home: Path, root: P
     injected.save_files(home, files)
     for file in files:
         if not any(Path(file.Path).is_relative_to(point.destination) for point in container.mounts):
-            plain_extract(
+            extract_archive(
                 io.BytesIO(injected.pack_file(file)),
                 root,
                 keep_directories=True,
-                refuse_climbing=True,
+                reject_escapes=True,
             )

@@ -54,8 +54,8 @@ class ContainerCommit(StoreUser, kw_only=True):
         self, container: Container, request: CommitRequest, config: ImageRunConfig
     ) -> Image:
         """Store the writable layer, without mount placeholders, as a new image. Blocks."""
-        upper = self.snapshots.upper(container.id)
-        placeholders = find_placeholders(upper, self.snapshots.lowers(container.id))
+        upper = self.snapshots.get_upper_dir(container.id)
+        placeholders = find_placeholders(upper, self.snapshots.list_lower_dirs(container.id))
         parent = self.images.get(container.image_id)
         created = gotime.format_ns(gotime.now_ns())
         platform = parent.spec.platform
@@ -78,9 +78,9 @@ class ContainerCommit(StoreUser, kw_only=True):
         )
 
         def write(out: Writable) -> None:
-            write_layer(upper, out, keep=lambda path: path not in placeholders)
+            write_layer(upper, out, include=lambda path: path not in placeholders)
             # Verify that the snapshot still exists, so that no file was deleted while it was read.
-            self.snapshots.upper(container.id)
+            self.snapshots.get_upper_dir(container.id)
 
         return LayerAdder(**self.stores).create_from_writer(parent, write, spec, entry)
 

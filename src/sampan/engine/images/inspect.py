@@ -62,7 +62,7 @@ class ImageInspector(StoreUser, kw_only=True):
                 PredicateType=statement.predicate_type,
                 Statement=self.platforms.read_statement(statement) if statements else None,
             )
-            for statement in find_statements(self.images.tops, named_image)
+            for statement in find_statements(self.images.root_manifests, named_image)
             if not types or statement.predicate_type in types
         ]
 
@@ -78,8 +78,8 @@ class ImageInspector(StoreUser, kw_only=True):
         spec = named_image.image.spec
         return ImageInspect(
             Id=image.id,
-            RepoTags=[name.familiar for name in self.images.tops.names(image.id)],
-            RepoDigests=self.images.digests(image.id) or self._list_index_digests(named_image),
+            RepoTags=[name.familiar for name in self.images.root_manifests.list_tags(image.id)],
+            RepoDigests=self.images.list_digests(image.id) or self._list_index_digests(named_image),
             Parent=image.parent or "",
             Comment=_choose_comment(image),
             Created=gotime.format_ns(image.created_ns),
@@ -104,20 +104,20 @@ class ImageInspector(StoreUser, kw_only=True):
     def _list_index_digests(self, named_image: NamedImage) -> list[str]:
         """Return the repository digests of the index that the image is one platform of."""
         root = named_image.top
-        references = [] if root is None else self.images.tops.repositories(root)
+        references = [] if root is None else self.images.root_manifests.list_repo_digests(root)
         return sorted(reference.familiar for reference in references)
 
     def _describe_layers(self, chain_id: ChainId | None) -> dict[str, str]:
         """Return the overlay directories of an image's layers; empty if not unpacked."""
         if chain_id is None or not self.snapshots.exists(chain_id):
             return {}
-        upper = self.snapshots.upper(chain_id)
+        upper = self.snapshots.get_upper_dir(chain_id)
         data = {
             "MergedDir": str(upper.parent / "merged"),
             "UpperDir": str(upper),
             "WorkDir": str(upper.parent / "work"),
         }
-        if lowers := self.snapshots.lowers(chain_id):
+        if lowers := self.snapshots.list_lower_dirs(chain_id):
             data["LowerDir"] = ":".join(str(path) for path in lowers)
         return data
 
@@ -146,7 +146,7 @@ class ImageInspector(StoreUser, kw_only=True):
             if current is None:
                 history.append(step)
                 continue
-            tags = [reference.familiar for reference in self.images.references(current.id)]
+            tags = [reference.familiar for reference in self.images.list_tags(current.id)]
             history.append(msgspec.structs.replace(step, Id=current.id, Tags=tags or None))
             current = self.images.find_parent(current)
         return history

@@ -18,7 +18,7 @@ def list_chain_ids(spec: ImageSpec) -> list[ChainId]:
 def measure_layer(snapshots: Snapshotter, chain: ChainId) -> int:
     """Return a layer's size in bytes, excluding lower layers; 0 if it is not unpacked."""
     try:
-        return snapshots.usage(chain).size_bytes
+        return snapshots.get_usage(chain).size_bytes
     except SnapshotNotFound:
         return 0
 

@@ -22,7 +22,7 @@ from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.oci.reference import DEFAULT_DOMAIN, Reference
-from sampan.store.image_uses import LAYER
+from sampan.store.image_uses import LAYER_PREFIX
 from sampan.store.images import Image, ImageStore, NamedImage
 from sampan.store.storage import StoreUser
 from sampan.wire.filters import Filters
@@ -85,8 +85,10 @@ class ImageListing(StoreUser, kw_only=True):
         self, summaries: Summaries, listed: ListedImages, identity: bool
     ) -> Summaries:
         views = self.platforms
-        roots = self.images.tops
-        named_images = [NamedImage(item.image, roots.of_image(item.image.id)) for item in listed]
+        roots = self.images.root_manifests
+        named_images = [
+            NamedImage(item.image, roots.find_for_image(item.image.id)) for item in listed
+        ]
         return [
             _with_manifests(
                 summary,
@@ -99,15 +101,15 @@ class ImageListing(StoreUser, kw_only=True):
     def _list(self, all_: bool, filters: Filters) -> tuple[Summaries, ListedImages]:
         """Return the matching images' summaries and records; `all_` adds intermediate ones."""
         matches = compile_filters(self.images, filters)
-        names = self.images.all_references(), self.images.all_digests()
+        names = self.images.list_all_tags(), self.images.list_all_digests()
         if filters.get("reference") or not filters.boolean("dangling", default=True):
             images_by_id = self.images.get_many({*names[0], *names[1]})
         elif all_:
             images_by_id = self.images.list()
         else:
-            images_by_id = self.images.get_many(self.images.uses.list_listed())
-        companions = self.images.tops.companions()
-        others = self.images.tops.others()
+            images_by_id = self.images.get_many(self.images.uses.list_visible())
+        companions = self.images.root_manifests.list_secondary_images()
+        others = self.images.root_manifests.map_other_platforms()
         listed = [
             replace(selected, others=self.images.get_many(others[image.id]))
             if image.id in others
@@ -126,13 +128,13 @@ class ImageListing(StoreUser, kw_only=True):
         """Return for each image the bytes of its layers that other images share."""
         chains = {image.id: list_chain_ids(image.spec) for image in images}
         ref_counts = self.images.uses.count(
-            LAYER + layer for layers in chains.values() for layer in layers
+            LAYER_PREFIX + layer for layers in chains.values() for layer in layers
         )
         return {
             key: sum(
                 measure_layer(self.snapshots, chain)
                 for chain in layers
-                if ref_counts.get(LAYER + chain, 0) > 1
+                if ref_counts.get(LAYER_PREFIX + chain, 0) > 1
             )
             for key, layers in chains.items()
         }

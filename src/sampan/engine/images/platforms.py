@@ -17,7 +17,7 @@ from sampan.oci.descriptor import Platform as ImagePlatform
 from sampan.oci.digest import Digest
 from sampan.oci.manifest import Index
 from sampan.oci.mediatypes import DOCKER_CONFIG
-from sampan.store.attestations import Stated, find_subject
+from sampan.store.attestations import StoredStatement, find_subject
 from sampan.store.images import Image, ImageStore, NamedImage
 from sampan.store.storage import StoreUser
 from sampan.wire.images import (
@@ -54,15 +54,15 @@ class PlatformViews(StoreUser, kw_only=True):
         ]
 
     def _list_manifests(self, named_image: NamedImage) -> list[ManifestSummary]:
-        roots = self.images.tops
-        document = None if named_image.top is None else roots.document(named_image.top)
+        roots = self.images.root_manifests
+        document = None if named_image.top is None else roots.find_document(named_image.top)
         if not isinstance(document, Index):
             manifest = (
-                roots.descriptor(named_image.top) if named_image.top else None
+                roots.find_descriptor(named_image.top) if named_image.top else None
             ) or named_image.image.manifest
             return [self._describe_image(manifest, named_image.image)]
         assert named_image.top is not None
-        members = {member.manifest: member.image for member in roots.members(named_image.top)}
+        members = {member.manifest: member.image for member in roots.list_members(named_image.top)}
         return [
             self._describe_entry(entry, members.get(entry.digest)) for entry in document.manifests
         ]
@@ -70,14 +70,18 @@ class PlatformViews(StoreUser, kw_only=True):
     def describe_root(self, named_image: NamedImage) -> OciDescriptor | None:
         """Describe the manifest or index that the image was published as, if stored locally."""
         descriptor = (
-            None if named_image.top is None else self.images.tops.descriptor(named_image.top)
+            None
+            if named_image.top is None
+            else self.images.root_manifests.find_descriptor(named_image.top)
         )
         return None if descriptor is None else to_api_descriptor(descriptor)
 
     def describe_identity(self, named_image: NamedImage) -> ImageIdentity | None:
         """Return where the image was pulled from and whether it was built locally, if known."""
         repositories = (
-            [] if named_image.top is None else self.images.tops.repositories(named_image.top)
+            []
+            if named_image.top is None
+            else self.images.root_manifests.list_repo_digests(named_image.top)
         )
         created = gotime.format_ns(named_image.image.created_ns)
         if not repositories and not named_image.image.built_here:
@@ -87,7 +91,7 @@ class PlatformViews(StoreUser, kw_only=True):
             Build=[BuildIdentity(CreatedAt=created)] if named_image.image.built_here else [],
         )
 
-    def read_statement(self, statement: Stated) -> dict[str, Any]:
+    def read_statement(self, statement: StoredStatement) -> dict[str, Any]:
         """Read an attestation's statement. Raises DataLoss if it isn't JSON."""
         try:
             return msgspec.json.decode(
@@ -101,7 +105,7 @@ class PlatformViews(StoreUser, kw_only=True):
         if member is not None:
             return self._describe_image(entry, self.images.get(member))
         subject = find_subject(entry)
-        digests = list(self.images.tops.walk([entry.digest]))
+        digests = list(self.images.root_manifests.walk([entry.digest]))
         sizes = [self.content.size(digest) for digest in digests if self.content.has(digest)]
         size_bytes = sum(sizes)
         return ManifestSummary(
@@ -135,8 +139,10 @@ def find_manifest(images: ImageStore, identifier: Digest) -> OciDescriptor | Non
         image = images.get(identifier)
     except NotFound:
         return None
-    digest = images.tops.manifest_of(NamedImage(image, images.tops.of_image(identifier)))
-    manifest = (images.tops.descriptor(digest) if digest else None) or image.manifest
+    digest = images.root_manifests.find_platform_manifest(
+        NamedImage(image, images.root_manifests.find_for_image(identifier))
+    )
+    manifest = (images.root_manifests.find_descriptor(digest) if digest else None) or image.manifest
     return to_api_descriptor(
         msgspec.structs.replace(manifest or _describe_config(image), platform=image.spec.platform)
     )

@@ -18,7 +18,7 @@ from typing import Any
 from sampan.errors import Internal
 from sampan.lib.concurrency.tasks import read_while_running
 from sampan.lib.units import format_human_size
-from sampan.store.trees.members import MAKE_ROOM
+from sampan.store.trees.members import NO_SPACE_HINT
 from sampan.wire.progress import Progress
 
 ProgressReporter = Callable[[Progress], None]
@@ -79,7 +79,7 @@ class StorageFailed(Internal):
         if isinstance(error, OSError) and error.errno:
             path_text = f" {error.filename}" if error.filename else ""
             reason = f"write{path_text}: {os.strerror(error.errno).lower()}"
-            hint = MAKE_ROOM if error.errno == errno.ENOSPC else ""
+            hint = NO_SPACE_HINT if error.errno == errno.ENOSPC else ""
         super().__init__(f"{what}: {reason}", hint=hint)
 
 

@@ -43,7 +43,7 @@ class ImagePruner(StoreUser, kw_only=True):
         while previous_count < len(total.records):  # removing a child can make its parent prunable
             previous_count = len(total.records)
             # The other platforms of an image are removed together with that image.
-            companions = await self.workers.run(self.images.tops.companions)
+            companions = await self.workers.run(self.images.root_manifests.list_secondary_images)
             excluded = retained | companions
             images = await self.workers.run(self.images.list)
             candidates = [image for image in images if image.id not in excluded and matches(image)]
@@ -64,7 +64,7 @@ class ImagePruner(StoreUser, kw_only=True):
         matches = compile_filters(self.images, filters)
         images = await self.workers.run(self.images.list)
         excluded = await self.exclusions.list_all()
-        excluded |= await self.workers.run(self.images.tops.companions)
+        excluded |= await self.workers.run(self.images.root_manifests.list_secondary_images)
         unused = [
             image
             for image in images
@@ -81,7 +81,7 @@ class ImagePruner(StoreUser, kw_only=True):
         }
         prunable = {key for key in tags if not (dangling and tags[key])}
         names = [name for key in prunable for name in tags[key]]
-        children = {key: {child.id for child in self.images.children(key)} for key in prunable}
+        children = {key: {child.id for child in self.images.list_children(key)} for key in prunable}
         while parents := {key for key in prunable if not children[key] <= prunable}:
             prunable -= parents
         return sorted(names) + sorted(shorten_id(key) for key in prunable if not tags[key])

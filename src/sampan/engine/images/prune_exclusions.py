@@ -34,7 +34,7 @@ class PruneExclusions(StoreUser, kw_only=True):
         return await self.workers.run(self._select_retained, *inputs)
 
     def _list_build_steps(self) -> set[str]:
-        return set(self.list_cached()) - self.images.uses.list_listed()
+        return set(self.list_cached()) - self.images.uses.list_visible()
 
     def _select_retained(
         self, names: Iterable[str], replaced: Mapping[str, int], in_use: set[str]
@@ -47,7 +47,7 @@ class PruneExclusions(StoreUser, kw_only=True):
         retained = {image for image, age in replaced.items() if not age}
         for name in (*names, *self.list_job_images()):
             with suppress(NotFound, InvalidArgument):
-                retained |= self.images.all_meant(name)
+                retained |= self.images.resolve_all_platforms(name)
         counted = self.images.uses.list_parts(retained | in_use)
         remaining_bytes = self.measure_max_bytes()
         for image in sorted(replaced, key=replaced.__getitem__):

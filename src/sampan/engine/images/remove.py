@@ -29,8 +29,8 @@ from sampan.oci.reference import (
     Reference,
     parse_reference,
 )
-from sampan.store.image_clearing import Cleared
-from sampan.store.image_uses import LAYER
+from sampan.store.image_clearing import RemovalResult
+from sampan.store.image_uses import LAYER_PREFIX
 from sampan.store.images import Image
 from sampan.store.storage import StoreUser
 from sampan.wire.images import DeleteItem
@@ -123,13 +123,13 @@ class ImageRemover(StoreUser, kw_only=True):
     ) -> None:
         """Remove one platform of an image; with the last one remove the names too."""
         named_image = await self.workers.run(self.images.resolve_named, name, platform)
-        others = await self.workers.run(self.images.companions, named_image)
+        others = await self.workers.run(self.images.list_other_platforms, named_image)
         if named_image.top is None or not others:
             report = await self._remove(name, force=force, no_prune=False)
             removal.records += report.records
             return
         self._check_containers(named_image.image.id, hard_only=force)
-        await self.workers.run(self.images.withdraw, named_image.top, named_image.image.id)
+        await self.workers.run(self.images.remove_platform, named_image.top, named_image.image.id)
         await self._delete_unnamed([named_image.image], removal, force=force)
 
     async def remove_without_gc(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
@@ -159,19 +159,21 @@ class ImageRemover(StoreUser, kw_only=True):
 
     def _delete_batch(
         self, images: Sequence[Image], *, untagged: bool
-    ) -> list[tuple[Cleared, ReleasedLayers]]:
+    ) -> list[tuple[RemovalResult, ReleasedLayers]]:
         """Remove images in bulk; return each one's outcome and the layers that it freed."""
         removed_ids = [
-            image.id for image in images if not (untagged and self.images.references(image.id))
+            image.id for image in images if not (untagged and self.images.list_tags(image.id))
         ]
         self.garbage.keep_needed(removed_ids)
-        results = list(zip(images, self.images.clear(images, untagged=untagged), strict=False))
+        results = list(
+            zip(images, self.images.remove_many(images, only_untagged=untagged), strict=False)
+        )
         layers = self._measure_released([image for image, outcome in results if outcome.is_removed])
         return [(outcome, layers.get(image.id, ReleasedLayers())) for image, outcome in results]
 
     async def _remove(self, name: str, *, force: bool, no_prune: bool) -> RemovalReport:
         named_image = await self.workers.run(self.images.resolve_named, name)
-        others = await self.workers.run(self.images.companions, named_image)
+        others = await self.workers.run(self.images.list_other_platforms, named_image)
         removal = await self._untag_and_delete(name, named_image.image, others, force, no_prune)
         await self._delete_unnamed(others, removal, force=force)
         return removal
@@ -181,7 +183,7 @@ class ImageRemover(StoreUser, kw_only=True):
     ) -> None:
         """Delete the other platforms of a removed image, unless they still have a name."""
         for image in images:
-            if not await self.workers.run(self.images.tops.names, image.id):
+            if not await self.workers.run(self.images.root_manifests.list_tags, image.id):
                 await self._delete(image, removal, force=force, no_prune=True, quiet=True)
 
     async def _untag_and_delete(
@@ -265,8 +267,8 @@ class ImageRemover(StoreUser, kw_only=True):
                 for chain_id in reversed(list_chain_ids(image.spec))
                 if chain_id not in seen
             ]
-            used = self.images.uses.count(LAYER + layer for layer in candidates)
-            chains = [layer for layer in candidates if LAYER + layer not in used]
+            used = self.images.uses.count(LAYER_PREFIX + layer for layer in candidates)
+            chains = [layer for layer in candidates if LAYER_PREFIX + layer not in used]
             size_bytes = sum(measure_layer(self.snapshots, chain) for chain in chains)
             released[image.id] = ReleasedLayers(chains, size_bytes)
             seen.update(candidates)

@@ -36,7 +36,7 @@ from sampan.oci.reference import IdentifierAsName, InvalidReference, Reference, 
 from sampan.store.images import Image, NamedImage, NoSuchImage
 from sampan.store.layout.load import ImageLoader, LoadedImage
 from sampan.store.layout.save import ImageSaver
-from sampan.store.layout.save_published import PublishedCopy, find_copy
+from sampan.store.layout.save_published import PublishedCopy, find_published_copy
 from sampan.store.storage import StoreUser
 from sampan.wire.progress import Progress, failure
 
@@ -179,7 +179,7 @@ class Saver(StoreUser, kw_only=True):
         plain = []
         published = []
         for named_image, references in requested:
-            copy = find_copy(self.images, self.content, named_image, references)
+            copy = find_published_copy(self.images, self.content, named_image, references)
             if copy is None:
                 plain.append((named_image.image, references))
             else:
@@ -204,9 +204,12 @@ class Saver(StoreUser, kw_only=True):
         self, name: str, named_image: NamedImage, platforms: Sequence[Platform]
     ) -> list[NamedImage]:
         """Return the image's variant for each platform, or the image if none is given."""
-        variants = [self.images.for_platform(name, named_image, platform) for platform in platforms]
+        variants = [
+            self.images.select_platform(name, named_image, platform) for platform in platforms
+        ]
         return [
-            NamedImage(variant.image, self.images.tops.manifest_of(variant)) for variant in variants
+            NamedImage(variant.image, self.images.root_manifests.find_platform_manifest(variant))
+            for variant in variants
         ] or [named_image]
 
     def _resolve_one(self, name: str) -> list[tuple[NamedImage, Reference | None]]:
@@ -218,7 +221,7 @@ class Saver(StoreUser, kw_only=True):
         if reference.tag is None and reference.digest is None:
             tagged = [
                 (resolved, other)
-                for others in self.images.all_references().values()
+                for others in self.images.list_all_tags().values()
                 for other in others
                 if other.name == reference.name and (resolved := self.images.find_named(other))
             ]

@@ -37,7 +37,7 @@ class JobStore(Struct, frozen=True):
 
     def load(self) -> list[JobRecord]:
         records = []
-        for key in self.documents.identifiers("job/"):
+        for key in self.documents.list_ids("job/"):
             with suppress(NotFound):  # removed meanwhile
                 records.append(decode(JobRecord, self.documents.get(key)))
         return records
@@ -67,7 +67,7 @@ class JobStore(Struct, frozen=True):
 
     def list_runs(self, job_id: str) -> list[str]:
         """Return the keys of a job's runs, newest first. A key ends with its run's id."""
-        return sorted(self.documents.identifiers(f"run/{job_id}/"), reverse=True)
+        return sorted(self.documents.list_ids(f"run/{job_id}/"), reverse=True)
 
     def read_runs(self, keys: list[str]) -> list[JobRun]:
         """Return the runs of these keys, except for those that were deleted meanwhile."""
@@ -89,8 +89,8 @@ class JobStore(Struct, frozen=True):
 
     def list_unscheduled(self) -> list[str]:
         """Return the Compose projects from which a scheduled job was ever removed."""
-        return [key.removeprefix("removed/") for key in self.documents.identifiers("removed/")]
+        return [key.removeprefix("removed/") for key in self.documents.list_ids("removed/")]
 
     def list_expired_histories(self) -> list[str]:
         """Return the keys of the oldest removed jobs, beyond the limit. Each ends with the id."""
-        return sorted(self.documents.identifiers("kept/"))[:-MAX_RETAINED_HISTORIES]
+        return sorted(self.documents.list_ids("kept/"))[:-MAX_RETAINED_HISTORIES]

@@ -291,7 +291,7 @@ class Trash(Collaborator, kw_only=True):
         size_bytes = measure_allocated(self.locate(entry))
         if entry.kind == CONTAINER:
             with suppress(SampanError):  # deleted meanwhile
-                layer = self.snapshots.upper(entry.id)
+                layer = self.snapshots.get_upper_dir(entry.id)
                 size_bytes = measure_allocated(layer) + measure_allocated(self.homes / entry.id)
         if size_bytes > self.measure_max_bytes():
             log.warning(fields("trash.too_large", name=entry.name, kept="until space is needed"))

@@ -27,7 +27,7 @@ from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.oci.digest import Digest
 from sampan.store.gc import GarbageCollector
-from sampan.store.image_uses import LAYER
+from sampan.store.image_uses import LAYER_PREFIX
 from sampan.store.storage import StoreUser
 from sampan.store.trees.members import NoSpace, is_full
 
@@ -157,21 +157,21 @@ class TrashSweeper(StoreUser, kw_only=True):
         """
         with self._images_lock, suppress(NoSpace):
             needed = self.trash.list_images()
-            others = self.images.tops.others() if needed else {}
+            others = self.images.root_manifests.map_other_platforms() if needed else {}
             for image in images:
                 if not needed.isdisjoint([image, *others.get(image, ())]):
-                    self.images.pruned.keep(image, others.get(image, ()))
+                    self.images.pruned.retain(image, others.get(image, ()))
 
     def restore_images(self, entry: TrashEntry) -> None:
         """Restore the pruned images that a container in the trash needs."""
         with self._images_lock, self.leases.hold() as lease:
             for key, pruned in self.images.pruned.read_all().items():
-                if not pruned.identifiers.isdisjoint(entry.images):
+                if not pruned.image_ids.isdisjoint(entry.images):
                     for part in pruned.parts:
                         lease.add_content(Digest(part))
-                        lease.add_snapshot(part.removeprefix(LAYER))
+                        lease.add_snapshot(part.removeprefix(LAYER_PREFIX))
                     self.images.pruned.restore(pruned)
-                    self.images.pruned.forget([key])
+                    self.images.pruned.release([key])
 
     def sweep_images(self) -> None:
         """Delete the pruned images that no entry needs, and update `trash.image_parts`."""
@@ -181,16 +181,16 @@ class TrashSweeper(StoreUser, kw_only=True):
             unneeded = [
                 key
                 for key, pruned_image in pruned.items()
-                if needed.isdisjoint(pruned_image.identifiers)
+                if needed.isdisjoint(pruned_image.image_ids)
             ]
-            self.images.pruned.forget(unneeded)
+            self.images.pruned.release(unneeded)
         if unneeded:
             self.garbage.collect(only_released=True)
         sizes: dict[str, dict[str, int]] = {}
         for pruned_image in pruned.values():
             exclusive = pruned_image.parts.difference(self.images.uses.count(pruned_image.parts))
             measured = {part: self.measure_part(part) for part in exclusive}
-            sizes |= dict.fromkeys(pruned_image.identifiers, measured)
+            sizes |= dict.fromkeys(pruned_image.image_ids, measured)
         self.trash.image_parts = {
             entry.id: {
                 part_id: size
@@ -204,14 +204,11 @@ class TrashSweeper(StoreUser, kw_only=True):
     def collect(self, deleted: Sequence[str] | None) -> None:
         """Delete the entries whose image is gone, then collect garbage (see images/remove.py)."""
         with self._images_lock:
-            self.images.pruned.forget(deleted or ())
+            self.images.pruned.release(deleted or ())
             needed = self.trash.list_images()
             gone = needed - self.images.uses.count(needed).keys()
             gone.difference_update(
-                *(
-                    pruned_image.identifiers
-                    for pruned_image in self.images.pruned.read_all().values()
-                )
+                *(pruned_image.image_ids for pruned_image in self.images.pruned.read_all().values())
             )
         orphaned = [
             entry for entry in self.trash.list_entries() if not gone.isdisjoint(entry.images)

@@ -34,7 +34,7 @@ from sampan.store.storage import StoreUser
 from sampan.store.trees.compress import describe_layer
 from sampan.store.trees.decompress import open_decompressed
 
-_NO_BYTES = sha256_of(b"")
+_EMPTY_DIGEST = sha256_of(b"")
 
 
 class LengthMismatch(InvalidArgument):
@@ -44,16 +44,16 @@ class LengthMismatch(InvalidArgument):
         )
 
 
-class OtherPlatform(InvalidArgument):
-    def __init__(self, *, wanted: Platform, actual: Platform) -> None:
+class ArchivePlatformMismatch(InvalidArgument):
+    def __init__(self, *, requested: Platform, actual: Platform) -> None:
         super().__init__(
-            f"requested platform ({wanted}) does not match the image's platform ({actual})"
+            f"requested platform ({requested}) does not match the image's platform ({actual})"
         )
 
 
-class ForeignSystem(InvalidArgument):
-    def __init__(self, system: str) -> None:
-        super().__init__(f"cannot load {system} image on linux")
+class UnsupportedImageOs(InvalidArgument):
+    def __init__(self, os_name: str) -> None:
+        super().__init__(f"cannot load {os_name} image on linux")
 
 
 class InvalidDiffId(InvalidArgument):
@@ -80,95 +80,105 @@ class ImageLoader(StoreUser, kw_only=True):
     ) -> list[LoadedImage]:
         """Load and tag the images of a possibly compressed archive, limited to any `platforms`.
 
-        Raises OtherPlatform, ForeignSystem, and InvalidArgument or DataLoss for a damaged or
-        unrecognized archive. Images loaded before a failure remain; unreferenced blobs are left to
-        garbage collection.
+        Raises ArchivePlatformMismatch, UnsupportedImageOs, and InvalidArgument or DataLoss for a
+        damaged or unrecognized archive. Images loaded before a failure remain; unreferenced blobs
+        are left to garbage collection.
         """
         with self.leases.hold() as lease:
-            known = KnownLayers(self.images, self.content, lease)
-            parts = ArchiveMembers(lease, known, on_layer, platforms)
+            known_layers = KnownLayers(self.images, self.content, lease)
+            members = ArchiveMembers(lease, known_layers, on_layer, platforms)
             try:
-                MemberReader(**self.stores).read(source, parts)
-                published = list_published(parts)
-                listed = self._list(parts, published)
-                whole = [
-                    self._add_published(published_image, parts) for published_image in published
+                MemberReader(**self.stores).read(source, members)
+                published = list_published(members)
+                listed = self._list_unpublished(members, published)
+                loaded_published = [
+                    self._add_published(published_image, members) for published_image in published
                 ]
-                loaded = [self._add(saved, parts) for saved in listed]
+                loaded = [self._add_and_tag(saved, members) for saved in listed]
             finally:
-                for layer in parts.staged.values():
+                for layer in members.staged.values():
                     self.snapshots.drop_stage(layer.stage)
             self._link_parents(listed, loaded)
-            return whole + loaded
+            return loaded_published + loaded
 
-    def _list(self, parts: ArchiveMembers, published: Sequence[PublishedImage]) -> list[SavedImage]:
+    def _list_unpublished(
+        self, members: ArchiveMembers, published: Sequence[PublishedImage]
+    ) -> list[SavedImage]:
         """Return the archive's images that aren't among the published ones."""
-        if published and documents.MANIFEST not in parts.documents:
+        if published and documents.MANIFEST not in members.documents:
             return []
-        done = {config for published_image in published for config in published_image.configs}
-        return [saved for saved in self._list_all(parts) if parts.resolve(saved.Config) not in done]
+        published_configs = {
+            config for published_image in published for config in published_image.configs
+        }
+        return [
+            saved
+            for saved in self._list_all(members)
+            if members.resolve(saved.Config) not in published_configs
+        ]
 
-    def _list_all(self, parts: ArchiveMembers) -> list[SavedImage]:
-        images = load_index.list_images(parts)
-        if images is None and documents.REPOSITORIES in parts.documents:
-            images = convert_images(parts, lambda name: self._get_diff_id(name, parts))
+    def _list_all(self, members: ArchiveMembers) -> list[SavedImage]:
+        images = load_index.list_images(members)
+        if images is None and documents.REPOSITORIES in members.documents:
+            images = convert_images(members, lambda name: self._get_diff_id(name, members))
         if images is None:
             raise InvalidArchive(f"neither {documents.MANIFEST} nor {documents.INDEX} is in it")
         documents.check_count(len(images))
         return images
 
-    def _get_diff_id(self, name: str, parts: ArchiveMembers) -> Digest:
+    def _get_diff_id(self, name: str, members: ArchiveMembers) -> Digest:
         """Return the diff id of a member, for old configs that don't list it."""
-        name = parts.resolve(name)
-        if name in parts.layers:
-            return parts.layers[name].diff_id
-        if name in parts.empty:
-            return _NO_BYTES
+        name = members.resolve(name)
+        if name in members.layers:
+            return members.layers[name].diff_id
+        if name in members.empty:
+            return _EMPTY_DIGEST
         raise InvalidArchive(f"layer {name!r} is missing")
 
-    def _add_published(self, published: PublishedImage, parts: ArchiveMembers) -> LoadedImage:
+    def _add_published(self, published: PublishedImage, members: ArchiveMembers) -> LoadedImage:
         """Store an archive's images with the manifests they were published as, and tag them."""
-        members = {
-            manifest: self._add_image(saved, parts).id
+        platform_images = {
+            manifest: self._add_image(saved, members).id
             for manifest, saved in published.images.items()
         }
         for digest, data in published.documents.items():
-            parts.lease.add_content(digest)
+            members.lease.add_content(digest)
             self.content.put(data, digest)
         names = published.names
-        before = {name: existing.id for name in names if (existing := self.images.find(name))}
-        image = self.images.publish(published.top.digest, members, tags=names)
-        replaced = [(name, old) for name, old in before.items() if old not in members.values()]
+        previous_ids = {name: existing.id for name in names if (existing := self.images.find(name))}
+        image = self.images.publish(published.top.digest, platform_images, tags=names)
+        replaced = [
+            (name, old) for name, old in previous_ids.items() if old not in platform_images.values()
+        ]
         return LoadedImage(image, names, tuple(replaced))
 
-    def _add(self, saved: SavedImage, parts: ArchiveMembers) -> LoadedImage:
+    def _add_and_tag(self, saved: SavedImage, members: ArchiveMembers) -> LoadedImage:
         """Store one image of the archive and tag it, recording the images that lose those tags."""
         references = load_index.parse_names(saved)
-        image = self._add_image(saved, parts)
+        image = self._add_image(saved, members)
         replaced = []
         for reference in references:
-            before = self.images.tag(reference, image.id, by_user=False)
-            if before is not None:
-                replaced.append((reference, before))
+            previous_id = self.images.tag(reference, image.id, by_user=False)
+            if previous_id is not None:
+                replaced.append((reference, previous_id))
         return LoadedImage(self.images.get(image.id), references, tuple(replaced))
 
-    def _add_image(self, saved: SavedImage, parts: ArchiveMembers) -> Image:
+    def _add_image(self, saved: SavedImage, members: ArchiveMembers) -> Image:
         """Verify an image's config and platform, unpack its layers, and commit it untagged."""
-        config = parts.document(saved.Config)
-        expected = parse_member_digest(parts.resolve(saved.Config))
+        config = members.get_document(saved.Config)
+        expected = parse_member_digest(members.resolve(saved.Config))
         if expected not in {None, sha256_of(config)}:
             assert expected is not None
             raise WrongBlobDigest(expected=expected, actual=sha256_of(config))
         spec = image_config.decode(config)
         if spec.os not in {"", "linux"}:
-            raise ForeignSystem(spec.os)
-        wanted = parts.platforms
-        if wanted and not any(is_compatible(spec.platform, platform) for platform in wanted):
-            raise OtherPlatform(wanted=wanted[0], actual=spec.platform)
-        layers = self._resolve_layers(saved.Layers or (), spec.rootfs.diff_ids, parts)
-        parts.lease.add_content(sha256_of(config))
+            raise UnsupportedImageOs(spec.os)
+        platforms = members.platforms
+        if platforms and not any(is_compatible(spec.platform, platform) for platform in platforms):
+            raise ArchivePlatformMismatch(requested=platforms[0], actual=spec.platform)
+        layers = self._resolve_layers(saved.Layers or (), spec.rootfs.diff_ids, members)
+        members.lease.add_content(sha256_of(config))
         usage = self.unpacker.ensure_unpacked(
-            spec.rootfs.diff_ids, layers, lease=parts.lease, staged=parts.staged
+            spec.rootfs.diff_ids, layers, lease=members.lease, staged=members.staged
         )
         return self.images.add(config, layers, size_bytes=usage.size_bytes)
 
@@ -183,33 +193,33 @@ class ImageLoader(StoreUser, kw_only=True):
     # --- layers -----------------------------------------------------------------------------
 
     def _resolve_layers(
-        self, names: Sequence[str], diff_ids: Sequence[Digest], parts: ArchiveMembers
+        self, names: Sequence[str], diff_ids: Sequence[Digest], members: ArchiveMembers
     ) -> list[Descriptor]:
         check_depth(len(names))
         if len(names) != len(diff_ids):
             raise LengthMismatch(layers=len(names), diff_ids=len(diff_ids))
         return [
-            self._resolve_layer(index, parts.resolve(name), diff_id, parts)
+            self._resolve_layer(index, members.resolve(name), diff_id, members)
             for index, (name, diff_id) in enumerate(zip(names, diff_ids, strict=True))
         ]
 
     def _resolve_layer(
-        self, index: int, name: str, diff_id: Digest, parts: ArchiveMembers
+        self, index: int, name: str, diff_id: Digest, members: ArchiveMembers
     ) -> Descriptor:
         """Return the blob for a layer, from the archive or the local store.
 
         Raises InvalidDiffId if only a mismatching layer exists, and InvalidArchive if none does.
         """
-        layer = parts.layers.get(name)
-        if layer is None and name in parts.empty and diff_id == _NO_BYTES:
-            layer = MemberReader(**self.stores).ingest_empty(parts)
+        layer = members.layers.get(name)
+        if layer is None and name in members.empty and diff_id == _EMPTY_DIGEST:
+            layer = MemberReader(**self.stores).ingest_empty(members)
         if layer is not None and layer.diff_id == diff_id:
             return describe_layer(layer.digest, layer.size_bytes, layer.compression)
-        here = parts.known_layers.find(diff_id)
-        if here is None and layer is not None:
+        local_digest = members.known_layers.find(diff_id)
+        if local_digest is None and layer is not None:
             raise InvalidDiffId(index, expected=diff_id, actual=layer.diff_id)
         # Any blob is safe here, because unpacking verifies it against the diff id.
-        digest = here or parts.known.get(name) or parse_member_digest(name)
+        digest = local_digest or members.known.get(name) or parse_member_digest(name)
         if digest is None:
             raise InvalidArchive(f"layer {name!r} is missing")
         try:

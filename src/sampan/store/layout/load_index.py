@@ -17,15 +17,15 @@ from sampan.store.layout.documents import InvalidArchive, SavedImage
 from sampan.store.layout.load_members import ArchiveMembers
 
 
-def list_images(parts: ArchiveMembers) -> list[SavedImage] | None:
+def list_images(members: ArchiveMembers) -> list[SavedImage] | None:
     """Return the archive's images; None if it has no index. Raises InvalidArchive."""
-    if documents.MANIFEST in parts.documents:
-        return documents.parse_saved(parts.documents[documents.MANIFEST])
-    if documents.INDEX in parts.documents:
-        index = parse_manifest(parts.documents[documents.INDEX], skip_unsupported=True)
+    if documents.MANIFEST in members.documents:
+        return documents.parse_saved(members.documents[documents.MANIFEST])
+    if documents.INDEX in members.documents:
+        index = parse_manifest(members.documents[documents.INDEX], skip_unsupported=True)
         if not isinstance(index, Index):
             raise InvalidArchive(f"{documents.INDEX} isn't an index")
-        return _merge_entries(_from_descriptor(entry, parts) for entry in index.manifests)
+        return _merge_entries(_convert_descriptor(entry, members) for entry in index.manifests)
     return None
 
 
@@ -37,19 +37,19 @@ def parse_names(saved: SavedImage) -> tuple[Reference, ...]:
         raise InvalidArchive(error.message) from error
 
 
-def _from_descriptor(descriptor: Descriptor, parts: ArchiveMembers) -> SavedImage:
+def _convert_descriptor(descriptor: Descriptor, members: ArchiveMembers) -> SavedImage:
     """Turn an entry of index.json into one of manifest.json, choosing a single platform."""
     document = parse_manifest(
-        parts.document(documents.BLOBS + get_hex(descriptor.digest)),
+        members.get_document(documents.BLOBS + get_hex(descriptor.digest)),
         descriptor.mediaType,
         skip_unsupported=True,
     )
     if isinstance(document, Index):
         chosen = select_manifest(
-            document, parts.platforms[0] if parts.platforms else host_platform()
+            document, members.platforms[0] if members.platforms else host_platform()
         )
         document = parse_manifest(
-            parts.document(documents.BLOBS + get_hex(chosen.digest)), chosen.mediaType
+            members.get_document(documents.BLOBS + get_hex(chosen.digest)), chosen.mediaType
         )
     if not isinstance(document, Manifest):
         raise InvalidArchive("nested indexes are not supported")
@@ -59,12 +59,12 @@ def _from_descriptor(descriptor: Descriptor, parts: ArchiveMembers) -> SavedImag
         name = name if "/" in name or ":" in name else ""  # a bare tag is not a reference
     return SavedImage(
         Config=documents.blob_path(document.config.digest),
-        RepoTags=(name,) if _is_name(name) else None,
+        RepoTags=(name,) if _is_valid_reference(name) else None,
         Layers=tuple(documents.blob_path(layer.digest) for layer in document.layers),
     )
 
 
-def _is_name(text: str) -> bool:
+def _is_valid_reference(text: str) -> bool:
     """Return whether the text is a valid image reference."""
     try:
         parse_reference(text)
@@ -77,8 +77,8 @@ def _merge_entries(images: Iterator[SavedImage]) -> list[SavedImage]:
     """Join the entries of each image, since an index has one for each name."""
     merged: dict[str, SavedImage] = {}
     for image in images:
-        known = merged.get(image.Config)
-        names = (*((known.RepoTags or ()) if known else ()), *(image.RepoTags or ()))
+        existing = merged.get(image.Config)
+        names = (*((existing.RepoTags or ()) if existing else ()), *(image.RepoTags or ()))
         merged[image.Config] = SavedImage(
             Config=image.Config, RepoTags=names or None, Layers=image.Layers
         )

@@ -27,15 +27,15 @@ from sampan.store.layout import documents as oci_layout
 from sampan.store.layout.documents import InvalidArchive
 from sampan.store.leases import Lease
 from sampan.store.storage import StoreUser
-from sampan.store.trees.decompress import Compression, detect, open_decompressed
-from sampan.store.trees.members import clean_parts
+from sampan.store.trees.decompress import Compression, detect_compression, open_decompressed
+from sampan.store.trees.members import split_clean
 
-MAX_DOCUMENT = 16 << 20
-MAX_DOCUMENTS = 64 << 20  # includes the names of all members
-_MEMBER_BYTES = 200  # memory overhead per member, excluding its name
+MAX_DOCUMENT_BYTES = 16 << 20
+MAX_TOTAL_DOCUMENT_BYTES = 64 << 20  # includes the names of all members
+_MEMBER_OVERHEAD_BYTES = 200  # memory overhead per member, excluding its name
 _MAX_LINKS = 10
-_TOP = frozenset({oci_layout.MANIFEST, oci_layout.INDEX, oci_layout.REPOSITORIES})
-_USTAR = slice(257, 262)
+_INDEX_FILES = frozenset({oci_layout.MANIFEST, oci_layout.INDEX, oci_layout.REPOSITORIES})
+_USTAR_MAGIC_SLICE = slice(257, 262)
 # A digest in a layer's name may be a blob digest or a diff ID, so it is only a hint.
 _LAYER_NAME = re.compile(r"(?:sha256:)?([0-9a-f]{64})(?:\.tar|\.tar\.gz|\.tgz)?")
 
@@ -87,14 +87,14 @@ class ArchiveMembers(Struct):
 
         Raises InvalidArchive if there are too many links.
         """
-        name = make_key(name)
+        name = normalize_member_name(name)
         for _ in range(_MAX_LINKS):
             if name not in self.links:
                 return name
             name = self.links[name]
         raise InvalidArchive(f"too many links at {name!r}")
 
-    def document(self, name: str) -> bytes:
+    def get_document(self, name: str) -> bytes:
         """Return a JSON member, following links. Raises InvalidArchive if it is missing."""
         document = self.documents.get(self.resolve(name))
         if document is None:
@@ -110,91 +110,99 @@ class ArchiveMembers(Struct):
             or self.known_layers.find(diff_id) is not None
         )
 
-    def keep_document(self, name: str, data: bytes) -> None:
+    def add_document(self, name: str, data: bytes) -> None:
         """Store a JSON member in memory. Raises InvalidArchive past the memory limit."""
         self.count_bytes(len(data))
         self.documents[name] = data
 
     def count_bytes(self, size_bytes: int) -> None:
-        """Add to the bytes kept in memory. Raises InvalidArchive past MAX_DOCUMENTS."""
+        """Add to the bytes kept in memory. Raises InvalidArchive past MAX_TOTAL_DOCUMENT_BYTES."""
         self.document_bytes += size_bytes
-        if self.document_bytes > MAX_DOCUMENTS:
+        if self.document_bytes > MAX_TOTAL_DOCUMENT_BYTES:
             raise InvalidArchive("the documents and names in it are too long")
 
 
 class MemberReader(StoreUser, kw_only=True):
     """Thread-safe; `read` blocks on the stream and the disk."""
 
-    def read(self, source: Readable, parts: ArchiveMembers) -> None:
+    def read(self, source: Readable, members: ArchiveMembers) -> None:
         """Read an archive into `members`; the caller must commit or drop its staged layers.
 
         Raises InvalidArchive, and WrongBlobDigest if a member doesn't match the digest in its name.
         """
-        _, plain = open_decompressed(source)
-        reader = TarReader(plain)
+        _, stream = open_decompressed(source)
+        reader = TarReader(stream)
         for entry in reader:
-            parts.count_bytes(_MEMBER_BYTES + len(entry.name) + len(entry.link))
-            name = make_key(entry.name)
+            members.count_bytes(_MEMBER_OVERHEAD_BYTES + len(entry.name) + len(entry.link))
+            name = normalize_member_name(entry.name)
             if entry.kind is TarKind.SYMLINK:
-                parts.links[name] = make_key(posixpath.join(posixpath.dirname(name), entry.link))
+                members.links[name] = normalize_member_name(
+                    posixpath.join(posixpath.dirname(name), entry.link)
+                )
             elif entry.kind is TarKind.HARD_LINK:
-                parts.links[name] = make_key(entry.link)
+                members.links[name] = normalize_member_name(entry.link)
             elif entry.kind is TarKind.REGULAR and entry.sparse is None:
-                self._take(name, entry, reader, parts)
+                self._read_member(name, entry, reader, members)
         reader.drain()
 
-    def ingest_empty(self, parts: ArchiveMembers) -> IngestedLayer:
+    def ingest_empty(self, members: ArchiveMembers) -> IngestedLayer:
         """Store the layer of zero bytes that the oldest archives have."""
-        return self._ingest(iter(()), None, parts)
+        return self._ingest(iter(()), None, members)
 
-    def _take(self, name: str, entry: TarEntry, reader: TarReader, parts: ArchiveMembers) -> None:
+    def _read_member(
+        self, name: str, entry: TarEntry, reader: TarReader, members: ArchiveMembers
+    ) -> None:
         """Read one archive member into `members`: as a document, a layer or an empty file."""
-        if name in _TOP or name.endswith(".json"):
-            parts.keep_document(name, reader.read_all(MAX_DOCUMENT))
+        if name in _INDEX_FILES or name.endswith(".json"):
+            members.add_document(name, reader.read_all(MAX_DOCUMENT_BYTES))
             return
         expected = parse_member_digest(name)
-        first = _read_beginning(reader)
-        if not first:
-            parts.empty.add(name)
-        elif _is_document(first):
-            data = bytes(first) + reader.read_all(MAX_DOCUMENT)
+        head = _read_head(reader)
+        if not head:
+            members.empty.add(name)
+        elif _is_document(head):
+            data = bytes(head) + reader.read_all(MAX_DOCUMENT_BYTES)
             if expected not in {None, sha256_of(data)}:
                 assert expected is not None
                 raise WrongBlobDigest(expected=expected, actual=sha256_of(data))
-            parts.keep_document(name, data)
-        elif _is_layer(name, first) and not self._is_known(
-            name, expected or _guess_digest(name), parts
+            members.add_document(name, data)
+        elif _is_layer(name, head) and not self._reuse_stored_layer(
+            name, expected or _guess_digest(name), members
         ):
-            pieces = _read_with_progress(first, reader, entry, name, parts.on_layer)
-            parts.layers[name] = self._ingest(pieces, expected, parts)
+            chunks = _read_with_progress(head, reader, entry, name, members.on_layer)
+            members.layers[name] = self._ingest(chunks, expected, members)
 
-    def _is_known(self, name: str, named: Digest | None, parts: ArchiveMembers) -> bool:
+    def _reuse_stored_layer(
+        self, name: str, name_digest: Digest | None, members: ArchiveMembers
+    ) -> bool:
         """Lease and record a member's layer if it is already stored; return whether it is."""
-        if named is None:
+        if name_digest is None:
             return False
-        parts.lease.add_content(named)
-        digest = named if self.content.has(named) else parts.known_layers.find(named)
+        members.lease.add_content(name_digest)
+        digest = (
+            name_digest if self.content.has(name_digest) else members.known_layers.find(name_digest)
+        )
         if digest is None:
             return False
-        parts.known[name] = digest
+        members.known[name] = digest
         return True
 
     def _ingest(
-        self, pieces: Iterator[Bytes], expected: Digest | None, parts: ArchiveMembers
+        self, chunks: Iterator[Bytes], expected: Digest | None, members: ArchiveMembers
     ) -> IngestedLayer:
         """Store and extract a layer, and add it to `members.staged` unless it is a duplicate."""
-        with LayerIngest(self.content, self.snapshots, parts.lease) as ingest:
-            for piece in pieces:
-                ingest.write(piece)
+        with LayerIngest(self.content, self.snapshots, members.lease) as ingest:
+            for chunk in chunks:
+                ingest.write(chunk)
             layer = ingest.finish(expected=expected)
-        if parts.staged.setdefault(layer.diff_id, layer) is not layer:
+        if members.staged.setdefault(layer.diff_id, layer) is not layer:
             self.snapshots.drop_stage(layer.stage)
         return layer
 
 
-def make_key(name: str) -> str:
+def normalize_member_name(name: str) -> str:
     """Normalize a member's name, as if the archive were unpacked in a chroot."""
-    return "/".join(clean_parts(name))
+    return "/".join(split_clean(name))
 
 
 def parse_member_digest(name: str) -> Digest | None:
@@ -215,38 +223,38 @@ def _guess_digest(name: str) -> Digest | None:
     return Digest(SHA256_PREFIX + match[1]) if match else None
 
 
-def _read_beginning(reader: TarReader) -> Bytes:
+def _read_head(reader: TarReader) -> Bytes:
     """Read enough of a member to recognise its kind."""
-    first: Bytes = reader.read(CHUNK)
-    while len(first) < BLOCK and (piece := reader.read(CHUNK)):
-        first = bytes(first) + piece
-    return first
+    head: Bytes = reader.read(CHUNK)
+    while len(head) < BLOCK and (chunk := reader.read(CHUNK)):
+        head = bytes(head) + chunk
+    return head
 
 
-def _is_document(first: Bytes) -> bool:
+def _is_document(head: Bytes) -> bool:
     """Return whether a member begins like JSON; a tar may begin with a file named `{x`."""
-    return bytes(first[:1]) in {b"{", b"["} and bytes(first[_USTAR]) != b"ustar"
+    return bytes(head[:1]) in {b"{", b"["} and bytes(head[_USTAR_MAGIC_SLICE]) != b"ustar"
 
 
-def _is_layer(name: str, first: Bytes) -> bool:
+def _is_layer(name: str, head: Bytes) -> bool:
     """Return whether a member's name or first bytes are those of a layer."""
     return (
         name.startswith(oci_layout.BLOBS)
         or name.endswith(".tar")
-        or detect(bytes(first[:BLOCK])) is not Compression.PLAIN
-        or bytes(first[_USTAR]) == b"ustar"
-        or bytes(first[:BLOCK]) == bytes(BLOCK)  # a tar without entries
+        or detect_compression(bytes(head[:BLOCK])) is not Compression.PLAIN
+        or bytes(head[_USTAR_MAGIC_SLICE]) == b"ustar"
+        or bytes(head[:BLOCK]) == bytes(BLOCK)  # a tar without entries
     )
 
 
 def _read_with_progress(
-    first: Bytes, reader: TarReader, entry: TarEntry, name: str, on_layer: LayerProgress | None
+    head: Bytes, reader: TarReader, entry: TarEntry, name: str, on_layer: LayerProgress | None
 ) -> Iterator[Bytes]:
-    piece = first
-    done = 0
-    while piece:
-        yield piece
-        done += len(piece)
+    chunk = head
+    read_bytes = 0
+    while chunk:
+        yield chunk
+        read_bytes += len(chunk)
         if on_layer is not None:
-            on_layer(name, done, entry.size_bytes)
-        piece = reader.read(CHUNK)
+            on_layer(name, read_bytes, entry.size_bytes)
+        chunk = reader.read(CHUNK)

@@ -39,9 +39,9 @@ class PublishedImage(Struct, frozen=True):
     documents: dict[Digest, bytes]
 
 
-def list_published(parts: ArchiveMembers) -> list[PublishedImage]:
+def list_published(members: ArchiveMembers) -> list[PublishedImage]:
     """Return each manifest or index that index.json names and that has usable images."""
-    data = parts.documents.get(oci_layout.INDEX)
+    data = members.documents.get(oci_layout.INDEX)
     if data is None:
         return []
     index = parse_manifest(data, skip_unsupported=True)
@@ -49,21 +49,21 @@ def list_published(parts: ArchiveMembers) -> list[PublishedImage]:
     oci_layout.check_count(len(entries))
     published: dict[Digest, PublishedImage] = {}
     for entry in entries:
-        known = published.get(entry.digest)
-        names = (*(known.names if known else ()), *_read_names(entry))
-        image = known or _collect(entry, parts)
+        existing = published.get(entry.digest)
+        names = (*(existing.names if existing else ()), *_read_names(entry))
+        image = existing or _collect_published(entry, members)
         if image.images:
             published[entry.digest] = replace(image, names=names)
-    data = parts.documents.get(oci_layout.MANIFEST)
-    listed = oci_layout.parse_saved(data) if published and data is not None else []
-    configs = [(parts.resolve(saved.Config), saved) for saved in listed]
+    data = members.documents.get(oci_layout.MANIFEST)
+    saved_images = oci_layout.parse_saved(data) if published and data is not None else []
+    configs = [(members.resolve(saved.Config), saved) for saved in saved_images]
     return [_add_names(image, configs) for image in published.values()]
 
 
-def _add_names(image: PublishedImage, listed: list[tuple[str, SavedImage]]) -> PublishedImage:
-    """Add the image's tags from `listed`, the (config path, entry) pairs of manifest.json."""
+def _add_names(image: PublishedImage, configs: list[tuple[str, SavedImage]]) -> PublishedImage:
+    """Add the image's tags from `configs`, the (config path, entry) pairs of manifest.json."""
     names = list(image.names)
-    for config, saved in listed:
+    for config, saved in configs:
         if config in image.configs:
             names += parse_names(saved)
     return replace(image, names=tuple(dict.fromkeys(names)))
@@ -71,8 +71,10 @@ def _add_names(image: PublishedImage, listed: list[tuple[str, SavedImage]]) -> P
 
 def _read_names(entry: Descriptor) -> Iterator[Reference]:
     """Yield the reference in an index entry's annotations, if it has a valid one."""
-    told = entry.annotations or {}
-    text = told.get(oci_layout.NAME_ANNOTATION, "") or told.get(oci_layout.REF_ANNOTATION, "")
+    annotations = entry.annotations or {}
+    text = annotations.get(oci_layout.NAME_ANNOTATION, "") or annotations.get(
+        oci_layout.REF_ANNOTATION, ""
+    )
     if "/" in text or ":" in text:  # a bare tag is not a reference
         try:
             yield parse_reference(text).with_default_tag()
@@ -80,14 +82,14 @@ def _read_names(entry: Descriptor) -> Iterator[Reference]:
             return
 
 
-def _collect(top: Descriptor, parts: ArchiveMembers) -> PublishedImage:
+def _collect_published(root: Descriptor, members: ArchiveMembers) -> PublishedImage:
     """Collect the archive's documents and images that are reachable from `root`."""
     images: dict[Digest, SavedImage] = {}
     documents: dict[Digest, bytes] = {}
-    pending = deque([top])
+    pending = deque([root])
     while pending:
         entry = pending.popleft()
-        data = parts.documents.get(blob_path(entry.digest))
+        data = members.documents.get(blob_path(entry.digest))
         if data is None or entry.digest in documents:
             continue
         documents[entry.digest] = data
@@ -98,52 +100,56 @@ def _collect(top: Descriptor, parts: ArchiveMembers) -> PublishedImage:
             pending += document.manifests
             continue
         pending += [document.config, *document.layers]
-        if _is_image(document, parts) and not (entry is top and _is_of_archive(document, parts)):
+        if _is_loadable_image(document, members) and not (
+            entry is root and _is_generated_by_save(document, members)
+        ):
             images[entry.digest] = SavedImage(
                 Config=blob_path(document.config.digest),
                 Layers=tuple(blob_path(layer.digest) for layer in document.layers),
             )
     configs = frozenset(saved.Config for saved in images.values())
-    return PublishedImage(top, (), _select_platforms(images, parts), configs, documents)
+    return PublishedImage(root, (), _select_platforms(images, members), configs, documents)
 
 
-def _is_image(document: Manifest, parts: ArchiveMembers) -> bool:
+def _is_loadable_image(document: Manifest, members: ArchiveMembers) -> bool:
     """Return whether a manifest describes a Linux image with all its blobs available.
 
     Leases the layers that are stored locally.
     """
-    config = parts.documents.get(blob_path(document.config.digest))
+    config = members.documents.get(blob_path(document.config.digest))
     if config is None or document.config.mediaType not in mediatypes.CONFIGS:
         return False
     spec = image_config.decode(config)
     if spec.os not in {"", "linux"} or len(spec.rootfs.diff_ids) != len(document.layers):
         return False
     return all(
-        parts.has_layer(blob_path(layer.digest), diff_id)
+        members.has_layer(blob_path(layer.digest), diff_id)
         for layer, diff_id in zip(document.layers, spec.rootfs.diff_ids, strict=True)
     )
 
 
-def _is_of_archive(document: Manifest, parts: ArchiveMembers) -> bool:
+def _is_generated_by_save(document: Manifest, members: ArchiveMembers) -> bool:
     """Return whether `docker save` generated this manifest only for the archive."""
-    plain = any(layer.mediaType in mediatypes.UNCOMPRESSED_LAYERS for layer in document.layers)
-    return oci_layout.MANIFEST in parts.documents and (plain or not document.layers)
+    has_plain_layer = any(
+        layer.mediaType in mediatypes.UNCOMPRESSED_LAYERS for layer in document.layers
+    )
+    return oci_layout.MANIFEST in members.documents and (has_plain_layer or not document.layers)
 
 
 def _select_platforms(
-    images: dict[Digest, SavedImage], parts: ArchiveMembers
+    images: dict[Digest, SavedImage], members: ArchiveMembers
 ) -> dict[Digest, SavedImage]:
     """Return the images for the requested platforms; all if none was requested."""
-    if not parts.platforms or not images:
+    if not members.platforms or not images:
         return images
-    offered = [_read_platform(saved, parts) for saved in images.values()]
-    chosen = {
-        place
-        for wanted in parts.platforms
-        if (place := find_best_platform(offered, wanted)) is not None
+    available = [_read_platform(saved, members) for saved in images.values()]
+    selected = {
+        index
+        for platform in members.platforms
+        if (index := find_best_platform(available, platform)) is not None
     }
-    return {key: saved for place, (key, saved) in enumerate(images.items()) if place in chosen}
+    return {key: saved for index, (key, saved) in enumerate(images.items()) if index in selected}
 
 
-def _read_platform(saved: SavedImage, parts: ArchiveMembers) -> Platform:
-    return image_config.decode(parts.documents[saved.Config]).platform
+def _read_platform(saved: SavedImage, members: ArchiveMembers) -> Platform:
+    return image_config.decode(members.documents[saved.Config]).platform

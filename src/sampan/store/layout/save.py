@@ -44,10 +44,10 @@ class ImageSaver:
 
         Raises NotFound for a missing blob and DataLoss for a truncated one.
         """
-        _Archive(self._content, out).write(images, published)
+        _ArchiveWriter(self._content, out).write(images, published)
 
 
-class _Archive:
+class _ArchiveWriter:
     def __init__(self, content: ContentStore, out: Writable) -> None:
         self._content = content
         self._writer = TarWriter(out)
@@ -60,30 +60,32 @@ class _Archive:
         published: Sequence[PublishedCopy],
     ) -> None:
         """Write the whole `docker save` archive: the images' blobs, then the index files."""
-        for folder in ("blobs/", documents.BLOBS):
-            self._writer.add(TarEntry(name=folder, kind=TarKind.DIRECTORY, mode=0o755))
+        for directory in ("blobs/", documents.BLOBS):
+            self._writer.add(TarEntry(name=directory, kind=TarKind.DIRECTORY, mode=0o755))
         index: list[Descriptor] = []
         saved: list[documents.SavedImage] = []
         repositories: dict[str, dict[str, str]] = {}
-        there = {image.id: image for image, _ in images}
+        images_by_id = {image.id: image for image, _ in images}
         for copy in published:
-            self._add_copy(copy)
+            self._add_published(copy)
             index += _make_index_entries(copy.top, copy.references)
-            saved.append(_make_saved_image(copy.image, copy.layers, copy.references, there))
+            saved.append(_make_saved_image(copy.image, copy.layers, copy.references, images_by_id))
             _add_names(repositories, copy.image, copy.references)
         for image, references in images:
             manifest = self._add_image(image)
             index += _make_index_entries(manifest, references)
-            saved.append(_make_saved_image(image, self._describe_layers(image), references, there))
+            saved.append(
+                _make_saved_image(image, self._describe_layers(image), references, images_by_id)
+            )
             _add_names(repositories, image, references)
         document = manifests.Index(mediaType=mediatypes.OCI_INDEX, manifests=tuple(index))
-        self._add(documents.INDEX, manifests.encode(document))
-        self._add(documents.MANIFEST, msgspec.json.encode(saved))
-        self._add(documents.LAYOUT, documents.LAYOUT_DOCUMENT)
-        self._add(documents.REPOSITORIES, msgspec.json.encode(repositories))
+        self._add_file(documents.INDEX, manifests.encode(document))
+        self._add_file(documents.MANIFEST, msgspec.json.encode(saved))
+        self._add_file(documents.LAYOUT, documents.LAYOUT_DOCUMENT)
+        self._add_file(documents.REPOSITORIES, msgspec.json.encode(repositories))
         self._writer.finish()
 
-    def _add_copy(self, copy: PublishedCopy) -> None:
+    def _add_published(self, copy: PublishedCopy) -> None:
         """Write the blobs of a published image unchanged."""
         mtime_ns = max(copy.image.created_ns, 0) // NANOS * NANOS
         for digest in copy.blobs:
@@ -93,7 +95,7 @@ class _Archive:
                 size = self._content.size(digest)
                 entry = TarEntry(name=name, mode=0o444, size_bytes=size, mtime_ns=mtime_ns)
                 with self._content.open(digest) as blob:
-                    self._writer.add(entry, _Exactly(blob, size, digest))
+                    self._writer.add(entry, _ExactReader(blob, size, digest))
         for diff_id, layer in zip(copy.image.spec.rootfs.diff_ids, copy.layers, strict=True):
             self._add_link(diff_id, documents.blob_path(layer.digest))
 
@@ -101,19 +103,19 @@ class _Archive:
         """Write an image's config, uncompressed layers and manifest; describe the manifest."""
         config = self._content.read(image.id)
         mtime_ns = max(image.created_ns, 0) // NANOS * NANOS
-        self._add(documents.blob_path(image.id), config, mtime_ns)
+        self._add_file(documents.blob_path(image.id), config, mtime_ns)
         for diff_id, layer in zip(image.spec.rootfs.diff_ids, image.layers, strict=True):
             self._add_layer(diff_id, layer, mtime_ns)
-        known = find_manifest(self._content, image)
+        stored = find_manifest(self._content, image)
         document = manifests.Manifest(
             mediaType=mediatypes.OCI_MANIFEST,
             config=Descriptor(mediaType=mediatypes.OCI_CONFIG, digest=image.id, size=len(config)),
             layers=tuple(self._describe_layers(image)),
-            annotations=msgspec.UNSET if known is None else known.annotations,
+            annotations=msgspec.UNSET if stored is None else stored.annotations,
         )
         data = manifests.encode(document)
         digest = sha256_of(data)
-        self._add(documents.blob_path(digest), data, mtime_ns)
+        self._add_file(documents.blob_path(digest), data, mtime_ns)
         return Descriptor(mediaType=mediatypes.OCI_MANIFEST, digest=digest, size=len(data))
 
     def _describe_layers(self, image: Image) -> list[Descriptor]:
@@ -128,39 +130,39 @@ class _Archive:
         if name in self._written:
             return
         self._written.add(name)
-        size = self._measure_plain(layer)
+        size = self._measure_uncompressed(layer)
         self._sizes[diff_id] = size
         entry = TarEntry(name=name, mode=0o444, size_bytes=size, mtime_ns=mtime_ns)
         with self._content.open(layer.digest) as blob:
-            _, plain = open_decompressed(blob)
-            self._writer.add(entry, _Exactly(plain, size, diff_id))
+            _, stream = open_decompressed(blob)
+            self._writer.add(entry, _ExactReader(stream, size, diff_id))
         self._add_link(diff_id, name)
 
     def _add_link(self, diff_id: Digest, name: str) -> None:
         """Write <layer>/layer.tar as a symlink, for readers that expect an engine before 25."""
-        folder = get_hex(diff_id)
-        if folder in self._written:
+        directory = get_hex(diff_id)
+        if directory in self._written:
             return
-        self._written.add(folder)
-        self._writer.add(TarEntry(name=f"{folder}/", kind=TarKind.DIRECTORY, mode=0o755))
+        self._written.add(directory)
+        self._writer.add(TarEntry(name=f"{directory}/", kind=TarKind.DIRECTORY, mode=0o755))
         self._writer.add(
             TarEntry(
-                name=f"{folder}/layer.tar", kind=TarKind.SYMLINK, mode=0o777, link=f"../{name}"
+                name=f"{directory}/layer.tar", kind=TarKind.SYMLINK, mode=0o777, link=f"../{name}"
             )
         )
 
-    def _measure_plain(self, layer: Descriptor) -> int:
+    def _measure_uncompressed(self, layer: Descriptor) -> int:
         """Return the layer's uncompressed size, decompressing it if needed."""
         with self._content.open(layer.digest) as blob:
-            compression, plain = open_decompressed(blob)
+            compression, stream = open_decompressed(blob)
             if compression is Compression.PLAIN:
                 return self._content.size(layer.digest)
             size = 0
-            while piece := plain.read(CHUNK):
-                size += len(piece)
+            while chunk := stream.read(CHUNK):
+                size += len(chunk)
             return size
 
-    def _add(self, name: str, data: bytes, mtime_ns: int = 0) -> None:
+    def _add_file(self, name: str, data: bytes, mtime_ns: int = 0) -> None:
         """Write a file, unless the archive already has one with this name."""
         if name not in self._written:
             self._written.add(name)
@@ -169,30 +171,30 @@ class _Archive:
             )
 
 
-class _Exactly:
+class _ExactReader:
     """Raises DataLoss if the stream ends early, which would pad the archive with zeros."""
 
     def __init__(self, source: Readable, size: int, diff_id: Digest) -> None:
         self._source = source
-        self._left = size
+        self._remaining = size
         self._diff_id = diff_id
 
     def read(self, size: int, /) -> bytes | memoryview:
-        piece = self._source.read(size)
-        self._left -= len(piece)
-        if not piece and self._left:
+        chunk = self._source.read(size)
+        self._remaining -= len(chunk)
+        if not chunk and self._remaining:
             raise DataLoss(f"layer {self._diff_id}: the blob is truncated")
-        return piece
+        return chunk
 
 
 def _add_names(
     repositories: dict[str, dict[str, str]], image: Image, references: Sequence[Reference]
 ) -> None:
     """Add an image's tags to `repositories`, each with the uppermost layer."""
-    top = image.spec.rootfs.diff_ids[-1:] or (image.id,)
+    top_layer = image.spec.rootfs.diff_ids[-1:] or (image.id,)
     for reference in references:
         names = repositories.setdefault(reference.familiar_name, {})
-        names[reference.tag or "latest"] = get_hex(top[0])
+        names[reference.tag or "latest"] = get_hex(top_layer[0])
 
 
 def _make_index_entries(manifest: Descriptor, references: Sequence[Reference]) -> list[Descriptor]:
@@ -216,10 +218,10 @@ def _make_saved_image(
     image: Image,
     layers: Sequence[Descriptor],
     references: Sequence[Reference],
-    there: Mapping[Digest, Image],
+    images_by_id: Mapping[Digest, Image],
 ) -> documents.SavedImage:
     """Build the image's manifest.json entry, with its parent if that is saved too."""
-    parent = there.get(image.parent) if image.parent else None
+    parent = images_by_id.get(image.parent) if image.parent else None
     return documents.SavedImage(
         Config=documents.blob_path(image.id),
         RepoTags=tuple(reference.familiar for reference in references) or None,

@@ -29,21 +29,25 @@ class PublishedCopy(Struct, frozen=True):
     blobs: Sequence[Digest]
 
 
-def find_copy(
+def find_published_copy(
     images: ImageStore,
     content: ContentStore,
     named_image: NamedImage,
     references: Sequence[Reference],
 ) -> PublishedCopy | None:
     """Return the blobs of a published image; None if its manifest or a layer is missing."""
-    tops = images.tops
-    top = None if named_image.top is None else tops.descriptor(named_image.top)
-    manifest = None if top is None else tops.document(tops.manifest_of(named_image) or top.digest)
-    if top is None or not isinstance(manifest, Manifest):
+    roots = images.root_manifests
+    root = None if named_image.top is None else roots.find_descriptor(named_image.top)
+    manifest = (
+        None
+        if root is None
+        else roots.find_document(roots.find_platform_manifest(named_image) or root.digest)
+    )
+    if root is None or not isinstance(manifest, Manifest):
         return None
     if manifest.config.digest != named_image.image.id:
         return None
-    blobs = [digest for digest in tops.walk([top.digest]) if content.has(digest)]
+    blobs = [digest for digest in roots.walk([root.digest]) if content.has(digest)]
     if not {layer.digest for layer in manifest.layers} <= set(blobs):
         return None
-    return PublishedCopy(top, references, named_image.image, manifest.layers, blobs)
+    return PublishedCopy(root, references, named_image.image, manifest.layers, blobs)

@@ -22,14 +22,14 @@ from sampan.lib.tar.reader import Readable, TarEntry, TarKind
 from sampan.lib.tar.writer import TarWriter, Writable
 from sampan.lib.units import NANOS
 from sampan.linux.idmap import IdMap
-from sampan.store.trees.entry_owners import Change, from_machine
+from sampan.store.trees.entry_owners import EntryTransform, make_archive_transform
 from sampan.store.trees.members import OPAQUE_NAME, OPAQUE_XATTR, WHITEOUT_PREFIX
 
-_entry = partial(make_entry, in_seconds=True)
+_make_entry = partial(make_entry, in_seconds=True)
 _DIR_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-_HOLD_FLAGS = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
+_PATH_FLAGS = os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC
 # Errors for an entry that was removed or replaced after it was listed.
-_VANISHED = (FileNotFoundError, NotADirectoryError)
+_VANISHED_ERRORS = (FileNotFoundError, NotADirectoryError)
 
 
 def is_whiteout(file_stat: os.stat_result) -> bool:
@@ -44,24 +44,26 @@ def is_opaque(directory: str | int) -> bool:
         return False
 
 
-Fill = Callable[[str, "TreeWriter"], bool]
+DirectoryFiller = Callable[[str, "TreeWriter"], bool]
 
 
-class _Changing(TarWriter):
+class _TransformingWriter(TarWriter):
     """A TarWriter that applies `transform` to each entry."""
 
-    def __init__(self, out: Writable, change: Change) -> None:
+    def __init__(self, out: Writable, transform: EntryTransform) -> None:
         super().__init__(out)
-        self._change = change
+        self._transform = transform
 
     def add(self, entry: TarEntry, data: Readable | None = None) -> None:
-        super().add(self._change(entry), data)
+        super().add(self._transform(entry), data)
 
 
-def _clamp(latest_ns: int) -> Change:
+def _make_mtime_clamp(max_mtime_ns: int) -> EntryTransform:
     """Return a transform that caps each member's mtime at `max_mtime_ns`."""
     return lambda entry: (
-        msgspec.structs.replace(entry, mtime_ns=latest_ns) if entry.mtime_ns > latest_ns else entry
+        msgspec.structs.replace(entry, mtime_ns=max_mtime_ns)
+        if entry.mtime_ns > max_mtime_ns
+        else entry
     )
 
 
@@ -74,27 +76,31 @@ class TreeWriter:
         *,
         layer: bool,
         prefix: str = "",
-        keep: Callable[[str], bool] | None = None,
-        latest_ns: int | None = None,
+        include: Callable[[str], bool] | None = None,
+        max_mtime_ns: int | None = None,
         ids: IdMap | None = None,
-        is_still: bool = False,
-        fill: Fill | None = None,
+        is_static: bool = False,
+        fill: DirectoryFiller | None = None,
     ) -> None:
         """Begin an archive on `out`; `layer` converts overlay whiteouts to `.wh.` entries.
 
-        `ids` is the ID map of the tree's user namespace. `is_still` promises that the tree does not
-        change. `fill` is called after each directory entry, and returns True if it has populated
-        and written that directory's content itself.
+        `ids` is the ID map of the tree's user namespace. `is_static` promises that the tree does
+        not change. `fill` is called after each directory entry, and returns True if it has
+        populated and written that directory's content itself.
         """
-        assert latest_ns is None or ids is None  # builds clamp times, containers map IDs
-        change = _clamp(latest_ns) if latest_ns is not None else ids and from_machine(ids)
-        self._writer = _Changing(out, change) if change else TarWriter(out)
+        assert max_mtime_ns is None or ids is None  # builds clamp times, containers map IDs
+        transform = (
+            _make_mtime_clamp(max_mtime_ns)
+            if max_mtime_ns is not None
+            else ids and make_archive_transform(ids)
+        )
+        self._writer = _TransformingWriter(out, transform) if transform else TarWriter(out)
         self._layer = layer
         self._prefix = prefix
-        self._keep = keep
-        self._open_file = _open_still if is_still else _open_regular
+        self._include = include
+        self._open_file = _open_static if is_static else _open_regular
         self._fill = fill
-        self._links: dict[tuple[int, int], str] = {}
+        self._hard_links: dict[tuple[int, int], str] = {}
 
     def finish(self) -> tuple[int, int]:
         """End the archive; return the size of its regular files and the number of its members."""
@@ -103,135 +109,135 @@ class TreeWriter:
 
     def add_root(self, root: Path | int) -> None:
         """Write a directory's content, without the directory itself."""
-        descriptor = os.dup(root) if isinstance(root, int) else os.open(root, _DIR_FLAGS)
-        self._add_tree(descriptor, "")
+        fd = os.dup(root) if isinstance(root, int) else os.open(root, _DIR_FLAGS)
+        self._add_tree(fd, "")
 
-    def add_known(self, entry: TarEntry, data: Readable | None = None) -> None:
+    def add_entry(self, entry: TarEntry, data: Readable | None = None) -> None:
         """Write an entry without reading the disk; truncate its mtime, filter its xattrs."""
         xattrs = {key: entry.xattrs[key] for key in entry.xattrs if _is_archived(key)}
-        in_seconds = entry.mtime_ns // NANOS * NANOS
-        self._writer.add(msgspec.structs.replace(entry, mtime_ns=in_seconds, xattrs=xattrs), data)
+        mtime_ns = entry.mtime_ns // NANOS * NANOS
+        self._writer.add(msgspec.structs.replace(entry, mtime_ns=mtime_ns, xattrs=xattrs), data)
 
-    def add_one(self, folder: int, name: str, as_name: str) -> None:
+    def add_path(self, directory: int, name: str, as_name: str) -> None:
         """Write the entry `name` of an open directory as `as_name`, recursively."""
-        file_stat = os.stat(name, dir_fd=folder, follow_symlinks=False)
+        file_stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
         if stat.S_ISDIR(file_stat.st_mode):
-            descriptor = os.open(name, _DIR_FLAGS, dir_fd=folder)
-            self._add_directory(descriptor, as_name)
-            self._add_tree(descriptor, as_name.rstrip("/") + "/")
+            fd = os.open(name, _DIR_FLAGS, dir_fd=directory)
+            self._add_directory(fd, as_name)
+            self._add_tree(fd, as_name.rstrip("/") + "/")
         else:
-            self._add_other(folder, name, as_name, file_stat)
+            self._add_non_directory(directory, name, as_name, file_stat)
 
-    def _add_tree(self, descriptor: int, prefix: str) -> None:
+    def _add_tree(self, fd: int, prefix: str) -> None:
         """Write a tree and close its descriptor; no recursion, as containers nest deeply."""
-        stack = [(descriptor, prefix, _list_reversed(descriptor))]
+        stack = [(fd, prefix, _list_reversed(fd))]
         try:
             while stack:
-                folder, prefix, names = stack[-1]
+                directory, prefix, names = stack[-1]
                 if not names:
-                    os.close(folder)
+                    os.close(directory)
                     stack.pop()
                     continue
-                below = self._visit(folder, names.pop(), prefix)
-                if below is not None:
-                    stack.append(below)
+                subtree = self._visit(directory, names.pop(), prefix)
+                if subtree is not None:
+                    stack.append(subtree)
         finally:
-            for folder, _, _ in stack:
-                os.close(folder)
+            for directory, _, _ in stack:
+                os.close(directory)
 
-    def _visit(self, folder: int, name: str, prefix: str) -> tuple[int, str, list[str]] | None:
+    def _visit(self, directory: int, name: str, prefix: str) -> tuple[int, str, list[str]] | None:
         """Write one entry, unless it is excluded or has vanished.
 
         For a directory to descend into, returns its open descriptor, prefix and names.
         """
-        full = prefix + name
-        if self._keep is not None and not self._keep(full):
+        path = prefix + name
+        if self._include is not None and not self._include(path):
             return None
         try:
-            file_stat = os.stat(name, dir_fd=folder, follow_symlinks=False)
+            file_stat = os.stat(name, dir_fd=directory, follow_symlinks=False)
             if not stat.S_ISDIR(file_stat.st_mode):
-                self._add_other(folder, name, self._prefix + full, file_stat)
+                self._add_non_directory(directory, name, self._prefix + path, file_stat)
                 return None
-            descriptor = os.open(name, _DIR_FLAGS, dir_fd=folder)
-        except _VANISHED:
+            fd = os.open(name, _DIR_FLAGS, dir_fd=directory)
+        except _VANISHED_ERRORS:
             return None
-        self._add_directory(descriptor, self._prefix + full)
-        if self._fill is not None and self._fill(full, self):
-            os.close(descriptor)
+        self._add_directory(fd, self._prefix + path)
+        if self._fill is not None and self._fill(path, self):
+            os.close(fd)
             return None
-        return descriptor, f"{full}/", _list_reversed(descriptor)
+        return fd, f"{path}/", _list_reversed(fd)
 
-    def _add_directory(self, descriptor: int, name: str) -> None:
-        entry = _entry(
-            name, os.fstat(descriptor), TarKind.DIRECTORY, xattrs=_read_xattrs(descriptor)
-        )
+    def _add_directory(self, fd: int, name: str) -> None:
+        entry = _make_entry(name, os.fstat(fd), TarKind.DIRECTORY, xattrs=_read_xattrs(fd))
         self._writer.add(entry)
-        if self._layer and is_opaque(descriptor):
+        if self._layer and is_opaque(fd):
             self._writer.add(TarEntry(name=f"{name}/{OPAQUE_NAME}", mode=0))
 
-    def _add_other(self, folder: int, name: str, full: str, file_stat: os.stat_result) -> None:
+    def _add_non_directory(
+        self, directory: int, name: str, path: str, file_stat: os.stat_result
+    ) -> None:
         """Add the non-directory `name` in the open directory as `path`; skip a socket."""
         if self._layer and is_whiteout(file_stat):
-            self._writer.add(TarEntry(name=f"{full[: -len(name)]}{WHITEOUT_PREFIX}{name}", mode=0))
+            self._writer.add(TarEntry(name=f"{path[: -len(name)]}{WHITEOUT_PREFIX}{name}", mode=0))
             return
         kind = find_kind(file_stat)
         if kind is None:
             return
         if file_stat.st_nlink > 1:
-            first = self._links.setdefault((file_stat.st_dev, file_stat.st_ino), full)
-            if first != full:
-                self._writer.add(_entry(full, file_stat, TarKind.HARD_LINK, link=first))
+            first = self._hard_links.setdefault((file_stat.st_dev, file_stat.st_ino), path)
+            if first != path:
+                self._writer.add(_make_entry(path, file_stat, TarKind.HARD_LINK, link=first))
                 return
         if kind is TarKind.REGULAR:
-            self._add_file(folder, name, full)
+            self._add_file(directory, name, path)
         elif kind is TarKind.SYMLINK:
-            target = os.readlink(name, dir_fd=folder)
-            self._writer.add(_entry(full, file_stat, kind, link=target))
+            target = os.readlink(name, dir_fd=directory)
+            self._writer.add(_make_entry(path, file_stat, kind, link=target))
         else:
-            self._writer.add(_entry(full, file_stat, kind))
+            self._writer.add(_make_entry(path, file_stat, kind))
 
-    def _add_file(self, folder: int, name: str, full: str) -> None:
+    def _add_file(self, directory: int, name: str, path: str) -> None:
         """Write a regular file, with size and attributes taken from the open file."""
-        descriptor = self._open_file(name, folder)
-        if descriptor is None:
+        fd = self._open_file(name, directory)
+        if fd is None:
             return
-        with open(descriptor, "rb", buffering=0) as source:  # noqa: PTH123 - a descriptor
-            file_stat = os.fstat(descriptor)
-            entry = _entry(full, file_stat, TarKind.REGULAR, xattrs=_read_xattrs(descriptor))
+        with open(fd, "rb", buffering=0) as source:  # noqa: PTH123 - a descriptor
+            file_stat = os.fstat(fd)
+            entry = _make_entry(path, file_stat, TarKind.REGULAR, xattrs=_read_xattrs(fd))
             self._writer.add(entry, source)
 
 
-def _open_still(name: str, folder: int) -> int | None:
+def _open_static(name: str, directory: int) -> int | None:
     """Open a file of a tree that doesn't change, for reading, without following a link."""
-    return os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=folder)
+    return os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory)
 
 
-def _open_regular(name: str, folder: int) -> int | None:
+def _open_regular(name: str, directory: int) -> int | None:
     """Open a file for reading; return None if it is no longer a regular file."""
     # O_PATH first: opening a FIFO or device that replaced the file could block or affect it.
-    held = os.open(name, _HOLD_FLAGS, dir_fd=folder)
+    path_fd = os.open(name, _PATH_FLAGS, dir_fd=directory)
     try:
-        if not stat.S_ISREG(os.fstat(held).st_mode):
+        if not stat.S_ISREG(os.fstat(path_fd).st_mode):
             return None
-        return os.open(f"/proc/self/fd/{held}", os.O_RDONLY | os.O_CLOEXEC)
+        return os.open(f"/proc/self/fd/{path_fd}", os.O_RDONLY | os.O_CLOEXEC)
     finally:
-        os.close(held)
+        os.close(path_fd)
 
 
-def _list_reversed(descriptor: int) -> list[str]:
+def _list_reversed(fd: int) -> list[str]:
     """List a directory backwards, so that the next name is popped off the end."""
-    return sorted(os.listdir(descriptor), reverse=True)
+    return sorted(os.listdir(fd), reverse=True)
 
 
-def _read_xattrs(descriptor: int) -> dict[str, bytes]:
+def _read_xattrs(fd: int) -> dict[str, bytes]:
     try:
-        names = os.listxattr(descriptor)
+        names = os.listxattr(fd)
     except OSError:
         return {}
-    return {name: os.getxattr(descriptor, name) for name in names if _is_archived(name)}
+    return {name: os.getxattr(fd, name) for name in names if _is_archived(name)}
 
 
 def _is_archived(xattr: str) -> bool:
     """Return whether the extended attribute belongs in an archive."""
-    is_users = xattr.startswith("user.") and not xattr.startswith("user.overlay.")
-    return is_users or xattr == "security.capability"
+    is_user_xattr = xattr.startswith("user.") and not xattr.startswith("user.overlay.")
+    return is_user_xattr or xattr == "security.capability"

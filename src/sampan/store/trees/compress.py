@@ -19,10 +19,15 @@ from sampan.oci.descriptor import Descriptor
 from sampan.oci.digest import Digest
 from sampan.store.content import ContentStore
 from sampan.store.leases import Lease
-from sampan.store.trees.decompress import MAGIC_BYTES, Compression, detect, open_decompressed
+from sampan.store.trees.decompress import (
+    MAGIC_BYTES,
+    Compression,
+    detect_compression,
+    open_decompressed,
+)
 
-LEVEL = 1  # compresses about like zlib's level 3, several times faster
-_GZIP_WINDOW = 31  # selects a gzip header, without a timestamp
+ISAL_GZIP_LEVEL = 1  # compresses about like zlib's level 3, several times faster
+_GZIP_WBITS = 31  # selects a gzip header, without a timestamp
 
 _OCI_TYPES = {
     Compression.PLAIN: mediatypes.OCI_LAYER,
@@ -36,7 +41,7 @@ _DOCKER_TYPES = _OCI_TYPES | {
 }
 
 
-class Form(Struct, frozen=True):
+class LayerFormat(Struct, frozen=True):
     """The compression for layers; `forces` also recompresses differently compressed ones."""
 
     compression: Compression = Compression.GZIP
@@ -45,7 +50,7 @@ class Form(Struct, frozen=True):
     is_oci: bool = True
 
 
-class _Packer(Protocol):
+class _Compressor(Protocol):
     def compress(self, data: Bytes, /) -> bytes: ...
     def flush(self) -> bytes: ...
 
@@ -67,39 +72,43 @@ def describe_layer(digest: Digest, size_bytes: int, compression: Compression) ->
     return Descriptor(mediaType=media_type, digest=digest, size=size_bytes)
 
 
-def compress(content: ContentStore, blob: Descriptor, lease: Lease) -> Descriptor:
+def compress_gzip(content: ContentStore, blob: Descriptor, lease: Lease) -> Descriptor:
     """Store a gzip copy of a layer, protected by `lease`; return its descriptor."""
-    return Repacking(content, blob, lease, Form(is_oci=False)).run()
+    return Recompressor(content, blob, lease, LayerFormat(is_oci=False)).run()
 
 
-def pack(content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> Descriptor:
+def ensure_format(
+    content: ContentStore, blob: Descriptor, lease: Lease, layer_format: LayerFormat
+) -> Descriptor:
     """Return the layer's descriptor in this format, storing a new leased blob if needed.
 
     A gzip or zstd layer keeps its compression unless `layer_format.forces` is set.
     """
     compression = _detect_compression(content, blob)
-    is_kept = compression in _OCI_TYPES and compression is not Compression.PLAIN
-    if compression is form.compression or (is_kept and not form.forces):
-        names = _OCI_TYPES if form.is_oci else _DOCKER_TYPES
-        return Descriptor(mediaType=names[compression], digest=blob.digest, size=blob.size)
-    return Repacking(content, blob, lease, form).run()
+    is_supported = compression in _OCI_TYPES and compression is not Compression.PLAIN
+    if compression is layer_format.compression or (is_supported and not layer_format.forces):
+        media_types = _OCI_TYPES if layer_format.is_oci else _DOCKER_TYPES
+        return Descriptor(mediaType=media_types[compression], digest=blob.digest, size=blob.size)
+    return Recompressor(content, blob, lease, layer_format).run()
 
 
 def _detect_compression(content: ContentStore, blob: Descriptor) -> Compression:
     with content.open(blob.digest) as file:
-        return detect(file.read(MAGIC_BYTES))
+        return detect_compression(file.read(MAGIC_BYTES))
 
 
-class Repacking:
+class Recompressor:
     """Stores a copy of a layer in another compression; `lease` protects the new blob."""
 
     result: Descriptor  # set when `write` is exhausted
 
-    def __init__(self, content: ContentStore, blob: Descriptor, lease: Lease, form: Form) -> None:
+    def __init__(
+        self, content: ContentStore, blob: Descriptor, lease: Lease, layer_format: LayerFormat
+    ) -> None:
         self._content = content
         self._blob = blob
         self._lease = lease
-        self._form = form
+        self._format = layer_format
         self.read_bytes = 0  # read from the source blob
 
     def run(self) -> Descriptor:
@@ -110,24 +119,26 @@ class Repacking:
 
     def write(self) -> Generator[bytes, None, None]:
         """Write the new blob, yielding its non-empty chunks, then set `result`. Blocks."""
-        form = self._form
-        packer = _PACKERS[form.compression](form.level)
+        layer_format = self._format
+        compressor = _COMPRESSOR_FACTORIES[layer_format.compression](layer_format.level)
         with self._content.open(self._blob.digest) as file, self._content.writer() as writer:
-            _, plain = open_decompressed(file)
-            more = True
-            while more:
-                data = plain.read(CHUNK)
-                more, self.read_bytes = bool(data), file.tell()
-                if piece := packer.compress(data) if more else packer.flush():
-                    writer.write(piece)
-                    yield piece
+            _, stream = open_decompressed(file)
+            has_more = True
+            while has_more:
+                data = stream.read(CHUNK)
+                has_more, self.read_bytes = bool(data), file.tell()
+                if chunk := compressor.compress(data) if has_more else compressor.flush():
+                    writer.write(chunk)
+                    yield chunk
             self._lease.add_content(writer.digest)
             info = writer.commit()
-        kind = (_OCI_TYPES if form.is_oci else _DOCKER_TYPES)[form.compression]
-        self.result = Descriptor(mediaType=kind, digest=info.digest, size=info.size_bytes)
+        media_type = (_OCI_TYPES if layer_format.is_oci else _DOCKER_TYPES)[
+            layer_format.compression
+        ]
+        self.result = Descriptor(mediaType=media_type, digest=info.digest, size=info.size_bytes)
 
 
-class _Plain:
+class _NullCompressor:
     def compress(self, data: Bytes, /) -> bytes:
         return bytes(data)
 
@@ -135,28 +146,30 @@ class _Plain:
         return b""
 
 
-def _make_gzip_packer(level: int | None) -> _Packer:
+def _make_gzip_compressor(level: int | None) -> _Compressor:
     if level is None:
-        packer: _Packer = isal_zlib.compressobj(LEVEL, isal_zlib.DEFLATED, _GZIP_WINDOW)
-        return packer
-    return zlib.compressobj(level, zlib.DEFLATED, _GZIP_WINDOW)
+        compressor: _Compressor = isal_zlib.compressobj(
+            ISAL_GZIP_LEVEL, isal_zlib.DEFLATED, _GZIP_WBITS
+        )
+        return compressor
+    return zlib.compressobj(level, zlib.DEFLATED, _GZIP_WBITS)
 
 
-def _make_zstd_packer(level: int | None) -> _Packer:
-    packer: _Packer = zstandard.ZstdCompressor(
+def _make_zstd_compressor(level: int | None) -> _Compressor:
+    compressor: _Compressor = zstandard.ZstdCompressor(
         level=3 if level is None else max(level, 1)
     ).compressobj()
-    return packer
+    return compressor
 
 
-_PACKERS: dict[Compression, Callable[[int | None], _Packer]] = {
-    Compression.PLAIN: lambda _: _Plain(),
-    Compression.GZIP: _make_gzip_packer,
-    Compression.ZSTD: _make_zstd_packer,
+_COMPRESSOR_FACTORIES: dict[Compression, Callable[[int | None], _Compressor]] = {
+    Compression.PLAIN: lambda _: _NullCompressor(),
+    Compression.GZIP: _make_gzip_compressor,
+    Compression.ZSTD: _make_zstd_compressor,
 }
 
 
-def as_oci(layer: Descriptor) -> Descriptor:
+def to_oci_media_type(layer: Descriptor) -> Descriptor:
     """Replace Docker's media type of a gzip layer by OCI's."""
     if layer.mediaType != mediatypes.DOCKER_LAYER_GZIP:
         return layer

@@ -40,38 +40,38 @@ class CorruptCompression(DataLoss):
         super().__init__(f"{compression}: {reason}")
 
 
-def detect(beginning: bytes) -> Compression:
+def detect_compression(head: bytes) -> Compression:
     """Recognise a compression by a stream's first MAGIC_BYTES bytes."""
     for magic, compression in _MAGIC:
-        if beginning.startswith(magic):
+        if head.startswith(magic):
             return compression
     return Compression.PLAIN
 
 
-class _Prefixed:
+class _PrefixedReader:
     """A stream with its first bytes put back."""
 
-    def __init__(self, beginning: bytes, source: Readable) -> None:
-        self._beginning = beginning
+    def __init__(self, head: bytes, source: Readable) -> None:
+        self._head = head
         self._source = source
 
     def read(self, size: int, /) -> Bytes:
-        if self._beginning:
-            piece = self._beginning[:size]
-            self._beginning = self._beginning[size:]
-            return piece
+        if self._head:
+            chunk = self._head[:size]
+            self._head = self._head[size:]
+            return chunk
         return self._source.read(size)
 
 
 def peek(source: Readable, size: int) -> tuple[bytes, Readable]:
     """Return a stream's first `size` bytes (fewer at EOF), and a reader that replays them."""
-    beginning = b""
-    while len(beginning) < size:
-        piece = source.read(CHUNK)
-        if not piece:
+    head = b""
+    while len(head) < size:
+        chunk = source.read(CHUNK)
+        if not chunk:
             break
-        beginning += piece
-    return beginning[:size], _Prefixed(beginning, source)
+        head += chunk
+    return head[:size], _PrefixedReader(head, source)
 
 
 def open_decompressed(source: Readable) -> tuple[Compression, Readable]:
@@ -79,11 +79,11 @@ def open_decompressed(source: Readable) -> tuple[Compression, Readable]:
 
     Reading corrupt data raises CorruptCompression.
     """
-    beginning, whole = peek(source, MAGIC_BYTES)
-    compression = detect(beginning)
+    head, stream = peek(source, MAGIC_BYTES)
+    compression = detect_compression(head)
     if compression is Compression.PLAIN:
-        return compression, whole
-    return compression, _Decompressing(whole, compression)
+        return compression, stream
+    return compression, _DecompressingReader(stream, compression)
 
 
 class _Decompressor(Protocol):
@@ -98,12 +98,12 @@ class _Decompressor(Protocol):
     def decompress(self, data: Bytes, max_length: int) -> bytes: ...
 
 
-class _Zstd:
+class _ZstdDecompressor:
     """Adapts zstandard to `_Decompressor`; its blocks bound the output (128 KiB each)."""
 
     def __init__(self) -> None:
         self._inner = zstandard.ZstdDecompressor(max_window_size=1 << 27).decompressobj()
-        self._waiting = memoryview(b"")
+        self._pending = memoryview(b"")
 
     @property
     def eof(self) -> bool:
@@ -111,29 +111,29 @@ class _Zstd:
 
     @property
     def unused_data(self) -> bytes:
-        return bytes(self._inner.unused_data) + bytes(self._waiting)
+        return bytes(self._inner.unused_data) + bytes(self._pending)
 
     @property
     def needs_input(self) -> bool:
-        return not self._waiting
+        return not self._pending
 
     def decompress(self, data: Bytes, max_length: int) -> bytes:
         if data:  # the caller passes data only if `needs_input`
-            self._waiting = memoryview(data)
-        piece = self._waiting[:_ZSTD_STEP]
-        self._waiting = self._waiting[_ZSTD_STEP:]
-        return bytes(self._inner.decompress(piece))
+            self._pending = memoryview(data)
+        chunk = self._pending[:_ZSTD_INPUT_BYTES]
+        self._pending = self._pending[_ZSTD_INPUT_BYTES:]
+        return bytes(self._inner.decompress(chunk))
 
 
-_ZSTD_STEP = 1024  # holds at most 256 blocks, 32 MiB
+_ZSTD_INPUT_BYTES = 1024  # holds at most 256 blocks, 32 MiB
 
-_MAKERS: dict[Compression, Callable[[], _Decompressor]] = {
+_DECOMPRESSOR_FACTORIES: dict[Compression, Callable[[], _Decompressor]] = {
     Compression.GZIP: lambda: igzip_lib.IgzipDecompressor(flag=igzip_lib.DECOMP_GZIP),
-    Compression.ZSTD: _Zstd,
+    Compression.ZSTD: _ZstdDecompressor,
     Compression.BZIP2: bz2.BZ2Decompressor,
     Compression.XZ: lambda: lzma.LZMADecompressor(memlimit=256 << 20),
 }
-_FAILURES: tuple[type[Exception], ...] = (
+_DECOMPRESSION_ERRORS: tuple[type[Exception], ...] = (
     OSError,
     EOFError,
     lzma.LZMAError,
@@ -142,31 +142,31 @@ _FAILURES: tuple[type[Exception], ...] = (
 )
 
 
-class _Decompressing:
+class _DecompressingReader:
     def __init__(self, source: Readable, compression: Compression) -> None:
         self._source = source
         self._compression = compression
-        self._inner = _MAKERS[compression]()
+        self._decompressor = _DECOMPRESSOR_FACTORIES[compression]()
 
     def read(self, size: int, /) -> Bytes:
         while True:
-            if self._inner.eof and not self._next_member():
+            if self._decompressor.eof and not self._start_next_member():
                 return b""
             data: Bytes = b""
-            if self._inner.needs_input:
+            if self._decompressor.needs_input:
                 data = self._source.read(CHUNK)
                 if not data:
                     raise CorruptCompression(self._compression, "unexpected EOF")
             try:
-                chunk = self._inner.decompress(data, size)
-            except _FAILURES as error:
+                chunk = self._decompressor.decompress(data, size)
+            except _DECOMPRESSION_ERRORS as error:
                 raise CorruptCompression(self._compression, str(error)) from error
             if chunk:
                 return chunk
 
-    def _next_member(self) -> bool:
+    def _start_next_member(self) -> bool:
         """Start decompressing the next concatenated member; return False at EOF."""
-        rest = self._inner.unused_data
+        rest = self._decompressor.unused_data
         while True:
             rest = rest.lstrip(b"\0")
             if len(rest) >= MAGIC_BYTES:
@@ -177,8 +177,8 @@ class _Decompressing:
             rest += data
         if not rest:
             return False
-        if detect(rest) is not self._compression:
+        if detect_compression(rest) is not self._compression:
             raise CorruptCompression(self._compression, "invalid header after the end")
-        self._source = _Prefixed(rest, self._source)
-        self._inner = _MAKERS[self._compression]()
+        self._source = _PrefixedReader(rest, self._source)
+        self._decompressor = _DECOMPRESSOR_FACTORIES[self._compression]()
         return True

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from sampan.lib.tar.writer import Writable
 from sampan.linux.idmap import IdMap
-from sampan.store.trees.archive import Fill, TreeWriter, is_opaque, is_whiteout
+from sampan.store.trees.archive import DirectoryFiller, TreeWriter, is_opaque, is_whiteout
 
 
 class ChangeKind(IntEnum):
@@ -43,34 +43,40 @@ def list_changes(upper: Path, lowers: list[Path]) -> list[PathChange]:
     # (directory of upper, directories of the stack that make up the lower view of it, its path)
     pending = [(os.fspath(upper), [os.fspath(lower) for lower in lowers], "")]
     while pending:
-        directory, below, path = pending.pop()
-        here = _list_sorted_entries(directory)
-        for entry in here:
-            change = _classify_change(entry, below, path)
+        directory, lower_dirs, path = pending.pop()
+        entries = _list_sorted_entries(directory)
+        for entry in entries:
+            change = _classify_change(entry, lower_dirs, path)
             if change is not None:
                 changes.append(change)
             if entry.is_dir(follow_symlinks=False):
                 pending.append(
-                    (entry.path, _subdirectories(below, entry.name), f"{path}/{entry.name}")
+                    (
+                        entry.path,
+                        _list_merged_subdirs(lower_dirs, entry.name),
+                        f"{path}/{entry.name}",
+                    )
                 )
         if path and is_opaque(directory):
-            gone = _list_visible_names(below) - {entry.name for entry in here}
-            changes.extend(PathChange(ChangeKind.DELETED, f"{path}/{name}") for name in gone)
+            deleted = _list_visible_names(lower_dirs) - {entry.name for entry in entries}
+            changes.extend(PathChange(ChangeKind.DELETED, f"{path}/{name}") for name in deleted)
     return sorted(changes, key=lambda change: change.path)
 
 
-def _classify_change(entry: os.DirEntry[str], below: list[str], path: str) -> PathChange | None:
+def _classify_change(
+    entry: os.DirEntry[str], lower_dirs: list[str], path: str
+) -> PathChange | None:
     """Classify an entry as added, modified or deleted; None for a needless whiteout."""
-    was = _find(below, entry.name)
-    inside = f"{path}/{entry.name}"
+    previous = _stat_in_lowers(lower_dirs, entry.name)
+    entry_path = f"{path}/{entry.name}"
     if is_whiteout(entry.stat(follow_symlinks=False)):
-        return None if was is None else PathChange(ChangeKind.DELETED, inside)
-    return PathChange(ChangeKind.ADDED if was is None else ChangeKind.MODIFIED, inside)
+        return None if previous is None else PathChange(ChangeKind.DELETED, entry_path)
+    return PathChange(ChangeKind.ADDED if previous is None else ChangeKind.MODIFIED, entry_path)
 
 
-def _find(below: list[str], name: str) -> os.stat_result | None:
+def _stat_in_lowers(lower_dirs: list[str], name: str) -> os.stat_result | None:
     """Return the stat of a name in the merged lower directories; None if it is missing."""
-    for directory in below:
+    for directory in lower_dirs:
         try:
             file_stat = os.lstat(f"{directory}/{name}")
         except (FileNotFoundError, NotADirectoryError):
@@ -79,16 +85,16 @@ def _find(below: list[str], name: str) -> os.stat_result | None:
     return None
 
 
-def _subdirectories(below: list[str], name: str) -> list[str]:
+def _list_merged_subdirs(lower_dirs: list[str], name: str) -> list[str]:
     """Return the lower directories that overlay merges under the name."""
     subdirectories = []
-    for directory in below:
+    for directory in lower_dirs:
         path = f"{directory}/{name}"
         try:
-            mode = os.lstat(path)
+            file_stat = os.lstat(path)
         except (FileNotFoundError, NotADirectoryError):
             continue
-        if not stat.S_ISDIR(mode.st_mode):
+        if not stat.S_ISDIR(file_stat.st_mode):
             break
         subdirectories.append(path)
         if is_opaque(path):
@@ -96,17 +102,17 @@ def _subdirectories(below: list[str], name: str) -> list[str]:
     return subdirectories
 
 
-def _list_visible_names(below: list[str]) -> set[str]:
+def _list_visible_names(lower_dirs: list[str]) -> set[str]:
     """Return the names in these stacked directories, top first, that no whiteout hides."""
-    shown: set[str] = set()
+    visible: set[str] = set()
     hidden: set[str] = set()
-    for directory in below:
+    for directory in lower_dirs:
         for entry in _list_sorted_entries(directory):
-            if entry.name in shown or entry.name in hidden:
+            if entry.name in visible or entry.name in hidden:
                 continue
-            gone = is_whiteout(entry.stat(follow_symlinks=False))
-            (hidden if gone else shown).add(entry.name)
-    return shown
+            is_deleted = is_whiteout(entry.stat(follow_symlinks=False))
+            (hidden if is_deleted else visible).add(entry.name)
+    return visible
 
 
 def _list_sorted_entries(directory: str) -> list[os.DirEntry[str]]:
@@ -124,19 +130,19 @@ def write_layer(
     upper: Path,
     out: Writable,
     *,
-    keep: Callable[[str], bool] | None = None,
-    latest_ns: int | None = None,
-    is_still: bool = False,
-    fill: Fill | None = None,
+    include: Callable[[str], bool] | None = None,
+    max_mtime_ns: int | None = None,
+    is_static: bool = False,
+    fill: DirectoryFiller | None = None,
 ) -> tuple[int, int]:
     """Write a snapshot's directory as a layer archive: whiteouts become `.wh.` files.
 
-    `keep` filters paths relative to `upper`. Modification times are clamped to `latest_ns`. See
-    TreeWriter for `is_still` and `fill`. Returns the size of the regular files and the number of
-    members.
+    `include` filters paths relative to `upper`. Modification times are clamped to `max_mtime_ns`.
+    See TreeWriter for `is_static` and `fill`. Returns the size of the regular files and the number
+    of members.
     """
     writer = TreeWriter(
-        out, layer=True, keep=keep, latest_ns=latest_ns, is_still=is_still, fill=fill
+        out, layer=True, include=include, max_mtime_ns=max_mtime_ns, is_static=is_static, fill=fill
     )
     writer.add_root(upper)
     return writer.finish()
@@ -147,8 +153,8 @@ def write_tree(
     out: Writable,
     *,
     prefix: str = "",
-    keep: Callable[[str], bool] | None = None,
-    latest_ns: int | None = None,
+    include: Callable[[str], bool] | None = None,
+    max_mtime_ns: int | None = None,
     ids: IdMap | None = None,
 ) -> None:
     """Write a tree (a path or descriptor) as an archive, without its root directory.
@@ -156,24 +162,26 @@ def write_tree(
     `prefix` is prepended to all names. `include` filters relative paths; an excluded directory is
     skipped with its content. `ids` is the ID map of the tree's user namespace.
     """
-    writer = TreeWriter(out, layer=False, prefix=prefix, keep=keep, latest_ns=latest_ns, ids=ids)
+    writer = TreeWriter(
+        out, layer=False, prefix=prefix, include=include, max_mtime_ns=max_mtime_ns, ids=ids
+    )
     writer.add_root(root)
     writer.finish()
 
 
 def write_path(
-    folder: int,
+    directory: int,
     name: str,
     out: Writable,
     *,
     as_name: str,
-    keep: Callable[[str], bool] | None = None,
+    include: Callable[[str], bool] | None = None,
     ids: IdMap | None = None,
 ) -> None:
-    """Write one file or tree in the open directory `folder` as an archive, named `as_name`.
+    """Write one file or tree in the open directory `directory` as an archive, named `as_name`.
 
-    A symlink isn't followed. `keep` and `ids` are as in `write_tree`. Raises FileNotFoundError.
+    A symlink isn't followed. `include` and `ids` are as in `write_tree`. Raises FileNotFoundError.
     """
-    writer = TreeWriter(out, layer=False, keep=keep, ids=ids)
-    writer.add_one(folder, name, as_name)
+    writer = TreeWriter(out, layer=False, include=include, ids=ids)
+    writer.add_path(directory, name, as_name)
     writer.finish()

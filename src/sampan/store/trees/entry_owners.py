@@ -14,13 +14,13 @@ from msgspec import Struct
 from sampan.lib.tar.reader import TarEntry
 from sampan.linux.idmap import IdMap
 
-CAPABILITY = "security.capability"
+CAPABILITY_XATTR = "security.capability"
 _REVISION_2, _REVISION_3 = 0x02000000, 0x03000000  # <linux/capability.h>: 3 adds a root UID
 _MAGIC = struct.Struct("<I")
-_ROOT = struct.Struct("<I")
-_BYTES_2 = 20
+_ROOT_UID = struct.Struct("<I")
+_REVISION_2_BYTES = 20
 
-Change = Callable[[TarEntry], TarEntry]
+EntryTransform = Callable[[TarEntry], TarEntry]
 
 
 class OwnerTranslation(Struct, frozen=True):
@@ -29,52 +29,52 @@ class OwnerTranslation(Struct, frozen=True):
     owner: Callable[[int, int], tuple[int, int]]
     xattr: Callable[[str, bytes], bytes]
 
-    def entry(self, entry: TarEntry) -> TarEntry:
+    def translate_entry(self, entry: TarEntry) -> TarEntry:
         """Return the tar entry with its owner and extended attributes translated."""
         uid, gid = self.owner(entry.uid, entry.gid)
         xattrs = {name: self.xattr(name, value) for name, value in entry.xattrs.items()}
         return msgspec.structs.replace(entry, uid=uid, gid=gid, xattrs=xattrs)
 
 
-def inward(ids: IdMap) -> OwnerTranslation:
+def make_host_to_namespace(ids: IdMap) -> OwnerTranslation:
     """Return the translation from the host's ids to the namespace's."""
     return OwnerTranslation(ids.to_namespace, _drop_root_uid)
 
 
-def outward(ids: IdMap) -> OwnerTranslation:
+def make_namespace_to_host(ids: IdMap) -> OwnerTranslation:
     """Return the translation of file owners from the user namespace's ids to the host's."""
     return OwnerTranslation(ids.to_host, partial(_add_root_uid, ids.root[0]))
 
 
-def from_machine(ids: IdMap) -> Change:
+def make_archive_transform(ids: IdMap) -> EntryTransform:
     """Return a transform that maps an entry's owner from host IDs to namespace IDs."""
-    return inward(ids).entry
+    return make_host_to_namespace(ids).translate_entry
 
 
-def to_machine(ids: IdMap) -> Change:
+def make_extract_transform(ids: IdMap) -> EntryTransform:
     """Return a transform that maps an entry's owner from namespace IDs to host IDs."""
-    return outward(ids).entry
+    return make_namespace_to_host(ids).translate_entry
 
 
-def unmapped_to_root(ids: IdMap) -> Change:
+def make_unmapped_to_root_transform(ids: IdMap) -> EntryTransform:
     """Return a transform that replaces IDs unmapped in the engine's namespace with 0."""
     return OwnerTranslation(
         lambda uid, gid: (uid if ids.is_mapped(uid, 0) else 0, gid if ids.is_mapped(0, gid) else 0),
         lambda _, value: value,
-    ).entry
+    ).translate_entry
 
 
 def _drop_root_uid(name: str, value: bytes) -> bytes:
     """Drop the root uid from a file capability's xattr (version 3 to 2); keep other xattrs."""
-    if name != CAPABILITY or len(value) != _BYTES_2 + _ROOT.size:
+    if name != CAPABILITY_XATTR or len(value) != _REVISION_2_BYTES + _ROOT_UID.size:
         return value
     flags = _MAGIC.unpack_from(value)[0] & 0xFF
-    return _MAGIC.pack(_REVISION_2 | flags) + value[_MAGIC.size : _BYTES_2]
+    return _MAGIC.pack(_REVISION_2 | flags) + value[_MAGIC.size : _REVISION_2_BYTES]
 
 
-def _add_root_uid(root: int, name: str, value: bytes) -> bytes:
+def _add_root_uid(root_uid: int, name: str, value: bytes) -> bytes:
     """Add `root_uid` to a file capability's xattr (version 2 to 3); keep other xattrs."""
-    if name != CAPABILITY or len(value) != _BYTES_2:
+    if name != CAPABILITY_XATTR or len(value) != _REVISION_2_BYTES:
         return value
     flags = _MAGIC.unpack_from(value)[0] & 0xFF
-    return _MAGIC.pack(_REVISION_3 | flags) + value[_MAGIC.size :] + _ROOT.pack(root)
+    return _MAGIC.pack(_REVISION_3 | flags) + value[_MAGIC.size :] + _ROOT_UID.pack(root_uid)

@@ -3,7 +3,7 @@
 All operations are relative to directory descriptors, each opened by a single component with
 O_NOFOLLOW (`directories.py`). A symlink planted by the archive or by another process therefore
 cannot escape. A symlinked parent directory resolves as in a chroot of the tree, and must exist.
-Absolute names are relative to the target, and ".." stops there; with `refuse_climbing` (`docker
+Absolute names are relative to the target, and ".." stops there; with `reject_escapes` (`docker
 cp`), a relative name that leads above it is an error. Existing files are replaced, never written
 through.
 
@@ -24,7 +24,7 @@ from typing import Self, TypeVar
 
 from sampan.lib.tar.reader import TarEntry, TarKind, TarReader
 from sampan.linux.privileges import read_privileges
-from sampan.store.trees.directories import Directories
+from sampan.store.trees.directories import DirectoryFdCache
 from sampan.store.trees.members import (
     META_PREFIX,
     OPAQUE_NAME,
@@ -34,9 +34,9 @@ from sampan.store.trees.members import (
     DirectoryInTheWay,
     EscapingEntry,
     Parts,
-    clean_parts,
-    explain_error,
-    strict_parts,
+    convert_extract_error,
+    split_clean,
+    split_strict,
 )
 
 __all__ = [
@@ -48,9 +48,10 @@ __all__ = [
 ]
 
 _OVERLAY_XATTRS = ("trusted.overlay.", "user.overlay.")
-Made = TypeVar("Made")
-_ATTEMPTS = 100  # retries when concurrent writers recreate a name; bounded against a container
-_NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
+T = TypeVar("T")
+# Retries when concurrent writers recreate a name; bounded against a container.
+_MAX_CREATE_ATTEMPTS = 100
+_NEW_FILE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class Extractor:
@@ -67,16 +68,16 @@ class Extractor:
         into: Parts = (),
         owner: tuple[int, int] | None = None,
         keep_directories: bool = False,
-        refuse_climbing: bool = False,
-        keep_overlay_marks: bool = False,
+        reject_escapes: bool = False,
+        keep_overlay_xattrs: bool = False,
     ) -> None:
-        """Open `root`. Set `keep_overlay_marks` to copy a tree that may contain layers."""
+        """Open `root`. Set `keep_overlay_xattrs` to copy a tree that may contain layers."""
         self._layer = layer
         self._into = into
-        self._refuse_climbing = refuse_climbing and bool(into)
+        self._reject_escapes = reject_escapes and bool(into)
         self._owner = owner
-        self._dropped = () if keep_overlay_marks else _OVERLAY_XATTRS
-        self._directories = Directories(root, layer=layer, keep=keep_directories)
+        self._dropped_xattr_prefixes = () if keep_overlay_xattrs else _OVERLAY_XATTRS
+        self._directories = DirectoryFdCache(root, layer=layer, keep_directories=keep_directories)
         self._dir_times: dict[Parts, int] = {}
         self.size_bytes = 0
         self.inodes = 0
@@ -90,24 +91,26 @@ class Extractor:
     def add(self, entry: TarEntry, reader: TarReader) -> None:
         """Extract one member. Raises InvalidArgument for a bad one, NoSpace, OSError."""
         self._directories.trim()
-        parts = self._place(entry.name)
+        parts = self._resolve_name(entry.name)
         try:
             if self._layer and parts and parts[-1].startswith(WHITEOUT_PREFIX):
                 self._add_whiteout(parts, entry.name)
                 return
             self._create(parts, entry, reader)
         except OSError as error:
-            raise explain_error(error, entry.name, self._choose_owner(entry)) from error
+            raise convert_extract_error(error, entry.name, self._choose_owner(entry)) from error
         except (OverflowError, ValueError) as error:
             raise BadEntry("open", entry.name, "a number or name is out of range") from error
         self.inodes += 1
 
-    def share(self, name: str, folder: int) -> None:
+    def link_from(self, name: str, directory: int) -> None:
         """Create `name` as a hard link to the file with its base name in `directory`."""
         self._directories.trim()
-        parts = self._place(name)
+        parts = self._resolve_name(name)
         parent = self._directories.open(parts[:-1])
-        os.link(parts[-1], parts[-1], src_dir_fd=folder, dst_dir_fd=parent, follow_symlinks=False)
+        os.link(
+            parts[-1], parts[-1], src_dir_fd=directory, dst_dir_fd=parent, follow_symlinks=False
+        )
         self.inodes += 1
 
     def finish(self) -> None:
@@ -134,8 +137,10 @@ class Extractor:
             case TarKind.REGULAR:
                 self._add_file(parent, name, entry, reader)
             case TarKind.SYMLINK:
-                self._make(parent, name, lambda: os.symlink(entry.link, name, dir_fd=parent))
-                self._finish_link(parent, name, entry)
+                self._create_replacing(
+                    parent, name, lambda: os.symlink(entry.link, name, dir_fd=parent)
+                )
+                self._set_symlink_attributes(parent, name, entry)
             case TarKind.HARD_LINK:
                 self._add_hard_link(parent, name, entry)
             case TarKind.CHARACTER | TarKind.BLOCK_DEVICE | TarKind.FIFO:
@@ -145,45 +150,47 @@ class Extractor:
 
     def _add_directory(self, parts: Parts, entry: TarEntry) -> None:
         if parts != self._into:
-            self._directories.make(self._directories.open(parts[:-1]), parts[-1])
+            self._directories.ensure_directory(self._directories.open(parts[:-1]), parts[-1])
         elif not self._layer:
             return  # an existing target directory keeps its attributes
-        descriptor = self._directories.open(parts)
-        self._set_attributes(descriptor, entry)
+        fd = self._directories.open(parts)
+        self._set_attributes(fd, entry)
         self._dir_times[parts] = entry.mtime_ns
 
     def _add_file(self, parent: int, name: str, entry: TarEntry, reader: TarReader) -> None:
         # A root-owned file can be created with its final permissions, which saves a chmod.
         mode = 0o600 if any(self._choose_owner(entry)) else entry.mode & 0o777
-        descriptor = self._make(parent, name, lambda: os.open(name, _NEW_FILE, mode, dir_fd=parent))
+        fd = self._create_replacing(
+            parent, name, lambda: os.open(name, _NEW_FILE_FLAGS, mode, dir_fd=parent)
+        )
         try:
-            reader.copy_to(descriptor)
-            self._set_attributes(descriptor, entry, os.fstat(descriptor))
-            _set_times(descriptor, entry.mtime_ns)
+            reader.copy_to(fd)
+            self._set_attributes(fd, entry, os.fstat(fd))
+            _set_times(fd, entry.mtime_ns)
         finally:
-            os.close(descriptor)
+            os.close(fd)
         self.size_bytes += entry.size_bytes
 
     def _add_hard_link(self, parent: int, name: str, entry: TarEntry) -> None:
         """Create a hard link. Raises BadEntry or EscapingEntry for an invalid target."""
-        target = self._place(entry.link)
+        target = self._resolve_name(entry.link)
         if not target or target == self._into:
             raise EscapingEntry(entry.link)
         action = f"link /{entry.link.lstrip('/')}"
         try:
-            folder = self._directories.open(target[:-1], create=False)
-            target_stat = os.stat(target[-1], dir_fd=folder, follow_symlinks=False)
+            directory = self._directories.open(target[:-1], create=False)
+            target_stat = os.stat(target[-1], dir_fd=directory, follow_symlinks=False)
         except FileNotFoundError:
             raise BadEntry(action, entry.name, "no such file or directory") from None
         if stat.S_ISDIR(target_stat.st_mode):
             raise BadEntry(action, entry.name, "operation not permitted")
-        if folder == parent and target[-1] == name:
+        if directory == parent and target[-1] == name:
             return
-        self._make(
+        self._create_replacing(
             parent,
             name,
             lambda: os.link(
-                target[-1], name, src_dir_fd=folder, dst_dir_fd=parent, follow_symlinks=False
+                target[-1], name, src_dir_fd=directory, dst_dir_fd=parent, follow_symlinks=False
             ),
         )
 
@@ -197,17 +204,19 @@ class Extractor:
         device = os.makedev(*entry.device) if entry.kind in kinds else 0
         if device and self._layer and read_privileges().ids:
             return  # a user namespace can't create devices; containers get their own /dev
-        self._make(parent, name, lambda: os.mknod(name, kind | 0o600, device, dir_fd=parent))
-        descriptor = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
+        self._create_replacing(
+            parent, name, lambda: os.mknod(name, kind | 0o600, device, dir_fd=parent)
+        )
+        fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=parent)
         try:
-            path = f"/proc/self/fd/{descriptor}"  # fchmod refuses O_PATH
+            path = f"/proc/self/fd/{fd}"  # fchmod refuses O_PATH
             os.chown(path, *self._choose_owner(entry))
             os.chmod(path, entry.mode)  # noqa: PTH101 - hot, and no Path
             os.utime(path, ns=(entry.mtime_ns, entry.mtime_ns))
         finally:
-            os.close(descriptor)
+            os.close(fd)
 
-    def _finish_link(self, parent: int, name: str, entry: TarEntry) -> None:
+    def _set_symlink_attributes(self, parent: int, name: str, entry: TarEntry) -> None:
         """Set a symlink's owner and times from the entry."""
         os.chown(name, *self._choose_owner(entry), dir_fd=parent, follow_symlinks=False)
         times = (entry.mtime_ns, entry.mtime_ns)
@@ -218,13 +227,13 @@ class Extractor:
     def _add_whiteout(self, parts: Parts, name: str) -> None:
         """Convert a `.wh.` member to an overlay whiteout or an opaque marker."""
         parent = self._directories.open(parts[:-1])
-        last = parts[-1]
-        if last == OPAQUE_NAME:
+        basename = parts[-1]
+        if basename == OPAQUE_NAME:
             os.setxattr(parent, OPAQUE_XATTR, b"y")
             return
-        if last.startswith(META_PREFIX):  # aufs metadata
+        if basename.startswith(META_PREFIX):  # aufs metadata
             return
-        hidden = last.removeprefix(WHITEOUT_PREFIX)
+        hidden = basename.removeprefix(WHITEOUT_PREFIX)
         if hidden in {"", ".", ".."}:
             raise EscapingEntry(name)
         try:
@@ -236,22 +245,22 @@ class Extractor:
 
     # --- names ------------------------------------------------------------------------------
 
-    def _place(self, name: str) -> Parts:
+    def _resolve_name(self, name: str) -> Parts:
         """Return the path components, relative to the root, for the member `name`.
 
         With `reject_escapes`, raises EscapingEntry for a relative name outside the target.
         """
-        strict = self._refuse_climbing and not name.startswith("/")
-        return self._into + (strict_parts(name) if strict else clean_parts(name))
+        strict = self._reject_escapes and not name.startswith("/")
+        return self._into + (split_strict(name) if strict else split_clean(name))
 
-    def _make(self, parent: int, name: str, create: Callable[[], Made]) -> Made:
+    def _create_replacing(self, parent: int, name: str, create: Callable[[], T]) -> T:
         """Call `create`, removing any existing entry `name`, even a concurrently created one."""
-        for _ in range(_ATTEMPTS):
+        for _ in range(_MAX_CREATE_ATTEMPTS):
             try:
                 return create()
             except FileExistsError:
                 with suppress(FileNotFoundError):  # a concurrent extraction removed it
-                    self._directories.clear(parent, name)
+                    self._directories.remove_entry(parent, name)
         return create()
 
     # --- attributes -------------------------------------------------------------------------
@@ -260,7 +269,7 @@ class Extractor:
         return self._owner if self._owner is not None else (entry.uid, entry.gid)
 
     def _set_attributes(
-        self, descriptor: int, entry: TarEntry, file_stat: os.stat_result | None = None
+        self, fd: int, entry: TarEntry, file_stat: os.stat_result | None = None
     ) -> None:
         """Set owner, mode and xattrs, in this order: chown clears setuid and capabilities.
 
@@ -269,19 +278,19 @@ class Extractor:
         """
         owner = self._choose_owner(entry)
         if file_stat is None or (file_stat.st_uid, file_stat.st_gid) != owner:
-            os.fchown(descriptor, *owner)
+            os.fchown(fd, *owner)
             file_stat = None
         if file_stat is None or stat.S_IMODE(file_stat.st_mode) != entry.mode:
-            os.fchmod(descriptor, entry.mode)
+            os.fchmod(fd, entry.mode)
         for key, value in entry.xattrs.items():
-            if key.startswith(self._dropped):
+            if key.startswith(self._dropped_xattr_prefixes):
                 continue
             try:
-                os.setxattr(descriptor, key, value)
+                os.setxattr(fd, key, value)
             except OSError as error:
                 if error.errno not in {errno.ENOTSUP, errno.EPERM}:
                     raise
 
 
-def _set_times(descriptor: int, mtime_ns: int) -> None:
-    os.utime(descriptor, ns=(mtime_ns, mtime_ns))
+def _set_times(fd: int, mtime_ns: int) -> None:
+    os.utime(fd, ns=(mtime_ns, mtime_ns))

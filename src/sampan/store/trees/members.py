@@ -9,22 +9,26 @@ import os
 from sampan.errors import Internal, InvalidArgument
 from sampan.linux.privileges import read_privileges
 
-OVERLAY_XATTRS = read_privileges().overlay_xattrs
-OPAQUE_XATTR = f"{OVERLAY_XATTRS}opaque"
+OVERLAY_XATTR_PREFIX = read_privileges().overlay_xattrs
+OPAQUE_XATTR = f"{OVERLAY_XATTR_PREFIX}opaque"
 WHITEOUT_PREFIX = ".wh."
 OPAQUE_NAME = ".wh..wh..opq"
 META_PREFIX = ".wh..wh."
 
-MAKE_ROOM = "`system prune` removes unused data"
+NO_SPACE_HINT = "`system prune` removes unused data"
 
 Parts = tuple[str, ...]
 
 # Errors caused by a member's name, rather than by the host.
-_BAD_NAMES = frozenset({errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENAMETOOLONG})
+_BAD_NAME_ERRNOS = frozenset(
+    {errno.ENOENT, errno.ENOTDIR, errno.EISDIR, errno.ELOOP, errno.ENAMETOOLONG}
+)
 # Errors caused by a member's xattrs, size or device number.
-_BAD_FACTS = frozenset({errno.EINVAL, errno.E2BIG, errno.ERANGE, errno.EFBIG, errno.EOVERFLOW})
-_NO_NAMES = frozenset({"", ".", ".."})
-_FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
+_BAD_METADATA_ERRNOS = frozenset(
+    {errno.EINVAL, errno.E2BIG, errno.ERANGE, errno.EFBIG, errno.EOVERFLOW}
+)
+_SPECIAL_COMPONENTS = frozenset({"", ".", ".."})
+_DISK_FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT})
 
 
 class EscapingEntry(InvalidArgument):
@@ -48,52 +52,54 @@ class FileInTheWay(InvalidArgument):
 
 
 class NoSpace(Internal):
-    def __init__(self, what: str) -> None:
-        super().__init__(f"write {what}: no space left on device", hint=MAKE_ROOM)
+    def __init__(self, target: str) -> None:
+        super().__init__(f"write {target}: no space left on device", hint=NO_SPACE_HINT)
 
 
 def is_full(error: OSError) -> bool:
     """Return whether the error means that the disk or its quota is full."""
-    return error.errno in _FULL
+    return error.errno in _DISK_FULL_ERRNOS
 
 
-def explain_error(error: OSError, name: str, owner: tuple[int, int] = (0, 0)) -> Exception:
+def convert_extract_error(error: OSError, name: str, owner: tuple[int, int] = (0, 0)) -> Exception:
     """Convert an extraction OSError to BadEntry or NoSpace; return others unchanged."""
     ids = read_privileges().ids
     if error.errno == errno.EINVAL and ids and not ids.is_mapped(*owner):
-        why = "its owner {}:{} is outside the ID range of the engine's user namespace (/etc/subuid)"
-        return BadEntry("lchown", name, why.format(*owner))
-    if error.errno in _BAD_NAMES | _BAD_FACTS:
+        reason = (
+            "its owner {}:{} is outside the ID range of the engine's user namespace (/etc/subuid)"
+        )
+        return BadEntry("lchown", name, reason.format(*owner))
+    if error.errno in _BAD_NAME_ERRNOS | _BAD_METADATA_ERRNOS:
         return BadEntry("open", name, os.strerror(error.errno).lower())
     if is_full(error):
         return NoSpace(f"/{name.lstrip('/')}")
     return error
 
 
-def clean_parts(name: str) -> Parts:
+def split_clean(name: str) -> Parts:
     """Split a member's name into components; ".." is lexical and stops at the root."""
     return _split(name)[0]
 
 
-def strict_parts(name: str) -> Parts:
+def split_strict(name: str) -> Parts:
     """Split a member's name into components; raise EscapingEntry if it leaves the root."""
-    parts, climbs = _split(name)
-    if climbs:
+    parts, escapes = _split(name)
+    if escapes:
         raise EscapingEntry(name)
     return parts
 
 
 def _split(name: str) -> tuple[Parts, bool]:
     """Return the path's parts with `.` and `..` resolved, and whether it climbs above its root."""
-    given = name.split("/")
-    if _NO_NAMES.isdisjoint(given):
-        return tuple(given), False
+    components = name.split("/")
+    if _SPECIAL_COMPONENTS.isdisjoint(components):
+        return tuple(components), False
     parts: list[str] = []
-    climbs = False
-    for part in given:
+    escapes = False
+    for part in components:
         if part == "..":
-            climbs |= not parts
+            escapes |= not parts
             del parts[-1:]
         elif part not in {"", "."}:
             parts.append(part)
-    return tuple(parts), climbs
+    return tuple(parts), escapes

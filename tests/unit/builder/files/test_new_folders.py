@@ -70,7 +70,7 @@ def copied(root, tree, source, wanted, later):
     copy_selected(root, selected, wanted, later)
     out = io.BytesIO()
     fill = partial(later.fill, root, [].append) if later else None
-    write_layer(root, out, latest_ns=EPOCH_NS, is_still=True, fill=fill)
+    write_layer(root, out, max_mtime_ns=EPOCH_NS, is_static=True, fill=fill)
     return _seen(root), out.getvalue()
 
 

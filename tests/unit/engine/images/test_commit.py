@@ -31,7 +31,7 @@ def container(engine):
     base = engine.tag(engine.image(("base", 10), Cmd=["old"]), "base")
     key = SnapshotKey("c" * 64)
     engine.snapshots.prepare(key, base.chain_id)
-    upper = engine.snapshots.upper(key)
+    upper = engine.snapshots.get_upper_dir(key)
     (upper / "made").write_bytes(b"made")
     (upper / "dev").mkdir()
     (upper / "dev/console").touch()
@@ -55,7 +55,7 @@ def test_the_writable_layer_becomes_a_layer(engine, commit, container):
     assert image.parent == container.image_id
     last = image.spec.history[-1]
     assert (last.created_by, last.comment) == ("sh -c echo", "msg")
-    upper = engine.snapshots.upper(image.chain_id)
+    upper = engine.snapshots.get_upper_dir(image.chain_id)
     assert (upper / "made").read_bytes() == b"made"
     assert (upper / "gone").is_char_device()
     assert not (upper / "dev").exists()

@@ -45,7 +45,7 @@ FILES = {"etc/hello": b"hi", "bin/x": b"#!"}
 def test_import_makes_a_one_layer_image(engine, compression):
     image = import_(engine, make_tar(FILES, compression=compression), repo="imp", tag="t")
     assert len(image.spec.rootfs.diff_ids) == 1
-    assert (engine.snapshots.upper(image.chain_id) / "etc/hello").read_bytes() == b"hi"
+    assert (engine.snapshots.get_upper_dir(image.chain_id) / "etc/hello").read_bytes() == b"hi"
     assert image.size_bytes == 4
     assert engine.images.resolve("imp:t").id == image.id
     assert image.spec.comment == "Imported from -"

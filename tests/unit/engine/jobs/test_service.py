@@ -261,7 +261,7 @@ async def test_only_so_many_removed_jobs_keep_their_runs(world, monkeypatch):
         assert not (await world.jobs.prune(jobs.JobPrune())).removed_job_ids
         await world.exit()
         assert (await world.jobs.prune(jobs.JobPrune())).removed_job_ids
-    assert len(world.containers) == len(world.documents.identifiers("run/")) == 3
+    assert len(world.containers) == len(world.documents.list_ids("run/")) == 3
 
 
 @pytest.mark.parametrize(

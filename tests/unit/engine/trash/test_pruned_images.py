@@ -107,7 +107,7 @@ async def test_older_images_of_the_history_stay_as_far_as_they_fit(engine):
     for max_bytes, kept in ((500_000, 3), (0, 1)):
         engine.spared.measure_max_bytes = lambda most=max_bytes: most
         await engine.pruner.prune(ALL)
-        assert engine.images.identifiers() == {image.id for image in images[:kept]}
+        assert engine.images.list_ids() == {image.id for image in images[:kept]}
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -139,7 +139,7 @@ async def test_a_removal_frees_exactly_what_a_whole_collection_would(engine, see
                 assert engine.snapshots.exists(image.chain_id)
     counted = engine.images.uses
     counted.release()
-    fresh = ImageUses(engine.database, engine.images, engine.images.tops)
+    fresh = ImageUses(engine.database, engine.images, engine.images.root_manifests)
     fresh.release()
     for name in ("_counts", "_owned", "_listed", "_ending_with", "_unowned"):
         assert getattr(fresh, name) == getattr(counted, name)

@@ -83,7 +83,7 @@ def test_archives_of_old_engines_are_taken_in(store, load):
     image = loaded.image
     assert (image.id, image.size_bytes, names_of(loaded)) == (sha256_of(CONFIG), 3001, ["app:1"])
     assert store.images.resolve("app:1") == image
-    assert (store.snapshots.upper(image.chain_id) / "b").read_text() == "2"
+    assert (store.snapshots.get_upper_dir(image.chain_id) / "b").read_text() == "2"
     assert [layer.digest for layer in image.layers] == [sha256_of(ONE), sha256_of(TWO)]
 
 
@@ -97,7 +97,7 @@ def test_layers_that_are_links_to_others(store, load):
     files = legacy([ONE], config_of(ONE, ONE), Layers=["0/layer.tar", "1/layer.tar"])
     (loaded,) = load(files, link("1/layer.tar", "../0/layer.tar"))
     assert len(loaded.image.layers) == 2
-    assert len(store.snapshots.lowers(loaded.image.chain_id)) == 1
+    assert len(store.snapshots.list_lower_dirs(loaded.image.chain_id)) == 1
 
 
 @pytest.mark.parametrize("prefix", ["../", "./", "/", "z/../", "../../"])
@@ -146,7 +146,9 @@ def test_one_layer_in_two_images_at_different_places(store, load):
     files = {"1": ONE, "2": TWO, "one": config_of(ONE), "two": config_of(TWO, ONE)}
     manifest = [{"Config": "one", "Layers": ["1"]}, {"Config": "two", "Layers": ["2", "1"]}]
     loaded = load(files | {"manifest.json": as_json(manifest)})
-    assert [(store.snapshots.upper(result.image.chain_id) / "a").exists() for result in loaded] == [
+    assert [
+        (store.snapshots.get_upper_dir(result.image.chain_id) / "a").exists() for result in loaded
+    ] == [
         1,
         1,
     ]
@@ -250,7 +252,7 @@ def test_layers_that_are_here_may_be_empty_or_absent(store, load, blank):
     (base,) = load(legacy(PACKED[:1], config_of(ONE)))
     (loaded,) = load(blank | legacy([TWO], Layers=["blank_0", "0/layer.tar"]))
     assert loaded.image.layers[0] == base.image.layers[0]
-    assert len(store.snapshots.lowers(loaded.image.chain_id)) == 1
+    assert len(store.snapshots.list_lower_dirs(loaded.image.chain_id)) == 1
 
 
 def v1(old_id, parent=None):
@@ -275,7 +277,7 @@ def test_archives_from_before_docker_1_10(store, load):
         ["sh"],
     )
     assert store.images.get(second.image.id).parent == first.image.id
-    assert (store.snapshots.upper(second.image.chain_id) / "b").read_text() == "2"
+    assert (store.snapshots.get_upper_dir(second.image.chain_id) / "b").read_text() == "2"
 
 
 @pytest.mark.parametrize(
@@ -362,5 +364,5 @@ def test_an_archive_that_lists_too_much_is_refused(refuse, images, depth, said):
 
 
 def test_the_names_of_members_take_bounded_memory(refuse, monkeypatch):
-    monkeypatch.setattr("sampan.store.layout.load_members.MAX_DOCUMENTS", 100_000)
+    monkeypatch.setattr("sampan.store.layout.load_members.MAX_TOTAL_DOCUMENT_BYTES", 100_000)
     assert "names in it are too long" in refuse({f"{number:04000}": b"" for number in range(30)})

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from sampan.errors import DataLoss, InvalidArgument
-from sampan.store.trees.apply import extract, plain_extract
+from sampan.store.trees.apply import extract, extract_archive
 from support.tarballs import make_tar
 
 
@@ -49,7 +49,7 @@ def test_large_files_are_replaced_and_let_go_before_the_end(tmp_path):
         os.truncate(tmp_path / name, 9 << 20)
     os.link(tmp_path / "a", tmp_path / "twin")
     before = len(list(Path("/proc/self/fd").iterdir()))
-    plain_extract(io.BytesIO(make_tar({"a": b"1", "b": b"2"})), tmp_path)
+    extract_archive(io.BytesIO(make_tar({"a": b"1", "b": b"2"})), tmp_path)
     assert len(list(Path("/proc/self/fd").iterdir())) <= before
     sizes = {path.name: path.stat().st_size for path in tmp_path.iterdir()}
     assert sizes == {"a": 1, "b": 1, "twin": 9 << 20}
@@ -66,5 +66,5 @@ def test_a_large_archive_is_synced_early_and_learns_of_a_failed_write(
     data = os.urandom(1 << 20) * size_mib
     is_synced = write_back and size_mib > 16
     with pytest.raises(OSError, match="lost") if is_synced else nullcontext():
-        plain_extract(io.BytesIO(make_tar({"a": data})), tmp_path, write_back=write_back)
+        extract_archive(io.BytesIO(make_tar({"a": data})), tmp_path, write_back=write_back)
     assert (tmp_path / "a").read_bytes() == data

@@ -5,7 +5,7 @@ import tarfile
 
 import pytest
 
-from sampan.store.trees.apply import extract, plain_extract
+from sampan.store.trees.apply import extract, extract_archive
 from sampan.store.trees.archive import TreeWriter
 from sampan.store.trees.diff import list_changes, write_layer, write_path, write_tree
 from support.tarballs import bare, make_tar
@@ -111,14 +111,14 @@ def test_sockets_and_overlays_marks_are_left_out_and_links_are_never_followed(tr
 def test_deep_trees_are_written_and_read(tree):
     data = archive_of(tree("root", {"d/" * 400: None}), write_tree)
     again = tree("again")
-    plain_extract(io.BytesIO(data), again)
+    extract_archive(io.BytesIO(data), again)
     assert (again / ("d/" * 400)).is_dir()
 
 
 def test_a_tree_goes_out_with_prefix_and_without_what_is_not_kept(tree):
     root = tree("root", {"a/": None, "a/x": b"1", "b/y": b"2"})
     out = io.BytesIO()
-    write_tree(root, out, prefix="p/", keep=lambda path: path != "b")
+    write_tree(root, out, prefix="p/", include=lambda path: path != "b")
     assert names(out.getvalue()) == ["p/a", "p/a/x"]
 
 

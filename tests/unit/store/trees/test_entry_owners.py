@@ -1,6 +1,10 @@
 from sampan.lib.tar.reader import TarEntry
 from sampan.linux.idmap import IdMap, IdRange
-from sampan.store.trees.entry_owners import CAPABILITY, from_machine, to_machine
+from sampan.store.trees.entry_owners import (
+    CAPABILITY_XATTR,
+    make_archive_transform,
+    make_extract_transform,
+)
 
 RANGES = (IdRange(0, 100000, 65536),)
 IDS = IdMap(RANGES, RANGES)
@@ -10,11 +14,13 @@ OWNED = bytes.fromhex("0100000300200000000000000000000000000000a0860100")
 
 
 def test_owners_and_capabilities_are_the_containers_in_an_archive():
-    here = TarEntry(name="ping", uid=100033, gid=100000, xattrs={CAPABILITY: OWNED, "user.a": b"1"})
-    there = TarEntry(name="ping", uid=33, gid=0, xattrs={CAPABILITY: PLAIN, "user.a": b"1"})
-    assert from_machine(IDS)(here) == there
-    assert to_machine(IDS)(there) == here
+    here = TarEntry(
+        name="ping", uid=100033, gid=100000, xattrs={CAPABILITY_XATTR: OWNED, "user.a": b"1"}
+    )
+    there = TarEntry(name="ping", uid=33, gid=0, xattrs={CAPABILITY_XATTR: PLAIN, "user.a": b"1"})
+    assert make_archive_transform(IDS)(here) == there
+    assert make_extract_transform(IDS)(there) == here
 
 
 def test_what_the_container_cannot_own_is_nobodys():
-    assert from_machine(IDS)(TarEntry(name="x", uid=0, gid=0)).uid == 65534
+    assert make_archive_transform(IDS)(TarEntry(name="x", uid=0, gid=0)).uid == 65534

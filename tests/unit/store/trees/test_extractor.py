@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from sampan.errors import InvalidArgument, SampanError
-from sampan.store.trees.apply import extract, plain_extract
+from sampan.store.trees.apply import extract, extract_archive
 from support.tarballs import bare, make_tar
 
 DIR = tarfile.DIRTYPE
@@ -52,7 +52,7 @@ def layer(root, *members, files=None):
 
 
 def plain(root, *members, files=None, **options):
-    plain_extract(io.BytesIO(make_tar(files, members)), root, **options)
+    extract_archive(io.BytesIO(make_tar(files, members)), root, **options)
 
 
 @pytest.mark.parametrize(
@@ -303,5 +303,5 @@ def test_a_directory_that_a_link_loop_replaced_has_no_times(world):
 def test_copies_of_one_name_at_the_same_time_all_succeed(world):
     data = make_tar(members=[bare("same")] * 200)
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda _: plain_extract(io.BytesIO(data), world), range(4)))
+        list(pool.map(lambda _: extract_archive(io.BytesIO(data), world), range(4)))
     assert os.listdir(world) == ["same"]

@@ -12,7 +12,7 @@ import pytest
 from sampan.linux.idmap import IdMap, IdRange
 from sampan.store.removal import remove_tree
 from sampan.store.trees import tree_copy
-from sampan.store.trees.tree_copy import TreeCopy, translate_owners
+from sampan.store.trees.tree_copy import TreeCopy, make_owner_translation
 
 
 @pytest.fixture
@@ -123,12 +123,12 @@ def test_owners_change_between_an_engine_that_shifts_them_and_another(source, ta
     os.chown(source / "file", 100033, 100034)
     os.chown(source / "link", 100005, 100005, follow_symlinks=False)
     ids = IdMap(ranges, ranges)
-    mirror(source, target, translate_owners(ids, None))
-    mirror(target, tmp_path, translate_owners(None, ids))
+    mirror(source, target, make_owner_translation(ids, None))
+    mirror(target, tmp_path, make_owner_translation(None, ids))
     owners = [(path.lstat().st_uid, path.lstat().st_gid) for path in sorted(target.iterdir())]
     assert owners == [(33, 34), (5, 5)]
     assert (tmp_path / "file").stat().st_uid == 100033
-    assert translate_owners(ids, ids) is translate_owners(None, None)
+    assert make_owner_translation(ids, ids) is make_owner_translation(None, None)
 
 
 def test_a_write_that_a_full_disk_cut_short_is_completed(source, target, monkeypatch):

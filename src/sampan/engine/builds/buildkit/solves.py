@@ -31,7 +31,7 @@ from sampan.lib.concurrency.cleanup import run_shielded
 from sampan.lib.concurrency.workers import await_completion
 from sampan.lib.structs import Collaborator
 from sampan.rpc.calls import make_status
-from sampan.store.attestations import PREDICATE, STATEMENT
+from sampan.store.attestations import PREDICATE_ANNOTATION, STATEMENT_MEDIA_TYPE
 from sampan.wire.buildkit.common import Code, Status
 from sampan.wire.buildkit.control import SolveRequest, StatusResponse
 from sampan.wire.buildkit.history import HistoryRecord
@@ -104,7 +104,13 @@ class Solves(Collaborator, kw_only=True):
         if provenance is None:
             return []
         predicate_type, predicate = make_provenance(provenance, reference=reference, digests={})
-        return [(STATEMENT, {PREDICATE: predicate_type}, msgspec.json.encode(predicate))]
+        return [
+            (
+                STATEMENT_MEDIA_TYPE,
+                {PREDICATE_ANNOTATION: predicate_type},
+                msgspec.json.encode(predicate),
+            )
+        ]
 
     async def _build_and_export(
         self, build: RunningBuild, request: SolveRequest

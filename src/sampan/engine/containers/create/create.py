@@ -411,7 +411,7 @@ class Creator(ContainerOperation, kw_only=True):
         if any(point.type == "volume" and point.copy_up for point in container.mounts):
             return True
         working_dir = container.config.WorkingDir
-        layers = self.rootfs.snapshots.lowers(container.id) if working_dir else ()
+        layers = self.rootfs.snapshots.list_lower_dirs(container.id) if working_dir else ()
         return bool(working_dir) and not workdir.is_in_layers(layers, working_dir)
 
     async def _discard(self, containers: Sequence[Container]) -> None:

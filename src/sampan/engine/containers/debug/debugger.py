@@ -106,9 +106,9 @@ class Debugger(ContainerOperation, kw_only=True):
         await self.creator.create_all([planned])
 
         def fill_layer() -> None:
-            layer = self.snapshots.upper(temporary_id)
+            layer = self.snapshots.get_upper_dir(temporary_id)
             if not is_running:
-                TreeCopy(self.snapshots.upper(target.id), layer, lambda _: None).run()
+                TreeCopy(self.snapshots.get_upper_dir(target.id), layer, lambda _: None).run()
             toolbox.install(layer / f".{name}")
 
         try:

@@ -23,7 +23,7 @@ from sampan.lib.go import gotime
 from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.linux.beneath import open_beneath, resolve_beneath
 from sampan.runtime.spec.users import resolve_user
-from sampan.store.trees.apply import plain_extract
+from sampan.store.trees.apply import extract_archive
 from sampan.store.trees.diff import write_path
 from sampan.wire.archive import PathStat, convert_mode
 
@@ -84,7 +84,7 @@ class Archives(ContainerOperation, kw_only=True):
                 )
                 chunks = stream_from_thread(
                     lambda out: write_path(
-                        dir_fd, name, out, as_name=archive_name, keep=include, ids=ids
+                        dir_fd, name, out, as_name=archive_name, include=include, ids=ids
                     ),
                     outlet,
                 )
@@ -133,13 +133,13 @@ class Archives(ContainerOperation, kw_only=True):
                 await self.claims.record_copy_into(container, str(resolved))
             await stream_to_thread(
                 _tee_small_archive(stream, buffer) if is_injection else stream,
-                lambda source: plain_extract(
+                lambda source: extract_archive(
                     source,
                     root,
                     into=path,
                     owner=owner,
                     keep_directories=keep_directories,
-                    refuse_climbing=True,
+                    reject_escapes=True,
                     ids=ids,
                     write_back=not container.state.pid,  # the unmount waits for the disk
                 ),

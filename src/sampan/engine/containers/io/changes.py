@@ -69,8 +69,8 @@ class Changes(ContainerOperation, kw_only=True):
     def _list(self, container: Container) -> Sequence[FilesystemChange]:
         """List the files that the container has added, changed or deleted."""
         snapshots = self.rootfs.snapshots
-        upper = snapshots.upper(container.id)
-        lowers = snapshots.lowers(container.id)
+        upper = snapshots.get_upper_dir(container.id)
+        lowers = snapshots.list_lower_dirs(container.id)
         placeholders = find_placeholders(upper, lowers)
         return [
             FilesystemChange(Path=change.path, Kind=int(change.kind))

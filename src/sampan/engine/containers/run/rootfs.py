@@ -180,11 +180,13 @@ class RootFilesystems(ContainerOperation, kw_only=True):
         if not os.path.lexists(home / "diff"):
             with suppress(OSError, NotFound):  # not required for a start
                 (home / "mount-id").write_text(identifier)
-                (home / "diff").symlink_to(os.path.relpath(self.snapshots.upper(identifier), home))
+                (home / "diff").symlink_to(
+                    os.path.relpath(self.snapshots.get_upper_dir(identifier), home)
+                )
 
     def measure_size_bytes(self, identifier: ContainerId) -> int:
         """Return the size of the container's writable layer. Blocks."""
-        return self.snapshots.usage(identifier).size_bytes
+        return self.snapshots.get_usage(identifier).size_bytes
 
     def _create_view(
         self, identifier: ContainerId, create_view: Callable[[Path], Path], root: Path

@@ -130,8 +130,8 @@ class Inspector(ContainerOperation, kw_only=True):
         """Return the container's overlay directories, as `inspect`'s GraphDriver."""
         snapshots = self.rootfs.snapshots
         try:
-            upper = snapshots.upper(container.id)
-            lowers = snapshots.lowers(container.id)
+            upper = snapshots.get_upper_dir(container.id)
+            lowers = snapshots.list_lower_dirs(container.id)
         except NotFound:
             return GraphDriverView(Data=None, Name=container.driver)
         return GraphDriverView(

@@ -139,7 +139,7 @@ class Lister(ContainerOperation, kw_only=True):
         ids_by_name: dict[str, set[Digest]] = {}
         for name in {container.image_name for container in containers}:
             try:
-                ids_by_name[name] = self.images.all_meant(name)
+                ids_by_name[name] = self.images.resolve_all_platforms(name)
             except (NotFound, InvalidArgument):
                 ids_by_name[name] = set()
         return [
@@ -204,14 +204,14 @@ class Lister(ContainerOperation, kw_only=True):
         pending: list[Digest] = []
         for text in values:
             try:
-                pending += self.images.all_meant(text)
+                pending += self.images.resolve_all_platforms(text)
             except (NotFound, InvalidArgument):
                 continue
         while pending:
             identifier = pending.pop()
             if identifier not in descendants:
                 descendants.add(identifier)
-                pending += [child.id for child in self.images.children(identifier)]
+                pending += [child.id for child in self.images.list_children(identifier)]
         return descendants
 
 

@@ -122,7 +122,7 @@ class LayerFetcher(StoreUser, kw_only=True):
         async def ingest() -> IngestedLayer:
             nonlocal is_resumed
             async with open_layer_ingest(self, lease, (layer.digest, layer.size)) as target:
-                done_bytes = target.kept_bytes
+                done_bytes = target.resumed_bytes
                 is_resumed = done_bytes > 0
                 async with aclosing(stream_blob(repository, layer, start=done_bytes)) as chunks:
                     async for chunk in chunks:

@@ -58,7 +58,9 @@ class ImageSourceVerifier(StoreUser, kw_only=True):
         name = resolved.reference.without_tag().with_digest(resolved.top.descriptor.digest)
         named_image = self.images.find_named(name)
         images = (
-            [] if named_image is None else [named_image.image, *self.images.companions(named_image)]
+            []
+            if named_image is None
+            else [named_image.image, *self.images.list_other_platforms(named_image)]
         )
         return any(image.id == resolved.manifest.config.digest for image in images)
 

@@ -201,7 +201,7 @@ class Puller(StoreUser, kw_only=True):
 
         def read() -> ManifestBlob | None:
             is_small = self.content.size(digest) <= MAX_MANIFEST_BYTES
-            descriptor = self.images.tops.descriptor(digest) if is_small else None
+            descriptor = self.images.root_manifests.find_descriptor(digest) if is_small else None
             return ManifestBlob(descriptor, self.content.read(digest)) if descriptor else None
 
         try:
@@ -242,13 +242,15 @@ class Puller(StoreUser, kw_only=True):
             self.content.put(blob.data, blob.descriptor.digest)
         previous = self.images.find_named(reference)
         previous_images = (
-            [] if previous is None else [previous.image, *self.images.companions(previous)]
+            []
+            if previous is None
+            else [previous.image, *self.images.list_other_platforms(previous)]
         )
         self.images.publish(
             root_digest,
             {resolved.manifest_blob.descriptor.digest: image.id},
             tags=[reference] if reference.digest is None else [],
-            known_as=[reference.name],
+            repositories=[reference.name],
         )
         return ImagePullResult(image, all(old.id != image.id for old in previous_images))
 

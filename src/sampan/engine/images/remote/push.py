@@ -177,15 +177,15 @@ class Pusher(StoreUser, kw_only=True):
         `record_digest`.
         """
         reference = new_pusher.reference
-        roots = self.images.tops
+        roots = self.images.root_manifests
         root = None
         if named_image.top is not None:
             new_pusher.lease.add_content(named_image.top)
-            root = await self.workers.run(roots.descriptor, named_image.top)
+            root = await self.workers.run(roots.find_descriptor, named_image.top)
         if root is None:
             root = await new_pusher.run(named_image.image)
         else:
-            repositories = await self.workers.run(roots.repositories, root.digest)
+            repositories = await self.workers.run(roots.list_repo_digests, root.digest)
             origins = BlobOrigins(registries, repositories, reference, credentials)
             pusher = PublishedPusher(**asdict(new_pusher), origins=origins)
             root = await self._push_published(pusher, named_image, root)
@@ -204,8 +204,12 @@ class Pusher(StoreUser, kw_only=True):
         try:
             await pusher.push(root)
         except BlobUnavailable:
-            digest = await self.workers.run(self.images.tops.manifest_of, named_image)
-            manifest = await self.workers.run(self.images.tops.descriptor, digest or root.digest)
+            digest = await self.workers.run(
+                self.images.root_manifests.find_platform_manifest, named_image
+            )
+            manifest = await self.workers.run(
+                self.images.root_manifests.find_descriptor, digest or root.digest
+            )
             if manifest is None or manifest.digest == root.digest:
                 raise
             await pusher.push(manifest)
@@ -219,7 +223,7 @@ class Pusher(StoreUser, kw_only=True):
         """Return the tags to push, with their images. Raises NothingToPush, NoSuchTag."""
         references = [
             other
-            for others in self.images.all_references().values()
+            for others in self.images.list_all_tags().values()
             for other in others
             if other.name == reference.name
         ]
@@ -235,7 +239,9 @@ class Pusher(StoreUser, kw_only=True):
         named_image = self.images.resolve_named(str(reference), platform)
         if platform is None or named_image.top is None:
             return named_image
-        return NamedImage(named_image.image, self.images.tops.manifest_of(named_image))
+        return NamedImage(
+            named_image.image, self.images.root_manifests.find_platform_manifest(named_image)
+        )
 
 
 def _describe_substitution(root: Descriptor, manifest: Descriptor) -> dict[str, object]:

@@ -21,7 +21,7 @@ from sampan.registry.pusher import BlobPusher, Progress
 from sampan.store.image_records import LocalLayer
 from sampan.store.leases import Lease
 from sampan.store.storage import StoreUser
-from sampan.store.trees.compress import Form, Repacking, describe_compressed
+from sampan.store.trees.compress import LayerFormat, Recompressor, describe_compressed
 
 
 class LayerPusher(StoreUser, kw_only=True):
@@ -94,7 +94,7 @@ class LayerPusher(StoreUser, kw_only=True):
 
     async def _compress_and_send(self, uncompressed: Descriptor, row: str) -> Descriptor:
         """Send a layer while it is compressed; return the new blob."""
-        packing = Repacking(self.content, uncompressed, self.lease, Form(is_oci=False))
+        packing = Recompressor(self.content, uncompressed, self.lease, LayerFormat(is_oci=False))
 
         def write(out: BlockingSink) -> None:
             with closing(packing.write()) as chunks:

@@ -22,7 +22,7 @@ from sampan.oci.manifest import Manifest
 from sampan.store.image_records import LocalLayer
 from sampan.store.images import Image
 from sampan.store.root_manifests import find_manifest
-from sampan.store.trees.compress import as_oci
+from sampan.store.trees.compress import to_oci_media_type
 
 
 class NewPusher(LayerPusher):
@@ -88,7 +88,7 @@ class NewPusher(LayerPusher):
         document = Manifest(
             mediaType=media_type,
             config=config,
-            layers=tuple(as_oci(layer) if is_oci else layer for layer in layers),
+            layers=tuple(to_oci_media_type(layer) if is_oci else layer for layer in layers),
             annotations=annotations if is_oci else msgspec.UNSET,
         )
         return media_type, manifests.encode(document)

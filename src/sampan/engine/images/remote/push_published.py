@@ -26,7 +26,7 @@ from sampan.registry.keychain import ANONYMOUS, Credentials
 from sampan.registry.resolver import fetch_manifest
 from sampan.store.image_records import LocalLayer
 from sampan.store.images import NoSuchImage
-from sampan.store.trees.compress import compress
+from sampan.store.trees.compress import compress_gzip
 
 
 class BlobUnavailable(NotFound):
@@ -161,7 +161,7 @@ class PublishedPusher(LayerPusher, kw_only=True):
         if not await self.workers.run(self.content.has, blob.digest):
             if local is None:  # the blob belongs to another platform
                 raise BlobUnavailable(blob.digest)
-            compressed = await self.workers.run(compress, self.content, local.blob, self.lease)
+            compressed = await self.workers.run(compress_gzip, self.content, local.blob, self.lease)
             if compressed.digest != blob.digest:
                 await self._relay_blob(blob)
                 return "Pushed"

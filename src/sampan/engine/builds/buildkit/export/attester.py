@@ -62,7 +62,7 @@ class Attester(Struct, frozen=True):
         predicates: list[tuple[str, str, object]] = []
         if self.facts is not None and self.facts.attested.provenance:
             inputs = self.facts.for_platform(platform)
-            find_digest = self.images.tops.of_image  # the image's registry digest
+            find_digest = self.images.root_manifests.find_for_image  # the image's registry digest
             digests = {name: find_digest(base.id) or "" for name, base in inputs.bases.items()}
             kind, predicate = make_provenance(inputs, reference=self.reference, digests=digests)
             predicates.append((inputs.attested.filename, kind, predicate))

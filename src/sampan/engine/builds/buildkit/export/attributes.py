@@ -11,7 +11,7 @@ from sampan.engine.builds.buildkit.export.annotations import is_annotation
 from sampan.engine.builds.compression import COMPRESSIONS, parse_compression_options
 from sampan.errors import Unsupported
 from sampan.lib.go.gobool import BOOLEANS
-from sampan.store.trees.compress import Form
+from sampan.store.trees.compress import LayerFormat
 from sampan.wire.buildkit.control import Exporter
 
 IMAGE_EXPORTERS = frozenset({"moby", "image"})
@@ -92,7 +92,7 @@ def check_attributes(exporter: Exporter) -> None:
         parse_exporter_format(exporter)
 
 
-def parse_exporter_format(exporter: Exporter) -> Form:
+def parse_exporter_format(exporter: Exporter) -> LayerFormat:
     """Return the requested compression and media types.
 
     Raises InvalidCompressionOptions for incompatible values.

@@ -32,7 +32,7 @@ from sampan.oci.digest import Digest
 from sampan.oci.reference import Reference
 from sampan.store.images import NamedImage
 from sampan.store.layout.save import ImageSaver
-from sampan.store.layout.save_published import PublishedCopy, find_copy
+from sampan.store.layout.save_published import PublishedCopy, find_published_copy
 from sampan.store.storage import StoreUser
 from sampan.wire.buildkit.content import EXPORT_STORE, WRITE
 
@@ -54,7 +54,7 @@ class ResultSender(StoreUser, kw_only=True):
             digest = await self._push(named_image, name, call, vertex)
             if digest:
                 named_image = NamedImage(named_image.image, digest)
-                top = await self.workers.run(self.images.tops.descriptor, digest)
+                top = await self.workers.run(self.images.root_manifests.find_descriptor, digest)
                 response = (
                     make_exporter_response(top)
                     if top is not None
@@ -104,7 +104,7 @@ class ResultSender(StoreUser, kw_only=True):
 
     def _find_blobs(self, published: StoredResult, names: Sequence[Reference]) -> PublishedCopy:
         """Collect the stored manifests and blobs of a build's result, for its export."""
-        copy = find_copy(self.images, self.content, published.found, names)
+        copy = find_published_copy(self.images, self.content, published.found, names)
         assert copy is not None  # all of it was written a moment ago, and is leased
         return replace(copy, top=published.top)
 

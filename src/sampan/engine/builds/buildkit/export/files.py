@@ -41,7 +41,7 @@ class FilesExporter(Collaborator, kw_only=True):
             tree = await self._build_tree(call, stack)
             if call.exporter.Type == "tar":
                 if isinstance(tree, DirectoryTree):
-                    write = partial(write_tree, tree.root, latest_ns=epoch_ns)
+                    write = partial(write_tree, tree.root, max_mtime_ns=epoch_ns)
                 else:
                     write = partial(write_tar, tree, epoch_ns)
                 await send_bytes(caller, call.number, stream_from_thread(write))

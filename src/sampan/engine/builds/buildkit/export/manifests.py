@@ -72,7 +72,7 @@ class ResultWriter(IndexWriter, kw_only=True):
             annotations = select_image_annotations(exporter, MANIFEST_DESCRIPTOR_LEVEL)
         if annotations:
             top = msgspec.structs.replace(top, annotations=annotations)
-        named_image = self.publish(top, parts, tags=naming.tags, known_as=naming.known_as)
+        named_image = self.publish(top, parts, tags=naming.tags, repositories=naming.known_as)
         return StoredResult(top, NamedImage(named_image, top.digest))
 
     def _write_index(
