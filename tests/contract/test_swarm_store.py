@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from sampan.lib.concurrency.clock import SystemClock
 from sampan.lib.concurrency.tasks import background_tasks
 from sampan.swarm import model
-from sampan.swarm.etcd.client import EtcdClient, EtcdSilent, encode_base64
+from sampan.swarm.etcd.client import EtcdClient, EtcdUnavailable, encode_base64
 from sampan.swarm.etcd.process import EtcdProcess, MemberSettings
 from sampan.swarm.orchestrator.jobs import Jobs
 from sampan.swarm.store.encryption import ObjectCipher, generate_data_key
@@ -49,7 +49,7 @@ async def etcd_member(folder, *names):
         stack.push_async_callback(client.close)
         beside.create_task(EtcdProcess(settings).run())
         for _ in range(200):
-            with suppress(EtcdSilent):
+            with suppress(EtcdUnavailable):
                 await client.call("/v3/kv/range", {"key": encode_base64("x")})
                 break
             await asyncio.sleep(0.02)
@@ -83,7 +83,7 @@ async def test_two_managers_that_lead_at_once_make_each_task_of_a_job_once(tmp_p
             with two.watch() as commits:
                 await first.apply(Create(service))
                 async for _ in commits:
-                    if len(two.tables.tasks_of(service.id)) >= 4:
+                    if len(two.tables.list_service_tasks(service.id)) >= 4:
                         break
         await asyncio.sleep(0.1)
         await two.refresh()
@@ -234,9 +234,9 @@ async def test_a_large_transaction_and_its_lookups(store):
     task = partial(model.Task, spec=TaskSpec(), service_id="service")
     tasks = [task(id=model.generate_id(), node_id=f"node{number % 3}") for number in range(300)]
     await store.apply(*map(Create, tasks))
-    assert len(store.tables.tasks_of("service")) == 300
-    assert len(store.tables.tasks_on("node1")) == 100
-    await store.apply(*map(Remove, store.tables.tasks_on("node1")))
+    assert len(store.tables.list_service_tasks("service")) == 300
+    assert len(store.tables.list_node_tasks("node1")) == 100
+    await store.apply(*map(Remove, store.tables.list_node_tasks("node1")))
     assert store.tables.count(model.Task) == 200
     assert store.max_changes >= 300
 

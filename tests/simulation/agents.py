@@ -7,7 +7,7 @@ import msgspec
 
 from sampan.lib.concurrency.clock import Clock
 from sampan.swarm.model import Node, Task
-from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 from simulation.virtual import NANOS
@@ -33,17 +33,17 @@ class Agents(Reconciler[str]):
         self._told_to_stop: dict[str, int] = {}
         self._entered: dict[tuple[str, TaskState], int] = {}
 
-    def seed(self) -> Iterable[str]:
+    def list_initial_keys(self) -> Iterable[str]:
         return [task.id for task in self.tables.all(Task) if task.node_id]
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
         if isinstance(event.item, Task) and event.action != StoreAction.REMOVED:
             return (event.item.id,) if event.item.status.state >= TaskState.ASSIGNED else ()
         if isinstance(event.item, Node) and event.item.status.state == NodeState.READY:
-            return [task.id for task in self.tables.tasks_on(event.item.id)]
+            return [task.id for task in self.tables.list_node_tasks(event.item.id)]
         return ()
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key: str) -> Iterable[ChangeGroup]:
         task = self.tables.find(Task, key)
         if task is None or task.node_id in self.silent:
             return []
@@ -54,10 +54,10 @@ class Agents(Reconciler[str]):
             return []
         at_ns, state = due
         if (left_ns := at_ns - self.clock.monotonic_ns()) > 0:
-            self.ask_in(key, left_ns)
+            self.enqueue_after(key, left_ns)
             return []
         status = msgspec.structs.replace(
-            task.status, state=state, timestamp_ns=self.clock.now_ns(), message=state.word
+            task.status, state=state, timestamp_ns=self.clock.now_ns(), message=state.api_name
         )
         return [[Update(msgspec.structs.replace(task, status=status))]]
 

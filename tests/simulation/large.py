@@ -42,7 +42,10 @@ async def large(nodes: int, tasks: int, services: int = 1) -> list[Phase]:
         async for name in _play(swarm, tasks // services, services):
             spent = [now - then for now, then in zip(_read_meters(swarm), before, strict=True)]
             loads = [
-                sum(task.desired_state <= TaskState.RUNNING for task in swarm.tables.tasks_on(node))
+                sum(
+                    task.desired_state <= TaskState.RUNNING
+                    for task in swarm.tables.list_node_tasks(node)
+                )
                 for node in set(swarm.nodes) - swarm.agents.silent
             ]
             peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024

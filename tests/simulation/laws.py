@@ -2,9 +2,9 @@
 
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import Order, get_rollout
-from sampan.swarm.states import DESIRED, NodeState, TaskState
+from sampan.swarm.states import DESIRED_STATES, NodeState, TaskState
 from sampan.swarm.store.interface import StoreAction, StoreCommit
-from sampan.swarm.store.tables import Place, Tables, get_place
+from sampan.swarm.store.tables import SlotKey, Tables, get_slot_key
 from sampan.swarm.volume_moves import has_moving_volumes
 
 
@@ -14,21 +14,21 @@ def breaches(tables: Tables, commit: StoreCommit, lost: set[str]) -> list[str]:
         if isinstance(event.item, Node) and event.item.status.state == NodeState.DOWN:
             lost.add(event.item.id)
     breaches: list[str] = []
-    places: set[Place] = set()
+    places: set[SlotKey] = set()
     for event in commit.events:
         task = event.item
         old = event.old
         if not isinstance(task, Task):
             continue
-        places.add(get_place(task))
-        if task.desired_state not in DESIRED:
-            breaches.append(f"{task.id} is desired {task.desired_state.word}")
+        places.add(get_slot_key(task))
+        if task.desired_state not in DESIRED_STATES:
+            breaches.append(f"{task.id} is desired {task.desired_state.api_name}")
         if event.action == StoreAction.UPDATED and isinstance(old, Task):
             breaches += _changes(old, task)
         if event.action == StoreAction.REMOVED and _is_alive(tables, task):
             breaches.append(f"{task.id} was removed while it runs")
     for place in places:
-        breaches += _slot(tables, tables.tasks_at(place), lost)
+        breaches += _slot(tables, tables.list_slot_tasks(place), lost)
     return breaches
 
 
@@ -36,10 +36,10 @@ def _changes(old: Task, new: Task) -> list[str]:
     breaches = []
     if new.status.state < old.status.state:
         breaches.append(
-            f"{new.id} went back from {old.status.state.word} to {new.status.state.word}"
+            f"{new.id} went back from {old.status.state.api_name} to {new.status.state.api_name}"
         )
     if new.desired_state < old.desired_state:
-        breaches.append(f"{new.id} is desired {new.desired_state.word} again")
+        breaches.append(f"{new.id} is desired {new.desired_state.api_name} again")
     for name in ("spec", "spec_version", "service_id", "slot", "job_iteration"):
         if getattr(old, name) != getattr(new, name):
             breaches.append(f"{new.id} got another {name}")
@@ -74,9 +74,9 @@ def _slot(tables: Tables, tasks: list[Task], lost: set[str]) -> list[str]:
     ]
     breaches = []
     if len(running) > 1 and (hands_over or not starts_first):
-        breaches.append(f"{len(running)} tasks run in {get_place(tasks[0])}")
+        breaches.append(f"{len(running)} tasks run in {get_slot_key(tasks[0])}")
     if len(wanted) > limit:
-        breaches.append(f"{len(wanted)} tasks shall run in {get_place(tasks[0])}")
+        breaches.append(f"{len(wanted)} tasks shall run in {get_slot_key(tasks[0])}")
     return breaches
 
 

@@ -154,7 +154,7 @@ class Deployed:
         return self.record.update_state
 
     def tasks(self, state=None):
-        tasks = self._store.tables.tasks_of(self.id)
+        tasks = self._store.tables.list_service_tasks(self.id)
         chosen = (task for task in tasks if state in {None, task.status.state})
         return sorted(chosen, key=lambda task: (task.slot, task.created_ns, task.id))
 

@@ -27,7 +27,7 @@ class Replica:
         self._grew = asyncio.Event()
         self.tables = Tables()
         self.tables.revision = store.tables.revision
-        for item in store.tables.everything():
+        for item in store.tables.iter_objects():
             self.tables.put(item)
 
     async def run(self):

@@ -79,7 +79,7 @@ class LazySwarm:
 
     def standing(self) -> SwarmInfo:
         """Return this node's swarm status, as `/info` shows it."""
-        return self._wiring.api.standing() if self._wiring else SwarmInfo()
+        return self._wiring.api.get_info() if self._wiring else SwarmInfo()
 
     def is_leaderless(self) -> bool:
         """Return whether this is a manager without a leader, or a member that has yet to start."""
@@ -92,7 +92,7 @@ class LazySwarm:
     async def settle(self) -> None:
         """Wait until the swarm's commands work, if this is a manager that has just started."""
         if self._wiring is not None:
-            await self._wiring.api.settle()
+            await self._wiring.api.wait_for_manager()
 
     async def refresh(self) -> None:
         """Wait until this manager's replica has all changes that any manager has confirmed."""

@@ -15,9 +15,9 @@ from sampan.daemon.network_scope import is_swarm_scoped
 from sampan.errors import NotFound, SampanError
 from sampan.server.routers.networks import NetworksBackend
 from sampan.swarm.control.control import ManagerApi
-from sampan.swarm.control.networks import NameInUse, is_selected, view_network
+from sampan.swarm.control.networks import NetworkNameInUse, matches_filters, view_network
 from sampan.swarm.control.references import NODE_NETWORKS
-from sampan.swarm.control.refusals import Ambiguous
+from sampan.swarm.control.refusals import AmbiguousReference
 from sampan.swarm.model import Network
 from sampan.swarm.store.interface import ObjectMissing
 from sampan.wire.filters import Filters
@@ -56,7 +56,9 @@ class AllNetworks:
         swarm_views = [
             view_network(network)
             for network in networks
-            if is_selected(network, filters, is_used=any(control.networks.list_tasks_in(network)))
+            if matches_filters(
+                network, filters, is_used=any(control.networks.list_tasks_in(network))
+            )
         ]
         # Omit local copies of swarm networks: any that the store no longer has are being removed.
         return [*swarm_views, *(network for network in views if network.Scope != SWARM_SCOPE)]
@@ -82,12 +84,15 @@ class AllNetworks:
         return view_network(network, local_view.Containers)
 
     async def create(self, request: NetworkCreate) -> NetworkCreated:
-        """Create a local or swarm network. Raises NameInUse if a swarm name exists locally."""
+        """Create a local or swarm network.
+
+        Raises NetworkNameInUse if a swarm name exists locally.
+        """
         if not is_swarm_scoped(request):
             return await self._local.create(request)
         networks = self._swarm.control.networks
         if await self._has_local(request.Name.strip()):
-            raise NameInUse(request.Name.strip())
+            raise NetworkNameInUse(request.Name.strip())
         return NetworkCreated(Id=await networks.create(request))
 
     async def _has_local(self, name: str) -> bool:
@@ -109,9 +114,9 @@ class AllNetworks:
         """
         control = self._find_control()
         with suppress(ObjectMissing):
-            network = control.networks.find(text) if control else None
+            network = control.networks.get(text) if control else None
             if network and network.name == text and not scope and await self._has_local(text):
-                raise Ambiguous("network", text, 2)
+                raise AmbiguousReference("network", text, 2)
             return network
         return None
 

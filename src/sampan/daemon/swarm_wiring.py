@@ -23,7 +23,7 @@ from sampan.engine.containers.create.names import generate_name
 from sampan.engine.info import SystemInfo
 from sampan.linux.net.netlink import Netlink
 from sampan.server.routers.networks import NetworksBackend
-from sampan.swarm.membership.addresses import Interface
+from sampan.swarm.membership.addresses import HostInterface
 from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.model import Service
 from sampan.swarm.node.api import SwarmApi
@@ -74,7 +74,7 @@ class SwarmWiring:
             moving=self.moving,
             workers=core.workers,
         )
-        self._roles = SwarmRoles(engine, files.worker, core.config.swarm_etcd, system)
+        self._roles = SwarmRoles(engine, files.worker_dir, core.config.swarm_etcd, system)
         self.find_view = self._roles.find_view
         self._node = SwarmNode(
             files,
@@ -103,11 +103,11 @@ class SwarmWiring:
 
     def _make_service_name(self) -> str:
         """Generate a random name that no service of the swarm has."""
-        tables = self._node.store().tables
+        tables = self._node.get_store().tables
         return generate_name(lambda name: tables.find_named(Service, name) is not None)
 
 
-def _list_interfaces(instance: Instance) -> Sequence[Interface]:
+def _list_interfaces(instance: Instance) -> Sequence[HostInterface]:
     """Return the interfaces by which other nodes could reach this one."""
     own_prefixes = (instance.veth_prefix, instance.overlay_prefix)
     with Netlink() as netlink:
@@ -120,5 +120,5 @@ def _list_interfaces(instance: Instance) -> Sequence[Interface]:
             continue
         ips = tuple(str(address.ip) for index, address in addresses if index == link.index)
         if ips:
-            interfaces.append(Interface(link.name, ips, loopback=link.name == LOOPBACK))
+            interfaces.append(HostInterface(link.name, ips, loopback=link.name == LOOPBACK))
     return interfaces

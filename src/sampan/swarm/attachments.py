@@ -1,7 +1,7 @@
 """Attaches standalone containers to swarm networks, each through a task without a service.
 
     node                                   manager
-      | -- AttachmentWanted --------------> |  a new task of that node: {ContainerID}, no service
+      | -- AttachmentRequest --------------> |  a new task of that node: {ContainerID}, no service
       | <- the task's id ------------------ |
       |        (the allocator gives it an address, the scheduler confirms its node)
       | <- networks, then the task -------- |  with the node's other tasks
@@ -18,12 +18,12 @@ from sampan.errors import Denied, NotFound
 from sampan.swarm.model import Network, Task, TaskStatus, generate_id
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import PeerRoute
-from sampan.swarm.states import TaskState, has_ended
+from sampan.swarm.states import TaskState, is_terminal_state
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.services import AttachedContainer, NetworkAttachmentConfig, TaskSpec
 
 
-class AttachmentWanted(msgspec.Struct, frozen=True, kw_only=True):
+class AttachmentRequest(msgspec.Struct, frozen=True, kw_only=True):
     """A container's request to join a network (id or name), with its names in that network."""
 
     network: str
@@ -31,7 +31,7 @@ class AttachmentWanted(msgspec.Struct, frozen=True, kw_only=True):
     names: tuple[str, ...] = ()
 
 
-ATTACH = PeerMethod("/attachments", AttachmentWanted, str)
+ATTACH = PeerMethod("/attachments", AttachmentRequest, str)
 
 
 class NotAttachable(Denied):
@@ -48,31 +48,33 @@ class AttachmentTasks:
     def __init__(self, store: Store) -> None:
         self._store = store
 
-    async def attach(self, node_id: str, wanted: AttachmentWanted) -> str:
+    async def attach(self, node_id: str, request: AttachmentRequest) -> str:
         """Return the id of the container's attachment task, creating the task if needed.
 
         Raises NotFound for an unknown network, or NotAttachable.
         """
         tables = self._store.tables
-        network = tables.find(Network, wanted.network) or tables.find_named(Network, wanted.network)
+        network = tables.find(Network, request.network) or tables.find_named(
+            Network, request.network
+        )
         if network is None:
-            raise NotFound(f"network {wanted.network} not found")
+            raise NotFound(f"network {request.network} not found")
         if not network.attachable:
             raise NotAttachable(network.name)
-        existing = self._find_task(node_id, wanted.container_id, network.id)
+        existing = self._find_task(node_id, request.container_id, network.id)
         if existing is not None:
             return existing.id
-        task = _make_task(node_id, network, wanted)
+        task = _make_task(node_id, network, request)
         await self._store.apply(Create(task))
         return task.id
 
     def _find_task(self, node_id: str, container_id: str, network_id: str) -> Task | None:
         """Return the node's live task that attaches the container to the network, or None."""
-        for task in self._store.tables.tasks_on(node_id):
+        for task in self._store.tables.list_node_tasks(node_id):
             attached = task.spec.NetworkAttachmentSpec
             if attached is None or attached.ContainerID != container_id:
                 continue
-            if task.desired_state != TaskState.RUNNING or has_ended(task.status.state):
+            if task.desired_state != TaskState.RUNNING or is_terminal_state(task.status.state):
                 continue
             if any(network.Target == network_id for network in task.spec.Networks or ()):
                 return task
@@ -82,14 +84,14 @@ class AttachmentTasks:
         return [ATTACH.route(self.attach)]
 
 
-def _make_task(node_id: str, network: Network, wanted: AttachmentWanted) -> Task:
+def _make_task(node_id: str, network: Network, request: AttachmentRequest) -> Task:
     """Build the task, without a service, that attaches a plain container to the network."""
-    place = NetworkAttachmentConfig(Target=network.id, Aliases=list(wanted.names) or None)
+    attachment = NetworkAttachmentConfig(Target=network.id, Aliases=list(request.names) or None)
     return Task(
         id=generate_id(),
         spec=TaskSpec(
-            NetworkAttachmentSpec=AttachedContainer(ContainerID=wanted.container_id),
-            Networks=[place],
+            NetworkAttachmentSpec=AttachedContainer(ContainerID=request.container_id),
+            Networks=[attachment],
         ),
         node_id=node_id,
         status=TaskStatus(state=TaskState.NEW, message="created"),

@@ -20,15 +20,15 @@ from msgspec import Struct
 
 from sampan.errors import InvalidArgument
 
-ROOT_LIFE = timedelta(days=20 * 365)
+ROOT_LIFETIME = timedelta(days=20 * 365)
 CLOCK_SKEW = timedelta(hours=1)
-LEAST_LIFE = timedelta(hours=1)  # Docker refuses less
-DEFAULT_LIFE = timedelta(days=90)
-BASIC_CONSTRAINTS = "2.5.29.19"
-ROLES = {"manager": "swarm-manager", "worker": "swarm-worker"}
+MIN_LIFETIME = timedelta(hours=1)  # Docker refuses less
+DEFAULT_LIFETIME = timedelta(days=90)
+BASIC_CONSTRAINTS_OID = "2.5.29.19"
+ROLE_UNITS = {"manager": "swarm-manager", "worker": "swarm-worker"}
 
 
-class BadRequest(InvalidArgument):
+class InvalidCsr(InvalidArgument):
     """The certificate signing request (CSR) is invalid."""
 
 
@@ -55,35 +55,35 @@ def generate_key() -> bytes:
 def generate_root(now: datetime | None = None) -> KeyPair:
     """Return a new self-signed root."""
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "swarm-ca")])
-    return _sign_itself(ec.generate_private_key(ec.SECP256R1()), name, now)
+    return _self_sign(ec.generate_private_key(ec.SECP256R1()), name, now)
 
 
-def rename_root(root: KeyPair, cross: bytes) -> KeyPair:
+def resign_with_subject(root: KeyPair, cross: bytes) -> KeyPair:
     """Self-sign the root again with the exact subject bytes of `cross`.
 
     Go compares subjects as bytes, and a name has several possible encodings.
     """
     name = x509.load_pem_x509_certificate(cross).subject
-    return _sign_itself(_load_key(root.key), name, None)
+    return _self_sign(_load_key(root.key), name, None)
 
 
-def has_name_of(root: bytes, cross: bytes) -> bool:
+def has_same_subject(root: bytes, cross: bytes) -> bool:
     """Return whether both certificates have the same subject, byte for byte."""
     root_name, other = (x509.load_pem_x509_certificate(pem).subject for pem in (root, cross))
     return root_name.public_bytes() == other.public_bytes()
 
 
-def _sign_itself(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: datetime | None) -> KeyPair:
+def _self_sign(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: datetime | None) -> KeyPair:
     """Create a self-signed root CA certificate, and return it with the key, both as PEM."""
-    begin = (now or datetime.now(UTC)) - CLOCK_SKEW
+    not_before = (now or datetime.now(UTC)) - CLOCK_SKEW
     certificate = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(begin)
-        .not_valid_after(begin + ROOT_LIFE)
+        .not_valid_before(not_before)
+        .not_valid_after(not_before + ROOT_LIFETIME)
         .add_extension(x509.BasicConstraints(ca=True, path_length=1), critical=True)
         .add_extension(_make_usage(signs_certificates=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -126,18 +126,18 @@ def cross_sign(root: KeyPair, other_certificate: bytes) -> bytes:
     return signed.public_bytes(serialization.Encoding.PEM)
 
 
-def read_request_key(csr: bytes) -> bytes:
-    """Return the public key of a certificate request as DER. Raises BadRequest."""
+def read_csr_key(csr: bytes) -> bytes:
+    """Return the public key of a certificate request as DER. Raises InvalidCsr."""
     try:
         public = x509.load_pem_x509_csr(csr).public_key()
     except ValueError as error:
-        raise BadRequest("invalid certificate request") from error
+        raise InvalidCsr("invalid certificate request") from error
     return public.public_bytes(
         serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
     )
 
 
-def make_request(key: bytes) -> bytes:
+def make_csr(key: bytes) -> bytes:
     """Return a PEM certificate request without names: the CA chooses them."""
     private = _load_key(key)
     builder = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
@@ -149,49 +149,51 @@ def sign(
     csr: bytes,
     identity: NodeSubject,
     *,
-    life: timedelta = DEFAULT_LIFE,
+    lifetime: timedelta = DEFAULT_LIFETIME,
     addresses: tuple[str, ...] = (),
     now: datetime | None = None,
     backdated: bool = False,
 ) -> bytes:
-    """Issue a node's PEM certificate. Raises BadRequest for an invalid or non-EC CSR.
+    """Issue a node's PEM certificate. Raises InvalidCsr for an invalid or non-EC CSR.
 
     `lifetime` is raised to at least an hour, but the certificate never outlives its root. A
     `backdated` certificate is valid from the root's start, so it remains valid after a fast clock
     is corrected.
     """
     try:
-        wanted = x509.load_pem_x509_csr(csr)
-        if not wanted.is_signature_valid:
-            raise BadRequest("the certificate request isn't signed by its key")
+        request = x509.load_pem_x509_csr(csr)
+        if not request.is_signature_valid:
+            raise InvalidCsr("the certificate request isn't signed by its key")
     except ValueError as error:
-        raise BadRequest("invalid certificate request") from error
+        raise InvalidCsr("invalid certificate request") from error
     issuer = x509.load_pem_x509_certificate(root.certificate)
     subject = x509.Name(
         [
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, identity.cluster_id),
-            x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, ROLES[identity.role]),
+            x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, ROLE_UNITS[identity.role]),
             x509.NameAttribute(NameOID.COMMON_NAME, identity.node_id),
         ]
     )
-    begin = (now or datetime.now(UTC)) - CLOCK_SKEW
-    end = min(begin + CLOCK_SKEW + max(life, LEAST_LIFE), issuer.not_valid_after_utc)
-    both = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-    public = wanted.public_key()
+    not_before = (now or datetime.now(UTC)) - CLOCK_SKEW
+    not_after = min(
+        not_before + CLOCK_SKEW + max(lifetime, MIN_LIFETIME), issuer.not_valid_after_utc
+    )
+    usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+    public = request.public_key()
     if not isinstance(public, ec.EllipticCurvePublicKey):
-        raise BadRequest("the certificate request has no elliptic curve key")
+        raise InvalidCsr("the certificate request has no elliptic curve key")
     builder = (
         x509.CertificateBuilder()
         .subject_name(subject)
         .issuer_name(issuer.subject)
         .public_key(public)
         .serial_number(x509.random_serial_number())
-        .not_valid_before(min(begin, issuer.not_valid_before_utc) if backdated else begin)
-        .not_valid_after(end)
+        .not_valid_before(min(not_before, issuer.not_valid_before_utc) if backdated else not_before)
+        .not_valid_after(not_after)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_make_usage(signs_certificates=False), critical=True)
-        .add_extension(x509.ExtendedKeyUsage(both), critical=False)
-        .add_extension(_make_names(identity, addresses), critical=False)
+        .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
+        .add_extension(_make_sans(identity, addresses), critical=False)
         .add_extension(_make_authority_id(issuer), critical=False)  # tells roots of one name apart
     )
     signed = builder.sign(_load_key(root.key), hashes.SHA256())
@@ -201,7 +203,7 @@ def sign(
 def read_identity(certificate: bytes) -> NodeSubject:
     """Return a certificate's node identity without verifying it. Raises InvalidArgument."""
     subject = x509.load_pem_x509_certificate(certificate).subject
-    roles = {unit: role for role, unit in ROLES.items()}
+    roles = {unit: role for role, unit in ROLE_UNITS.items()}
     try:
         return NodeSubject(
             node_id=_read_attribute(subject, NameOID.COMMON_NAME),
@@ -212,7 +214,7 @@ def read_identity(certificate: bytes) -> NodeSubject:
         raise InvalidArgument("not the certificate of a member of a swarm") from error
 
 
-def is_answer(certificate: bytes, csr: bytes, identity: NodeSubject, root: bytes) -> bool:
+def is_issued_for(certificate: bytes, csr: bytes, identity: NodeSubject, root: bytes) -> bool:
     """Return whether the certificate has the requested key and identity and is signed by `root`."""
     try:
         parsed = x509.load_pem_x509_certificate(certificate)
@@ -225,7 +227,7 @@ def is_answer(certificate: bytes, csr: bytes, identity: NodeSubject, root: bytes
         return False
 
 
-def make_root_request(root: KeyPair) -> tuple[bytes, str, bytes]:
+def make_root_csr(root: KeyPair) -> tuple[bytes, str, bytes]:
     """Return the CSR, common name and basic constraints (DER) for cross-signing the root.
 
     The root must have an elliptic curve key; other key types raise InvalidArgument.
@@ -243,15 +245,15 @@ def make_root_request(root: KeyPair) -> tuple[bytes, str, bytes]:
     )
 
 
-def is_authority(certificate: bytes, other: bytes) -> bool:
+def is_ca_with_same_key(certificate: bytes, other: bytes) -> bool:
     """Return whether the certificate may sign others and has the key of `other`."""
     try:
         parsed = x509.load_pem_x509_certificate(certificate)
         constraints = parsed.extensions.get_extension_for_class(x509.BasicConstraints)
     except (ValueError, x509.ExtensionNotFound):
         return False
-    own = x509.load_pem_x509_certificate(other).public_key()
-    return constraints.value.ca and parsed.public_key() == own
+    expected_key = x509.load_pem_x509_certificate(other).public_key()
+    return constraints.value.ca and parsed.public_key() == expected_key
 
 
 def normalize(certificate: str) -> str:
@@ -274,12 +276,14 @@ def is_signed_by(certificate: bytes, root_certificate: bytes) -> bool:
     return True
 
 
-def choose_renewal(certificate: bytes, chance: random.Random, issued_s: int = 0) -> datetime:
+def choose_renewal_time(certificate: bytes, rng: random.Random, issued_s: int = 0) -> datetime:
     """Return a random time between 50% and 80% of the certificate's lifetime."""
     parsed = x509.load_pem_x509_certificate(certificate)
-    begin = max(parsed.not_valid_before_utc + CLOCK_SKEW, datetime.fromtimestamp(issued_s, UTC))
-    life = parsed.not_valid_after_utc - begin
-    return begin + life * chance.uniform(0.5, 0.8)
+    not_before = max(
+        parsed.not_valid_before_utc + CLOCK_SKEW, datetime.fromtimestamp(issued_s, UTC)
+    )
+    lifetime = parsed.not_valid_after_utc - not_before
+    return not_before + lifetime * rng.uniform(0.5, 0.8)
 
 
 def read_expiry(certificate: bytes) -> datetime:
@@ -298,18 +302,18 @@ def describe_root(root_certificate: bytes) -> tuple[str, str]:
     )
 
 
-def _make_names(identity: NodeSubject, addresses: tuple[str, ...]) -> x509.SubjectAlternativeName:
+def _make_sans(identity: NodeSubject, addresses: tuple[str, ...]) -> x509.SubjectAlternativeName:
     """Build the SANs: node id, role, localhost, 127.0.0.1 and `addresses`."""
     names: list[x509.GeneralName] = [
         x509.DNSName(identity.node_id),
-        x509.DNSName(ROLES[identity.role]),
+        x509.DNSName(ROLE_UNITS[identity.role]),
         x509.DNSName("localhost"),
     ]
-    for text in ("127.0.0.1", *addresses):
+    for address in ("127.0.0.1", *addresses):
         try:
-            names.append(x509.IPAddress(ip_address(text)))
+            names.append(x509.IPAddress(ip_address(address)))
         except ValueError:
-            names.append(x509.DNSName(text))
+            names.append(x509.DNSName(address))
     return x509.SubjectAlternativeName(names)
 
 

@@ -13,9 +13,9 @@ async def cancel_all(tasks: Iterable[asyncio.Future[Any]]) -> None:
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def run_until_first(*works: Awaitable[object]) -> int:
+async def run_until_first(*awaitables: Awaitable[object]) -> int:
     """Run until the first one finishes, cancel the others, and return its index or raise its error."""
-    tasks = [asyncio.ensure_future(work) for work in works]
+    tasks = [asyncio.ensure_future(awaitable) for awaitable in awaitables]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         done = [index for index, task in enumerate(tasks) if task.done()]
@@ -28,10 +28,10 @@ async def run_until_first(*works: Awaitable[object]) -> int:
 
 async def split_lines(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     """Yield the complete lines of a stream, however long, without newlines."""
-    rest: list[bytes] = []
+    partial_line: list[bytes] = []
     async for chunk in chunks:
         first, *lines = chunk.split(b"\n")
-        rest.append(first)
+        partial_line.append(first)
         for line in lines:
-            yield b"".join(rest)
-            rest = [line]
+            yield b"".join(partial_line)
+            partial_line = [line]

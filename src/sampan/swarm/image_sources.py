@@ -19,7 +19,7 @@ from sampan.errors import Denied
 from sampan.oci.reference import parse_reference
 from sampan.swarm.agent.container_spec import get_container_spec
 from sampan.swarm.model import Node, Service, Task
-from sampan.swarm.orchestrator.tasks import is_wanted
+from sampan.swarm.orchestrator.tasks import is_desired
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import PeerRoute
 from sampan.swarm.states import NodeState, TaskState
@@ -27,10 +27,10 @@ from sampan.swarm.store.interface import ObjectMissing, Store
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.volume_moves import get_exchange_address
 
-MOST = 3  # nodes to try before the registry
+MAX_SOURCES = 3  # nodes to try before the registry
 
 
-class ImageAsked(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class ImageQuery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A query about a task's image. `node` is set when one node asks on behalf of another.
 
     `by_id` asks for the image with the task's image id, whatever the task's image name means now.
@@ -53,24 +53,24 @@ class ImageSourceList(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     soon: bool = False
 
 
-SOURCES = PeerMethod("/images/sources", ImageAsked, ImageSourceList)
-ALLOWED = PeerMethod("/images/allowed", ImageAsked, str)
+FIND_SOURCES = PeerMethod("/images/sources", ImageQuery, ImageSourceList)
+GET_ALLOWED_IMAGE = PeerMethod("/images/allowed", ImageQuery, str)
 
 
 def find_sources(tables: Tables, task: Task) -> ImageSourceList:
     """Return some nodes that have the task's image, or the node that fetches it first."""
-    having: dict[str, ImageHolder] = {}
-    getting: list[tuple[int, str, ImageHolder]] = []
+    holders: dict[str, ImageHolder] = {}
+    pullers: list[tuple[int, str, ImageHolder]] = []
     for other, source in _list_holders(tables, task):
         if _has_image(other):
-            having[source.node] = source
-        elif is_wanted(other) and TaskState.ASSIGNED <= other.status.state < TaskState.READY:
-            getting.append((other.created_ns, other.id, source))
-    having.pop(task.node_id, None)
-    if having:
-        sources = list(having.values())
-        return ImageSourceList(nodes=tuple(random.sample(sources, min(MOST, len(sources)))))
-    first = min(getting, default=None, key=lambda candidate: candidate[:2])
+            holders[source.node] = source
+        elif is_desired(other) and TaskState.ASSIGNED <= other.status.state < TaskState.READY:
+            pullers.append((other.created_ns, other.id, source))
+    holders.pop(task.node_id, None)
+    if holders:
+        sources = list(holders.values())
+        return ImageSourceList(nodes=tuple(random.sample(sources, min(MAX_SOURCES, len(sources)))))
+    first = min(pullers, default=None, key=lambda candidate: candidate[:2])
     if first is None or first[2].node == task.node_id:
         return ImageSourceList()
     return ImageSourceList(nodes=(first[2],), soon=True)
@@ -79,16 +79,16 @@ def find_sources(tables: Tables, task: Task) -> ImageSourceList:
 def _list_holders(tables: Tables, task: Task) -> Iterator[tuple[Task, ImageHolder]]:
     """Yield the tasks with the same image, `task` included, whose nodes can serve images."""
     image = get_container_spec(task).Image
-    fixed = parse_reference(image).digest is not None
+    is_pinned = parse_reference(image).digest is not None
     own_auth = _get_auth(tables, task)
-    for other in tables.all(Task) if fixed else tables.tasks_of(task.service_id):
+    for other in tables.all(Task) if is_pinned else tables.list_service_tasks(task.service_id):
         container = other.spec.ContainerSpec
         if container is None or container.Image != image:
             continue
-        is_same = other.service_id == task.service_id
-        if not is_same and _get_auth(tables, other) not in {"", own_auth}:
+        is_same_service = other.service_id == task.service_id
+        if not is_same_service and _get_auth(tables, other) not in {"", own_auth}:
             continue
-        if not fixed and other.spec_version != task.spec_version:
+        if not is_pinned and other.spec_version != task.spec_version:
             continue  # a tag may mean something else by now
         node = tables.find(Node, other.node_id)
         if node is None or node.status.state == NodeState.DOWN or not get_exchange_address(node):
@@ -102,16 +102,16 @@ def _has_image(task: Task) -> bool:
     return TaskState.READY <= state <= TaskState.RUNNING or task.status.container is not None
 
 
-def check_private(tables: Tables, task: Task) -> None:
+def check_private_access(tables: Tables, task: Task) -> None:
     """Raise Denied if other services have credentials for the image and this one's differ."""
     image = get_container_spec(task).Image
-    own = _get_auth(tables, task)
-    known = {
+    task_auth = _get_auth(tables, task)
+    image_auths = {
         service.registry_auth
         for service in tables.all(Service)
         if (container := service.spec.TaskTemplate.ContainerSpec) and container.Image == image
     } - {""}
-    if known and own not in known:
+    if image_auths and task_auth not in image_auths:
         raise Denied(f"{image} is private: its service has no credentials for it")
 
 
@@ -133,26 +133,26 @@ class ImageSources:
     def __init__(self, store: Store) -> None:
         self._store = store
 
-    def find(self, node_id: str, asked: ImageAsked) -> ImageSourceList:
+    def find(self, node_id: str, query: ImageQuery) -> ImageSourceList:
         """Return the sources for the caller's task. Raises ObjectMissing for any other task."""
         return find_sources(
-            self._store.tables, get_task_on(self._store.tables, node_id, asked.task)
+            self._store.tables, get_task_on(self._store.tables, node_id, query.task)
         )
 
-    def get_allowed_image(self, source_id: str, asked: ImageAsked) -> str:
-        """Return the image that `asked.node` may fetch from the caller. Raises Denied."""
+    def get_allowed_image(self, source_id: str, query: ImageQuery) -> str:
+        """Return the image that `query.node` may fetch from the caller. Raises Denied."""
         try:
-            task = get_task_on(self._store.tables, asked.node, asked.task)
+            task = get_task_on(self._store.tables, query.node, query.task)
         except ObjectMissing as error:
-            raise Denied(f"node {asked.node} has no such task") from error
-        if not is_wanted(task) or all(
+            raise Denied(f"node {query.node} has no such task") from error
+        if not is_desired(task) or all(
             source.node != source_id for _, source in _list_holders(self._store.tables, task)
         ):
-            raise Denied(f"node {asked.node} gets its image from another source")
+            raise Denied(f"node {query.node} gets its image from another source")
         return get_container_spec(task).Image
 
     def routes(self) -> list[PeerRoute]:
         return [
-            SOURCES.route(self.find),
-            ALLOWED.route(self.get_allowed_image, before=self._store.refresh),
+            FIND_SOURCES.route(self.find),
+            GET_ALLOWED_IMAGE.route(self.get_allowed_image, before=self._store.refresh),
         ]

@@ -23,15 +23,15 @@ from msgspec import Struct
 from sampan.errors import SampanError
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
-from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent
+from sampan.swarm.etcd.client import EtcdRejected, EtcdUnavailable
 from sampan.swarm.etcd.members import EtcdMembership, EtcdStatus
 from sampan.swarm.reconciler import Reconciler
 
 log = logging.getLogger(__name__)
 
-AGAIN_S = 1.0  # before a component that failed is started again
-STOP_S = 15.0  # for all components together; etcd gets 5 s
-STUCK_NS = 60 * NANOS
+RESTART_DELAY_S = 1.0  # before a component that failed is started again
+STOP_TIMEOUT_S = 15.0  # for all components together; etcd gets 5 s
+STALL_TIMEOUT_NS = 60 * NANOS
 
 
 class SwarmComponent(Protocol):
@@ -39,7 +39,7 @@ class SwarmComponent(Protocol):
         """Work until cancelled. A component that raises is logged and started again."""
 
 
-class Routine(Struct, frozen=True):
+class FunctionComponent(Struct, frozen=True):
     """A function as a component; `name` is for the log."""
 
     name: str
@@ -61,29 +61,33 @@ class ComponentSupervisor:
         loop = asyncio.get_running_loop()
         self._components += components
         for component in components:
-            name = component.name if isinstance(component, Routine) else type(component).__name__
-            self._tasks.append(loop.create_task(_keep_running(component, name), name=name))
+            name = (
+                component.name
+                if isinstance(component, FunctionComponent)
+                else type(component).__name__
+            )
+            self._tasks.append(loop.create_task(_run_with_restarts(component, name), name=name))
 
     async def stop(self) -> None:
-        """Cancel all components. Log and abandon those that do not stop within STOP_S."""
+        """Cancel all components. Log and abandon those that do not stop within STOP_TIMEOUT_S."""
         tasks, self._tasks, self._components = self._tasks, [], []
         for task in tasks:
             task.cancel()
         if tasks:
-            _, left = await asyncio.wait(tasks, timeout=STOP_S)
-            for task in left:
+            _, pending = await asyncio.wait(tasks, timeout=STOP_TIMEOUT_S)
+            for task in pending:
                 log.error(fields("swarm component doesn't end", component=task.get_name()))
                 task.cancel()
 
-    def find_stuck(self) -> str:
+    def find_stalled(self) -> str:
         """Return the name of a component that makes no progress, or ""."""
         for component in self._components:
-            if isinstance(component, Reconciler) and component.stuck_ns > STUCK_NS:
+            if isinstance(component, Reconciler) and component.stalled_ns > STALL_TIMEOUT_NS:
                 return type(component).__name__
         return ""
 
 
-async def _keep_running(component: SwarmComponent, name: str) -> None:
+async def _run_with_restarts(component: SwarmComponent, name: str) -> None:
     """Run the component until it returns, restarting it after each failure."""
     while True:
         try:
@@ -93,7 +97,7 @@ async def _keep_running(component: SwarmComponent, name: str) -> None:
             log.warning(fields("swarm component stopped", component=name, reason=error.message))
         except Exception:
             log.exception(fields("swarm component failed", component=name))
-        await asyncio.sleep(AGAIN_S)
+        await asyncio.sleep(RESTART_DELAY_S)
 
 
 class Leadership:
@@ -105,22 +109,22 @@ class Leadership:
     def __init__(
         self,
         members: EtcdMembership,
-        components: Callable[[], Sequence[SwarmComponent]],
-        hand_over: Callable[[], Awaitable[None]],
-        rest: Callable[[], Awaitable[None]] | None = None,
+        create_components: Callable[[], Sequence[SwarmComponent]],
+        transfer_leadership: Callable[[], Awaitable[None]],
+        idle_wait: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        self._rest = rest
+        self._idle_wait = idle_wait
         self.status: EtcdStatus | None = None
         self._members = members
-        self._components = components
-        self._hand_over = hand_over
+        self._create_components = create_components
+        self._transfer_leadership = transfer_leadership
 
     @property
-    def leads(self) -> bool:
-        return self.status is not None and self.status.leads
+    def is_leader(self) -> bool:
+        return self.status is not None and self.status.is_leader
 
     @property
-    def leader(self) -> str:
+    def leader_id(self) -> str:
         """Return the id of the member that leads, or "" while there is none."""
         return self.status.leader if self.status else ""
 
@@ -129,40 +133,43 @@ class Leadership:
 
         If a component is stuck, stops all components and tries to hand over leadership.
         """
-        crew = ComponentSupervisor()
-        led = False
-        led_at = 0.0
+        supervisor = ComponentSupervisor()
+        was_leader = False
+        last_led_at = 0.0
         try:
             while True:
-                await self._ask()
+                await self._refresh_status()
                 now = asyncio.get_running_loop().time()
-                led_at = now if self.leads else led_at
+                last_led_at = now if self.is_leader else last_led_at
                 # Restarting components discards their work, so ride out a short election.
-                is_unsure = led and not self.leader and now < led_at + self._members.grace_s
-                if self.leads and not led:
+                in_grace_period = (
+                    was_leader and not self.leader_id and now < last_led_at + self._members.grace_s
+                )
+                if self.is_leader and not was_leader:
                     log.info("this manager leads")
-                    crew.start(self._components())
-                elif led and not self.leads and not is_unsure:
+                    supervisor.start(self._create_components())
+                elif was_leader and not self.is_leader and not in_grace_period:
                     log.info("this manager doesn't lead any more")
-                    await crew.stop()
-                led = self.leads or is_unsure
-                if led and (stuck := crew.find_stuck()):
-                    log.error(fields("giving up the lead: no progress", component=stuck))
-                    await crew.stop()
+                    await supervisor.stop()
+                was_leader = self.is_leader or in_grace_period
+                if was_leader and (stalled := supervisor.find_stalled()):
+                    log.error(fields("giving up the lead: no progress", component=stalled))
+                    await supervisor.stop()
                     with suppress(SampanError):  # with no other manager, restart locally
-                        await self._hand_over()
-                    led = False
+                        await self._transfer_leadership()
+                    was_leader = False
                 await asyncio.sleep(self._members.period_s)
-                if self._rest and self.leader and led == self.leads:
-                    await self._rest()
-                    led_at = asyncio.get_running_loop().time()  # the idle wait isn't grace time
+                if self._idle_wait and self.leader_id and was_leader == self.is_leader:
+                    await self._idle_wait()
+                    # The idle wait isn't grace time.
+                    last_led_at = asyncio.get_running_loop().time()
         finally:
             self.status = None
-            await crew.stop()
+            await supervisor.stop()
 
-    async def _ask(self) -> None:
+    async def _refresh_status(self) -> None:
         """Refresh `status` from etcd, or set it to None if that fails."""
         try:
-            self.status = await self._members.status()
-        except (EtcdSilent, EtcdRefused):
+            self.status = await self._members.fetch_status()
+        except (EtcdUnavailable, EtcdRejected):
             self.status = None

@@ -29,7 +29,7 @@ from sampan.wire.swarm import ConfigSpec, NodeSpec, SecretSpec, SwarmSpec
 ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"
 ID_LENGTH = 25
 DEFAULT_POOLS = ("10.0.0.0/8",)
-DEFAULT_SIZE, DOCKERS_SIZE = 20, 24  # prefix lengths of new networks
+DEFAULT_PREFIX_LENGTH, DOCKER_PREFIX_LENGTH = 20, 24  # prefix lengths of new networks
 
 
 def encode_base36(number: int, width: int) -> str:
@@ -81,7 +81,7 @@ class Cluster(Object, frozen=True, kw_only=True, omit_defaults=True):
     next_ca_cross: str = ""  # the next root, cross-signed by the current root
     unlock_key: str = ""
     address_pools: tuple[str, ...] = DEFAULT_POOLS
-    subnet_size: int = DOCKERS_SIZE
+    subnet_size: int = DOCKER_PREFIX_LENGTH
     data_path_port: int = 4789
 
     @property
@@ -89,14 +89,14 @@ class Cluster(Object, frozen=True, kw_only=True, omit_defaults=True):
         return self.spec.Name or "default"
 
     @property
-    def network_size(self) -> int:
+    def prefix_length(self) -> int:
         """Return the prefix length of new networks.
 
         Docker's client always sends its own default, which is often too small, so that value
         applies only with custom pools.
         """
-        is_chosen = self.subnet_size != DOCKERS_SIZE or self.address_pools != DEFAULT_POOLS
-        return self.subnet_size if is_chosen else DEFAULT_SIZE
+        is_custom = self.subnet_size != DOCKER_PREFIX_LENGTH or self.address_pools != DEFAULT_POOLS
+        return self.subnet_size if is_custom else DEFAULT_PREFIX_LENGTH
 
 
 class NodePlugin(msgspec.Struct, frozen=True, kw_only=True):
@@ -317,14 +317,14 @@ class Task(Object, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def name(self) -> str:
         """Return the task's name, which is also its container's."""
-        place = str(self.shown_slot) if self.shown_slot else self.node_id
-        return f"{self.service_name}.{place}.{self.id}" if self.service_name else self.id
+        slot_or_node = str(self.api_slot) if self.api_slot else self.node_id
+        return f"{self.service_name}.{slot_or_node}.{self.id}" if self.service_name else self.id
 
     @property
-    def shown_slot(self) -> int:
+    def api_slot(self) -> int:
         """Return the slot as Docker's clients expect it: a job's slots count from 0."""
-        is_of_job = self.slot > 0 and self.job_iteration is not None
-        return self.slot - 1 if is_of_job else self.slot
+        is_job_slot = self.slot > 0 and self.job_iteration is not None
+        return self.slot - 1 if is_job_slot else self.slot
 
 
 class Network(Object, frozen=True, kw_only=True, omit_defaults=True):

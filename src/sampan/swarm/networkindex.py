@@ -18,52 +18,54 @@ class NetworkIndex:
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
-        self.members: dict[str, dict[str, Task]] = {}  # network id -> tasks by id
-        self.users: dict[str, dict[str, Node]] = {}  # network id -> nodes with an address
+        self.tasks: dict[str, dict[str, Task]] = {}  # network id -> tasks by id
+        self.nodes: dict[str, dict[str, Node]] = {}  # network id -> nodes with an address
         self.services: dict[str, dict[str, Service]] = {}  # network id -> services with a VIP
-        for item in tables.everything():
-            self._enter(item)
+        for item in tables.iter_objects():
+            self._add(item)
 
-    def follow(self, commit: StoreCommit) -> set[str]:
+    def apply_commit(self, commit: StoreCommit) -> set[str]:
         """Update the index, and return the ids of the networks that the commit concerns."""
         touched: set[str] = set()
         for event in commit.events:
             if not is_relevant(event):
-                self._enter(event.item)
+                self._add(event.item)
                 continue
             if event.old is not None:
-                touched.update(self._drop(event.old))
+                touched.update(self._remove(event.old))
             if event.action != StoreAction.REMOVED:
-                touched.update(self._enter(event.item))
+                touched.update(self._add(event.item))
             if isinstance(event.item, Node):
                 touched.update(self._list_networks_on(event.item.id))
         return touched
 
-    def _enter(self, item: Object) -> Iterable[str]:
+    def _add(self, item: Object) -> Iterable[str]:
         """Add the object to the index, and return the ids of the networks that it affects."""
         if isinstance(item, Task):
-            places = [place.network_id for place in item.networks] if is_on_node(item) else []
-            for place in places:
-                self.members.setdefault(place, {})[item.id] = item
-            return places
+            network_ids = (
+                [network_id.network_id for network_id in item.networks] if is_on_node(item) else []
+            )
+            for network_id in network_ids:
+                self.tasks.setdefault(network_id, {})[item.id] = item
+            return network_ids
         if isinstance(item, Node):
-            for place in map_node_addresses(item):
-                self.users.setdefault(place, {})[item.id] = item
+            for network_id in map_node_addresses(item):
+                self.nodes.setdefault(network_id, {})[item.id] = item
         elif isinstance(item, Service):
-            for place in _list_vip_networks(item):
-                self.services.setdefault(place, {})[item.id] = item
+            for network_id in _list_vip_networks(item):
+                self.services.setdefault(network_id, {})[item.id] = item
         return _list_networks(item)
 
-    def _drop(self, item: Object) -> Iterable[str]:
+    def _remove(self, item: Object) -> Iterable[str]:
         """Remove the object from the index, and return the ids of its networks."""
         network_ids = list(_list_networks(item))
         for network_id in network_ids:
-            for index in (self.members, self.users, self.services):
+            for index in (self.tasks, self.nodes, self.services):
                 index.get(network_id, {}).pop(item.id, None)
         return network_ids
 
     def _list_networks_on(self, node_id: str) -> Iterator[str]:
-        for task in self._tables.tasks_on(node_id):
+        for task in self._tables.list_node_tasks(node_id):
             yield from _list_networks(task)
 
 
@@ -77,7 +79,11 @@ def is_relevant(event: StoreEvent) -> bool:
 
 def map_node_addresses(node: Node) -> dict[str, str]:
     """Return the node's own address in each of its networks, by network id."""
-    return {place.network_id: place.addresses[0] for place in node.attachments if place.addresses}
+    return {
+        attachment.network_id: attachment.addresses[0]
+        for attachment in node.attachments
+        if attachment.addresses
+    }
 
 
 def _extract_relevant(item: Object) -> object:
@@ -96,7 +102,7 @@ def _extract_relevant(item: Object) -> object:
 
 def _list_networks(item: Object) -> Iterable[str]:
     if isinstance(item, Task):
-        return [place.network_id for place in item.networks]
+        return [attachment.network_id for attachment in item.networks]
     if isinstance(item, Node):
         return map_node_addresses(item)
     if isinstance(item, Service):

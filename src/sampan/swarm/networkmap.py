@@ -39,30 +39,30 @@ class NetworkStates:
         self._tables = tables
         self._index = NetworkIndex(tables)
         self._states: dict[str, OverlayState] = {}
-        self._placed: dict[tuple[str, str], OverlayState] = {}  # by node id and network id
+        self._node_states: dict[tuple[str, str], OverlayState] = {}  # by node id and network id
         self._ingress: tuple[IngressPort, ...] | None = None
 
-    def follow(self, commit: StoreCommit) -> frozenset[str]:
+    def apply_commit(self, commit: StoreCommit) -> frozenset[str]:
         """Invalidate the states that a commit may have changed, and return their network ids."""
-        touched = self._index.follow(commit)
+        touched = self._index.apply_commit(commit)
         if any(isinstance(event.item, Service) and is_relevant(event) for event in commit.events):
             self._ingress = None
-        self._forget(touched)
+        self._invalidate(touched)
         return frozenset(touched)
 
-    def of(self, node_id: str) -> tuple[OverlayState, ...]:
+    def list_for_node(self, node_id: str) -> tuple[OverlayState, ...]:
         """Return the states of the networks that a node uses, ordered by id."""
         node = self._tables.find(Node, node_id)
         addresses = {
-            network_id: text
-            for network_id, text in (map_node_addresses(node) if node else {}).items()
+            network_id: address
+            for network_id, address in (map_node_addresses(node) if node else {}).items()
             if (network := self._tables.find(Network, network_id)) is not None and network.ingress
         }
         used = set(addresses) | {
-            place.network_id
-            for task in self._tables.tasks_on(node_id)
+            attachment.network_id
+            for task in self._tables.list_node_tasks(node_id)
             if is_on_node(task)
-            for place in task.networks
+            for attachment in task.networks
         }
         states = (
             self._get_node_state(node_id, network_id, addresses.get(network_id, ""))
@@ -70,7 +70,7 @@ class NetworkStates:
         )
         return tuple(sorted(filter(None, states), key=lambda state: state.id))
 
-    def ingress(self) -> tuple[IngressPort, ...]:
+    def list_ingress_ports(self) -> tuple[IngressPort, ...]:
         """Return the routing mesh's ports, ordered by protocol and number."""
         if self._ingress is None:
             self._ingress = tuple(
@@ -78,22 +78,22 @@ class NetworkStates:
             )
         return self._ingress
 
-    def everything(self, node_id: str, *, data_path_port: int) -> NodeNetworks:
+    def get_node_networks(self, node_id: str, *, data_path_port: int) -> NodeNetworks:
         """Return the complete network state that is sent to a node."""
         node = self._tables.find(Node, node_id)
         return NodeNetworks(
             vtep=node.data_path_addr if node else "",
             data_path_port=data_path_port,
-            networks=self.of(node_id),
-            ingress=self.ingress(),
+            networks=self.list_for_node(node_id),
+            ingress=self.list_ingress_ports(),
         )
 
-    def _forget(self, touched: set[str]) -> None:
+    def _invalidate(self, touched: set[str]) -> None:
         """Drop the cached states of the networks with these ids, and of the ingress ports."""
         for network_id in touched:
             self._states.pop(network_id, None)
-        for key in [key for key in self._placed if key[1] in touched]:
-            del self._placed[key]
+        for key in [key for key in self._node_states if key[1] in touched]:
+            del self._node_states[key]
         if touched:
             self._ingress = None
 
@@ -103,10 +103,10 @@ class NetworkStates:
         if common is None or not address:
             return common
         key = (node_id, network_id)
-        state = self._placed.get(key)
+        state = self._node_states.get(key)
         if state is None or state.node_address != address:
             state = replace(common, node_address=address)
-            self._placed[key] = state
+            self._node_states[key] = state
         return state
 
     def _get_state(self, network_id: str) -> OverlayState | None:
@@ -120,9 +120,11 @@ class NetworkStates:
         return state
 
     def _compute(self, network: Network) -> OverlayState:
-        members = sorted(self._index.members.get(network.id, {}).values(), key=lambda task: task.id)
+        network_tasks = sorted(
+            self._index.tasks.get(network.id, {}).values(), key=lambda task: task.id
+        )
         mtu = network.options.get(OPTION_MTU, "")
-        peers = tuple(self._list_peers(network, members))
+        peers = tuple(self._list_peers(network, network_tasks))
         return OverlayState(
             id=network.id,
             name=network.name,
@@ -136,43 +138,47 @@ class NetworkStates:
             options=network.options,
             labels=network.labels,
             peers=peers,
-            services=() if network.ingress else tuple(self._list_services(network, members)),
-            tasks=() if network.ingress else tuple(self._list_task_names(network.id, members)),
+            services=() if network.ingress else tuple(self._list_services(network, network_tasks)),
+            tasks=()
+            if network.ingress
+            else tuple(self._list_task_names(network.id, network_tasks)),
             keys=self._map_keys({peer.vtep for peer in peers}) if is_encrypted(network) else {},
             ipv6=has_ipv6(network),
         )
 
-    def _map_keys(self, ends: set[str]) -> dict[str, str]:
+    def _map_keys(self, vteps: set[str]) -> dict[str, str]:
         """Return the WireGuard keys of the nodes with these VTEPs, by VTEP."""
         return {
-            end: node.description.encryption_key
-            for end, node in _map_present(self._tables.all(Node)).items()
-            if end in ends and node.description.encryption_key
+            vtep: node.description.encryption_key
+            for vtep, node in _map_by_vtep(self._tables.all(Node)).items()
+            if vtep in vteps and node.description.encryption_key
         }
 
-    def _list_peers(self, network: Network, members: list[Task]) -> Iterator[OverlayPeer]:
+    def _list_peers(self, network: Network, network_tasks: list[Task]) -> Iterator[OverlayPeer]:
         """Yield the addresses of the network's tasks and, for ingress only, of its nodes."""
-        for task in members:
+        for task in network_tasks:
             node = self._tables.find(Node, task.node_id)
             address = find_address(task.networks, network.id)
             if node and node.data_path_addr and address:
-                six = find_address(task.networks, network.id, ipv6=True)
-                yield OverlayPeer(address=address, vtep=node.data_path_addr, address6=six)
-        users = self._index.users.get(network.id, {}).values() if network.ingress else ()
-        for end, node in sorted(_map_present(users).items()):
+                address6 = find_address(task.networks, network.id, ipv6=True)
+                yield OverlayPeer(address=address, vtep=node.data_path_addr, address6=address6)
+        nodes = self._index.nodes.get(network.id, {}).values() if network.ingress else ()
+        for vtep, node in sorted(_map_by_vtep(nodes).items()):
             address = _strip_prefix(map_node_addresses(node)[network.id])
-            if end and address:
-                yield OverlayPeer(address=address, vtep=end, node=True)
+            if vtep and address:
+                yield OverlayPeer(address=address, vtep=vtep, node=True)
 
-    def _list_services(self, network: Network, members: list[Task]) -> Iterator[OverlayService]:
+    def _list_services(
+        self, network: Network, network_tasks: list[Task]
+    ) -> Iterator[OverlayService]:
         backends: dict[str, list[Task]] = {}
         aliases: dict[str, set[str]] = {}
         names: dict[str, str] = {}
-        for task in members:
+        for task in network_tasks:
             if task.service_id:
                 names[task.service_id] = task.service_name
-                own = _find_aliases(task.networks, network.id)
-                aliases.setdefault(task.service_id, set()).update(own)
+                task_aliases = _find_aliases(task.networks, network.id)
+                aliases.setdefault(task.service_id, set()).update(task_aliases)
                 if self._is_backend(task):
                     backends.setdefault(task.service_id, []).append(task)
         for service in self._index.services.get(network.id, {}).values():
@@ -189,15 +195,15 @@ class NetworkStates:
                 backends6=_list_addresses(backends.get(service_id, ()), network.id, ipv6=True),
             )
 
-    def _list_task_names(self, network_id: str, members: list[Task]) -> Iterator[OverlayName]:
-        for task in members:
+    def _list_task_names(self, network_id: str, network_tasks: list[Task]) -> Iterator[OverlayName]:
+        for task in network_tasks:
             address = find_address(task.networks, network_id)
             if not address or not self._is_backend(task):
                 continue
             names = (task.name,) if task.service_id else _find_aliases(task.networks, network_id)
             if names:
-                six = find_address(task.networks, network_id, ipv6=True)
-                yield OverlayName(names=names, address=address, address6=six)
+                address6 = find_address(task.networks, network_id, ipv6=True)
+                yield OverlayName(names=names, address=address, address6=address6)
 
     def _is_backend(self, task: Task) -> bool:
         """Return whether requests may be routed to the task."""
@@ -211,11 +217,13 @@ class NetworkStates:
             return
         for service in self._tables.all(Service):
             ports = service.endpoint.ports if service.endpoint else ()
-            if not (wanted := [port for port in ports if is_ingress(port) and port.PublishedPort]):
+            if not (
+                published := [port for port in ports if is_ingress(port) and port.PublishedPort]
+            ):
                 continue
-            tasks = sorted(self._tables.tasks_of(service.id), key=lambda task: task.id)
+            tasks = sorted(self._tables.list_service_tasks(service.id), key=lambda task: task.id)
             backends = _list_addresses(filter(self._is_backend, tasks), mesh.id)
-            for port in wanted:
+            for port in published:
                 yield IngressPort(
                     protocol=port.Protocol or "tcp",
                     published=port.PublishedPort,
@@ -226,7 +234,7 @@ class NetworkStates:
                 )
 
 
-def _map_present(nodes: Iterable[Node]) -> dict[str, Node]:
+def _map_by_vtep(nodes: Iterable[Node]) -> dict[str, Node]:
     """Map each VTEP address to its newest node, preferring nodes that are not down.
 
     A host that rejoined has several records. Peers must use its current address and key, or they
@@ -247,9 +255,9 @@ def is_encrypted(network: Network) -> bool:
 
 
 def _list_aliases(service: Service, network: Network) -> Iterator[str]:
-    for asked in list_networks(service.spec):
-        if asked.Target in {network.id, network.name}:
-            yield from asked.Aliases or ()
+    for attachment in list_networks(service.spec):
+        if attachment.Target in {network.id, network.name}:
+            yield from attachment.Aliases or ()
 
 
 def find_vips(service: Service | None, network_id: str) -> tuple[str, str]:
@@ -268,15 +276,25 @@ def _strip_prefix(address: str) -> str:
     return address.partition("/")[0]
 
 
-def find_address(places: Iterable[TaskAttachment], network_id: str, *, ipv6: bool = False) -> str:
+def find_address(
+    attachments: Iterable[TaskAttachment], network_id: str, *, ipv6: bool = False
+) -> str:
     """Return the address in the network without its prefix length, or ""."""
-    for place in places:
-        if place.network_id == network_id:
+    for attachment in attachments:
+        if attachment.network_id == network_id:
             return next(
-                (_strip_prefix(text) for text in place.addresses if (":" in text) == ipv6), ""
+                (
+                    _strip_prefix(address)
+                    for address in attachment.addresses
+                    if (":" in address) == ipv6
+                ),
+                "",
             )
     return ""
 
 
-def _find_aliases(places: tuple[TaskAttachment, ...], network_id: str) -> tuple[str, ...]:
-    return next((place.aliases for place in places if place.network_id == network_id), ())
+def _find_aliases(attachments: tuple[TaskAttachment, ...], network_id: str) -> tuple[str, ...]:
+    return next(
+        (attachment.aliases for attachment in attachments if attachment.network_id == network_id),
+        (),
+    )

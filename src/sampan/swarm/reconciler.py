@@ -36,13 +36,13 @@ from sampan.swarm.store.interface import (
     StoreEvent,
 )
 
-BATCH = 256  # per transaction; far below etcd's operation and size limits
-RACE_LOST_NS = 20_000_000  # lets the replica see the conflicting write
-UNAVAILABLE_NS = NANOS
-BROKEN_NS = 10 * NANOS
+MAX_BATCH_CHANGES = 256  # per transaction; far below etcd's operation and size limits
+CONFLICT_RETRY_NS = 20_000_000  # lets the replica see the conflicting write
+UNAVAILABLE_RETRY_NS = NANOS
+ERROR_RETRY_NS = 10 * NANOS
 
 Key = TypeVar("Key", bound=Hashable)
-Group = Sequence[Change]
+ChangeGroup = Sequence[Change]
 
 logger = logging.getLogger(__name__)
 
@@ -58,54 +58,54 @@ class Reconciler(ABC, Generic[Key]):
         self.tables = store.tables
         self.clock = clock
         self.planned = 0  # number of keys planned, for performance measurements
-        self._unwritten_ns = 0  # start of the current run of failed writes, or 0
+        self._failing_since_ns = 0  # start of the current run of failed writes, or 0
         self._pending: dict[Key, None] = {}
         self._due: list[tuple[int, int, Key]] = []  # by the monotonic clock
-        self._soonest_ns: dict[Key, int] = {}
-        self._asked = 0
+        self._due_ns_by_key: dict[Key, int] = {}
+        self._sequence = 0
         self._wake = asyncio.Event()
 
     @abstractmethod
-    def seed(self) -> Iterable[Key]:
+    def list_initial_keys(self) -> Iterable[Key]:
         """Return all keys that may need changes; called before the first event of each run."""
 
     @abstractmethod
-    def keys(self, event: StoreEvent) -> Iterable[Key]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[Key]:
         """Return the keys that an event affects."""
 
     @abstractmethod
-    def plan(self, key: Key) -> Iterable[Group]:
+    def plan(self, key: Key) -> Iterable[ChangeGroup]:
         """Return the changes that a key needs now, in groups that are each written atomically."""
 
-    def rank(self, key: Key) -> int:
+    def get_rank(self, key: Key) -> int:
         """Return the key's rank; lower ranks are planned and written first."""
         return 0
 
-    def refused(self, group: Group) -> None:
+    def release_reservations(self, group: ChangeGroup) -> None:
         """Undo what `plan` reserved for a group that has not been written."""
         return
 
     @property
-    def stuck_ns(self) -> int:
+    def stalled_ns(self) -> int:
         """Return how long all writes have been failing, or 0."""
-        return self.clock.monotonic_ns() - self._unwritten_ns if self._unwritten_ns else 0
+        return self.clock.monotonic_ns() - self._failing_since_ns if self._failing_since_ns else 0
 
-    def ask(self, key: Key) -> None:
+    def enqueue(self, key: Key) -> None:
         """Plan this key soon."""
         self._pending[key] = None
         self._wake.set()
 
-    def ask_at(self, key: Key, moment_ns: int) -> None:
+    def enqueue_at(self, key: Key, time_ns: int) -> None:
         """Plan this key at a wall-clock time, but within a minute in case the clock changes."""
-        self.ask_in(key, min(moment_ns - self.clock.now_ns(), CLOCK_CHECK_NS))
+        self.enqueue_after(key, min(time_ns - self.clock.now_ns(), CLOCK_CHECK_NS))
 
-    def ask_in(self, key: Key, delay_ns: int) -> None:
+    def enqueue_after(self, key: Key, delay_ns: int) -> None:
         """Plan this key after the delay, unless it is due sooner; `plan` must then requeue it."""
         due_ns = self.clock.monotonic_ns() + delay_ns
-        if key not in self._soonest_ns or due_ns < self._soonest_ns[key]:
-            self._soonest_ns[key] = due_ns
-            self._asked += 1
-            heapq.heappush(self._due, (due_ns, self._asked, key))
+        if key not in self._due_ns_by_key or due_ns < self._due_ns_by_key[key]:
+            self._due_ns_by_key[key] = due_ns
+            self._sequence += 1
+            heapq.heappush(self._due, (due_ns, self._sequence, key))
             self._wake.set()
 
     async def run(self) -> None:
@@ -113,28 +113,28 @@ class Reconciler(ABC, Generic[Key]):
         with self.store.watch() as commits:
             self._pending = {}
             self._due = []
-            self._soonest_ns = {}
-            for key in self.seed():
-                self.ask(key)
+            self._due_ns_by_key = {}
+            for key in self.list_initial_keys():
+                self.enqueue(key)
             async with background_tasks() as group:
-                group.create_task(self._work())
-                await self._listen(commits)
+                group.create_task(self._process_queue())
+                await self._watch_commits(commits)
 
-    async def _listen(self, commits: AsyncIterator[StoreCommit]) -> None:
+    async def _watch_commits(self, commits: AsyncIterator[StoreCommit]) -> None:
         """Queue the keys that each event of the store's commits affects."""
         async for commit in commits:
             for event in commit.events:
-                for key in self.keys(event):
-                    self.ask(key)
+                for key in self.list_affected_keys(event):
+                    self.enqueue(key)
 
-    async def _work(self) -> None:
+    async def _process_queue(self) -> None:
         """Plan and write the pending keys as they come or fall due, until cancelled."""
         while True:
             self._wake.clear()
             self._collect_due()
             if self._pending:
                 keys, self._pending = self._pending, {}
-                await self._settle(keys)
+                await self._reconcile(keys)
             else:
                 await self._wait()
 
@@ -143,8 +143,8 @@ class Reconciler(ABC, Generic[Key]):
         now_ns = self.clock.monotonic_ns()
         while self._due and self._due[0][0] <= now_ns:
             due_ns, _, key = heapq.heappop(self._due)
-            if self._soonest_ns.get(key) == due_ns:
-                del self._soonest_ns[key]
+            if self._due_ns_by_key.get(key) == due_ns:
+                del self._due_ns_by_key[key]
                 self._pending[key] = None
 
     async def _wait(self) -> None:
@@ -154,21 +154,21 @@ class Reconciler(ABC, Generic[Key]):
                 group.create_task(self._wake_at(self._due[0][0]))
             await self._wake.wait()
 
-    async def _wake_at(self, moment_ns: int) -> None:
-        await self.clock.sleep(moment_ns - self.clock.monotonic_ns())
+    async def _wake_at(self, due_ns: int) -> None:
+        await self.clock.sleep(due_ns - self.clock.monotonic_ns())
         self._wake.set()
 
-    async def _settle(self, keys: Iterable[Key]) -> None:
+    async def _reconcile(self, keys: Iterable[Key]) -> None:
         """Plan the keys in the order of their ranks, and write the changes in batches."""
         by_rank: dict[int, list[Key]] = {}
         for key in keys:
-            by_rank.setdefault(self.rank(key), []).append(key)
+            by_rank.setdefault(self.get_rank(key), []).append(key)
         for rank in sorted(by_rank):
-            batch: list[tuple[Key, Group]] = []
+            batch: list[tuple[Key, ChangeGroup]] = []
             size = 0
             for key in by_rank[rank]:
-                for group in self._decide(key):
-                    if size and size + len(group) > min(BATCH, self.store.max_changes):
+                for group in self._plan_safely(key):
+                    if size and size + len(group) > min(MAX_BATCH_CHANGES, self.store.max_changes):
                         await self._write(batch)
                         batch = []
                         size = 0
@@ -176,42 +176,42 @@ class Reconciler(ABC, Generic[Key]):
                     size += len(group)
             await self._write(batch)
 
-    def _decide(self, key: Key) -> list[Group]:
+    def _plan_safely(self, key: Key) -> list[ChangeGroup]:
         """Return the key's planned changes; if planning fails, log that and retry later."""
         self.planned += 1
         try:
             return [group for group in self.plan(key) if group]
         except Exception:  # one bad object must not block all others
             logger.exception(log.fields("plan failed", part=type(self).__name__, key=key))
-            self.ask_in(key, BROKEN_NS)
+            self.enqueue_after(key, ERROR_RETRY_NS)
             return []
 
-    async def _write(self, batch: Sequence[tuple[Key, Group]]) -> None:
+    async def _write(self, batch: Sequence[tuple[Key, ChangeGroup]]) -> None:
         """Apply the batch in one transaction, or singly after a conflict; retry failures later."""
         if not batch:
-            self._unwritten_ns = 0
+            self._failing_since_ns = 0
             return
-        self._unwritten_ns = self._unwritten_ns or self.clock.monotonic_ns()
+        self._failing_since_ns = self._failing_since_ns or self.clock.monotonic_ns()
         try:
             await self.store.apply(*[change for _, group in batch for change in group])
         except (OutOfDate, ObjectMissing):
             if len(batch) == 1:
-                self._retry(batch, RACE_LOST_NS)
+                self._retry(batch, CONFLICT_RETRY_NS)
                 return
             for plan in batch:
                 await self._write([plan])
             return
         except Unavailable:
-            self._retry(batch, UNAVAILABLE_NS)
+            self._retry(batch, UNAVAILABLE_RETRY_NS)
             return
         except SampanError as error:
             name = type(self).__name__
             logger.warning(log.fields("write failed", part=name, error=error.message))
-            self._retry(batch, BROKEN_NS)
-        self._unwritten_ns = 0
+            self._retry(batch, ERROR_RETRY_NS)
+        self._failing_since_ns = 0
 
-    def _retry(self, batch: Sequence[tuple[Key, Group]], delay_ns: int) -> None:
+    def _retry(self, batch: Sequence[tuple[Key, ChangeGroup]], delay_ns: int) -> None:
         """Undo each group's reservations, and plan its key again after the delay."""
         for key, group in batch:
-            self.refused(group)
-            self.ask_in(key, delay_ns)
+            self.release_reservations(group)
+            self.enqueue_after(key, delay_ns)

@@ -28,20 +28,20 @@ OVERLAP = "org.sampan.schedule.overlap"
 REBALANCE = "org.sampan.rebalance"
 KEEP_SOURCE = "org.sampan.keep-source"
 PROXY_PROTOCOL = {1: "org.sampan.proxy-protocol.v1", 2: "org.sampan.proxy-protocol.v2"}
-LEAST = "org.sampan.scale.min"
-MOST = "org.sampan.scale.max"
-CPU = "org.sampan.scale.cpu"
-CALM = "org.sampan.scale.calm"
-REQUESTS = "org.sampan.scale.requests"
-CALM_NS = 300 * NANOS
+SCALE_MIN = "org.sampan.scale.min"
+SCALE_MAX = "org.sampan.scale.max"
+SCALE_CPU = "org.sampan.scale.cpu"
+SCALE_COOLDOWN = "org.sampan.scale.calm"
+SCALE_REQUESTS = "org.sampan.scale.requests"
+DEFAULT_COOLDOWN_NS = 300 * NANOS
 SKIP = "skip"
 WAIT = "wait"
 REPLACE = "replace"
-KNOWN = frozenset(
+SERVICE_LABEL_KEYS = frozenset(
     key for key, label in table.KNOWN_LABELS.items() if label.places == (table.SERVICE,)
 )
-FAMILIES = ("org.sampan.scale", "org.sampan.proxy", KEEP_SOURCE, SCHEDULE, REBALANCE)
-_PROCESSES = compile_lazily(r"/+proc(/(\d+|self)(/task.*)?)?")
+LABEL_PREFIXES = ("org.sampan.scale", "org.sampan.proxy", KEEP_SOURCE, SCHEDULE, REBALANCE)
+_PROC_PATH = compile_lazily(r"/+proc(/(\d+|self)(/task.*)?)?")
 
 
 def get_schedule_text(spec: ServiceSpec) -> tuple[str, str]:
@@ -55,11 +55,11 @@ def find_schedule(spec: ServiceSpec) -> CronSchedule | None:
     """Return the parsed schedule, or None if it is missing or invalid."""
     text, zone = get_schedule_text(spec)
     with suppress(InvalidArgument):
-        return _parsed(text, zone) if text else None
+        return _parse_schedule_cached(text, zone) if text else None
     return None
 
 
-_parsed = lru_cache(maxsize=1000)(parse_schedule)
+_parse_schedule_cached = lru_cache(maxsize=1000)(parse_schedule)
 
 
 def get_overlap(spec: ServiceSpec) -> str:
@@ -70,11 +70,11 @@ def get_overlap(spec: ServiceSpec) -> str:
 def get_rebalance_ns(spec: ServiceSpec) -> int:
     """Return the minimum interval between automatic task moves; 0 if disabled or invalid."""
     with suppress(InvalidArgument):
-        return _parse_pace_ns(spec)
+        return _parse_rebalance_ns(spec)
     return 0
 
 
-def _parse_pace_ns(spec: ServiceSpec) -> int:
+def _parse_rebalance_ns(spec: ServiceSpec) -> int:
     """Return the time between task moves from the service's rebalance label, or 0."""
     text = read_labels(spec.Labels).get(REBALANCE, "")
     return _parse_label_duration_ns(REBALANCE, text) if text else 0
@@ -90,29 +90,43 @@ def find_scaling(spec: ServiceSpec) -> Scaling | None:
 def _parse_scaling(spec: ServiceSpec) -> Scaling | None:
     """Parse the autoscaling labels, or return None if there are none. Raises InvalidArgument."""
     labels = read_labels(spec.Labels)
-    if not labels.keys() & {LEAST, MOST, CPU, REQUESTS, CALM}:
+    if not labels.keys() & {SCALE_MIN, SCALE_MAX, SCALE_CPU, SCALE_REQUESTS, SCALE_COOLDOWN}:
         return None
-    if not labels.get(MOST) or not (labels.get(CPU) or labels.get(REQUESTS)):
-        raise InvalidArgument(f"to autoscale, a service needs {MOST} and {CPU} or {REQUESTS}")
+    if not labels.get(SCALE_MAX) or not (labels.get(SCALE_CPU) or labels.get(SCALE_REQUESTS)):
+        raise InvalidArgument(
+            f"to autoscale, a service needs {SCALE_MAX} and {SCALE_CPU} or {SCALE_REQUESTS}"
+        )
     if spec.Mode.Replicated is None:
         raise InvalidArgument("only replicated services can autoscale")
-    least = _parse_number(LEAST, labels.get(LEAST) or "1")
-    most = _parse_number(MOST, labels[MOST])
-    if not 1 <= least <= most:
-        raise InvalidArgument(f"{LEAST} must be at least 1 and not above {MOST}")
-    cpu = _parse_number(CPU, labels[CPU].removesuffix("%")) if labels.get(CPU) else 0
-    if labels.get(CPU) and not 1 <= cpu <= 10000:
-        raise InvalidArgument(f"{CPU} must be between 1% and 10000%")
-    requests = _parse_number(REQUESTS, labels[REQUESTS]) if labels.get(REQUESTS) else 0
-    if labels.get(REQUESTS) and not requests:
-        raise InvalidArgument(f"{REQUESTS} must be at least 1")
+    min_replicas = _parse_number(SCALE_MIN, labels.get(SCALE_MIN) or "1")
+    max_replicas = _parse_number(SCALE_MAX, labels[SCALE_MAX])
+    if not 1 <= min_replicas <= max_replicas:
+        raise InvalidArgument(f"{SCALE_MIN} must be at least 1 and not above {SCALE_MAX}")
+    cpu = (
+        _parse_number(SCALE_CPU, labels[SCALE_CPU].removesuffix("%"))
+        if labels.get(SCALE_CPU)
+        else 0
+    )
+    if labels.get(SCALE_CPU) and not 1 <= cpu <= 10000:
+        raise InvalidArgument(f"{SCALE_CPU} must be between 1% and 10000%")
+    requests = (
+        _parse_number(SCALE_REQUESTS, labels[SCALE_REQUESTS]) if labels.get(SCALE_REQUESTS) else 0
+    )
+    if labels.get(SCALE_REQUESTS) and not requests:
+        raise InvalidArgument(f"{SCALE_REQUESTS} must be at least 1")
     if requests and any(network.Target == "host" for network in list_networks(spec)):
         raise InvalidArgument(
-            f"{REQUESTS}: connections in the host network can't be counted per task"
+            f"{SCALE_REQUESTS}: connections in the host network can't be counted per task"
         )
-    calm_ns = _parse_label_duration_ns(CALM, labels[CALM]) if labels.get(CALM) else CALM_NS
+    cooldown_ns = (
+        _parse_label_duration_ns(SCALE_COOLDOWN, labels[SCALE_COOLDOWN])
+        if labels.get(SCALE_COOLDOWN)
+        else DEFAULT_COOLDOWN_NS
+    )
     limits = spec.TaskTemplate.Resources.Limits if spec.TaskTemplate.Resources else None
-    return Scaling(least, most, cpu, calm_ns, requests, bool(limits and limits.NanoCPUs))
+    return Scaling(
+        min_replicas, max_replicas, cpu, cooldown_ns, requests, bool(limits and limits.NanoCPUs)
+    )
 
 
 def _parse_number(key: str, text: str) -> int:
@@ -121,7 +135,7 @@ def _parse_number(key: str, text: str) -> int:
     return int(text)
 
 
-def set_replicas(spec: ServiceSpec, count: int) -> ServiceSpec:
+def with_replicas(spec: ServiceSpec, count: int) -> ServiceSpec:
     """Return a copy of the spec with `count` replicas."""
     return replace(spec, Mode=replace(spec.Mode, Replicated=ReplicatedMode(Replicas=count)))
 
@@ -134,7 +148,9 @@ def keep_scaled_replicas(new: ServiceSpec, old: ServiceSpec | None) -> ServiceSp
     scaling = find_scaling(new)
     if scaling is None:
         return new
-    return set_replicas(new, scaling.clamp(get_replicas(old if old and find_scaling(old) else new)))
+    return with_replicas(
+        new, scaling.clamp(get_replicas(old if old and find_scaling(old) else new))
+    )
 
 
 def is_source_kept(spec: ServiceSpec, port: PortConfig) -> bool:
@@ -157,7 +173,7 @@ def get_proxy_protocol(spec: ServiceSpec, port: PortConfig) -> int:
 def _list_label_ports(spec: ServiceSpec, label: str) -> frozenset[tuple[int, str]]:
     """Return the target ports that a label lists, like "80, 53/udp". Raises InvalidArgument."""
     text = read_labels(spec.Labels).get(label, "")
-    return _read_ports(label, text) if text else frozenset()
+    return _parse_ports(label, text) if text else frozenset()
 
 
 def _check_ports(spec: ServiceSpec) -> None:
@@ -175,7 +191,7 @@ def _check_ports(spec: ServiceSpec) -> None:
 
 
 @lru_cache(maxsize=1000)
-def _read_ports(label: str, text: str) -> frozenset[tuple[int, str]]:
+def _parse_ports(label: str, text: str) -> frozenset[tuple[int, str]]:
     """Parse a label's list like `80,53/udp` into (port, protocol) pairs. Raises InvalidArgument."""
     ports = set()
     for part in text.split(","):
@@ -191,13 +207,13 @@ def check_labels(spec: ServiceSpec) -> None:
     labels = read_labels(spec.Labels)
     list_label_warnings(spec)  # raises for a misspelled label that restricts access
     for key in labels:
-        if key.startswith(FAMILIES) and key not in KNOWN:
+        if key.startswith(LABEL_PREFIXES) and key not in SERVICE_LABEL_KEYS:
             raise InvalidArgument(
-                f"unknown label {key}: valid labels are {', '.join(sorted(KNOWN))}"
+                f"unknown label {key}: valid labels are {', '.join(sorted(SERVICE_LABEL_KEYS))}"
             )
     text, zone = get_schedule_text(spec)
     if text:
-        _parsed(text, zone)
+        _parse_schedule_cached(text, zone)
         if spec.Mode.ReplicatedJob is None and spec.Mode.GlobalJob is None:
             raise InvalidArgument("a schedule requires mode replicated-job or global-job")
     elif TIMEZONE in labels or OVERLAP in labels:
@@ -206,19 +222,19 @@ def check_labels(spec: ServiceSpec) -> None:
         raise InvalidArgument(f"{OVERLAP} must be {SKIP}, {WAIT} or {REPLACE}")
     _check_ports(spec)
     _parse_scaling(spec)
-    if _parse_pace_ns(spec) and spec.Mode.Replicated is None:
+    if _parse_rebalance_ns(spec) and spec.Mode.Replicated is None:
         raise InvalidArgument("only replicated services can be rebalanced")
 
 
-def check_socket_gaps(spec: ServiceSpec, former: ServiceSpec | None = None) -> None:
+def check_socket_bypasses(spec: ServiceSpec, previous: ServiceSpec | None = None) -> None:
     """Raise InvalidArgument for a socket restriction bypass that `previous` does not have."""
-    excused = _list_socket_gaps(former) if former else []
-    for gap in _list_socket_gaps(spec):
-        if gap not in excused:
-            raise InvalidArgument(gap)
+    existing = _list_socket_bypasses(previous) if previous else []
+    for bypass in _list_socket_bypasses(spec):
+        if bypass not in existing:
+            raise InvalidArgument(bypass)
 
 
-def _list_socket_gaps(spec: ServiceSpec) -> list[str]:
+def _list_socket_bypasses(spec: ServiceSpec) -> list[str]:
     """Describe the ways in which the spec bypasses a socket restriction.
 
     Only names are checked, because the mount sources are on other nodes.
@@ -230,15 +246,15 @@ def _list_socket_gaps(spec: ServiceSpec) -> list[str]:
         *table.list_misspelled_socket_keys(spec.Labels),
         *table.list_misspelled_socket_keys(container.Labels),
     ]
-    gaps = [f'label "{key}" restricts nothing: write {table.SOCKET}=LEVEL' for key in keys]
+    bypasses = [f'label "{key}" restricts nothing: write {table.SOCKET}=LEVEL' for key in keys]
     sources = [normpath(mount.Source) for mount in container.Mounts or ()]
-    if table.SOCKET in read_labels(container.Labels) and any(map(_PROCESSES.fullmatch, sources)):
-        gaps.append(f"label {table.SOCKET} can't restrict a container that mounts /proc")
+    if table.SOCKET in read_labels(container.Labels) and any(map(_PROC_PATH.fullmatch, sources)):
+        bypasses.append(f"label {table.SOCKET} can't restrict a container that mounts /proc")
     if table.SOCKET not in read_labels(container.Labels) and "sock" in " ".join(sources):
         labels = {**(spec.Labels or {}), **(container.Labels or {})}
-        if stray := table.find_misplaced_access_label(table.SOCKET, labels, container.Env):
-            gaps.append(f"label {table.SOCKET} restricts nothing inside {stray}")
-    return gaps
+        if misplaced := table.find_misplaced_access_label(table.SOCKET, labels, container.Env):
+            bypasses.append(f"label {table.SOCKET} restricts nothing inside {misplaced}")
+    return bypasses
 
 
 def list_label_warnings(spec: ServiceSpec) -> list[str]:
@@ -247,11 +263,16 @@ def list_label_warnings(spec: ServiceSpec) -> list[str]:
     Raises InvalidArgument for a misspelled label that restricts access.
     """
     container = spec.TaskTemplate.ContainerSpec
-    inner = (container.Labels if container else None) or {}
-    own = spec.Labels or {}
-    warnings = table.check_labels(own, table.SERVICE)
+    container_labels = (container.Labels if container else None) or {}
+    service_labels = spec.Labels or {}
+    warnings = table.check_labels(service_labels, table.SERVICE)
     warnings += table.check_labels(
-        {k: v for k, v in inner.items() if k not in KNOWN or k not in own}, table.TASK
+        {
+            k: v
+            for k, v in container_labels.items()
+            if k not in SERVICE_LABEL_KEYS or k not in service_labels
+        },
+        table.TASK,
     )
     return [f"service {spec.Name}: {text}" for text in warnings]
 

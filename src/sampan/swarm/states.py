@@ -36,12 +36,12 @@ class TaskState(IntEnum):
     ORPHANED = 832
 
     @property
-    def word(self) -> str:
+    def api_name(self) -> str:
         """Return the state's name in the API."""
         return self.name.lower()
 
 
-DESIRED = frozenset(
+DESIRED_STATES = frozenset(
     {
         TaskState.READY,
         TaskState.RUNNING,
@@ -58,11 +58,11 @@ class NodeState(StrEnum):
     READY = "ready"
 
 
-def has_ended(state: TaskState) -> bool:
+def is_terminal_state(state: TaskState) -> bool:
     """Return whether the state is terminal, that is, later than running."""
     return state > TaskState.RUNNING
 
 
-def can_become(observed: TaskState, reported: TaskState) -> bool:
+def can_transition(observed: TaskState, reported: TaskState) -> bool:
     """Return whether a reported state may replace the observed one: states only increase."""
     return reported >= observed

@@ -38,7 +38,7 @@ class JoinToken(Struct, frozen=True):
     def __str__(self) -> str:
         return f"{PREFIX}-{self.ca_digest}-{self.secret}"
 
-    def fits(self, ca_certificate: bytes) -> bool:
+    def matches_root(self, ca_certificate: bytes) -> bool:
         """Return whether this PEM text is the root certificate that the token names."""
         return hmac.compare_digest(self.ca_digest, compute_ca_digest(ca_certificate))
 

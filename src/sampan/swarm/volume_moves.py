@@ -11,21 +11,21 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument
-from sampan.swarm.agent.templates import MARK, Expander
-from sampan.swarm.control.refusals import Refused
+from sampan.swarm.agent.templates import TEMPLATE_MARKER, TemplateExpander
+from sampan.swarm.control.refusals import RpcInvalidArgument
 from sampan.swarm.model import Node, Task, Volume
 from sampan.swarm.states import NodeState, TaskState
-from sampan.swarm.store.tables import Tables, get_place
+from sampan.swarm.store.tables import Tables, get_slot_key
 from sampan.wire.containers import Mount
 from sampan.wire.services import ServiceSpec, TaskSpec
 from sampan.wire.swarm import NodeSpec
 
-MOVE = "move"
+MOVE_OPTION = "move"
 YES = "yes"
 FORCE = "force"
-SLOT = ".Task.Slot"
-_NOT_LASTING = (".Node.", ".Task.ID", ".Task.Name")
-_NOWHERE = Node(id="", spec=NodeSpec())
+SLOT_PLACEHOLDER = ".Task.Slot"
+_UNSTABLE_PLACEHOLDERS = (".Node.", ".Task.ID", ".Task.Name")
+_EMPTY_NODE = Node(id="", spec=NodeSpec())
 
 
 class VolumeLocation(Struct, frozen=True):
@@ -42,15 +42,15 @@ class VolumeLocation(Struct, frozen=True):
 def get_move_mode(mount: Mount) -> str:
     """Return the mount's option `move`, or "" if its volume stays on its node."""
     driver = mount.VolumeOptions.DriverConfig if mount.VolumeOptions is not None else None
-    return ((driver.Options if driver is not None else None) or {}).get(MOVE, "")
+    return ((driver.Options if driver is not None else None) or {}).get(MOVE_OPTION, "")
 
 
-def strip_move(mount: Mount) -> Mount:
+def strip_move_option(mount: Mount) -> Mount:
     """Return the mount without the option `move`, which the engine does not accept."""
     volume = mount.VolumeOptions
     if not get_move_mode(mount) or volume is None or volume.DriverConfig is None:
         return mount
-    options = {k: v for k, v in (volume.DriverConfig.Options or {}).items() if k != MOVE}
+    options = {k: v for k, v in (volume.DriverConfig.Options or {}).items() if k != MOVE_OPTION}
     driver = replace(volume.DriverConfig, Options=options or None)
     return replace(mount, VolumeOptions=replace(volume, DriverConfig=driver))
 
@@ -70,7 +70,7 @@ def map_moving_volumes(task: Task) -> dict[str, str]:
     """Return the mode, `yes` or `force`, of each of the task's moving volumes by name."""
     if not has_moving_volumes(task.spec):
         return {}
-    expander = Expander(task, _NOWHERE)
+    expander = TemplateExpander(task, _EMPTY_NODE)
     return {
         expander.expand(mount.Source, "mounts"): get_move_mode(mount)
         for mount in _list_moving_mounts(task.spec)
@@ -82,61 +82,70 @@ def check_moving_volumes(spec: ServiceSpec) -> None:
     replicated = spec.Mode.Replicated
     for mount in _list_moving_mounts(spec.TaskTemplate):
         driver = mount.VolumeOptions.DriverConfig if mount.VolumeOptions else None
-        where = f"ContainerSpec: volume {mount.Source or mount.Target} can't move with its task: "
+        prefix = f"ContainerSpec: volume {mount.Source or mount.Target} can't move with its task: "
         if get_move_mode(mount) not in {YES, FORCE}:
-            raise Refused(
-                where + f"volume-opt=move must be {YES} or {FORCE}, not {get_move_mode(mount)!r}"
+            raise RpcInvalidArgument(
+                prefix + f"volume-opt=move must be {YES} or {FORCE}, not {get_move_mode(mount)!r}"
             )
         if (mount.Type or "volume") != "volume" or not mount.Source:
-            raise Refused(where + "it needs a name (source=...)")
+            raise RpcInvalidArgument(prefix + "it needs a name (source=...)")
         if driver is not None and (
             driver.Name not in {"", "local"} or len(driver.Options or {}) > 1
         ):
-            raise Refused(where + "only plain local volumes can move")
+            raise RpcInvalidArgument(prefix + "only plain local volumes can move")
         if replicated is None:
-            raise Refused(where + "only volumes of replicated services can move")
-        if any(option in mount.Source for option in _NOT_LASTING):
-            raise Refused(where + "its name must be the same on each node and for each task")
-        if (replicated.Replicas or 0) > 1 and not (MARK in mount.Source and SLOT in mount.Source):
-            raise Refused(
-                where + "each replica needs a volume of its own: use "
-                f"source={mount.Source.partition(MARK)[0]}-{{{{{SLOT}}}}}"
+            raise RpcInvalidArgument(prefix + "only volumes of replicated services can move")
+        if any(option in mount.Source for option in _UNSTABLE_PLACEHOLDERS):
+            raise RpcInvalidArgument(
+                prefix + "its name must be the same on each node and for each task"
+            )
+        if (replicated.Replicas or 0) > 1 and not (
+            TEMPLATE_MARKER in mount.Source and SLOT_PLACEHOLDER in mount.Source
+        ):
+            raise RpcInvalidArgument(
+                prefix + "each replica needs a volume of its own: use "
+                f"source={mount.Source.partition(TEMPLATE_MARKER)[0]}-{{{{{SLOT_PLACEHOLDER}}}}}"
             )
         if spec.UpdateConfig is not None and spec.UpdateConfig.Order == "start-first":
-            raise Refused(where + "update order start-first would have two tasks write to it")
+            raise RpcInvalidArgument(
+                prefix + "update order start-first would have two tasks write to it"
+            )
 
 
 def locate_volume(tables: Tables, task: Task, name: str, mode: str) -> VolumeLocation:
     """Return the node from which the task can get the volume, or the reason why it can't."""
     volume = tables.find_named(Volume, name)
-    home = volume.node_id if volume is not None else _find_last_node(tables, task, name)
-    node = tables.find(Node, home) if home else None
-    if not home or (node is not None and node.status.state != NodeState.DOWN):
-        return VolumeLocation(home)
-    gone = f"volume {name} is on node {get_node_name(node) if node else home}, which "
-    gone += "is down" if node else "isn't in the swarm any more"
+    owner_id = volume.node_id if volume is not None else _find_last_node(tables, task, name)
+    node = tables.find(Node, owner_id) if owner_id else None
+    if not owner_id or (node is not None and node.status.state != NodeState.DOWN):
+        return VolumeLocation(owner_id)
+    reason = f"volume {name} is on node {get_node_name(node) if node else owner_id}, which "
+    reason += "is down" if node else "isn't in the swarm any more"
     if mode != FORCE:
-        return VolumeLocation(home, why=gone)
+        return VolumeLocation(owner_id, why=reason)
     copies = volume.copies if volume is not None else {}
-    there = {
+    live_copies = {
         node_id: copy
         for node_id, copy in copies.items()
-        if (held := tables.find(Node, node_id)) is not None and held.status.state != NodeState.DOWN
+        if (holder := tables.find(Node, node_id)) is not None
+        and holder.status.state != NodeState.DOWN
     }
-    if not there:
-        return VolumeLocation(home, why=f"{gone}, and no other node has a copy")
-    newest = max(there, key=lambda node_id: there[node_id].taken_ns)
-    return VolumeLocation(newest, mark=there[newest].mark)
+    if not live_copies:
+        return VolumeLocation(owner_id, why=f"{reason}, and no other node has a copy")
+    newest = max(live_copies, key=lambda node_id: live_copies[node_id].taken_ns)
+    return VolumeLocation(newest, mark=live_copies[newest].mark)
 
 
 def _find_last_node(tables: Tables, task: Task, name: str) -> str:
     """Return the node on which the task's latest predecessor used the volume, or ""."""
-    before = [
+    predecessors = [
         sibling
-        for sibling in tables.tasks_at(get_place(task))
+        for sibling in tables.list_slot_tasks(get_slot_key(task))
         if sibling.id != task.id and _has_started(sibling) and _has_volume(sibling, name)
     ]
-    return max(before, key=lambda sibling: sibling.first_version).node_id if before else ""
+    return (
+        max(predecessors, key=lambda sibling: sibling.first_version).node_id if predecessors else ""
+    )
 
 
 def _has_started(task: Task) -> bool:
@@ -148,7 +157,7 @@ def _has_started(task: Task) -> bool:
 
 def _has_volume(task: Task, name: str) -> bool:
     container = task.spec.ContainerSpec
-    expander = Expander(task, _NOWHERE)
+    expander = TemplateExpander(task, _EMPTY_NODE)
     try:
         return any(
             (mount.Type or "volume") == "volume" and expander.expand(mount.Source, "mounts") == name

@@ -5,8 +5,8 @@ import os
 import signal
 from contextlib import asynccontextmanager, suppress
 
-from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent
-from sampan.swarm.etcd.members import Members
+from sampan.swarm.etcd.client import EtcdClient, EtcdRejected, EtcdUnavailable
+from sampan.swarm.etcd.members import EmbeddedEtcdMembers
 from sampan.swarm.etcd.process import EtcdProcess, MemberSettings
 from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.etcd import EtcdStore
@@ -59,8 +59,8 @@ class Cluster:
         """The name of the member that leads."""
         while True:
             for name, client in self.clients.items():
-                with suppress(EtcdSilent, EtcdRefused):
-                    if (await Members(client).status(0.5)).leads:
+                with suppress(EtcdUnavailable, EtcdRejected):
+                    if (await EmbeddedEtcdMembers(client).fetch_status(0.5)).is_leader:
                         return name
             await asyncio.sleep(0.05)
 
@@ -71,7 +71,7 @@ class Cluster:
             try:
                 store = await opened.__aenter__()
                 break
-            except (EtcdSilent, EtcdRefused):
+            except (EtcdUnavailable, EtcdRejected):
                 await asyncio.sleep(0.05)
         try:
             yield store

@@ -8,17 +8,17 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.lib.concurrency.workers import Workers
-from sampan.swarm.control.cluster import Rotations
+from sampan.swarm.control.cluster import SecretRotations
 from sampan.swarm.etcd import process
-from sampan.swarm.leader import Routine
+from sampan.swarm.leader import FunctionComponent
 from sampan.swarm.membership import roles
-from sampan.swarm.membership.addresses import Interface
+from sampan.swarm.membership.addresses import HostInterface
 from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.model import Config, generate_id
 from sampan.swarm.node import join as swarm_joining
 from sampan.swarm.node import manager as swarm_manager
 from sampan.swarm.node import member as swarm_member
-from sampan.swarm.node.duties import Duties, ManagerSide
+from sampan.swarm.node.duties import ManagerServices, RoleFactories
 from sampan.swarm.node.identity import PEER_PORT_OFFSET
 from sampan.swarm.node.node import SwarmNode
 from sampan.swarm.store.interface import Create, NoQuorum, update_node
@@ -41,14 +41,14 @@ class Lab:
     def new(self, name, files=None):
         self.ports.setdefault(name, find_free_port(PEER_PORT_OFFSET))
         home = self.folder / name
-        duties = Duties(
-            manager=lambda context: ManagerSide(),
+        duties = RoleFactories(
+            manager=lambda context: ManagerServices(),
             leader=lambda context: [],
-            agent=lambda context: Routine("idle", asyncio.Event().wait),
+            agent=lambda context: FunctionComponent("idle", asyncio.Event().wait),
             leave=lambda: asyncio.sleep(0),
             external=self.etcd,
         )
-        loopback = [Interface("lo", ("127.0.0.1",), loopback=True)]
+        loopback = [HostInterface("lo", ("127.0.0.1",), loopback=True)]
         files = files or NodeFiles(home / "data", home / "run")
         self.nodes[name] = SwarmNode(files, duties, Workers(), lambda: loopback)
         return self.nodes[name]
@@ -89,7 +89,7 @@ class Lab:
         return node
 
     def token(self, at, role):
-        cluster = self.nodes[at].cluster()
+        cluster = self.nodes[at].get_cluster()
         secret = cluster.manager_token_secret if role == "manager" else cluster.worker_token_secret
         return str(JoinToken(compute_ca_digest(cluster.ca_certificate.encode()), secret))
 
@@ -100,16 +100,18 @@ class Lab:
             for member in self.nodes.values()
             if member._member.manager
         ]
-        cluster = node.cluster()
+        cluster = node.get_cluster()
         old = {store.pid for store in stores}
         held = cluster.spec.CAConfig
         wanted = replace(
             wanted, ForceRotate=held.ForceRotate + 1, NodeCertExpiry=held.NodeCertExpiry
         )
-        await node.update(replace(cluster.spec, CAConfig=wanted), cluster.version, Rotations())
-        assert node.cluster().next_ca_certificate
-        await until(lambda: not node.cluster().next_ca_certificate)
-        root = node.cluster().ca_certificate
+        await node.update(
+            replace(cluster.spec, CAConfig=wanted), cluster.version, SecretRotations()
+        )
+        assert node.get_cluster().next_ca_certificate
+        await until(lambda: not node.get_cluster().next_ca_certificate)
+        root = node.get_cluster().ca_certificate
         assert root != cluster.ca_certificate
         await until(
             lambda: {member._identity.keyring.roots for member in self.nodes.values()} == {root}
@@ -118,7 +120,9 @@ class Lab:
         await write(node)
         # Join tokens are read from a manager's own replica, which lags behind the write.
         managers = [member for member in self.nodes.values() if member._member.manager]
-        await until(lambda: all(manager.cluster().ca_certificate == root for manager in managers))
+        await until(
+            lambda: all(manager.get_cluster().ca_certificate == root for manager in managers)
+        )
 
 
 async def write(node):
@@ -126,7 +130,7 @@ async def write(node):
     async with asyncio.timeout(60):
         while True:
             with suppress(NoQuorum):
-                return await node.store().apply(Create(config(generate_id())))
+                return await node.get_store().apply(Create(config(generate_id())))
 
 
 def config(name, data=""):
@@ -134,7 +138,7 @@ def config(name, data=""):
 
 
 def leads(node):
-    state = node.manager_states().get(node.node_id)
+    state = node.get_manager_states().get(node.node_id)
     return state is not None and state.leads
 
 
@@ -148,12 +152,13 @@ async def lab(folder):
     lab = Lab(folder)
     version = await process.read_version(process.find_programs()[0])
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(swarm_member, "PERIOD_S", 0.3)
-        patch.setattr(swarm_member, "ETCD_RESTART_S", 0.5)
-        patch.setattr(swarm_joining, "AGAIN_S", 0.1)
-        patch.setattr(roles, "PERIOD_S", 0.3)
-        patch.setattr(swarm_manager, "AGAIN_S", 0.1)
-        patch.setattr(process, "STOP_S", 0.5)  # etcd waits for peers and clients that are gone
+        patch.setattr(swarm_member, "POLL_INTERVAL_S", 0.3)
+        patch.setattr(swarm_member, "ETCD_RESTART_JITTER_S", 0.5)
+        patch.setattr(swarm_joining, "RETRY_DELAY_S", 0.1)
+        patch.setattr(roles, "RECONCILE_INTERVAL_S", 0.3)
+        patch.setattr(swarm_manager, "RETRY_DELAY_S", 0.1)
+        # Etcd waits for peers and clients that are gone.
+        patch.setattr(process, "STOP_TIMEOUT_S", 0.5)
         patch.setattr(process, "read_version", AsyncMock(return_value=version))
         try:
             yield lab

@@ -30,15 +30,15 @@ def is_external(node, signer):
 
 async def test_a_swarm_begins_with_an_external_ca(nodes, signer):
     first, worker, two = await nodes.three(Spec=SwarmSpec(CAConfig=config(signer)))
-    cluster = first.cluster()
+    cluster = first.get_cluster()
     assert (cluster.ca_certificate, cluster.ca_key) == (signer.root.read_text(), "")
     assert all(is_external(node, signer) for node in (first, worker, two))
     assert {first.node_id, worker.node_id, two.node_id} <= set(signer.issued)
     signer.refuses = True
-    cluster = two.cluster()
+    cluster = two.get_cluster()
     with pytest.raises(Unavailable, match="didn't sign: closed"):
         await nodes.rotate(two, config(signer))  # the present CA has to sign the next root
-    assert two.cluster() == cluster
+    assert two.get_cluster() == cluster
 
 
 async def test_to_an_external_ca_and_back(nodes, signer):
@@ -49,9 +49,9 @@ async def test_to_an_external_ca_and_back(nodes, signer):
     await nodes.rotate(first, config(signer, SigningCACert=root))
     assert is_external(first, signer)
     assert is_external(worker, signer)
-    assert first.cluster().ca_key == ""
+    assert first.get_cluster().ca_key == ""
     await nodes.rotate(first, config(signer))
     assert not is_external(first, signer)
     assert not is_external(worker, signer)
-    assert first.cluster().ca_key
+    assert first.get_cluster().ca_key
     await write(two)  # both have a part in the store

@@ -67,7 +67,7 @@ async def test_a_leader_is_demoted_and_the_last_manager_takes_all_with_it(lab, e
     await set_role(two, first.node_id, "worker")
     await until(lambda: two.store().tables.find(Node, first.node_id).role == "worker")
     await until(lambda: leads(two))
-    await until(lambda: not first.manager_states())
+    await until(lambda: not first.get_manager_states())
     await until(lambda: not first.is_leaderless() and not two.is_leaderless())
     assert await keys(endpoint, lab.etcd.prefix)
     await two.leave(force=True)
@@ -79,7 +79,7 @@ async def test_one_prefix_is_one_swarm(lab, endpoint):
     first = await lab.init("one")
     with pytest.raises(Conflict, match=f"already holds a swarm under {lab.etcd.prefix}"):
         await lab.init("two")
-    assert lab.nodes["two"].standing().LocalNodeState == "inactive"
+    assert lab.nodes["two"].get_info().LocalNodeState == "inactive"
     with pytest.raises(InvalidArgument, match="can't be used with an external etcd"):
         await lab.init("two", ForceNewCluster=True)
     lab.etcd = ExternalEtcd((endpoint,), f"{lab.etcd.prefix}too/")
@@ -89,15 +89,15 @@ async def test_one_prefix_is_one_swarm(lab, endpoint):
 
 async def test_a_manager_with_another_store_is_told(lab, endpoint, monkeypatch):
     await lab.init("one")
-    monkeypatch.setattr(swarm, "WAIT_S", 0.5)
+    monkeypatch.setattr(swarm, "WAIT_TIMEOUT_S", 0.5)
     for name, etcd, why in (
         ("two", None, "managers use an external etcd"),
         ("three", ExternalEtcd((endpoint,), "/nobody/"), "doesn't hold the swarm"),
     ):
         lab.etcd = etcd
-        with pytest.raises(swarm.JoinGoesOn):
+        with pytest.raises(swarm.JoinStillPending):
             await lab.join(name, "one", "manager")
-        await until(lambda name=name, why=why: why in lab.nodes[name].standing().Error)
+        await until(lambda name=name, why=why: why in lab.nodes[name].get_info().Error)
 
 
 async def test_a_manager_keeps_the_sort_of_store_that_it_has(lab):
@@ -106,10 +106,10 @@ async def test_a_manager_keeps_the_sort_of_store_that_it_has(lab):
     lab.etcd = etcd
     await lab.init("outside")
     own = await lab.restart("own")
-    await until(lambda: "stores the swarm in its own etcd" in own.standing().Error)
+    await until(lambda: "stores the swarm in its own etcd" in own.get_info().Error)
     lab.etcd = None
     outside = await lab.restart("outside")
-    await until(lambda: "stores the swarm in an external etcd" in outside.standing().Error)
+    await until(lambda: "stores the swarm in an external etcd" in outside.get_info().Error)
 
 
 async def test_an_endpoint_that_falls_silent_is_left(lab, endpoint):
@@ -122,8 +122,8 @@ async def test_an_endpoint_that_falls_silent_is_left(lab, endpoint):
         node = await lab.init("one")
         await until(lambda: leads(node))
         first.is_silent = True
-        await node.store().apply(Create(config("written")))
-        assert node.store().tables.find(Config, "written")
+        await node.get_store().apply(Create(config("written")))
+        assert node.get_store().tables.find(Config, "written")
         await node.close()
 
 
@@ -139,7 +139,7 @@ def signed(folder):
     root = ca.generate_root()
     key = ca.generate_key()
     identity = ca.NodeSubject(node_id="etcd", role="manager", cluster_id="x")
-    certificate = ca.sign(root, ca.make_request(key), identity, addresses=("127.0.0.1",))
+    certificate = ca.sign(root, ca.make_csr(key), identity, addresses=("127.0.0.1",))
     files = [folder / name for name in ("ca.pem", "cert.pem", "key.pem")]
     for path, content in zip(files, (root.certificate, certificate, key), strict=True):
         path.write_bytes(content)
@@ -151,10 +151,10 @@ async def test_certificates_on_both_ends(nodes, tmp_path):
     where = {"cert": certificate, "key": key, "trusted-ca": authority}
     options = [f"--{name}-file={path}" for name, path in where.items()]
     with plain_etcd(tmp_path / "etcd", options=(*options, "--client-cert-auth")) as endpoint:
-        nodes.etcd = ExternalEtcd((endpoint,), "/tls/", authority)
+        nodes.etcd_dir = ExternalEtcd((endpoint,), "/tls/", authority)
         with pytest.raises(SampanError):
             await nodes.init("one")
-        nodes.etcd = ExternalEtcd((endpoint,), "/tls/", authority, certificate, key)
+        nodes.etcd_dir = ExternalEtcd((endpoint,), "/tls/", authority, certificate, key)
         first = await nodes.init("one")
         await first.store().apply(Create(config("written")))
         await first.close()
@@ -164,13 +164,13 @@ async def test_a_user_whose_tokens_end_under_way(nodes, tmp_path):
     password = tmp_path / "password"
     with plain_etcd(tmp_path / "etcd") as endpoint:
         ask_for_passwords(endpoint, "/users/")
-        nodes.etcd = ExternalEtcd(
+        nodes.etcd_dir = ExternalEtcd(
             (endpoint,), "/users/", user="sampan", password_file=str(password)
         )
         password.write_text("wrong\n")
         with pytest.raises(SampanError, match="invalid user ID or password"):
             await nodes.init("one")
-        assert nodes.nodes["one"].standing().LocalNodeState == "inactive"
+        assert nodes.nodes["one"].get_info().LocalNodeState == "inactive"
         password.write_text("ahoy\n")
         first = await nodes.init("one")
         await until(lambda: leads(first))

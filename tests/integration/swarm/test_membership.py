@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from integration.swarm.membership import config, set_role, write
 from sampan.errors import Internal, InvalidArgument, SampanError, Unauthenticated, Unavailable
-from sampan.swarm.control.cluster import Rotations
+from sampan.swarm.control.cluster import SecretRotations
 from sampan.swarm.membership.documents import CERTIFICATE, JOIN, MEMBERSHIP, CertificateRequest
 from sampan.swarm.model import Network, Node
 from sampan.swarm.peer.client import NodeUnreachable, PeerClient
-from sampan.swarm.peer.credentials import NodeCredentials, make_stranger_context
+from sampan.swarm.peer.credentials import NodeCredentials, make_anonymous_context
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Create, NoQuorum, Remove
@@ -22,22 +22,22 @@ from simulation.virtual import until
 
 
 def node_of(node, identifier):
-    return node.store().tables.find(Node, identifier)
+    return node.get_store().tables.find(Node, identifier)
 
 
 async def until_each_sees(count, *managers):
     """Wait until each manager's own replica shows `count` managers: replicas lag behind writes."""
-    await until(lambda: all(len(manager.manager_states()) == count for manager in managers))
+    await until(lambda: all(len(manager.get_manager_states()) == count for manager in managers))
 
 
 async def test_init_join_and_restart(nodes):
     first = await nodes.init("one")
-    assert first.standing().LocalNodeState == "active"
+    assert first.get_info().LocalNodeState == "active"
     assert first.store().tables.find_named(Network, "ingress").ingress
     with pytest.raises(Unavailable, match="already part of a swarm"):
         await first.init(InitRequest(ListenAddr="127.0.0.1:2377"))
     worker = await nodes.join("worker", "one", "worker")
-    assert [peer.NodeID for peer in worker.standing().RemoteManagers] == [first.node_id]
+    assert [peer.NodeID for peer in worker.get_info().RemoteManagers] == [first.node_id]
     with pytest.raises(Unavailable, match="Worker nodes can't be used"):
         worker.store()
     two = await nodes.join("two", "one", "manager")
@@ -46,10 +46,10 @@ async def test_init_join_and_restart(nodes):
     for name in ("one", "worker"):
         before = nodes.nodes[name].node_id
         again = await nodes.restart(name)
-        assert again.standing().ControlAvailable == (name == "one")
+        assert again.get_info().ControlAvailable == (name == "one")
         await until(lambda node=again: node.is_ready)
         assert again.node_id == before
-    await until(lambda: first.node_id in two.manager_states())
+    await until(lambda: first.node_id in two.get_manager_states())
     await write(two)
 
 
@@ -64,14 +64,14 @@ async def test_who_is_let_in(nodes):
     ):
         with pytest.raises(InvalidArgument, match=text):
             await nodes.join("refused", "one", token=wrong)
-        assert nodes.nodes["refused"].standing().LocalNodeState == "inactive"
+        assert nodes.nodes["refused"].get_info().LocalNodeState == "inactive"
     worker = await nodes.join("worker", "one", "worker")
     credentials = NodeCredentials(worker._files.tls)
-    client = PeerClient(credentials.client)
+    client = PeerClient(credentials.get_client_context)
     at = nodes.address("one")
     with pytest.raises(SampanError, match="not allowed for a worker"):
         await client.call(at, JOIN, {})
-    anonymous = PeerClient(lambda: make_stranger_context(None))
+    anonymous = PeerClient(lambda: make_anonymous_context(None))
     with pytest.raises(Unauthenticated):
         await anonymous.call(at, MEMBERSHIP, None)
     with pytest.raises(SampanError, match="valid join token"):
@@ -97,7 +97,7 @@ async def test_promotion_and_demotion_follow_the_spec(nodes):
     # the leader itself: hands over, and is demoted by the other
     await set_role(two, first.node_id, "worker")
     await until(lambda: first._member.role == "worker" and first._member.manager is None)
-    await until(lambda: list(two.manager_states()) == [two.node_id])
+    await until(lambda: list(two.get_manager_states()) == [two.node_id])
     # the last manager has nobody else to ask for its membership and its certificates
     await until(lambda: list(two._identity.state.managers) == [two.node_id])
     await write(two)
@@ -107,30 +107,30 @@ async def test_promotion_and_demotion_follow_the_spec(nodes):
 
 async def test_the_root_is_rotated_under_way(nodes):
     first, _, _ = await nodes.three()
-    before = first.cluster()
+    before = first.get_cluster()
     await nodes.rotate(first, CertificateConfig())
-    assert first.cluster().manager_token_secret != before.manager_token_secret
-    assert first.cluster().worker_token_secret != before.worker_token_secret
+    assert first.get_cluster().manager_token_secret != before.manager_token_secret
+    assert first.get_cluster().worker_token_secret != before.worker_token_secret
     await nodes.join("late", "two", "worker")
 
 
 async def test_a_locked_manager_waits_for_its_key(nodes):
     first = await nodes.init("one", AutoLockManagers=True)
-    key = first.cluster().unlock_key
+    key = first.get_cluster().unlock_key
     locked = await nodes.restart("one")
-    assert locked.standing().LocalNodeState == "locked"
+    assert locked.get_info().LocalNodeState == "locked"
     with pytest.raises(Unavailable, match="needs to be unlocked"):
         locked.store()
     with pytest.raises(Unauthenticated, match="invalid key provided"):
         await locked.unlock(key[:-4] + ("AAAA" if key[-4:] != "AAAA" else "BBBB"))
     await locked.unlock(key)
-    cluster = locked.cluster()
+    cluster = locked.get_cluster()
     spec = replace(cluster.spec, EncryptionConfig=LockConfig(AutoLockManagers=False))
-    await locked.update(spec, cluster.version, Rotations())
+    await locked.update(spec, cluster.version, SecretRotations())
     await until(lambda: not locked._files.is_locked)
     open_again = await nodes.restart("one")
     await until(lambda: open_again.is_ready)
-    assert open_again.cluster().unlock_key == ""
+    assert open_again.get_cluster().unlock_key == ""
 
 
 async def test_lost_quorum_is_said_and_mended_by_force(nodes):
@@ -142,10 +142,10 @@ async def test_lost_quorum_is_said_and_mended_by_force(nodes):
     with pytest.raises(Unavailable, match="Manager is being prepared"):
         again.store()
     await nodes.force("one", AutoLockManagers=True)
-    assert again.cluster().unlock_key
+    assert again.get_cluster().unlock_key
     await until(lambda: again._files.is_locked)
     await write(again)
-    await until(lambda: list(again.manager_states()) == [again.node_id])
+    await until(lambda: list(again.get_manager_states()) == [again.node_id])
     assert node_of(again, worker.node_id) is not None
 
 
@@ -160,7 +160,7 @@ async def test_leaving(nodes):
     await until_each_sees(2, first, two)
     with pytest.raises(Unavailable, match="leaves 1 managers out of 2"):
         await two.leave(force=False)
-    assert three.standing().LocalNodeState == "inactive"
+    assert three.get_info().LocalNodeState == "inactive"
     with pytest.raises(Unavailable, match="not part of a swarm"):
         await three.leave(force=True)
     worker = await nodes.join("three", "two", "worker")
@@ -178,7 +178,7 @@ async def test_leaving_without_a_manager_in_reach(nodes):
     worker = await nodes.join("worker", "one", "worker")
     await first.close()
     await worker.leave(force=False)
-    assert worker.standing().LocalNodeState == "inactive"
+    assert worker.get_info().LocalNodeState == "inactive"
 
 
 async def test_nobody_at_the_address_to_join_at(nodes):
@@ -186,7 +186,7 @@ async def test_nobody_at_the_address_to_join_at(nodes):
     token = f"SWMTKN-1-{'0' * 50}-{'0' * 25}"
     with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1 can't be reached"):
         await nodes.join("lost", "nobody", token=token)
-    assert nodes.nodes["lost"].standing().LocalNodeState == "inactive"
+    assert nodes.nodes["lost"].get_info().LocalNodeState == "inactive"
 
 
 async def test_nodes_that_speak_ipv6(nodes):
@@ -197,7 +197,7 @@ async def test_nodes_that_speak_ipv6(nodes):
     own = f"[::1]:{nodes.ports['two']}"
     token = nodes.token("one", "manager")
     await two.join(JoinRequest(ListenAddr=own, RemoteAddrs=[at], JoinToken=token))
-    assert two.standing().NodeAddr == "::1"
+    assert two.get_info().NodeAddr == "::1"
     await write(two)
 
 
@@ -209,5 +209,5 @@ async def test_a_port_that_is_taken_is_said_at_once(nodes):
         pytest.raises(Internal, match=why),
     ):
         await nodes.init("one")
-    assert first.standing().LocalNodeState == "inactive"
+    assert first.get_info().LocalNodeState == "inactive"
     await nodes.init("one")

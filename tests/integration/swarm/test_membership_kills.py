@@ -50,9 +50,9 @@ async def test_an_init_that_was_killed_anywhere_is_done_or_never_was(nodes, tmp_
     outcomes = []
     for number, copy in enumerate(sorted(home.glob("copy*"))[:2]):  # before the store began
         again = await nodes.restart("one", NodeFiles(copy, home / f"run{number}"))
-        if again.standing().LocalNodeState != "inactive":
+        if again.get_info().LocalNodeState != "inactive":
             await until(lambda node=again: node.is_ready)
-            assert again.cluster().worker_token_secret
+            assert again.get_cluster().worker_token_secret
         outcomes.append(again.node_id)
     assert outcomes == ["", before]
 
@@ -62,15 +62,15 @@ async def test_a_lost_store_is_restored_from_its_backup(nodes):
     await nodes.join("worker", "one", "worker")
     etcd = first._member.manager._etcd
     files = first._files
-    await Backups(etcd, files.backups, Workers()).take()
+    await Backups(etcd, files.backups_dir, Workers()).take_snapshot()
     await first.close()
-    shutil.rmtree(files.etcd)
+    shutil.rmtree(files.etcd_dir)
     again = await nodes.restart("one")
-    await until(lambda: "data of the swarm's store is missing" in again.standing().Error)
+    await until(lambda: "data of the swarm's store is missing" in again.get_info().Error)
     await nodes.force("one")
     assert again.store().tables.count(Node) == 2
     await write(again)
-    await until(lambda: [state.leads for state in again.manager_states().values()] == [True])
+    await until(lambda: [state.leads for state in again.get_manager_states().values()] == [True])
     with socket.create_server(("127.0.0.1", 0)) as busy:
         address = f"127.0.0.1:{busy.getsockname()[1]}"
         request = InitRequest(ListenAddr=address, AdvertiseAddr=address, ForceNewCluster=True)

@@ -81,7 +81,7 @@ async def test_a_backup_can_be_restored(members, tmp_path):
     async with members.store("a") as store:
         await store.apply(Create(item))
         backups = Backups(members.clients["a"], tmp_path / "backups", Workers())
-        path = await backups.take()
+        path = await backups.take_snapshot()
         assert path.stat().st_mode & 0o777 == 0o600
         await store.apply(Update(with_text(read(store, item), "after the backup")))
     for name in "abc":

@@ -7,9 +7,9 @@ import pytest
 from integration.swarm.external import ask_for_passwords, connect, etcdctl, plain_etcd
 from integration.swarm.membership import config, leads
 from sampan.swarm.etcd import process, quota
-from sampan.swarm.etcd.client import EtcdRefused, Login, encode_base64
+from sampan.swarm.etcd.client import EtcdCredentials, EtcdRejected, encode_base64
 from sampan.swarm.etcd.external import ExternalEtcd
-from sampan.swarm.etcd.quota import KEPT_FOR_OTHERS_S, KEPT_S, EtcdMaintenance
+from sampan.swarm.etcd.quota import RETENTION_S, SHARED_RETENTION_S, EtcdMaintenance
 from sampan.swarm.model import Config
 from sampan.swarm.store.etcd import WriteRefused
 from sampan.swarm.store.interface import Create, NoQuorum, Remove
@@ -40,14 +40,14 @@ async def apply_in_time(store, change):
 
 
 def is_full(node):
-    return any("store is full" in line for line in node.standing().Warnings or ())
+    return any("store is full" in line for line in node.get_info().Warnings or ())
 
 
 async def fill(node):
     """Until it stays full: what is merely history, the keeper makes room of."""
     for number in range(60):
         try:
-            await node.store().apply(Create(big(f"big{number:02}")))
+            await node.get_store().apply(Create(big(f"big{number:02}")))
         except (WriteRefused, NoQuorum):  # etcd is silent while the keeper defragments it
             if is_full(node):
                 return
@@ -59,10 +59,10 @@ async def fill(node):
 async def test_a_full_etcd_takes_removals_and_then_changes_again(
     nodes, endpoint, monkeypatch, whose
 ):
-    monkeypatch.setattr(quota, "PERIOD_S", 0.2)
-    monkeypatch.setattr(quota, "ALARMED_S", 0.2)
+    monkeypatch.setattr(quota, "CHECK_INTERVAL_S", 0.2)
+    monkeypatch.setattr(quota, "ALARM_CHECK_INTERVAL_S", 0.2)
     monkeypatch.setattr(process, "QUOTA_BYTES", QUOTA_BYTES)
-    nodes.etcd = ExternalEtcd((endpoint,), "/full/") if whose == "external" else None
+    nodes.etcd_dir = ExternalEtcd((endpoint,), "/full/") if whose == "external" else None
     first = await nodes.init("one")
     await until(lambda: leads(first))
     await fill(first)
@@ -110,7 +110,7 @@ async def is_kept(client, revision):
         await client.call(
             "/v3/kv/range", {"key": encode_base64("/own/x"), "revision": str(revision)}
         )
-    except EtcdRefused as error:
+    except EtcdRejected as error:
         if "compacted" in error.message:
             return False
         raise
@@ -120,45 +120,45 @@ async def is_kept(client, revision):
 async def test_what_only_sampan_uses_is_compacted_to_the_last_minutes(client):
     keeper = EtcdMaintenance([client], "/own/", clock := Clock())
     first = await put(client, "/own/x", 3)
-    await keeper.look()
+    await keeper.maintain()
     assert await is_kept(client, first)
-    clock.now += KEPT_S
+    clock.now += RETENTION_S
     last = await put(client, "/own/x")
-    await keeper.look()
+    await keeper.maintain()
     assert not await is_kept(client, first)
     assert await is_kept(client, last - 1)
-    await keeper.look()  # and again: it was done already
+    await keeper.maintain()  # and again: it was done already
     assert not keeper.warnings
 
 
 async def test_what_others_use_is_left_while_there_is_room(client):
     keeper = EtcdMaintenance([client], "/own/", clock := Clock())
     first = await put(client, "/others/y")
-    await keeper.look()
-    clock.now += 9 * KEPT_FOR_OTHERS_S
-    await keeper.look()
+    await keeper.maintain()
+    clock.now += 9 * SHARED_RETENTION_S
+    await keeper.maintain()
     assert await is_kept(client, first)
     assert not keeper.warnings
-    await fill_to(client, quota.EARLY)
-    await keeper.look()
+    await fill_to(client, quota.EARLY_WARNING_RATIO)
+    await keeper.maintain()
     assert await is_kept(client, first)
     assert "shared with other applications" in keeper.warnings[0]
-    await fill_to(client, quota.SCARCE)
-    clock.now += KEPT_FOR_OTHERS_S
-    await keeper.look()
+    await fill_to(client, quota.LOW_SPACE_RATIO)
+    clock.now += SHARED_RETENTION_S
+    await keeper.maintain()
     assert not await is_kept(client, first), "before nobody can write any more"
 
 
 async def test_a_user_who_may_not_defragment_says_who_must(endpoint):
     ask_for_passwords(endpoint, "/own/")
-    async with connect(endpoint, login=Login("sampan", lambda: "ahoy")) as client:
+    async with connect(endpoint, login=EtcdCredentials("sampan", lambda: "ahoy")) as client:
         keeper = EtcdMaintenance([client], "/own/", Clock())
         await put(client, "/own/x")
-        assert not await keeper.look()
-        with pytest.raises(EtcdRefused, match="space exceeded"):
+        assert not await keeper.maintain()
+        with pytest.raises(EtcdRejected, match="space exceeded"):
             await put(client, "/own/x", 20, 400_000)
-        assert await keeper.look()
+        assert await keeper.maintain()
         assert "`etcdctl defrag` and `etcdctl alarm disarm`" in keeper.warnings[0]
         etcdctl(endpoint, "defrag", user="root:r")
-        assert not await keeper.look()
+        assert not await keeper.maintain()
         await put(client, "/own/x")

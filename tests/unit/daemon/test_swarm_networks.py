@@ -22,6 +22,6 @@ def test_a_network_that_the_node_still_clears_away_keeps_no_name_from_the_swarm(
     manager = Manager()
     networks = AllNetworks(Local(), manager)
     made = manager.do(networks.create(NetworkCreate(Name="old", Driver="overlay")))
-    assert manager.control.networks.find("old").id == made.Id
+    assert manager.control.networks.get("old").id == made.Id
     with pytest.raises(AlreadyExists, match="network with name own already exists"):
         manager.do(networks.create(NetworkCreate(Name="own", Driver="overlay")))

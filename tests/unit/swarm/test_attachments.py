@@ -4,12 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.errors import NotFound
-from sampan.swarm.attachments import AttachmentTasks, AttachmentWanted, NotAttachable
+from sampan.swarm.attachments import AttachmentRequest, AttachmentTasks, NotAttachable
 from sampan.swarm.model import Network, Task, TaskStatus
 from sampan.swarm.states import TaskState
 from simulation.objects import change, make_store
 
-WANTED = AttachmentWanted(network="app", container_id="c1", names=("shell",))
+WANTED = AttachmentRequest(network="app", container_id="c1", names=("shell",))
 APP = Network(id="n1", name="app", attachable=True)
 
 

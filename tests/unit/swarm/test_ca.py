@@ -19,7 +19,7 @@ def root():
 
 def member(root, identity=WHO, **options):
     key = ca.generate_key()
-    return ca.KeyPair(ca.sign(root, ca.make_request(key), identity, **options), key)
+    return ca.KeyPair(ca.sign(root, ca.make_csr(key), identity, **options), key)
 
 
 def test_a_certificate_says_who_one_is(root):
@@ -47,7 +47,7 @@ def test_life_and_renewal(root):
     certificate = member(root, life=timedelta(days=10), now=now).certificate
     assert ca.read_expiry(certificate) == now + timedelta(days=10)
     for seed in range(20):
-        moment = ca.choose_renewal(certificate, random.Random(seed))
+        moment = ca.choose_renewal_time(certificate, random.Random(seed))
         assert now + timedelta(days=5) <= moment <= now + timedelta(days=8)
     short = member(root, life=timedelta(seconds=1), now=now).certificate
     assert ca.read_expiry(short) == now + timedelta(hours=1)
@@ -56,12 +56,12 @@ def test_life_and_renewal(root):
 def test_a_backdated_certificate_is_renewed_by_its_time_of_issue(root):
     now = datetime.now(UTC) + timedelta(days=400)
     identity = member(root, life=timedelta(days=10), now=now, backdated=True).certificate
-    moment = ca.choose_renewal(identity, random.Random(1), int(now.timestamp()))
+    moment = ca.choose_renewal_time(identity, random.Random(1), int(now.timestamp()))
     assert timedelta(days=4.9) < moment - now < timedelta(days=8.1)
 
 
 def test_nothing_outlives_the_root(root):
-    late = datetime.now(UTC) + ca.ROOT_LIFE - timedelta(days=30)
+    late = datetime.now(UTC) + ca.ROOT_LIFETIME - timedelta(days=30)
     certificate = member(root, now=late).certificate
     assert ca.read_expiry(certificate) == ca.read_expiry(root.certificate)
 
@@ -76,12 +76,12 @@ def test_what_another_ca_signed_is_compared_with_what_was_asked_for():
     root = ca.generate_root()
     other = ca.generate_root()
     key = ca.generate_key()
-    csr = ca.make_request(key)
+    csr = ca.make_csr(key)
     identity = ca.NodeSubject("n1", "worker", "c1")
     signed = ca.sign(root, csr, identity)
-    assert ca.is_answer(signed, csr, identity, root.certificate)
-    assert not ca.is_answer(signed, csr, identity, other.certificate)
-    assert not ca.is_answer(signed, ca.make_request(ca.generate_key()), identity, root.certificate)
+    assert ca.is_issued_for(signed, csr, identity, root.certificate)
+    assert not ca.is_issued_for(signed, csr, identity, other.certificate)
+    assert not ca.is_issued_for(signed, ca.make_csr(ca.generate_key()), identity, root.certificate)
     promoted = ca.NodeSubject("n1", "manager", "c1")
-    assert not ca.is_answer(signed, csr, promoted, root.certificate)
-    assert not ca.is_answer(b"nothing", csr, identity, root.certificate)
+    assert not ca.is_issued_for(signed, csr, promoted, root.certificate)
+    assert not ca.is_issued_for(b"nothing", csr, identity, root.certificate)

@@ -3,7 +3,7 @@
 import pytest
 
 from sampan.errors import Denied, NotFound
-from sampan.swarm.image_sources import ImageAsked, ImageSources, check_private, find_sources
+from sampan.swarm.image_sources import ImageQuery, ImageSources, check_private_access, find_sources
 from sampan.swarm.model import Service
 from sampan.swarm.states import NodeState, TaskState
 from simulation.objects import node, spec, task
@@ -83,19 +83,19 @@ def test_a_private_image_goes_to_who_has_its_credentials(swarm):
     same = swarm.task("n3", TaskState.PREPARING, service="same")
     assert swarm.sources(same) == ({"n1"}, False)
     sources = ImageSources(swarm)
-    assert sources.get_allowed_image("n1", ImageAsked(task=same.id, node="n3")) == FIXED
+    assert sources.get_allowed_image("n1", ImageQuery(task=same.id, node="n3")) == FIXED
     with pytest.raises(Denied):
-        sources.get_allowed_image("n1", ImageAsked(task="s-n2", node="n2"))
+        sources.get_allowed_image("n1", ImageQuery(task="s-n2", node="n2"))
     with pytest.raises(Denied):
-        sources.get_allowed_image("n1", ImageAsked(task=same.id, node="n2"))
+        sources.get_allowed_image("n1", ImageQuery(task=same.id, node="n2"))
     with pytest.raises(NotFound):
-        sources.find("n2", ImageAsked(task=same.id))
+        sources.find("n2", ImageQuery(task=same.id))
 
 
 def test_managers_hand_a_private_image_on_by_its_credentials_only(swarm):
     open_task = swarm.task("n1", TaskState.PREPARING)
-    check_private(swarm.tables, open_task)
+    check_private_access(swarm.tables, open_task)
     swarm.service("private", auth="secret")
-    check_private(swarm.tables, swarm.task("n2", TaskState.PREPARING, service="private"))
+    check_private_access(swarm.tables, swarm.task("n2", TaskState.PREPARING, service="private"))
     with pytest.raises(Denied):
-        check_private(swarm.tables, open_task)
+        check_private_access(swarm.tables, open_task)

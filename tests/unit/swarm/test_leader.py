@@ -4,7 +4,7 @@ import pytest
 
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.etcd.members import EtcdStatus, LastManager
-from sampan.swarm.leader import STOP_S, STUCK_NS, Leadership, Routine
+from sampan.swarm.leader import STALL_TIMEOUT_NS, STOP_TIMEOUT_S, FunctionComponent, Leadership
 from sampan.swarm.model import Network
 from sampan.swarm.store.interface import Create, NoQuorum
 from simulation.virtual import NANOS
@@ -44,7 +44,7 @@ async def test_a_component_that_does_not_end_is_named_and_the_manager_leads_agai
     task = asyncio.create_task(Leadership(roster, lambda: [_Deaf(begun)], _refuse).run())
     for roster.leader in ("own", "other", "own"):
         await asyncio.sleep(1)
-    await asyncio.sleep(STOP_S)
+    await asyncio.sleep(STOP_TIMEOUT_S)
     assert len(begun) == 2
     await cancel_all([task])
     assert "swarm component doesn't end component=_Deaf" in caplog.text
@@ -56,7 +56,7 @@ async def test_components_outlast_a_short_time_without_a_known_leader(leader, se
     begun = []
 
     def begin():
-        begun.append(Routine("idle", asyncio.Event().wait))
+        begun.append(FunctionComponent("idle", asyncio.Event().wait))
         return begun[-1:]
 
     task = asyncio.create_task(Leadership(roster, begin, _refuse).run())
@@ -82,11 +82,11 @@ async def test_a_leader_that_can_write_nothing_gives_up_its_lead():
     leadership = Leadership(roster, lambda: [Labelled(store)], hand_over)
     task = asyncio.create_task(leadership.run())
     await create_networks(store, 1)
-    await asyncio.sleep(2 * STUCK_NS / NANOS)
+    await asyncio.sleep(2 * STALL_TIMEOUT_NS / NANOS)
     assert not handed
     await store.apply(Create(Network(id="m", name="m")))
     store.refusals = [NoQuorum()] * 1000
-    await asyncio.sleep(2 * STUCK_NS / NANOS)
+    await asyncio.sleep(2 * STALL_TIMEOUT_NS / NANOS)
     assert len(handed) == 1
     await cancel_all([task])
 
@@ -99,11 +99,11 @@ async def test_it_rests_only_while_a_leader_is_known():
     await asyncio.sleep(1)
     roster.leader = ""
     await asyncio.sleep(60)
-    assert leadership.leads
+    assert leadership.is_leader
     news.set()
     news.clear()
     await asyncio.sleep(1)
     roster.leader = "other"
     await asyncio.sleep(0.2)
-    assert leadership.leader == "other"
+    assert leadership.leader_id == "other"
     await cancel_all([task])

@@ -61,7 +61,7 @@ async def swarm(*items, **options):
 
 async def tell_first(*items, **options):
     """Return what the first node is told of the network `front`."""
-    return (await swarm(*items, **options))[1].of("n1")[0]
+    return (await swarm(*items, **options))[1].list_for_node("n1")[0]
 
 
 async def test_a_service_on_two_nodes():
@@ -78,7 +78,7 @@ async def test_a_service_on_two_nodes():
 
 async def test_a_node_without_a_task_has_ingress_alone():
     _, states = await swarm(node(1), node(2), service(), task(1))
-    (mesh,) = states.of("n2")
+    (mesh,) = states.list_for_node("n2")
     assert mesh.ingress
     assert mesh.node_address == "10.0.0.2/24"
     assert {peer.address for peer in mesh.peers} == {"10.0.0.11", "10.0.0.1", "10.0.0.2"}
@@ -128,7 +128,7 @@ async def test_a_plain_container_is_called_what_it_was_attached_with():
 async def test_nodes_need_keys_for_an_encrypted_network_and_get_those_of_the_others_in_it():
     nodes = [node(n, description=NodeDescription(encryption_key=f"key{n}")) for n in (1, 2, 3)]
     store, states = await swarm(*nodes, task(1), task(2), encrypted="")
-    assert states.of("n1")[0].keys == {"192.0.2.1": "key1", "192.0.2.2": "key2"}
+    assert states.list_for_node("n1")[0].keys == {"192.0.2.1": "key1", "192.0.2.2": "key2"}
     filters = FilterPipeline(task(1), store.tables)
     keyless = NodeInfo(node(4))
     assert filters.fits(NodeInfo(nodes[0]))
@@ -142,7 +142,7 @@ async def test_a_machine_that_joined_again_is_probed_at_its_new_address_with_its
     new = node(2, description=NodeDescription(encryption_key="new"))
     old = replace(old, data_path_addr=new.data_path_addr)
     _, states = await swarm(node(1), new, old, task(1), task(2), encrypted="")
-    front, mesh = states.of("n1")
+    front, mesh = states.list_for_node("n1")
     assert front.keys == {"192.0.2.2": "new"}
     assert [peer.address for peer in mesh.peers if peer.node] == ["10.0.0.1", "10.0.0.2"]
 
@@ -158,24 +158,27 @@ async def test_following_commits_gives_what_starting_afresh_gives():
             lambda: change(store, node(2), status=node(2).status),
             lambda: change(store, task(2), desired_state=TaskState.SHUTDOWN),
             lambda: change(store, task(2), status=TaskStatus(state=TaskState.SHUTDOWN)),
-            lambda: store.apply(Remove(store.tables.tasks_on("n2")[0])),
+            lambda: store.apply(Remove(store.tables.list_node_tasks("n2")[0])),
             lambda: store.apply(Remove(store.tables.find(Service, "web"))),
         ):
             await step()
-            states.follow(await anext(commits))
+            states.apply_commit(await anext(commits))
             afresh = NetworkStates(store.tables)
-            assert (states.of("n1"), states.of("n2")) == (afresh.of("n1"), afresh.of("n2"))
-            assert states.ingress() == afresh.ingress()
+            assert (states.list_for_node("n1"), states.list_for_node("n2")) == (
+                afresh.list_for_node("n1"),
+                afresh.list_for_node("n2"),
+            )
+            assert states.ingress() == afresh.list_ingress_ports()
 
 
 async def test_a_change_touches_its_own_networks_only_and_none_if_states_do_not_show_it():
     """Ten thousand tasks in other networks are not looked at: none of their states is made anew."""
     store, states = await swarm(node(1), service(), task(1), Network(id="rear", name="rear", vni=3))
-    front, ingress = states.of("n1")
+    front, ingress = states.list_for_node("n1")
     with store.watch() as commits:
         await change(store, task(1), status=TaskStatus(state=TaskState.RUNNING, message="still"))
-        assert states.follow(await anext(commits)) == frozenset()
+        assert states.apply_commit(await anext(commits)) == frozenset()
         await store.apply(Create(plain(place("rear", "10.0.2.3/24"))))
-        assert states.follow(await anext(commits)) == {"rear"}
-    *kept, rear = states.of("n1")
+        assert states.apply_commit(await anext(commits)) == {"rear"}
+    *kept, rear = states.list_for_node("n1")
     assert (kept[0] is front, kept[1] is ingress, rear.name) == (True, True, "rear")

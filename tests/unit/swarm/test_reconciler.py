@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.model import Network
-from sampan.swarm.reconciler import BATCH, Reconciler
+from sampan.swarm.reconciler import MAX_BATCH_CHANGES, Reconciler
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, StoreAction, Update
 from simulation.store import MemoryStore
 from simulation.virtual import VirtualClock
@@ -19,10 +19,10 @@ class Labelled(Reconciler[str]):
         super().__init__(store, VirtualClock())
         self.given_back: list[str] = []
 
-    def seed(self):
+    def list_initial_keys(self):
         return [network.id for network in self.tables.all(Network)]
 
-    def keys(self, event):
+    def list_affected_keys(self, event):
         return () if event.action == StoreAction.REMOVED else (event.item.id,)
 
     def plan(self, key):
@@ -33,7 +33,7 @@ class Labelled(Reconciler[str]):
             raise ValueError(self.broken)
         return [[Update(replace(network, labels={"seen": ""}))]]
 
-    def refused(self, group):
+    def release_reservations(self, group):
         self.given_back += [change.item.name for change in group]
 
 
@@ -71,9 +71,9 @@ async def _settled(store, part, seconds):
 
 
 async def test_many_keys_share_transactions_and_none_is_too_large():
-    store = await create_networks(Store(), 2 * BATCH + 10)
-    assert await _settled(store, Labelled(store), 0.1) == 2 * BATCH + 10
-    assert store.sizes[1:] == [BATCH, BATCH, 10]
+    store = await create_networks(Store(), 2 * MAX_BATCH_CHANGES + 10)
+    assert await _settled(store, Labelled(store), 0.1) == 2 * MAX_BATCH_CHANGES + 10
+    assert store.sizes[1:] == [MAX_BATCH_CHANGES, MAX_BATCH_CHANGES, 10]
 
 
 async def test_one_lost_race_costs_the_others_nothing():

@@ -17,8 +17,8 @@ def test_a_token_is_read_back_as_it_was_written():
 def test_the_digest_is_of_the_pem_bytes_in_base_36():
     number = int(hashlib.sha256(b"some pem").hexdigest(), 16)
     assert int(tokens.compute_ca_digest(b"some pem"), 36) == number
-    assert JoinToken(tokens.compute_ca_digest(b"some pem"), "").fits(b"some pem")
-    assert not JoinToken(tokens.compute_ca_digest(b"some pem"), "").fits(b"some pem ")
+    assert JoinToken(tokens.compute_ca_digest(b"some pem"), "").matches_root(b"some pem")
+    assert not JoinToken(tokens.compute_ca_digest(b"some pem"), "").matches_root(b"some pem ")
 
 
 @pytest.mark.parametrize(

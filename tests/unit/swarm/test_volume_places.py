@@ -8,7 +8,7 @@ from sampan.errors import Conflict, Denied, NotFound
 from sampan.swarm.model import NodeStatus, Task, TaskStatus, Volume
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Remove
-from sampan.swarm.volume_places import MAY_SEND, VolumeBusy, VolumePlaces, VolumeQuestion
+from sampan.swarm.volume_places import SEND_VOLUMES_LABEL, VolumeBusy, VolumeLocator, VolumeRequest
 from sampan.wire.swarm import NodeSpec
 from simulation import objects
 from simulation.objects import change, make_store, moving
@@ -27,19 +27,19 @@ def task(name, node_id, state, move="yes"):
 
 
 def ask(volume=DATA, **parts):
-    return VolumeQuestion(volume=volume, **parts)
+    return VolumeRequest(volume=volume, **parts)
 
 
-class Places(VolumePlaces):
+class Places(VolumeLocator):
     async def take(self, node_id, task_id, mark=""):
-        place = self.place(node_id, ask(task=task_id))
+        place = self.locate(node_id, ask(task=task_id))
         await self.claim(node_id, ask(task=task_id, version=place.version, mark=mark))
         return place
 
     async def send(self, source, target, name=DATA):
-        await self.target(source, ask(name, node=target))
-        self.offered(target, ask(name, node=source))
-        await self.copied(target, ask(name, mark="m", node=source))
+        await self.record_offer(source, ask(name, node=target))
+        self.get_offering_peer(target, ask(name, node=source))
+        await self.record_copy(target, ask(name, mark="m", node=source))
 
     async def change(self, task_id, **parts):
         await change(self.store, self.store.tables.find(Task, task_id), **parts)
@@ -69,7 +69,7 @@ async def open_places():
 
 
 async def test_the_next_one_fetches_it_and_only_from_there(places):
-    place = places.place("n2", ask(task="t2"))
+    place = places.locate("n2", ask(task="t2"))
     assert (place.source, place.addr) == ("n1", "n1:7946")
     places.check_allowed("n1", ask(task="t2", node="n2"))
     with pytest.raises(Denied):
@@ -77,7 +77,7 @@ async def test_the_next_one_fetches_it_and_only_from_there(places):
     with pytest.raises(Denied):
         places.check_allowed("n1", ask("other", task="t2", node="n2"))
     with pytest.raises(NotFound):
-        places.place("n1", ask(task="t2"))
+        places.locate("n1", ask(task="t2"))
 
 
 async def test_nobody_claims_it_while_a_task_runs_with_it(places):
@@ -90,7 +90,7 @@ async def test_nobody_claims_it_while_a_task_runs_with_it(places):
 
 async def test_what_was_fetched_before_another_start_there_is_refused(places):
     await places.reach("t1", TaskState.FAILED)
-    seen = places.place("n2", ask(task="t2"))
+    seen = places.locate("n2", ask(task="t2"))
     await places.store.apply(Create(task("t3", "n1", TaskState.STARTING)))
     await places.take("n1", "t3")
     await places.reach("t3", TaskState.FAILED)
@@ -102,10 +102,10 @@ async def test_what_was_fetched_before_another_start_there_is_refused(places):
 async def test_the_old_content_goes_when_the_new_task_runs(places):
     await places.reach("t1", TaskState.SHUTDOWN)
     await places.take("n2", "t2", mark="m")
-    assert await places.outdated("n1", [DATA]) == {}
+    assert await places.collect_outdated("n1", [DATA]) == {}
     await places.reach("t2", TaskState.RUNNING)
-    assert await places.outdated("n1", [DATA]) == {DATA: "remove"}
-    assert await places.outdated("n2", [DATA]) == {}
+    assert await places.collect_outdated("n1", [DATA]) == {DATA: "remove"}
+    assert await places.collect_outdated("n2", [DATA]) == {}
 
 
 async def test_what_somebody_went_on_without_is_set_aside(places):
@@ -114,29 +114,29 @@ async def test_what_somebody_went_on_without_is_set_aside(places):
     await change(places.store, node("n1"), status=NodeStatus(state=NodeState.DOWN))
     place = await places.take("n2", "t4", mark="m")
     assert (place.mark, place.source, places.record.given_up) == ("m", "", ("n1",))
-    assert await places.outdated("n1", [DATA]) == {DATA: "set aside"}
+    assert await places.collect_outdated("n1", [DATA]) == {DATA: "set aside"}
 
 
 async def test_a_copy_that_was_asked_for_stays(places):
     await places.send("n1", "n2")
-    assert await places.outdated("n2", [DATA]) == {}
+    assert await places.collect_outdated("n2", [DATA]) == {}
 
 
 async def test_a_copy_of_a_move_that_was_given_up_goes(places):
-    await places.copied("n2", ask(task="t2", mark="m", node="n1"))
-    assert await places.outdated("n2", [DATA]) == {}
+    await places.record_copy("n2", ask(task="t2", mark="m", node="n1"))
+    assert await places.collect_outdated("n2", [DATA]) == {}
     await places.change("t2", desired_state=TaskState.SHUTDOWN)
-    assert await places.outdated("n2", [DATA]) == {DATA: "remove"}
+    assert await places.collect_outdated("n2", [DATA]) == {DATA: "remove"}
     assert places.record.copies == {}
 
 
 async def test_only_the_node_that_has_it_sends_it(places):
-    target = await places.target("n1", ask(node="n2"))
+    target = await places.record_offer("n1", ask(node="n2"))
     assert (target.node, target.addr) == ("n2", "n2:7946")
     with pytest.raises(Conflict, match="is on node n1: send it from there"):
-        await places.target("n2", ask(node="n1"))
+        await places.record_offer("n2", ask(node="n1"))
     with pytest.raises(Denied):
-        places.offered("n1", ask(node="n2"))
+        places.get_offering_peer("n1", ask(node="n2"))
 
 
 @pytest.mark.parametrize("name", [DATA, "unknown"])
@@ -144,21 +144,21 @@ async def test_only_the_node_that_has_it_sends_it(places):
 async def test_a_copy_without_a_task_needs_an_offer(places, name, source):
     before = places.store.tables.all(Volume)
     with pytest.raises(Denied):
-        await places.copied("n2", ask(name, mark="m", node=source))
+        await places.record_copy("n2", ask(name, mark="m", node=source))
     assert places.store.tables.all(Volume) == before
 
 
 async def test_an_offer_counts_once(places):
     await places.send("n1", "n2")
     with pytest.raises(Denied, match="hasn't offered"):
-        await places.copied("n2", ask(mark="newer", node="n1"))
+        await places.record_copy("n2", ask(mark="newer", node="n1"))
 
 
 @pytest.mark.parametrize(
-    "trust", [{"role": "manager"}, {"spec": NodeSpec(Labels={MAY_SEND: "true"})}]
+    "trust", [{"role": "manager"}, {"spec": NodeSpec(Labels={SEND_VOLUMES_LABEL: "true"})}]
 )
 async def test_a_worker_sends_other_volumes_only_with_a_managers_word(places, trust):
-    with pytest.raises(Denied, match=f"--label-add {MAY_SEND}=true n1"):
+    with pytest.raises(Denied, match=f"--label-add {SEND_VOLUMES_LABEL}=true n1"):
         await places.send("n1", "n2", "planted")
     await change(places.store, node("n1"), **trust)
     await places.send("n1", "n2", "planted")
@@ -170,10 +170,10 @@ async def test_a_former_task_gives_no_right_to_the_volume(places):
     with pytest.raises(Denied):
         places.check_allowed("n1", ask(task="t2", node="n2"))
     with pytest.raises(NotFound):
-        await places.copied("n2", ask(task="t2", mark="m", node="n1"))
+        await places.record_copy("n2", ask(task="t2", mark="m", node="n1"))
 
 
 async def test_a_task_does_not_say_where_its_volume_is(places):
     await places.store.apply(Remove(places.record))
-    await places.copied("n2", ask(task="t2", mark="m", node="nosuchnode"))
+    await places.record_copy("n2", ask(task="t2", mark="m", node="nosuchnode"))
     assert places.record.node_id == "n1"

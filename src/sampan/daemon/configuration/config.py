@@ -279,9 +279,9 @@ class DaemonConfig(Struct, metaclass=FieldMetadataMeta, frozen=True):
         }
         if not self.swarm_etcd_endpoints and not any(settings.values()):
             return None
-        from sampan.swarm.etcd.external import external_etcd  # rarely needed
+        from sampan.swarm.etcd.external import parse_external_etcd  # rarely needed
 
-        return external_etcd(self.swarm_etcd_endpoints, **settings)
+        return parse_external_etcd(self.swarm_etcd_endpoints, **settings)
 
 
 SETTINGS = list_settings(DaemonConfig)

@@ -14,7 +14,7 @@ from sampan.network.model import NoSuchNetwork
 from sampan.network.overlay.attacher import AddressPending, OverlayAddress
 from sampan.network.service import NodeNetworking
 from sampan.swarm.agent.executor import ObservedTask, TaskUsage
-from sampan.swarm.attachments import AttachmentWanted
+from sampan.swarm.attachments import AttachmentRequest
 from sampan.swarm.model import ContainerStatus, Task
 from sampan.swarm.peer.client import NoManager
 
@@ -23,7 +23,7 @@ JOIN_TIMEOUT_S = 60.0  # for the container to join once its address is available
 POLL_INTERVAL_S = 10.0
 RETRY_DELAY_S = 0.1
 
-AttachCall = Callable[[AttachmentWanted], Awaitable[str]]
+AttachCall = Callable[[AttachmentRequest], Awaitable[str]]
 
 
 class SwarmNetworkAttacher:
@@ -46,7 +46,7 @@ class SwarmNetworkAttacher:
 
         Raises NoSuchNetwork, or AddressPending on timeout or if no manager is reachable.
         """
-        request = AttachmentWanted(network=network, container_id=container_id, names=names)
+        request = AttachmentRequest(network=network, container_id=container_id, names=names)
         try:
             async with asyncio.timeout(ATTACH_TIMEOUT_S):
                 task_id = await self._request_task(request)
@@ -58,7 +58,7 @@ class SwarmNetworkAttacher:
             raise AddressPending from error
         return self._addresses[task_id]
 
-    async def _request_task(self, request: AttachmentWanted) -> str:
+    async def _request_task(self, request: AttachmentRequest) -> str:
         """Return the id of the attachment task; retry while managers return a completed one."""
         while True:
             task_id = await self._call_manager(request)

@@ -39,10 +39,16 @@ from sampan.oci.platform import host_platform, is_compatible
 from sampan.registry import keychain
 from sampan.registry.resolver import PullDenied
 from sampan.swarm.agent import container_spec
-from sampan.swarm.agent.container_spec import LABEL, PREDEFINED, PlacedFile
+from sampan.swarm.agent.container_spec import LABEL_PREFIX, PREDEFINED_NETWORKS, MountedFile
 from sampan.swarm.agent.dependencies import Dependencies
-from sampan.swarm.agent.executor import UNHEALTHY, NotYet, ObservedTask, TaskExited, TaskUsage
-from sampan.swarm.agent.templates import Expander
+from sampan.swarm.agent.executor import (
+    UNHEALTHY_MESSAGE,
+    DependencyNotReady,
+    ObservedTask,
+    TaskExited,
+    TaskUsage,
+)
+from sampan.swarm.agent.templates import TemplateExpander
 from sampan.swarm.model import ContainerStatus, Node, Task
 from sampan.wire.services import PortConfig
 
@@ -68,8 +74,8 @@ class TaskEngine(Struct, frozen=True, kw_only=True):
 def get_task_id(container: Container) -> str:
     """Return the id of the container's task, or ""; labels of its image don't count."""
     labels = container.control_labels
-    is_task = labels.get(f"{LABEL}.task.name") == container.name
-    return labels.get(f"{LABEL}.task.id", "") if is_task else ""
+    is_task = labels.get(f"{LABEL_PREFIX}.task.name") == container.name
+    return labels.get(f"{LABEL_PREFIX}.task.id", "") if is_task else ""
 
 
 class ContainerController(Collaborator):
@@ -86,7 +92,8 @@ class ContainerController(Collaborator):
     async def prepare(self) -> None:
         """Fetch the task's image and volumes and create its container, unless it exists.
 
-        Also writes its secrets and configs. Raises NotYet while a dependency is missing.
+        Also writes its secrets and configs. Raises DependencyNotReady while a dependency is
+        missing.
         """
         image = container_spec.get_container_spec(self.task).Image
         if self._find_container() is not None:
@@ -107,7 +114,7 @@ class ContainerController(Collaborator):
         else:
             await creator.create(request, name=self.task.name)
 
-    async def _write_payloads(self) -> list[PlacedFile]:
+    async def _write_payloads(self) -> list[MountedFile]:
         """Write the task's secrets and configs. Raises PayloadMissing until they arrive."""
         return await self.engine.workers.run(
             self.engine.files.write, self.task.id, self._render_payloads()
@@ -115,7 +122,9 @@ class ContainerController(Collaborator):
 
     def _render_payloads(self) -> list[Payload]:
         """Render the files of the task's secrets and configs, without writing them."""
-        return render_payloads(self.task, self.dependencies, Expander(self.task, self.node()))
+        return render_payloads(
+            self.task, self.dependencies, TemplateExpander(self.task, self.node())
+        )
 
     async def _pull(self, image: str) -> str:
         """Fetch the image from other nodes, else its registry, else a manager.
@@ -131,7 +140,7 @@ class ContainerController(Collaborator):
         has_id = bool(container_spec.get_container_spec(self.task).ImageID)
         if not is_present and not has_id and await self.engine.shared.fetch(self.task, reference):
             return ""
-        credentials = self.dependencies.credentials(self.task.service_id)
+        credentials = self.dependencies.get_credentials(self.task.service_id)
         login = keychain.parse_auth_header(credentials or None)
         pull = self.engine.shared.puller.pull_reference(reference, platform=None, credentials=login)
         try:
@@ -186,27 +195,32 @@ class ContainerController(Collaborator):
         return True
 
     async def _check_networks(self) -> None:
-        """Raise NotYet unless the task's networks and its addresses in them exist on this node."""
+        """Raise DependencyNotReady unless the task's networks and its addresses in them exist on
+        this node.
+        """
         network = self.engine.network
         for attachment in self.task.networks:
             name = attachment.network_id
-            if name in PREDEFINED:
+            if name in PREDEFINED_NETWORKS:
                 continue
             try:
                 await network.get(name)
             except NotFound as error:
-                raise NotYet(f"network {name} isn't on this node yet") from error
+                raise DependencyNotReady(f"network {name} isn't on this node yet") from error
             address = next((text for text in attachment.addresses if ":" not in text), "")
             if address and not await network.is_address_assigned(name, address.partition("/")[0]):
-                raise NotYet(f"network {name} doesn't have the task's address on this node yet")
+                raise DependencyNotReady(
+                    f"network {name} doesn't have the task's address on this node yet"
+                )
 
     # --- start, wait ------------------------------------------------------------------------------
 
     async def start(self) -> None:
         """Start the task's container, and wait until it is healthy if it has a check.
 
-        First claims its moving volumes. A container is never started twice. Raises NotYet for a
-        missing dependency, Internal if the start fails, and TaskExited if the container fails.
+        First claims its moving volumes. A container is never started twice. Raises
+        DependencyNotReady for a missing dependency, Internal if the start fails, and TaskExited if
+        the container fails.
         """
         container = self._get_container()
         if not container.state.started_ns:
@@ -243,7 +257,7 @@ class ContainerController(Collaborator):
                         raise TaskExited(state.exit_code, cause)
                     return
                 if state.health is not None and state.health.status == HEALTH_UNHEALTHY:
-                    cause = UNHEALTHY
+                    cause = UNHEALTHY_MESSAGE
                     await self.shutdown()
                     continue
                 if until_healthy and (state.health is None or state.health.status == "healthy"):
@@ -299,7 +313,7 @@ class ContainerController(Collaborator):
         container = self._find_container()
         if container is None or not container.state.running:
             return
-        grace_s = container_spec.get_grace_s(self.task)
+        grace_s = container_spec.get_stop_grace_s(self.task)
         with suppress(NotModified, NoSuchContainer):
             await self.engine.lifecycle.stopper.stop(container.id, grace_s)
 

@@ -31,25 +31,25 @@ from sampan.recorder.swarm.alerts import READ_TOPIC, QueryManager, SharedAlerts
 from sampan.recorder.swarm.faults import report_failed_updates
 from sampan.recorder.swarm.view import ReplicaView
 from sampan.swarm.agent.agent import Agent
-from sampan.swarm.agent.link import LocalLink, ManagerLink, PeerManagers
+from sampan.swarm.agent.link import LocalLink, ManagerLink, ManagerPicker
 from sampan.swarm.agent.task_records import TaskRecords
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.attachments import ATTACH, AttachmentTasks
 from sampan.swarm.components import make_components
 from sampan.swarm.control.events import make_client_event
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
-from sampan.swarm.dispatcher.liveness import Claimant, Liveness
+from sampan.swarm.dispatcher.liveness import Liveness, SessionSource
 from sampan.swarm.dispatcher.logs import LogBroker, TaskLogs
-from sampan.swarm.dispatcher.routes import OtherManager, make_dispatcher_routes
+from sampan.swarm.dispatcher.routes import RemoteDispatcher, make_dispatcher_routes
 from sampan.swarm.etcd.external import ExternalEtcd
 from sampan.swarm.image_sources import ImageSources
-from sampan.swarm.leader import Routine, SwarmComponent
+from sampan.swarm.leader import FunctionComponent, SwarmComponent
 from sampan.swarm.messages import TaskLogLine, TaskLogOptions
 from sampan.swarm.model import Node, Task
-from sampan.swarm.node.duties import AgentContext, Duties, ManagerContext, ManagerSide
+from sampan.swarm.node.duties import AgentContext, ManagerContext, ManagerServices, RoleFactories
 from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
-from sampan.swarm.volume_places import VolumePlaces
+from sampan.swarm.volume_places import VolumeLocator
 from sampan.wire.swarm import NodeSpec
 
 log = logging.getLogger(__name__)
@@ -77,7 +77,7 @@ class SwarmRoles:
         self._feed = OverlayFeed(engine.network)
         self._clock = SystemClock()
         self._manager_services: _ManagerServices | None = None
-        self.duties = Duties(
+        self.duties = RoleFactories(
             manager=self._make_manager,
             leader=self._make_leader,
             agent=self._make_agent,
@@ -97,7 +97,7 @@ class SwarmRoles:
         if self._manager_services is None:
             raise Unavailable("this manager isn't ready")
         return self._manager_services.logs.read(
-            tasks, options, later=select_new or (lambda _: False)
+            tasks, options, select_new=select_new or (lambda _: False)
         )
 
     def find_view(self) -> ReplicaView | None:
@@ -129,7 +129,7 @@ class SwarmRoles:
 
     # --- the duties -------------------------------------------------------------------------------
 
-    def _make_manager(self, context: ManagerContext) -> ManagerSide:
+    def _make_manager(self, context: ManagerContext) -> ManagerServices:
         """Build a manager's dispatcher, log broker, peer routes and event publisher."""
         store = context.store
         dispatcher = NodeDispatcher(
@@ -146,16 +146,18 @@ class SwarmRoles:
             *make_dispatcher_routes(dispatcher, broker),
             *AttachmentTasks(store).routes(),
             *ImageSources(store).routes(),
-            *VolumePlaces(store).routes(),
+            *VolumeLocator(store).list_routes(),
             self._engine.shared.make_archive_route(store),
         ]
         services = _ManagerServices(dispatcher, broker, logs, ReplicaView(store, alerts))
         components = [
-            Routine("dispatcher", partial(self._run_dispatcher, services)),
-            Routine("events", partial(_publish_events, store, self._engine.events)),
-            Routine("failed updates", partial(report_failed_updates, store, self._engine.events)),
+            FunctionComponent("dispatcher", partial(self._run_dispatcher, services)),
+            FunctionComponent("events", partial(_publish_events, store, self._engine.events)),
+            FunctionComponent(
+                "failed updates", partial(report_failed_updates, store, self._engine.events)
+            ),
         ]
-        return ManagerSide(routes, components)
+        return ManagerServices(routes, components)
 
     async def _run_dispatcher(self, services: _ManagerServices) -> None:
         """Run the dispatcher as the current one, and close its sessions when it stops."""
@@ -170,7 +172,7 @@ class SwarmRoles:
     def _make_leader(self, context: ManagerContext) -> Sequence[SwarmComponent]:
         """Build the components that only the leader runs: liveness and orchestration."""
 
-        def list_claimants() -> list[Claimant]:
+        def list_claimants() -> list[SessionSource]:
             return [
                 *_list_other_managers(context),
                 *([self._manager_services.dispatcher] if self._manager_services else []),
@@ -186,7 +188,7 @@ class SwarmRoles:
         """
         network = self._engine.network
         caller = self._engine.shared.managers = self._engine.moving.managers = context.caller
-        attacher = network.attacher = SwarmNetworkAttacher(partial(caller.ask, ATTACH), network)
+        attacher = network.attacher = SwarmNetworkAttacher(partial(caller.call, ATTACH), network)
         description = describe_engine(self._system.info())
         node = Node(id=context.node_id, spec=NodeSpec(), description=description)
         executor = EngineExecutor(self._engine, self._system, self._feed, node, attacher)
@@ -201,12 +203,12 @@ class SwarmRoles:
         agent = Agent(
             executor=executor,
             worker=Worker(executor, records, self._clock),
-            managers=PeerManagers(caller.client, caller.managers, find_local_link),
+            managers=ManagerPicker(caller.client, caller.managers, find_local_link),
             clock=self._clock,
             data_path_addr=context.data_path_addr,
             exchange_addr=context.exchange_addr,
         )
-        return Routine("agent", partial(self._run_agent, agent))
+        return FunctionComponent("agent", partial(self._run_agent, agent))
 
     async def _run_agent(self, agent: Agent) -> None:
         """Run the agent together with the maintenance of networks and moving volumes."""
@@ -227,10 +229,10 @@ class SwarmRoles:
             self._engine.files.close()
 
 
-def _list_other_managers(context: ManagerContext, *, up: bool = False) -> list[OtherManager]:
+def _list_other_managers(context: ManagerContext, *, up: bool = False) -> list[RemoteDispatcher]:
     """Return the other managers; with `up`, only those that aren't known to be down."""
     return [
-        OtherManager(context.client, node.manager.addr)
+        RemoteDispatcher(context.client, node.manager.addr)
         for node in context.store.tables.all(Node)
         if node.manager is not None
         and node.id != context.node_id

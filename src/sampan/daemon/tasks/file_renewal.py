@@ -16,7 +16,7 @@ from sampan.linux import libc
 from sampan.linux.beneath import open_regular_beneath
 from sampan.linux.mounts import unmount
 from sampan.linux.namespaces import run_in_mount_namespace
-from sampan.swarm.agent.container_spec import PlacedFile
+from sampan.swarm.agent.container_spec import MountedFile
 
 
 def list_stale(pid: int, payloads: Sequence[Payload]) -> list[int]:
@@ -46,7 +46,7 @@ def _has_content(root: int, payload: Payload) -> bool:
         return file.read(len(payload.content) + 1) == payload.content
 
 
-def replace_files(pid: int, files: Sequence[PlacedFile]) -> None:
+def replace_files(pid: int, files: Sequence[MountedFile]) -> None:
     """Mount each file at its target in the container of `pid`. Blocks. Raises SystemFailed."""
     trees: list[int] = []
 

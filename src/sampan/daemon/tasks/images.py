@@ -40,11 +40,11 @@ from sampan.store.images import ImageStore
 from sampan.swarm.agent.container_spec import get_container_spec
 from sampan.swarm.control.image_ids import ManagerImage
 from sampan.swarm.image_sources import (
-    ALLOWED,
-    SOURCES,
-    ImageAsked,
+    FIND_SOURCES,
+    GET_ALLOWED_IMAGE,
     ImageHolder,
-    check_private,
+    ImageQuery,
+    check_private_access,
     get_task_on,
 )
 from sampan.swarm.model import Task
@@ -95,7 +95,7 @@ class SharedImages(Collaborator):
         while self.managers is not None:
             client = self.managers.client
             try:
-                sources = await self.managers.ask(SOURCES, ImageAsked(task=task.id))
+                sources = await self.managers.call(FIND_SOURCES, ImageQuery(task=task.id))
             except SampanError as error:  # no manager is reachable, or it runs an older version
                 log.debug(fields("task.image_sources", task=task.id, why=error.message))
                 return False
@@ -128,13 +128,13 @@ class SharedImages(Collaborator):
         """
         if (caller := self.managers) is None:
             return ""
-        request = ImageAsked(task=task.id, by_id=by_id)
+        request = ImageQuery(task=task.id, by_id=by_id)
         failures = []
         for address in caller.managers.list_in_order():
             try:
                 async with (
                     caller.client.download(
-                        address, ARCHIVE_PATH, request, silence_s=ARCHIVE_READ_TIMEOUT_S
+                        address, ARCHIVE_PATH, request, read_timeout_s=ARCHIVE_READ_TIMEOUT_S
                     ) as chunks,
                     aclosing(self.loader.load(chunks, quiet=True)) as progress,
                 ):
@@ -177,9 +177,9 @@ class SharedImages(Collaborator):
         """Return the route on which a manager sends a node the image of one of its tasks."""
 
         async def send_archive(call: PeerCall) -> web.StreamResponse:
-            request = await call.body(ImageAsked)
+            request = await call.read_body(ImageQuery)
             task = get_task_on(store.tables, call.node_id, request.task)
-            check_private(store.tables, task)
+            check_private_access(store.tables, task)
             container = get_container_spec(task)
             name = container.Image
             if request.by_id:
@@ -188,7 +188,7 @@ class SharedImages(Collaborator):
                 is_tagged = tagged is not None and tagged.id == container.ImageID
                 name = str(parse_tagged(name)) if is_tagged else container.ImageID
             async with aclosing(self.saver.save([name])) as chunks:
-                return await call.answer_stream(chunks)
+                return await call.respond_stream(chunks)
 
         return PeerRoute("POST", ARCHIVE_PATH, MEMBERS, send_archive)
 
@@ -220,7 +220,7 @@ class SharedImages(Collaborator):
             return permission
         if self.managers is None:
             raise NotFound("this node isn't a member")
-        image = await self.managers.ask(ALLOWED, ImageAsked(task=task_id, node=node_id))
+        image = await self.managers.call(GET_ALLOWED_IMAGE, ImageQuery(task=task_id, node=node_id))
         root, digests = await self.workers.run(self._list_published, image)
         permission = _Grant(root, digests, now_s + GRANT_TTL_S)
         self._grants[node_id, task_id] = permission
@@ -308,7 +308,7 @@ class _PeerRepository(Repository):
                 self.build_url(path),
                 headers=headers,
                 server=self._node.node,
-                silence_s=READ_TIMEOUT_S,
+                read_timeout_s=READ_TIMEOUT_S,
             ) as response:
                 if response.status not in expect:
                     reason = faults.decode(await response.read()).message

@@ -23,10 +23,10 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 from sampan.linux.idmap import IdMap
 from sampan.linux.mounts import KernelMount, list_mounts_below, mount_one, unmount
-from sampan.swarm.agent.container_spec import PlacedFile, expand_environment, get_container_spec
+from sampan.swarm.agent.container_spec import MountedFile, expand_environment, get_container_spec
 from sampan.swarm.agent.dependencies import Dependencies
-from sampan.swarm.agent.executor import NotYet
-from sampan.swarm.agent.templates import GOLANG, Expander
+from sampan.swarm.agent.executor import DependencyNotReady
+from sampan.swarm.agent.templates import GOLANG, TemplateExpander
 from sampan.swarm.model import Config, Secret, Task
 from sampan.wire.services import FileTarget
 
@@ -35,7 +35,7 @@ SECRETS_DIR = "/run/secrets"
 SIGNALS_FILE = "signals"
 
 
-class PayloadMissing(NotYet):
+class PayloadMissing(DependencyNotReady):
     def __init__(self, kind: str, name: str) -> None:
         super().__init__(f"{kind} {name} isn't on this node yet")
 
@@ -55,7 +55,9 @@ class Payload(Struct, frozen=True):
     signal: str = ""
 
 
-def render_payloads(task: Task, dependencies: Dependencies, expander: Expander) -> list[Payload]:
+def render_payloads(
+    task: Task, dependencies: Dependencies, expander: TemplateExpander
+) -> list[Payload]:
     """Return the task's secrets and configs with templates expanded.
 
     Raises PayloadMissing, TemplateNotExpanded or InvalidArgument.
@@ -64,7 +66,7 @@ def render_payloads(task: Task, dependencies: Dependencies, expander: Expander) 
 
 
 class _PayloadRenderer:
-    def __init__(self, task: Task, dependencies: Dependencies, expander: Expander) -> None:
+    def __init__(self, task: Task, dependencies: Dependencies, expander: TemplateExpander) -> None:
         self._task = task
         self._dependencies = dependencies
         self._expander = expander
@@ -140,7 +142,7 @@ class PayloadFiles:
         self._root = root
         self._ids = ids
 
-    def write(self, task_id: str, payloads: Sequence[Payload]) -> list[PlacedFile]:
+    def write(self, task_id: str, payloads: Sequence[Payload]) -> list[MountedFile]:
         """Write the task's files, replacing earlier ones; mount the tmpfs first if necessary."""
         if not payloads:
             return []
@@ -148,7 +150,7 @@ class PayloadFiles:
         directory = self._root / task_id
         directory.mkdir(exist_ok=True)
         return [
-            PlacedFile(
+            MountedFile(
                 host_path=_write_payload(directory / str(index), payload, self._ids),
                 target=payload.target,
             )

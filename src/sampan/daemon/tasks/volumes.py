@@ -32,14 +32,14 @@ from sampan.lib.go import gotime
 from sampan.lib.log import fields
 from sampan.lib.structs import Collaborator
 from sampan.swarm import volume_places
-from sampan.swarm.agent.container_spec import LABEL
-from sampan.swarm.agent.executor import NotYet
+from sampan.swarm.agent.container_spec import LABEL_PREFIX
+from sampan.swarm.agent.executor import DependencyNotReady
 from sampan.swarm.model import Task
 from sampan.swarm.peer.client import ManagerCaller, NodeUnreachable
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
 from sampan.swarm.store.interface import OutOfDate
 from sampan.swarm.volume_moves import map_moving_volumes
-from sampan.swarm.volume_places import REMOVE, VolumeBusy, VolumePlace, VolumeQuestion
+from sampan.swarm.volume_places import REMOVE, VolumeBusy, VolumeFetchSource, VolumeRequest
 from sampan.volumes.copies import Copies
 from sampan.volumes.model import NoSuchVolume
 from sampan.volumes.snapshots import VolumeSnapshots
@@ -96,7 +96,7 @@ class MovingVolumes(Collaborator):
     async def fetch(self, task: Task) -> None:
         """Copy the task's volumes here while its predecessor still runs; report each copy.
 
-        Raises NotYet, VolumeNameConflict or OSError.
+        Raises DependencyNotReady, VolumeNameConflict or OSError.
         """
         for name in map_moving_volumes(task):
             with self._lock(name) as managers:
@@ -108,13 +108,16 @@ class MovingVolumes(Collaborator):
                     managers, location, VolumeContentRequest(volume=name, task=task.id, mark="")
                 )
                 if mark:
-                    request = VolumeQuestion(
+                    request = VolumeRequest(
                         volume=name, task=task.id, mark=mark, node=location.source
                     )
-                    await managers.ask(volume_places.COPIED, request)
+                    await managers.call(volume_places.COPIED, request)
 
     async def take_over(self, task: Task) -> None:
-        """Fetch the last changes of the task's volumes and claim them. Raises NotYet, OSError."""
+        """Fetch the last changes of the task's volumes and claim them.
+
+        Raises DependencyNotReady, OSError.
+        """
         for name in map_moving_volumes(task):
             with self._lock(name) as managers:
                 location = await self._locate(managers, name, task)
@@ -125,21 +128,22 @@ class MovingVolumes(Collaborator):
                     mark = await self._receive(managers, location, request)
                 await self._claim(managers, name, task, location, mark)
 
-    async def _locate(self, managers: ManagerCaller, name: str, task: Task) -> VolumePlace:
-        """Ask the managers where a task's volume is; raise NotYet if it must wait."""
-        location = await managers.ask(
-            volume_places.PLACE, VolumeQuestion(volume=name, task=task.id)
+    async def _locate(self, managers: ManagerCaller, name: str, task: Task) -> VolumeFetchSource:
+        """Ask the managers where a task's volume is; raise DependencyNotReady if it must wait."""
+        location = await managers.call(
+            volume_places.LOCATE, VolumeRequest(volume=name, task=task.id)
         )
         if location.why:
-            raise NotYet(location.why)
+            raise DependencyNotReady(location.why)
         return location
 
     async def _claim(
-        self, managers: ManagerCaller, name: str, task: Task, location: VolumePlace, mark: str
+        self, managers: ManagerCaller, name: str, task: Task, location: VolumeFetchSource, mark: str
     ) -> None:
         """Claim a volume for this node, and install the received copy `mark`.
 
-        Deletes a copy with another mark. Raises NotYet on a conflict or if the copy is missing.
+        Deletes a copy with another mark. Raises DependencyNotReady on a conflict or if the copy is
+        missing.
         """
         copy = await self.workers.run(self.copies.find, name)
         is_matching_copy = copy is not None and copy.mark == mark
@@ -149,14 +153,16 @@ class MovingVolumes(Collaborator):
             and not is_matching_copy
             and await self.workers.run(self.copies.is_empty, name)
         ):
-            raise NotYet(f"the copy of volume {name} that this node had is missing")
-        request = VolumeQuestion(volume=name, task=task.id, version=location.version, mark=mark)
+            raise DependencyNotReady(f"the copy of volume {name} that this node had is missing")
+        request = VolumeRequest(volume=name, task=task.id, version=location.version, mark=mark)
         try:
-            await managers.ask(volume_places.CLAIM, request)
+            await managers.call(volume_places.CLAIM, request)
         except OutOfDate as error:
-            raise NotYet(f"volume {name} was claimed by somebody else meanwhile") from error
+            raise DependencyNotReady(
+                f"volume {name} was claimed by somebody else meanwhile"
+            ) from error
         except Conflict as error:
-            raise NotYet(error.message) from error
+            raise DependencyNotReady(error.message) from error
         await self.workers.run(self.copies.note, name)
         if is_matching_copy:
             await self.workers.run(self.copies.put_in_place, name)
@@ -164,11 +170,11 @@ class MovingVolumes(Collaborator):
             await self.workers.run(self.copies.drop_copy, name)
 
     async def _receive(
-        self, managers: ManagerCaller, location: VolumePlace, request: VolumeContentRequest
+        self, managers: ManagerCaller, location: VolumeFetchSource, request: VolumeContentRequest
     ) -> str:
         """Receive a copy and return its mark, or "" if the source has no such volume.
 
-        Raises NotYet if the source is unreachable or busy.
+        Raises DependencyNotReady if the source is unreachable or busy.
         """
         name = request.volume
         mark = secrets.token_hex(16)
@@ -181,7 +187,7 @@ class MovingVolumes(Collaborator):
                 CONTENT_PATH,
                 full_request,
                 server=location.source,
-                silence_s=READ_TIMEOUT_S,
+                read_timeout_s=READ_TIMEOUT_S,
             ) as chunks:
                 kind, rest = await _split_first_byte(chunks)
 
@@ -192,7 +198,7 @@ class MovingVolumes(Collaborator):
         except NotFound:
             return ""
         except (Unavailable, Conflict) as error:
-            raise NotYet(
+            raise DependencyNotReady(
                 f"volume {name} on node {location.source_name}: {error.message}"
             ) from error
         took_ms = (time.monotonic_ns() - start_ns) // 1_000_000
@@ -215,13 +221,13 @@ class MovingVolumes(Collaborator):
         Requires an open offer or a manager's authorization. The final pass raises VolumeBusy while
         a container can write to the volume.
         """
-        request = await call.body(VolumeContentRequest)
+        request = await call.read_body(VolumeContentRequest)
         managers = self._get_managers()
         name = request.volume
         if (name, call.node_id) not in self._offers:
-            await managers.ask(
+            await managers.call(
                 volume_places.ALLOWED,
-                VolumeQuestion(volume=name, task=request.task, node=call.node_id),
+                VolumeRequest(volume=name, task=request.task, node=call.node_id),
             )
         await self._check_no_options(name)
         if request.last:
@@ -234,7 +240,7 @@ class MovingVolumes(Collaborator):
             log.info(fields("volume.sent", volume=name, to=call.node_id, bytes=sent_bytes))
 
         async with aclosing(thread_streams.stream_from_thread(write)) as chunks:
-            return await call.answer_stream(chunks, first=INCREMENTAL if has_base else FULL)
+            return await call.respond_stream(chunks, first=INCREMENTAL if has_base else FULL)
 
     async def _check_no_options(self, name: str) -> None:
         """Raise InvalidArgument if the volume has driver options, or NoSuchVolume."""
@@ -254,10 +260,14 @@ class MovingVolumes(Collaborator):
         return [writer for writer in writers if any(mount.name == name for mount in writer.mounts)]
 
     async def _check_no_other_task(self, name: str, task: Task) -> None:
-        """Raise NotYet while another task can write to the volume; ignore other containers."""
+        """Raise DependencyNotReady while another task can write to the volume; ignore other
+        containers.
+        """
         for container in await self._list_writers(name):
-            if container.control_labels.get(f"{LABEL}.task.id", "") not in {"", task.id}:
-                raise NotYet(f"volume {name} is still in use by container {container.name}")
+            if container.control_labels.get(f"{LABEL_PREFIX}.task.id", "") not in {"", task.id}:
+                raise DependencyNotReady(
+                    f"volume {name} is still in use by container {container.name}"
+                )
 
     # --- copies on demand -------------------------------------------------------------------------
 
@@ -269,7 +279,7 @@ class MovingVolumes(Collaborator):
         """
         managers = self._get_managers()
         await self._check_no_options(name)
-        target = await managers.ask(volume_places.TARGET, VolumeQuestion(volume=name, node=node))
+        target = await managers.call(volume_places.TARGET, VolumeRequest(volume=name, node=node))
         offer = (name, target.node)
         if offer in self._offers:
             raise Conflict(f"volume {name} is already being sent to node {target.name}")
@@ -290,14 +300,16 @@ class MovingVolumes(Collaborator):
 
         Writers are checked again after the transfer, because a container may have started.
         """
-        name = (await call.body(VolumeOffer)).volume
+        name = (await call.read_body(VolumeOffer)).volume
         with self._lock(name) as managers:
-            source = await managers.ask(
-                volume_places.OFFERED, VolumeQuestion(volume=name, node=call.node_id)
+            source = await managers.call(
+                volume_places.OFFERED, VolumeRequest(volume=name, node=call.node_id)
             )
             await self._check_no_name_conflict(name)
             await self._check_no_writers(name)
-            location = VolumePlace(source=source.node, source_name=source.name, addr=source.addr)
+            location = VolumeFetchSource(
+                source=source.node, source_name=source.name, addr=source.addr
+            )
             mark = await self._receive(
                 managers, location, VolumeContentRequest(volume=name, mark="")
             )
@@ -305,10 +317,10 @@ class MovingVolumes(Collaborator):
                 raise NoSuchVolume(name)
             await self._check_no_writers(name)
             await self.workers.run(self.copies.put_in_place, name)
-            await managers.ask(
-                volume_places.COPIED, VolumeQuestion(volume=name, mark=mark, node=call.node_id)
+            await managers.call(
+                volume_places.COPIED, VolumeRequest(volume=name, mark=mark, node=call.node_id)
             )
-        return call.answer()
+        return call.respond()
 
     async def _check_no_name_conflict(self, name: str) -> None:
         """Raise VolumeNameConflict if an unrelated volume with content has the name here."""
@@ -330,7 +342,7 @@ class MovingVolumes(Collaborator):
         names = await self.workers.run(self.copies.names)
         if not names or self.managers is None:
             return
-        for name, action in (await self.managers.ask(volume_places.OUTDATED, names)).items():
+        for name, action in (await self.managers.call(volume_places.OUTDATED, names)).items():
             try:
                 with self._lock(name):
                     await self._check_no_writers(name)
@@ -372,10 +384,13 @@ class MovingVolumes(Collaborator):
 
     @contextmanager
     def _lock(self, name: str) -> Iterator[ManagerCaller]:
-        """Lock the volume and yield the manager client. Raises NotYet if it is already locked."""
+        """Lock the volume and yield the manager client.
+
+        Raises DependencyNotReady if it is already locked.
+        """
         managers = self._get_managers()
         if name in self._busy:
-            raise NotYet(f"volume {name} is being transferred")
+            raise DependencyNotReady(f"volume {name} is being transferred")
         self._busy.add(name)
         try:
             yield managers

@@ -14,13 +14,13 @@ from sampan.recorder import facts
 from sampan.recorder.facts import SWARM_FAILURE, make_command, sanitize_line
 from sampan.recorder.swarm.placement import explain_pending, is_unschedulable
 from sampan.recorder.swarm.watch import SwarmHealth
-from sampan.swarm.membership.routes import LEFT
+from sampan.swarm.membership.routes import LEFT_MESSAGE
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_job_counts, get_mode, is_job
 from sampan.swarm.orchestrator.tasks import DRAIN, is_dirty
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Store
-from sampan.swarm.store.tables import Tables, get_place
+from sampan.swarm.store.tables import Tables, get_slot_key
 from sampan.wire.recorder.records import RecordedFact
 
 _FAILURE_WINDOW_NS = 600 * NANOS  # older task failures are ignored
@@ -89,7 +89,11 @@ def get_node_name(node: Node) -> str:
 def check_node(node: Node) -> SwarmHealth:
     """Report a node that is down, unless it has left the swarm or is drained."""
     status = node.status
-    if status.state != NodeState.DOWN or status.message == LEFT or node.spec.Availability == DRAIN:
+    if (
+        status.state != NodeState.DOWN
+        or status.message == LEFT_MESSAGE
+        or node.spec.Availability == DRAIN
+    ):
         return SwarmHealth()
     outage = RecordedFact(
         Subject=f"node {get_node_name(node)}",
@@ -103,7 +107,7 @@ def check_node(node: Node) -> SwarmHealth:
 
 
 def check_service(service: Service, tables: Tables, now_ns: int) -> SwarmHealth:
-    tasks = tables.tasks_of(service.id)
+    tasks = tables.list_service_tasks(service.id)
     if is_job(service):
         return _check_job(service, tasks, tables, now_ns)
     current = [task for task in tasks if not is_dirty(service, task, tables)]
@@ -180,7 +184,7 @@ def _explain_errors(tasks: Sequence[Task], tables: Tables) -> str:
 def _find_crash_loop(recent: Sequence[Task], tables: Tables) -> RecordedFact | None:
     """Report repeated failures of the same replica. A reboot fails many replicas, but only once."""
     failed = [task for task in recent if task.status.state == TaskState.FAILED]
-    counts = Counter(map(get_place, failed))
+    counts = Counter(map(get_slot_key, failed))
     if max(counts.values(), default=0) < facts.CRASH_LOOP_THRESHOLD:
         return None
     return replace(_describe_latest(failed, tables), What="failed in a crash loop")
@@ -199,8 +203,8 @@ def _check_job(service: Service, tasks: Sequence[Task], tables: Tables, now_ns: 
     is_replicated = get_mode(service.spec) == Mode.REPLICATED_JOB
     required = get_job_counts(service.spec)[1] if is_replicated else 1
     for _, run in sorted(runs.items(), reverse=True):
-        completed = {get_place(task) for task in run if task.status.state == TaskState.COMPLETE}
-        unfinished = [task for task in run if get_place(task) not in completed]
+        completed = {get_slot_key(task) for task in run if task.status.state == TaskState.COMPLETE}
+        unfinished = [task for task in run if get_slot_key(task) not in completed]
         if failed := list(filter(has_task_failed, unfinished)):
             return replace(health, failure=_describe_latest(failed, tables))
         if not unfinished and len(completed) >= required:

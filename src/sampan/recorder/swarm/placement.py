@@ -11,7 +11,7 @@ from sampan.lib.units import NANOS
 from sampan.recorder.facts import make_command
 from sampan.swarm.model import Node, Task
 from sampan.swarm.orchestrator.policies import get_placement
-from sampan.swarm.orchestrator.tasks import is_available, is_on_node, is_wanted
+from sampan.swarm.orchestrator.tasks import is_available, is_desired, is_on_node
 from sampan.swarm.scheduler import constraints
 from sampan.swarm.scheduler.resources import Amounts
 from sampan.swarm.states import NodeState, TaskState
@@ -26,7 +26,7 @@ class UnmetRequirement(Struct, frozen=True):
 
 
 def is_unschedulable(task: Task) -> bool:
-    return is_wanted(task) and task.status.state == TaskState.PENDING and bool(task.status.err)
+    return is_desired(task) and task.status.state == TaskState.PENDING and bool(task.status.err)
 
 
 def explain_pending(tasks: Sequence[Task], tables: Tables) -> UnmetRequirement | None:
@@ -74,9 +74,9 @@ def _explain_unavailable(nodes: Sequence[Node], rules: Sequence[str]) -> UnmetRe
 
 
 def _measure_free(node: Node, tables: Tables) -> Amounts:
-    free = Amounts.of(node.description.resources)
-    for task in filter(is_on_node, tables.tasks_on(node.id)):
-        free.take(Amounts.of_task(task))
+    free = Amounts.from_spec(node.description.resources)
+    for task in filter(is_on_node, tables.list_node_tasks(node.id)):
+        free.subtract(Amounts.from_task(task))
     return free
 
 
@@ -90,7 +90,7 @@ def _explain_resources(task: Task, free: Sequence[Amounts]) -> UnmetRequirement 
         command = make_command("service update", flag, value, task.service_name)
         return UnmetRequirement(cause, Advice("Add a node, or reserve less", command))
 
-    reservation = Amounts.of_task(task)
+    reservation = Amounts.from_task(task)
     memory_bytes = max(0, *(amounts.memory_bytes for amounts in free))
     if reservation.memory_bytes > memory_bytes:
         reserved = f"{format_bytes(reservation.memory_bytes)} of memory"

@@ -36,7 +36,7 @@ def extend_service_timeline(
     timeline: SubjectStory, service: Service, tables: Tables, since_s: float, now_ns: int
 ) -> SubjectStory:
     """Add a service's tasks on all nodes, and the reason why tasks are missing."""
-    tasks = tables.tasks_of(service.id)
+    tasks = tables.list_service_tasks(service.id)
     recorded_containers = {fact.ContainerId for fact in timeline.Facts} - {""}
     recorded_times = {fact.Time for fact in timeline.Facts}
     unrecorded = []

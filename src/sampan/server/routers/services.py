@@ -48,7 +48,9 @@ def make_service_routes(swarm: Swarm) -> list[EngineRoute]:
         return await swarm.control.services.rebalance(call.subject)
 
     async def send_logs(call: EngineCall, *, is_task: bool = False) -> web.StreamResponse:
-        open_logs = swarm.control.logs.of_task if is_task else swarm.control.logs.of_service
+        open_logs = (
+            swarm.control.logs.open_task_logs if is_task else swarm.control.logs.open_service_logs
+        )
         is_raw, chunks = open_logs(call.subject, _read_log_request(call))
         content_type = choose_content_type(call, tty=is_raw)
         return await streams.send_bytes(call, chunks, content_type, eager_headers=True)

@@ -49,7 +49,7 @@ def make_swarm_routes(swarm: Swarm) -> list[EngineRoute]:
         json_route("POST /swarm/join", with_body(JoinRequest, lambda _, body: swarm.join(body))),
         json_route("POST /swarm/leave", lambda call: swarm.leave(force=call.flag("force"))),
         json_route("POST /swarm/update", with_body(SwarmSpec, update)),
-        json_route("GET /swarm/unlockkey", lambda _: swarm.control.cluster.unlock_key()),
+        json_route("GET /swarm/unlockkey", lambda _: swarm.control.cluster.get_unlock_key()),
         json_route(
             "POST /swarm/unlock", with_body(UnlockKey, lambda _, k: swarm.unlock(k.UnlockKey))
         ),

@@ -15,10 +15,10 @@ from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unsupported
 from sampan.network.bridge.device import derive_mac
-from sampan.swarm.agent.templates import Expander
+from sampan.swarm.agent.templates import TemplateExpander
 from sampan.swarm.model import Node, Task, TaskAttachment
-from sampan.swarm.scheduler.resources import list_pieces
-from sampan.swarm.volume_moves import strip_move
+from sampan.swarm.scheduler.resources import list_named_resources
+from sampan.swarm.volume_moves import strip_move_option
 from sampan.wire.containers import (
     CreateRequest,
     DeviceMapping,
@@ -40,9 +40,9 @@ from sampan.wire.services import (
     ServiceContainer,
 )
 
-LABEL = "com.docker.swarm"
-PREDEFINED = frozenset({"bridge", "host", "none", "default"})
-GRACE_NS = 10_000_000_000
+LABEL_PREFIX = "com.docker.swarm"
+PREDEFINED_NETWORKS = frozenset({"bridge", "host", "none", "default"})
+DEFAULT_STOP_GRACE_NS = 10_000_000_000
 _CDI_NAME = re.compile(r"[A-Za-z][\w.-]*/[\w.-]+=")  # vendor.com/class=name
 
 
@@ -56,7 +56,7 @@ class ImageRequired(InvalidArgument):
         super().__init__("dockerexec: image required")
 
 
-class PlacedFile(Struct, frozen=True):
+class MountedFile(Struct, frozen=True):
     """A secret or config file on the host that is mounted at `target`."""
 
     host_path: str
@@ -78,7 +78,7 @@ def make_create_request(
     node: Node,
     *,
     log_driver: DriverConfig | None = None,
-    files: Sequence[PlacedFile] = (),
+    files: Sequence[MountedFile] = (),
 ) -> CreateRequest:
     """Build the task's container create request. `log_driver` is the swarm's default.
 
@@ -86,7 +86,7 @@ def make_create_request(
     runtime or mount type.
     """
     container = get_container_spec(task)
-    expander = Expander(task, node)
+    expander = TemplateExpander(task, node)
     ports = list_host_ports(task)
     return CreateRequest(
         Image=container.Image,
@@ -109,21 +109,21 @@ def make_create_request(
 
 def make_labels(task: Task, node: Node) -> dict[str, str]:
     """Return the container's own labels and those that name its node, service and task."""
-    asked = (task.spec.ContainerSpec.Labels if task.spec.ContainerSpec else None) or {}
+    labels = (task.spec.ContainerSpec.Labels if task.spec.ContainerSpec else None) or {}
     return {
-        **asked,
-        f"{LABEL}.node.id": node.id,
-        f"{LABEL}.service.id": task.service_id,
-        f"{LABEL}.service.name": task.service_name,
-        f"{LABEL}.task": "",
-        f"{LABEL}.task.id": task.id,
-        f"{LABEL}.task.name": task.name,
+        **labels,
+        f"{LABEL_PREFIX}.node.id": node.id,
+        f"{LABEL_PREFIX}.service.id": task.service_id,
+        f"{LABEL_PREFIX}.service.name": task.service_name,
+        f"{LABEL_PREFIX}.task": "",
+        f"{LABEL_PREFIX}.task.id": task.id,
+        f"{LABEL_PREFIX}.task.name": task.name,
     }
 
 
-def expand_environment(task: Task, expander: Expander) -> list[str] | None:
-    asked = get_container_spec(task).Env
-    return asked and [expander.expand(entry, "env") for entry in asked]
+def expand_environment(task: Task, expander: TemplateExpander) -> list[str] | None:
+    env = get_container_spec(task).Env
+    return env and [expander.expand(entry, "env") for entry in env]
 
 
 def _list_resource_variables(task: Task) -> list[str]:
@@ -141,10 +141,10 @@ def list_host_ports(task: Task) -> tuple[PortConfig, ...]:
     return tuple(port for port in ports if port.PublishMode == "host")
 
 
-def get_grace_s(task: Task) -> int:
+def get_stop_grace_s(task: Task) -> int:
     """Return the seconds between the stop signal and the kill."""
-    asked = task.spec.ContainerSpec.StopGracePeriod if task.spec.ContainerSpec else None
-    return (GRACE_NS if asked is None else asked) // 1_000_000_000
+    grace_ns = task.spec.ContainerSpec.StopGracePeriod if task.spec.ContainerSpec else None
+    return (DEFAULT_STOP_GRACE_NS if grace_ns is None else grace_ns) // 1_000_000_000
 
 
 # --- host side ------------------------------------------------------------------------------------
@@ -152,10 +152,10 @@ def get_grace_s(task: Task) -> int:
 
 def _make_host_settings(
     task: Task,
-    expander: Expander,
+    expander: TemplateExpander,
     ports: Sequence[PortConfig],
     log_driver: DriverConfig | None,
-    files: Sequence[PlacedFile],
+    files: Sequence[MountedFile],
 ) -> HostSettings:
     container = get_container_spec(task)
     resources = task.spec.Resources or ResourceRequirements()
@@ -165,8 +165,8 @@ def _make_host_settings(
     bindings = {
         _format_port(port): [PortBinding(HostPort=str(port.PublishedPort or ""))] for port in ports
     }
-    pieces = [name for _, name in list_pieces(task.generic_resources)]
-    cdi = [name for name in (*(container.Devices or ()), *pieces) if _CDI_NAME.match(name)]
+    resource_names = [name for _, name in list_named_resources(task.generic_resources)]
+    cdi = [name for name in (*(container.Devices or ()), *resource_names) if _CDI_NAME.match(name)]
     return HostSettings(
         NetworkMode=_choose_network_mode(task.networks),
         PortBindings=bindings or None,
@@ -211,22 +211,24 @@ def parse_device(text: str) -> DeviceMapping:
 
     Raises InvalidArgument for extra fields or a relative host path.
     """
-    host, *rest = text.split(":")
-    inside = host
+    host_path, *rest = text.split(":")
+    container_path = host_path
     permissions = "rwm"
     if len(rest) == 1 and not rest[0].startswith("/"):
         permissions = rest[0]
     elif rest:
-        inside = rest[0]
+        container_path = rest[0]
         permissions = rest[1] if len(rest) > 1 else permissions
-    if len(rest) > 2 or not host.startswith("/"):
+    if len(rest) > 2 or not host_path.startswith("/"):
         raise InvalidArgument(f"invalid device specification: {text}")
-    return DeviceMapping(PathOnHost=host, PathInContainer=inside, CgroupPermissions=permissions)
+    return DeviceMapping(
+        PathOnHost=host_path, PathInContainer=container_path, CgroupPermissions=permissions
+    )
 
 
-def _expand_mounts(container: ServiceContainer, expander: Expander) -> Iterator[Mount]:
+def _expand_mounts(container: ServiceContainer, expander: TemplateExpander) -> Iterator[Mount]:
     """Yield the mounts with templates expanded. Raises Unsupported for npipe and cluster mounts."""
-    for mount in map(strip_move, container.Mounts or ()):
+    for mount in map(strip_move_option, container.Mounts or ()):
         if mount.Type in {"npipe", "cluster"}:
             raise Unsupported(f"mounts of type {mount.Type} aren't supported")
         volume = mount.VolumeOptions
@@ -244,7 +246,7 @@ def _expand_mounts(container: ServiceContainer, expander: Expander) -> Iterator[
         )
 
 
-def _make_file_mount(file: PlacedFile) -> Mount:
+def _make_file_mount(file: MountedFile) -> Mount:
     return Mount(
         Type="bind",
         Source=file.host_path,
@@ -254,14 +256,14 @@ def _make_file_mount(file: PlacedFile) -> Mount:
     )
 
 
-def _list_security_options(asked: PrivilegeSettings | None) -> Iterator[str]:
-    if asked is None:
+def _list_security_options(privileges: PrivilegeSettings | None) -> Iterator[str]:
+    if privileges is None:
         return
-    if asked.NoNewPrivileges:
+    if privileges.NoNewPrivileges:
         yield "no-new-privileges=true"
-    seccomp = asked.Seccomp
-    apparmor = asked.AppArmor
-    selinux = asked.SELinuxContext
+    seccomp = privileges.Seccomp
+    apparmor = privileges.AppArmor
+    selinux = privileges.SELinuxContext
     if seccomp and seccomp.get("Mode") == "unconfined":
         yield "seccomp=unconfined"
     if seccomp and seccomp.get("Mode") == "custom":
@@ -303,22 +305,22 @@ def _choose_network_mode(networks: Sequence[TaskAttachment]) -> str:
 def _make_endpoints(task: Task) -> dict[str, EndpointSettings] | None:
     """Return the endpoints by network id, or None if the network mode is sufficient."""
     return {
-        place.network_id: _make_endpoint(place)
-        for number, place in enumerate(task.networks)
-        if number or len(task.networks) > 1 or place.network_id not in PREDEFINED
+        attachment.network_id: _make_endpoint(attachment)
+        for index, attachment in enumerate(task.networks)
+        if index or len(task.networks) > 1 or attachment.network_id not in PREDEFINED_NETWORKS
     } or None
 
 
-def _make_endpoint(place: TaskAttachment) -> EndpointSettings:
-    bare = [text.partition("/")[0] for text in place.addresses]
-    four = next((text for text in bare if ip_address(text).version == 4), "")
-    six = next((text for text in bare if ip_address(text).version == 6), "")
+def _make_endpoint(attachment: TaskAttachment) -> EndpointSettings:
+    ips = [text.partition("/")[0] for text in attachment.addresses]
+    ipv4 = next((text for text in ips if ip_address(text).version == 4), "")
+    ipv6 = next((text for text in ips if ip_address(text).version == 6), "")
     return EndpointSettings(
-        NetworkID=place.network_id,
-        IPAMConfig=EndpointAddressing(IPv4Address=four, IPv6Address=six) if bare else None,
-        Aliases=list(place.aliases) or None,
-        DriverOpts=place.driver_opts or None,
-        MacAddress=derive_mac(four) if four else "",
+        NetworkID=attachment.network_id,
+        IPAMConfig=EndpointAddressing(IPv4Address=ipv4, IPv6Address=ipv6) if ips else None,
+        Aliases=list(attachment.aliases) or None,
+        DriverOpts=attachment.driver_opts or None,
+        MacAddress=derive_mac(ipv4) if ipv4 else "",
     )
 
 

@@ -17,24 +17,24 @@ class Dependencies:
 
     def apply(self, assigned: Assigned) -> frozenset[str]:
         """Apply an assignment, and return the ids of new or changed secrets and configs."""
-        before = dict(self._files)
+        previous = dict(self._files)
         if assigned.complete:
             self._files.clear()
             self._credentials.clear()
         self.log_driver = assigned.log_driver
-        come: list[Secret | Config] = [*assigned.secrets, *assigned.configs]
-        self._files.update((dependency.id, dependency) for dependency in come)
+        received: list[Secret | Config] = [*assigned.secrets, *assigned.configs]
+        self._files.update((dependency.id, dependency) for dependency in received)
         self._credentials.update(assigned.credentials)
         for identifier in (*assigned.removed_secrets, *assigned.removed_configs):
             self._files.pop(identifier, None)
         return frozenset(
-            dependency.id for dependency in come if before.get(dependency.id) != dependency
+            dependency.id for dependency in received if previous.get(dependency.id) != dependency
         )
 
     def find_file(self, identifier: str) -> Secret | Config | None:
         return self._files.get(identifier)
 
-    def credentials(self, service_id: str) -> str:
+    def get_credentials(self, service_id: str) -> str:
         """Return the service's X-Registry-Auth header as the client sent it, or ""."""
         return self._credentials.get(service_id, "")
 

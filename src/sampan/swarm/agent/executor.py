@@ -4,8 +4,8 @@ Each task has a controller, whose methods the task manager awaits one at a time.
 idempotent: they can be cancelled at any await, and are called again after a cancellation or a
 daemon restart.
 
-`NotYet` is transient and is retried. `TaskExited` reports how a container exited. Any other
-SampanError is final; steps.py determines the resulting task state.
+`DependencyNotReady` is transient and is retried. `TaskExited` reports how a container exited. Any
+other SampanError is final; steps.py determines the resulting task state.
 """
 
 from collections.abc import AsyncGenerator, Sequence
@@ -21,7 +21,7 @@ from sampan.swarm.networkstate import NodeNetworks
 from sampan.wire.services import PortConfig
 
 
-class NotYet(Unavailable):
+class DependencyNotReady(Unavailable):
     """Something that the task needs hasn't arrived: a network, a secret, a volume."""
 
 
@@ -33,7 +33,7 @@ class TaskExited(SampanError):
         self.exit_code = exit_code
 
 
-UNHEALTHY = "dockerexec: unhealthy container"
+UNHEALTHY_MESSAGE = "dockerexec: unhealthy container"
 
 
 class ObservedTask(Struct, frozen=True):

@@ -1,6 +1,6 @@
 """An agent's links to managers: over the network (dispatcher/routes.py) or in-process.
 
-Managers send keepalives, so a manager that is silent for `SILENCE_S` counts as unreachable.
+Managers send keepalives, so a manager that is silent for `IDLE_TIMEOUT_S` counts as unreachable.
 """
 
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -18,9 +18,9 @@ from sampan.swarm.dispatcher.logs import LogBroker
 from sampan.swarm.dispatcher.sessions import KEEPALIVE_NS
 from sampan.swarm.messages import DOWN, Down, Hello
 from sampan.swarm.peer.client import KnownManagers, NodeUnreachable, NoManager, PeerClient
-from sampan.swarm.peer.methods import PeerMethod, Question, Reply
+from sampan.swarm.peer.methods import PeerMethod, Reply, RequestBody
 
-SILENCE_S = 3 * KEEPALIVE_NS / NANOS
+IDLE_TIMEOUT_S = 3 * KEEPALIVE_NS / NANOS
 
 
 class ManagerLink(Protocol):
@@ -31,11 +31,11 @@ class ManagerLink(Protocol):
 
     address: str  # also names the manager in the log
 
-    def session(self, hello: Hello) -> AbstractAsyncContextManager[AsyncIterator[Down]]:
+    def open_session(self, hello: Hello) -> AbstractAsyncContextManager[AsyncIterator[Down]]:
         """Open a session; its messages end when the manager ends it."""
 
-    async def ask(
-        self, method: PeerMethod[Question, Reply], question: Question, timeout_s: float = 0
+    async def call(
+        self, method: PeerMethod[RequestBody, Reply], request: RequestBody, timeout_s: float = 0
     ) -> Reply:
         """Make one of a session's calls (dispatcher/routes.py); 0 means the default timeout."""
 
@@ -47,8 +47,10 @@ class PeerLink(Collaborator):
     address: str
 
     @asynccontextmanager
-    async def session(self, hello: Hello) -> AsyncIterator[AsyncIterator[Down]]:
-        stream = self.client.stream(self.address, routes.SESSION, hello, silence_s=SILENCE_S)
+    async def open_session(self, hello: Hello) -> AsyncIterator[AsyncIterator[Down]]:
+        stream = self.client.stream(
+            self.address, routes.SESSION_PATH, hello, read_timeout_s=IDLE_TIMEOUT_S
+        )
         async with stream as lines:
             yield (self._decode(line) async for line in lines)
 
@@ -59,10 +61,10 @@ class PeerLink(Collaborator):
         except msgspec.DecodeError as error:
             raise NodeUnreachable(self.address, f"unrecognized message: {error}") from error
 
-    async def ask(
-        self, method: PeerMethod[Question, Reply], question: Question, timeout_s: float = 0
+    async def call(
+        self, method: PeerMethod[RequestBody, Reply], request: RequestBody, timeout_s: float = 0
     ) -> Reply:
-        return await self.client.call(self.address, method, question, timeout_s=timeout_s)
+        return await self.client.call(self.address, method, request, timeout_s=timeout_s)
 
 
 class LocalLink(Collaborator):
@@ -74,17 +76,17 @@ class LocalLink(Collaborator):
     node_address: str  # without a port: the node's status shows it
     address: str = "local"
 
-    def session(self, hello: Hello) -> AbstractAsyncContextManager[AsyncIterator[Down]]:
-        return aclosing(self.dispatcher.session(self.node_id, hello, self.node_address))
+    def open_session(self, hello: Hello) -> AbstractAsyncContextManager[AsyncIterator[Down]]:
+        return aclosing(self.dispatcher.serve_session(self.node_id, hello, self.node_address))
 
-    async def ask(
-        self, method: PeerMethod[Question, Reply], question: Question, timeout_s: float = 0
+    async def call(
+        self, method: PeerMethod[RequestBody, Reply], request: RequestBody, timeout_s: float = 0
     ) -> Reply:
-        serve = routes.map_session_calls(self.dispatcher, self.broker)[method]
-        return cast("Reply", await serve(self.node_id, question))
+        handler = routes.map_session_calls(self.dispatcher, self.broker)[method]
+        return cast("Reply", await handler(self.node_id, request))
 
 
-class PeerManagers(Collaborator):
+class ManagerPicker(Collaborator):
     """Picks managers for an agent, preferring the local manager that `get_local` returns.
 
     The node's membership updates `addresses` and persists them across restarts.
@@ -92,7 +94,7 @@ class PeerManagers(Collaborator):
 
     client: PeerClient
     addresses: KnownManagers
-    own: Callable[[], ManagerLink | None]
+    get_local: Callable[[], ManagerLink | None]
     _tried: set[str] = field(default_factory=set)
 
     def pick(self) -> ManagerLink:
@@ -100,30 +102,30 @@ class PeerManagers(Collaborator):
 
         Raises NoManager if no manager is known.
         """
-        own = self.own()
-        if own is not None and own.address not in self._tried:
-            return own
-        known = self.addresses.list_in_order()
-        for address in known:
+        local = self.get_local()
+        if local is not None and local.address not in self._tried:
+            return local
+        addresses = self.addresses.list_in_order()
+        for address in addresses:
             if address not in self._tried:
                 return PeerLink(self.client, address)
         self._tried.clear()
-        if own is not None:
-            return own
-        if not known:
+        if local is not None:
+            return local
+        if not addresses:
             raise NoManager
-        return PeerLink(self.client, known[0])
+        return PeerLink(self.client, addresses[0])
 
-    def answered(self, link: ManagerLink) -> None:
+    def record_success(self, link: ManagerLink) -> None:
         """Record that this manager responded, so that all managers may be tried again."""
         self._tried.clear()
-        self.addresses.answered(link.address)
+        self.addresses.record_success(link.address)
 
-    def failed(self, link: ManagerLink) -> None:
+    def record_failure(self, link: ManagerLink) -> None:
         """Record that this manager failed, so that others are tried first."""
         self._tried.add(link.address)
-        self.addresses.failed(link.address)
+        self.addresses.record_failure(link.address)
 
-    def learn(self, addresses: Sequence[str]) -> None:
+    def set_addresses(self, addresses: Sequence[str]) -> None:
         """Replace the known managers' addresses."""
         self.addresses.replace(addresses)

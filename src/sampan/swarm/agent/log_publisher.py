@@ -16,17 +16,17 @@ from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.link import ManagerLink
 from sampan.swarm.agent.worker import Worker
 from sampan.swarm.concurrency import cancel_all
-from sampan.swarm.dispatcher.routes import LOGS, Logged
+from sampan.swarm.dispatcher.routes import PUBLISH_LOGS, PublishLogsRequest
 from sampan.swarm.log_order import merge_by_time
 from sampan.swarm.messages import LogLines, LogsWanted, TaskLogLine
 from sampan.swarm.model import Task
 
 log = logging.getLogger(__name__)
 
-TOGETHER, TOGETHER_BYTES = 2000, 64 << 10  # small batches are combined up to these limits
-QUEUED = 4  # batches
+MAX_BATCH_LINES, MAX_BATCH_BYTES = 2000, 64 << 10  # small batches are combined up to these limits
+MAX_QUEUED_BATCHES = 4  # batches
 
-Batches = asyncio.Queue[Sequence[TaskLogLine] | str | None]
+LogBatchQueue = asyncio.Queue[Sequence[TaskLogLine] | str | None]
 
 
 class LogPublisher:
@@ -39,69 +39,69 @@ class LogPublisher:
         self._session = session
         self._running: dict[str, asyncio.Task[None]] = {}
 
-    def begin(self, wanted: LogsWanted) -> None:
+    def subscribe(self, request: LogsWanted) -> None:
         """Start serving a subscription in the background."""
-        work = asyncio.create_task(self._serve(wanted), name=f"logs {wanted.subscription}")
-        self._running[wanted.subscription] = work
-        work.add_done_callback(lambda _: self._running.pop(wanted.subscription, None))
+        job = asyncio.create_task(self._serve(request), name=f"logs {request.subscription}")
+        self._running[request.subscription] = job
+        job.add_done_callback(lambda _: self._running.pop(request.subscription, None))
 
-    def end(self, subscription: str) -> None:
+    def unsubscribe(self, subscription: str) -> None:
         """Cancel the subscription, if it is active."""
-        if (work := self._running.get(subscription)) is not None:
-            work.cancel()
+        if (job := self._running.get(subscription)) is not None:
+            job.cancel()
 
     async def close(self) -> None:
         await cancel_all(self._running.values())
 
-    async def _serve(self, wanted: LogsWanted) -> None:
+    async def _serve(self, request: LogsWanted) -> None:
         """Read and forward the requested logs. Skip unknown tasks, and log send failures."""
-        known = self._worker.tasks
-        tasks = [known[task] for task in wanted.tasks if task in known]
-        lines: Batches = asyncio.Queue(QUEUED)
-        groups = [[task] for task in tasks] if wanted.options.follow else [tasks]
-        readers = [asyncio.ensure_future(self._read(group, wanted, lines)) for group in groups]
+        tasks_by_id = self._worker.tasks
+        tasks = [tasks_by_id[task] for task in request.tasks if task in tasks_by_id]
+        queue: LogBatchQueue = asyncio.Queue(MAX_QUEUED_BATCHES)
+        groups = [[task] for task in tasks] if request.options.follow else [tasks]
+        readers = [asyncio.ensure_future(self._read(group, request, queue)) for group in groups]
         try:
-            await self._forward(wanted.subscription, lines, len(readers))
+            await self._forward(request.subscription, queue, len(readers))
         except SampanError as error:
-            log.info(fields("logs.not_sent", subscription=wanted.subscription, why=error.message))
+            log.info(fields("logs.not_sent", subscription=request.subscription, why=error.message))
         finally:
             await cancel_all(readers)
 
-    async def _read(self, tasks: Sequence[Task], wanted: LogsWanted, lines: Batches) -> None:
+    async def _read(self, tasks: Sequence[Task], request: LogsWanted, queue: LogBatchQueue) -> None:
         """Queue the tasks' lines merged by time, errors as text, and None at the end."""
-        logs = [self._read_task(task, wanted, lines) for task in tasks]
+        logs = [self._read_task(task, request, queue) for task in tasks]
         async with aclosing(merge_by_time(logs)) as merged:
             async for batch in merged:
-                await lines.put(batch)
-        await lines.put(None)
+                await queue.put(batch)
+        await queue.put(None)
 
     async def _read_task(
-        self, task: Task, wanted: LogsWanted, lines: Batches
+        self, task: Task, request: LogsWanted, queue: LogBatchQueue
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Yield batches of the task's log lines; put an error's message into `queue`."""
         try:
-            async with aclosing(self._executor.stream_logs(task, wanted.options)) as records:
+            async with aclosing(self._executor.stream_logs(task, request.options)) as records:
                 async for batch in records:
                     if batch:
                         yield batch
         except NotFound as error:  # an old task, whose container was pruned
             log.info(fields("logs.gone", task=task.id, why=error.message))
         except SampanError as error:
-            await lines.put(error.message)
+            await queue.put(error.message)
         except Exception:
             log.exception(fields("logs.broke", task=task.id))
-            await lines.put(f"logs of task {task.id} can't be read")
+            await queue.put(f"logs of task {task.id} can't be read")
 
-    async def _forward(self, subscription: str, lines: Batches, readers: int) -> None:
+    async def _forward(self, subscription: str, queue: LogBatchQueue, readers: int) -> None:
         """Send queued batches to the manager until all readers end or nobody listens."""
         while True:
             log_lines: list[TaskLogLine] = []
             errors: list[str] = []
             size_bytes = 0
-            while readers and len(log_lines) < TOGETHER and size_bytes < TOGETHER_BYTES:
-                if (log_lines or errors) and lines.empty():
+            while readers and len(log_lines) < MAX_BATCH_LINES and size_bytes < MAX_BATCH_BYTES:
+                if (log_lines or errors) and queue.empty():
                     break
-                batch = await lines.get()
+                batch = await queue.get()
                 if batch is None:
                     readers -= 1
                 elif isinstance(batch, str):
@@ -115,5 +115,8 @@ class LogPublisher:
                 errors=tuple(errors),
                 ended=not readers,
             )
-            if not await self._link.ask(LOGS, Logged(self._session, message)) or message.ended:
+            if (
+                not await self._link.call(PUBLISH_LOGS, PublishLogsRequest(self._session, message))
+                or message.ended
+            ):
                 return

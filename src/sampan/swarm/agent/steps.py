@@ -9,10 +9,10 @@
     running      watch                watch                        stop
     ended        -                    -                            -
 
-Each step has an entry state and a result state. Only this module classifies failures. NotYet keeps
-the state and retries the step. TaskExited fails the task. Any other error rejects a task that has
-not started (missing image, bad mount), and fails a task that has. An error while stopping is
-retried, because the container may still be running.
+Each step has an entry state and a result state. Only this module classifies failures.
+DependencyNotReady keeps the state and retries the step. TaskExited fails the task. Any other error
+rejects a task that has not started (missing image, bad mount), and fails a task that has. An error
+while stopping is retried, because the container may still be running.
 """
 
 from enum import StrEnum
@@ -20,9 +20,9 @@ from enum import StrEnum
 from msgspec.structs import replace
 
 from sampan.errors import SampanError
-from sampan.swarm.agent.executor import NotYet, ObservedTask, TaskExited
+from sampan.swarm.agent.executor import DependencyNotReady, ObservedTask, TaskExited
 from sampan.swarm.model import ContainerStatus, TaskStatus
-from sampan.swarm.states import TaskState, has_ended
+from sampan.swarm.states import TaskState, is_terminal_state
 
 
 class TaskStep(StrEnum):
@@ -40,11 +40,11 @@ _STEPS = {
     TaskState.STARTING: TaskStep.START,
     TaskState.RUNNING: TaskStep.WATCH,
 }
-_ENTERED = {
+_ENTRY_STATES = {
     TaskStep.PREPARE: (TaskState.PREPARING, "preparing"),
     TaskStep.START: (TaskState.STARTING, "starting"),
 }
-_LEFT = {
+_RESULT_STATES = {
     TaskStep.ACCEPT: (TaskState.ACCEPTED, "accepted"),
     TaskStep.PREPARE: (TaskState.READY, "prepared"),
     TaskStep.START: (TaskState.RUNNING, "started"),
@@ -55,41 +55,45 @@ _LEFT = {
 
 def choose_step(desired: TaskState, observed: TaskState) -> TaskStep | None:
     """Return the next step, or None if there is none until the desired state changes."""
-    if has_ended(observed):
+    if is_terminal_state(observed):
         return None
-    if is_over(desired):
+    if should_stop(desired):
         return TaskStep.STOP
     if observed == TaskState.READY:
         return TaskStep.START if desired >= TaskState.RUNNING else None
     return _STEPS.get(observed)
 
 
-def is_over(desired: TaskState) -> bool:
+def should_stop(desired: TaskState) -> bool:
     """Return whether the desired state says that the task must not run any more."""
     return desired >= TaskState.SHUTDOWN
 
 
 def enter_step(status: TaskStatus, step: TaskStep, now_ns: int) -> TaskStatus:
     """Return the status to report before `step`; the same object if nothing changes."""
-    if step not in _ENTERED:
+    if step not in _ENTRY_STATES:
         return status
-    state, message = _ENTERED[step]
+    state, message = _ENTRY_STATES[step]
     return status if status.state == state else _set_state(status, state, message, now_ns)
 
 
-def leave_step(
-    status: TaskStatus, step: TaskStep, failure: SampanError | None, seen: ObservedTask, now_ns: int
+def finish_step(
+    status: TaskStatus,
+    step: TaskStep,
+    failure: SampanError | None,
+    observed: ObservedTask,
+    now_ns: int,
 ) -> TaskStatus:
     """Return the status after `step` was done or failed; `observed` is the container's state."""
-    status = _add_observed(status, seen)
+    status = _add_observed(status, observed)
     if failure is None:
-        return _set_state(status, *_LEFT[step], now_ns)
+        return _set_state(status, *_RESULT_STATES[step], now_ns)
     if isinstance(failure, TaskExited):
         status = _set_exit_code(status, failure.exit_code)
-    elif isinstance(failure, NotYet) or step is TaskStep.STOP:
+    elif isinstance(failure, DependencyNotReady) or step is TaskStep.STOP:
         return replace(status, err=failure.message)
-    begun = status.state >= TaskState.STARTING
-    state = TaskState.FAILED if begun else TaskState.REJECTED
+    has_started = status.state >= TaskState.STARTING
+    state = TaskState.FAILED if has_started else TaskState.REJECTED
     return replace(status, state=state, timestamp_ns=now_ns, err=failure.message)
 
 
@@ -97,17 +101,19 @@ def needs_retry(step: TaskStep, failure: SampanError | None) -> bool:
     """Return whether the failed step must be retried after a delay."""
     if failure is None or isinstance(failure, TaskExited):
         return False
-    return isinstance(failure, NotYet) or step is TaskStep.STOP
+    return isinstance(failure, DependencyNotReady) or step is TaskStep.STOP
 
 
 def _set_state(status: TaskStatus, state: TaskState, message: str, now_ns: int) -> TaskStatus:
     return replace(status, state=state, message=message, err="", timestamp_ns=now_ns)
 
 
-def _add_observed(status: TaskStatus, seen: ObservedTask) -> TaskStatus:
+def _add_observed(status: TaskStatus, observed: ObservedTask) -> TaskStatus:
     """Return the status with the observed container and ports, where there are any."""
     return replace(
-        status, container=seen.container or status.container, ports=seen.ports or status.ports
+        status,
+        container=observed.container or status.container,
+        ports=observed.ports or status.ports,
     )
 
 

@@ -11,11 +11,11 @@ from sampan.errors import SampanError
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.units import NANOS
 from sampan.swarm.agent.link import ManagerLink
-from sampan.swarm.dispatcher.routes import SETTLED, Settled
+from sampan.swarm.dispatcher.routes import WAIT_FOR_WITHDRAWAL, WithdrawalRequest
 from sampan.swarm.model import Task
 
-PATIENCE_S = 5.0
-ON_THE_WAY_NS = NANOS // 5  # time for the application to accept in-flight connections
+WITHDRAWAL_TIMEOUT_S = 5.0
+IN_FLIGHT_DELAY_NS = NANOS // 5  # time for the application to accept in-flight connections
 
 
 class StopBarrier:
@@ -25,7 +25,7 @@ class StopBarrier:
         self._clock = clock
         self._session: tuple[ManagerLink, str] | None = None
         self._lock = asyncio.Lock()
-        self._asked = 0  # number of requests sent
+        self._request_count = 0  # number of requests sent
         self._revision = 0  # the revision for the next request
 
     def begin_session(self, link: ManagerLink, session: str) -> None:
@@ -35,25 +35,26 @@ class StopBarrier:
         self._session = None
 
     async def wait_for_withdrawal(self, task: Task) -> None:
-        """Wait up to PATIENCE_S until no node routes to the task, then for in-flight connections.
+        """Wait up to WITHDRAWAL_TIMEOUT_S until no node routes to the task, then for in-flight
+        connections.
 
         Returns immediately without a session, or if the task has no service or no networks.
         """
         if self._session is None or not task.service_id or not task.networks:
             return
         with suppress(SampanError, TimeoutError):
-            async with asyncio.timeout(PATIENCE_S):
-                await self._ask(task.version)
-        await self._clock.sleep(ON_THE_WAY_NS)
+            async with asyncio.timeout(WITHDRAWAL_TIMEOUT_S):
+                await self._request_barrier(task.version)
+        await self._clock.sleep(IN_FLIGHT_DELAY_NS)
 
-    async def _ask(self, revision: int) -> None:
+    async def _request_barrier(self, revision: int) -> None:
         """Wait until no node routes to tasks withdrawn at `revision`; callers share a request."""
         self._revision = max(self._revision, revision)
-        asked = self._asked
+        count_before = self._request_count
         async with self._lock:
             # A request sent while waiting for the lock covers this revision too.
-            if self._asked > asked or self._session is None:
+            if self._request_count > count_before or self._session is None:
                 return
-            self._asked += 1
+            self._request_count += 1
             link, session = self._session
-            await link.ask(SETTLED, Settled(session, self._revision))
+            await link.call(WAIT_FOR_WITHDRAWAL, WithdrawalRequest(session, self._revision))

@@ -26,24 +26,26 @@ class TaskRecord(msgspec.Struct, frozen=True, kw_only=True):
 class TaskRecords:
     """Stores one file per task. `save` is atomic and durable."""
 
-    def __init__(self, folder: Path, workers: Workers) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, workers: Workers) -> None:
+        self._directory = directory
         self._workers = workers
 
     async def load(self) -> list[TaskRecord]:
         def read() -> list[bytes]:
-            return [path.read_bytes() for path in sorted(self._folder.glob("*.json"))]
+            return [path.read_bytes() for path in sorted(self._directory.glob("*.json"))]
 
         records = await self._workers.run(read)
         return [msgspec.json.decode(body, type=TaskRecord) for body in records]
 
     async def save(self, record: TaskRecord) -> None:
         def write() -> None:
-            self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-            write_atomic(self._folder / f"{record.task.id}.json", msgspec.json.encode(record))
+            self._directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+            write_atomic(self._directory / f"{record.task.id}.json", msgspec.json.encode(record))
 
         await self._workers.run(write)
 
-    async def forget(self, task_id: str) -> None:
+    async def delete(self, task_id: str) -> None:
         """Delete the task's record file, if it exists."""
-        await self._workers.run(lambda: (self._folder / f"{task_id}.json").unlink(missing_ok=True))
+        await self._workers.run(
+            lambda: (self._directory / f"{task_id}.json").unlink(missing_ok=True)
+        )

@@ -24,46 +24,46 @@ if TYPE_CHECKING:  # a name that the module has for type checkers only
     from sampan.lib.gotemplate.functions import Functions
 
 GOLANG = "golang"
-MARK = "{{"
+TEMPLATE_MARKER = "{{"
 
 
 class TemplateNotExpanded(InvalidArgument):
-    def __init__(self, where: str, why: str) -> None:
-        super().__init__(f"expanding {where} failed: {why}")
+    def __init__(self, subject: str, reason: str) -> None:
+        super().__init__(f"expanding {subject} failed: {reason}")
 
 
-class Expander:
+class TemplateExpander:
     """Expands templates in the context of one task and its node."""
 
     def __init__(self, task: Task, node: Node) -> None:
-        described = node.description
-        platform = GoStruct({"Architecture": described.architecture, "OS": described.os})
-        slot = str(task.shown_slot) if task.shown_slot else node.id
+        description = node.description
+        platform = GoStruct({"Architecture": description.architecture, "OS": description.os})
+        slot = str(task.api_slot) if task.api_slot else node.id
         labels = dict(task.service_labels)
         service = GoStruct({"ID": task.service_id, "Name": task.service_name, "Labels": labels})
-        self._facts = GoStruct(
+        self._context = GoStruct(
             {
                 "Service": service,
                 "Node": GoStruct(
-                    {"ID": node.id, "Hostname": described.hostname, "Platform": platform}
+                    {"ID": node.id, "Hostname": description.hostname, "Platform": platform}
                 ),
                 "Task": GoStruct({"ID": task.id, "Name": task.name, "Slot": slot}),
             }
         )
 
-    def expand(self, text: str, where: str, functions: Functions = FUNCTIONS) -> str:
+    def expand(self, text: str, subject: str, functions: Functions = FUNCTIONS) -> str:
         """Expand a template; `subject` names it in errors. Raises TemplateNotExpanded."""
-        if MARK not in text:
+        if TEMPLATE_MARKER not in text:
             return text
         try:
-            return Template(text, name="expansion", functions=functions).render(self._facts)
+            return Template(text, name="expansion", functions=functions).render(self._context)
         except TemplateError as error:
-            raise TemplateNotExpanded(where, str(error)) from error
+            raise TemplateNotExpanded(subject, str(error)) from error
 
     def expand_payload(
         self,
         text: str,
-        where: str,
+        subject: str,
         *,
         env: Mapping[str, str],
         secret: Callable[[str], str | None],
@@ -79,7 +79,7 @@ class Expander:
             "secret": (1, 1, lambda name: _require(secret(format_go_value(name)), "secret", name)),
             "config": (1, 1, lambda name: _require(config(format_go_value(name)), "config", name)),
         }
-        return self.expand(text, where, functions)
+        return self.expand(text, subject, functions)
 
 
 def _require(text: str | None, kind: str, name: object) -> str:

@@ -20,14 +20,14 @@ from sampan.lib.log import fields
 from sampan.swarm.agent.dependencies import Dependencies, list_file_ids
 from sampan.swarm.agent.executor import Executor
 from sampan.swarm.agent.load_meter import LoadMeter
-from sampan.swarm.agent.reports import Reports
+from sampan.swarm.agent.reports import StatusQueue
 from sampan.swarm.agent.stop_barrier import StopBarrier
-from sampan.swarm.agent.task_manager import FIRST_PAUSE_NS, LONGEST_PAUSE_NS, TaskManager
+from sampan.swarm.agent.task_manager import MAX_BACKOFF_NS, MIN_BACKOFF_NS, TaskManager
 from sampan.swarm.agent.task_records import TaskRecord, TaskRecords
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.messages import Assigned
 from sampan.swarm.model import Task, TaskStatus
-from sampan.swarm.states import TaskState, can_become, has_ended
+from sampan.swarm.states import TaskState, can_transition, is_terminal_state
 
 log = logging.getLogger(__name__)
 
@@ -38,30 +38,30 @@ class Worker:
     def __init__(self, executor: Executor, records: TaskRecords, clock: Clock) -> None:
         self._executor = executor
         self._records = records
-        self.reports = Reports()
+        self.reports = StatusQueue()
         self._clock = clock
-        self.farewells = StopBarrier(clock)
+        self.stop_barrier = StopBarrier(clock)
         self._dependencies = Dependencies()
         self._managers: dict[str, TaskManager] = {}
         self._running: dict[str, asyncio.Task[None]] = {}
         self._removals: dict[str, asyncio.Task[None]] = {}
-        self._beside: set[asyncio.Task[None]] = set()  # file updates and metering
-        self._returned: dict[str, Task] = {}  # assigned again while they are being removed
+        self._background: set[asyncio.Task[None]] = set()  # file updates and metering
+        self._reassigned: dict[str, Task] = {}  # assigned again while they are being removed
 
     @property
     def tasks(self) -> Mapping[str, Task]:
         """Return the tasks by id, as managers sent them last."""
-        return {identifier: manager.task for identifier, manager in self._managers.items()}
+        return {task_id: manager.task for task_id, manager in self._managers.items()}
 
     async def start(self) -> None:
         """Resume the recorded tasks and start measuring loads."""
         for record in await self._records.load():
-            self._manage(record.task, record.status)
+            self._start_manager(record.task, record.status)
         metering = LoadMeter(lambda: list(self._managers.values()), self.reports, self._clock)
-        self._beside.add(asyncio.create_task(metering.run(), name="metering"))
+        self._background.add(asyncio.create_task(metering.run(), name="metering"))
 
     async def close(self) -> None:
-        await cancel_all([*self._running.values(), *self._removals.values(), *self._beside])
+        await cancel_all([*self._running.values(), *self._removals.values(), *self._background])
 
     async def apply(self, assigned: Assigned) -> None:
         """Apply an assignment: networks, then secrets and configs, then tasks.
@@ -73,23 +73,25 @@ class Worker:
         changed = self._dependencies.apply(assigned)
         for task in assigned.tasks:
             await self._assign(task)
-        self._renew(changed)
-        gone = set(assigned.removed_tasks)
+        self._update_files(changed)
+        removed_ids = set(assigned.removed_tasks)
         if assigned.complete:
-            known = self._managers.keys() | self._returned.keys()
-            gone |= known - {task.id for task in assigned.tasks}
-        for identifier in gone:
-            await self._drop(identifier)
+            existing_ids = self._managers.keys() | self._reassigned.keys()
+            removed_ids |= existing_ids - {task.id for task in assigned.tasks}
+        for task_id in removed_ids:
+            await self._start_removal(task_id)
         if assigned.complete:
             await self._executor.remove_orphans(frozenset(self._managers) | self._removals.keys())
 
-    def _renew(self, changed: frozenset[str]) -> None:
+    def _update_files(self, changed: frozenset[str]) -> None:
         """Give running tasks the new content of their secrets and configs, in the background."""
         for manager in self._managers.values():
             if changed & list_file_ids(manager.task.spec):
-                work = asyncio.create_task(manager.renew(), name=f"files of {manager.task.name}")
-                self._beside.add(work)
-                work.add_done_callback(self._beside.discard)
+                job = asyncio.create_task(
+                    manager.update_files(), name=f"files of {manager.task.name}"
+                )
+                self._background.add(job)
+                job.add_done_callback(self._background.discard)
 
     # --- one task ---------------------------------------------------------------------------------
 
@@ -101,32 +103,34 @@ class Worker:
         manager = self._managers.get(task.id)
         if manager is None:
             if task.id in self._removals:
-                self._returned[task.id] = task
+                self._reassigned[task.id] = task
                 return
-            if await self._keep(task, task.status):
-                self._manage(task, task.status)
+            if await self._save_or_reject(task, task.status):
+                self._start_manager(task, task.status)
             return
         changed = manager.task.desired_state != task.desired_state
-        manager.assign(task)
+        manager.update(task)
         if changed:
             await self._save(task, manager.status)
-        if task.status != manager.status and can_become(task.status.state, manager.status.state):
+        if task.status != manager.status and can_transition(
+            task.status.state, manager.status.state
+        ):
             self.reports.add(task.id, manager.status)  # a report was lost on its way
 
-    async def _keep(self, task: Task, status: TaskStatus) -> bool:
+    async def _save_or_reject(self, task: Task, status: TaskStatus) -> bool:
         """Record a new task; if that fails, report it as rejected and return False."""
         try:
             await self._records.save(TaskRecord(task=task, status=status))
         except OSError as error:
             log.warning(fields("task.rejected", task=task.id, why=error))
-            refused = replace(
+            rejected = replace(
                 status,
                 state=TaskState.REJECTED,
                 timestamp_ns=self._clock.now_ns(),
                 message="preparing",
                 err=SystemFailed(error).message,
             )
-            self.reports.add(task.id, refused)
+            self.reports.add(task.id, rejected)
             return False
         return True
 
@@ -137,7 +141,7 @@ class Worker:
         except OSError as error:
             log.warning(fields("task.not_recorded", task=task.id, why=error))
 
-    def _manage(self, task: Task, status: TaskStatus) -> None:
+    def _start_manager(self, task: Task, status: TaskStatus) -> None:
         """Create the task's manager, and start it in the background."""
         controller = self._executor.create_controller(task, self._dependencies)
         manager = TaskManager(
@@ -146,7 +150,7 @@ class Worker:
             controller,
             self._record_status,
             self._clock,
-            farewell=self.farewells.wait_for_withdrawal,
+            before_stop=self.stop_barrier.wait_for_withdrawal,
         )
         self._managers[task.id] = manager
         self._running[task.id] = asyncio.create_task(manager.run(), name=f"task {task.name}")
@@ -157,37 +161,39 @@ class Worker:
             await self._save(task, status)
         self.reports.add(task.id, status)
 
-    async def _drop(self, identifier: str) -> None:
+    async def _start_removal(self, task_id: str) -> None:
         """Stop managing the task, and start its removal in the background."""
-        self._returned.pop(identifier, None)
-        manager = self._managers.pop(identifier, None)
+        self._reassigned.pop(task_id, None)
+        manager = self._managers.pop(task_id, None)
         if manager is None:
             return
-        running = self._running.pop(identifier)
+        running = self._running.pop(task_id)
         running.cancel()
-        self.reports.forget(identifier)
-        self._removals[identifier] = asyncio.create_task(
+        self.reports.forget(task_id)
+        self._removals[task_id] = asyncio.create_task(
             self._remove(manager, running), name=f"removal of {manager.task.name}"
         )
 
     async def _remove(self, manager: TaskManager, running: asyncio.Task[None]) -> None:
         """Remove the task's container and record with retries, then apply any reassignment."""
         await asyncio.gather(running, return_exceptions=True)
-        pause_ns = FIRST_PAUSE_NS
-        identifier = manager.task.id
+        backoff_ns = MIN_BACKOFF_NS
+        task_id = manager.task.id
         while True:
             try:
                 await manager.controller.shutdown()
                 await manager.controller.remove()
-                await self._records.forget(identifier)
+                await self._records.delete(task_id)
                 break
             except SampanError as error:
-                log.warning(fields("task.not_removed", task=identifier, why=error.message))
+                log.warning(fields("task.not_removed", task=task_id, why=error.message))
             except Exception:
-                log.exception(fields("task.removal_broke", task=identifier))
-            await self._clock.sleep(pause_ns)
-            pause_ns = min(pause_ns * 2, LONGEST_PAUSE_NS)
-        del self._removals[identifier]
-        if (returned := self._returned.pop(identifier, None)) is not None:
-            await self._assign(returned)
-        log.info(fields("task.removed", task=identifier, ended=has_ended(manager.status.state)))
+                log.exception(fields("task.removal_broke", task=task_id))
+            await self._clock.sleep(backoff_ns)
+            backoff_ns = min(backoff_ns * 2, MAX_BACKOFF_NS)
+        del self._removals[task_id]
+        if (reassigned := self._reassigned.pop(task_id, None)) is not None:
+            await self._assign(reassigned)
+        log.info(
+            fields("task.removed", task=task_id, ended=is_terminal_state(manager.status.state))
+        )

@@ -29,17 +29,17 @@ from sampan.swarm.allocator.endpoints import (
     NetworkNotAllocated,
     allocate_attachments,
     allocate_endpoint,
-    is_current,
+    is_endpoint_current,
 )
-from sampan.swarm.allocator.ports import Ports
+from sampan.swarm.allocator.ports import MeshPortAllocator
 from sampan.swarm.model import Network, Node, Object, Service, Task, TaskAttachment
-from sampan.swarm.orchestrator.tasks import advance_task, is_on_node, is_wanted
-from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.orchestrator.tasks import advance_task, is_desired, is_on_node
+from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
 
-PENDING = "pending task scheduling"
-TRY_AGAIN_NS = 5 * NANOS
+PENDING_MESSAGE = "pending task scheduling"
+RETRY_DELAY_NS = 5 * NANOS
 KINDS: dict[str, type[Object]] = {kind.KIND: kind for kind in (Network, Service, Node, Task)}
 RANKS = {name: rank for rank, name in enumerate(KINDS)}
 
@@ -52,46 +52,56 @@ class Allocator(Reconciler[Key]):
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
         self._addresses = AddressPools()
-        self._ports = Ports()
+        self._ports = MeshPortAllocator()
         self._networks = NetworkLookup()
         self._planned: dict[str, int] = {}  # owner -> the version that its plan was made from
-        self._told: set[str] = set()
-        self._refusals: dict[str, SampanError] = {}  # why services have no endpoint, by their ids
-        self._crowded: dict[str, dict[Key, None]] = {}  # network id -> keys waiting for an address
+        self._logged_errors: set[str] = set()
+        # Why services have no endpoint, by their ids.
+        self._service_errors: dict[str, SampanError] = {}
+        # Network id -> keys waiting for an address.
+        self._waiting_for_address: dict[str, dict[Key, None]] = {}
 
-    def rank(self, key: Key) -> int:
+    def get_rank(self, key: Key) -> int:
         """Return the order in which the key's kind of object is allocated."""
         return RANKS[key[0]]
 
-    def seed(self) -> Iterable[Key]:
+    def list_initial_keys(self) -> Iterable[Key]:
         """Rebuild the allocations from the store, and return the keys of all objects to check."""
-        self._addresses, self._ports, self._networks = AddressPools(), Ports(), NetworkLookup()
+        self._addresses, self._ports, self._networks = (
+            AddressPools(),
+            MeshPortAllocator(),
+            NetworkLookup(),
+        )
         self._planned = {}
-        self._crowded = {}
+        self._waiting_for_address = {}
         for network in self.tables.all(Network):
             self._put_network(network)
         for item in (*self.tables.all(Service), *self.tables.all(Node), *self.tables.all(Task)):
-            self._follow(item)
+            self._sync_pools(item)
         return _make_keys(self.tables.all(Network)) + self._list_all_keys()
 
-    def keys(self, event: StoreEvent) -> Iterable[Key]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[Key]:
         """Update the allocations for a store event, and return the keys to plan again."""
         item = event.item
         if event.action == StoreAction.REMOVED:
-            return list(self._note_removal(item))
+            return list(self._handle_removal(item))
         if isinstance(item, Network):
             if item.version > self._planned.get(item.id, -1):
                 self._put_network(item)
             return [(item.KIND, item.id), *self._list_all_keys()]
-        if item.id in self._planned or event.old is None or _has_other_addresses(event.old, item):
-            self._follow(item)
+        if (
+            item.id in self._planned
+            or event.old is None
+            or _have_addresses_changed(event.old, item)
+        ):
+            self._sync_pools(item)
         if isinstance(item, Task):
             return list(self._list_task_keys(item, event.old))
         if isinstance(item, Service):
             return [(item.KIND, item.id), *self._list_new_tasks(item.id)]
         return [(item.KIND, item.id)] if isinstance(item, Node) else ()
 
-    def plan(self, key: Key) -> Iterable[Group]:
+    def plan(self, key: Key) -> Iterable[ChangeGroup]:
         """Plan the allocation for a network, service, node or task; retry a failed one later."""
         item = self.tables.find(KINDS[key[0]], key[1])
         if item is None:
@@ -101,84 +111,86 @@ class Allocator(Reconciler[Key]):
         except NetworkNotAllocated:
             return []  # tried again when a network changes
         except AddressesExhausted as error:
-            self._crowded.setdefault(error.network_id, {})[key] = None
-            return self._refuse(item, error)
+            self._waiting_for_address.setdefault(error.network_id, {})[key] = None
+            return self._handle_failure(item, error)
         except SampanError as error:
-            self.ask_in(key, TRY_AGAIN_NS)
-            return self._refuse(item, error)
+            self.enqueue_after(key, RETRY_DELAY_NS)
+            return self._handle_failure(item, error)
 
-    def refused(self, group: Group) -> None:
+    def release_reservations(self, group: ChangeGroup) -> None:
         """Reset the allocations of changes that the store refused to what is stored."""
         for change in group:
             self._planned.pop(change.item.id, None)
             stored = self.tables.find(type(change.item), change.item.id)
             if stored is None:
-                self._note_removal(change.item)
+                self._handle_removal(change.item)
             elif isinstance(stored, Network):
-                self._addresses.drop_network(stored.id)
+                self._addresses.remove_network(stored.id)
                 self._put_network(stored)
             else:
-                self._follow(stored)
+                self._sync_pools(stored)
 
     # --- allocation state ----------------------------------------------------------------
 
-    def _follow(self, item: Object) -> None:
+    def _sync_pools(self, item: Object) -> None:
         """Make the pools agree with a stored object, unless it is older than its last plan."""
         if item.version <= self._planned.get(item.id, -1):
             return
         self._planned.pop(item.id, None)
         if isinstance(item, Service):
-            self._ports.hold(item)
-        places = set(list_addresses(item))
-        self._make_room(self._addresses.release(item.id, but=places))
-        for network_id, address in places:
-            if not self._addresses.hold(item.id, network_id, address):
+            self._ports.sync(item)
+        addresses = set(list_addresses(item))
+        self._requeue_waiters(self._addresses.release(item.id, keep=addresses))
+        for network_id, address in addresses:
+            if not self._addresses.reserve(item.id, network_id, address):
                 logger.debug(log.fields("address not held", owner=item.id, address=address))
 
     def _put_network(self, network: Network) -> None:
         self._networks.put(network)
         self._addresses.put_network(network)
 
-    def _note_removal(self, item: Object) -> Iterable[Key]:
+    def _handle_removal(self, item: Object) -> Iterable[Key]:
         """Free a removed object's addresses and ports, and return the keys to plan again."""
         self._planned.pop(item.id, None)
-        self._make_room(self._addresses.release(item.id))
+        self._requeue_waiters(self._addresses.release(item.id))
         if isinstance(item, Service):
             self._ports.release(item.id)
-            self._refusals.pop(item.id, None)
+            self._service_errors.pop(item.id, None)
             return _make_keys(self.tables.all(Service))
         if isinstance(item, Network):
-            self._networks.drop(item)
-            self._addresses.drop_network(item.id)
+            self._networks.remove(item)
+            self._addresses.remove_network(item.id)
             return _make_keys(self.tables.all(Node))
         if isinstance(item, Task) and item.node_id and item.networks:
             return [(Node.KIND, item.node_id)]
         return ()
 
-    def _make_room(self, network_ids: Iterable[str]) -> None:
+    def _requeue_waiters(self, network_ids: Iterable[str]) -> None:
         """Plan one waiting object again for each address that was freed in these networks."""
         for network_id in network_ids:
-            waiting = self._crowded.get(network_id)
+            waiting = self._waiting_for_address.get(network_id)
             if waiting:
                 key = next(iter(waiting))
                 del waiting[key]
-                self.ask(key)
+                self.enqueue(key)
 
     def _list_task_keys(self, task: Task, old: Object | None) -> Iterator[Key]:
         """Yield the key of a new task, or of its node if the task was assigned or ended."""
         if _is_new(task):
             yield Task.KIND, task.id
         elif task.networks and task.node_id:
-            before = isinstance(old, Task) and is_on_node(old)
-            if before != is_on_node(task):
+            was_on_node = isinstance(old, Task) and is_on_node(old)
+            if was_on_node != is_on_node(task):
                 yield Node.KIND, task.node_id
 
     def _list_new_tasks(self, service_id: str) -> list[Key]:
         """Return the keys of the service's unallocated tasks, once its endpoint is current."""
         service = self.tables.find(Service, service_id)
-        if service is None or not is_current(service, self._networks):
+        if service is None or not is_endpoint_current(service, self._networks):
             return []
-        return _make_keys(task for task in self.tables.tasks_of(service_id) if _is_new(task))
+        return _make_keys(
+            task for task in self.tables.list_service_tasks(service_id) if _is_new(task)
+        )
 
     def _list_all_keys(self) -> list[Key]:
         """Return all services, nodes and new tasks, for the rare case that a network changed."""
@@ -187,12 +199,12 @@ class Allocator(Reconciler[Key]):
 
     # --- decisions -----------------------------------------------------------------------
 
-    def _allocate(self, item: Object) -> list[Group]:
+    def _allocate(self, item: Object) -> list[ChangeGroup]:
         """Reserve the resources that the object is missing, and return the changes to store."""
         match item:
             case Network() if subnets.needs_allocation(item):
                 return self._plan_network(item)
-            case Service() if not is_current(item, self._networks):
+            case Service() if not is_endpoint_current(item, self._networks):
                 return self._plan_service(item)
             case Node():
                 return self._plan_node(item)
@@ -200,7 +212,7 @@ class Allocator(Reconciler[Key]):
                 return self._plan_task(item)
         return []
 
-    def _plan_network(self, network: Network) -> list[Group]:
+    def _plan_network(self, network: Network) -> list[ChangeGroup]:
         """Reserve the network's subnets and VXLAN id, and return the update."""
         cluster = self.tables.cluster
         nodes = self.tables.all(Node)
@@ -209,73 +221,77 @@ class Allocator(Reconciler[Key]):
         self._planned[network.id] = network.version
         return [[Update(allocated)]]
 
-    def _plan_service(self, service: Service) -> list[Group]:
+    def _plan_service(self, service: Service) -> list[ChangeGroup]:
         """Reserve the service's ports and virtual IPs, and return the update."""
         ports = self._ports.allocate(service)
         if ports is None:
             return []  # port conflict; retried when a service is removed
         endpoint = allocate_endpoint(service, ports, self._networks, self._addresses)
         self._planned[service.id] = service.version
-        self._refusals.pop(service.id, None)
+        self._service_errors.pop(service.id, None)
         return [[Update(replace(service, endpoint=endpoint))]]
 
-    def _plan_node(self, node: Node) -> list[Group]:
+    def _plan_node(self, node: Node) -> list[ChangeGroup]:
         """Plan the node's addresses: one in the ingress network and in each that its tasks use."""
-        wanted = {network.id: network for network in self._list_networks_on(node)}
-        kept = [attachment for attachment in node.attachments if attachment.network_id in wanted]
-        has = {attachment.network_id for attachment in kept}
-        for network_id, network in wanted.items():
-            if network_id not in has:
-                address = self._addresses.give(node.id, network)
-                kept.append(TaskAttachment(network_id=network_id, addresses=(address,)))
-        if tuple(kept) == node.attachments:
+        needed = {network.id: network for network in self._list_networks_on(node)}
+        attachments = [
+            attachment for attachment in node.attachments if attachment.network_id in needed
+        ]
+        attached_ids = {attachment.network_id for attachment in attachments}
+        for network_id, network in needed.items():
+            if network_id not in attached_ids:
+                address = self._addresses.allocate(node.id, network)
+                attachments.append(TaskAttachment(network_id=network_id, addresses=(address,)))
+        if tuple(attachments) == node.attachments:
             return []
         self._planned[node.id] = node.version
-        return [[Update(replace(node, attachments=tuple(kept)))]]
+        return [[Update(replace(node, attachments=tuple(attachments)))]]
 
     def _list_networks_on(self, node: Node) -> Iterator[Network]:
         """Yield the allocated networks that the node needs: ingress and those of its tasks."""
         ids = {
-            place.network_id
-            for task in self.tables.tasks_on(node.id)
+            attachment.network_id
+            for task in self.tables.list_node_tasks(node.id)
             if is_on_node(task)
-            for place in task.networks
+            for attachment in task.networks
         }
         for network in self.tables.all(Network):
             if subnets.is_allocated(network) and (network.ingress or network.id in ids):
                 yield network
 
-    def _plan_task(self, task: Task) -> list[Group]:
+    def _plan_task(self, task: Task) -> list[ChangeGroup]:
         """Plan a new task's addresses and its move to the state PENDING."""
         service = self.tables.find(Service, task.service_id) if task.service_id else None
-        if task.service_id and (service is None or not is_current(service, self._networks)):
-            refusal = self._refusals.get(task.service_id)
-            return _explain(task, refusal) if refusal else []
+        if task.service_id and (
+            service is None or not is_endpoint_current(service, self._networks)
+        ):
+            error = self._service_errors.get(task.service_id)
+            return _plan_error_status(task, error) if error else []
         networks = allocate_attachments(task, service, self._networks, self._addresses)
-        pending = advance_task(task, TaskState.PENDING, self.clock.now_ns(), PENDING)
+        pending = advance_task(task, TaskState.PENDING, self.clock.now_ns(), PENDING_MESSAGE)
         self._planned[task.id] = task.version
         endpoint = service.endpoint if service else None
         return [[Update(replace(pending, networks=networks, endpoint=endpoint))]]
 
-    def _refuse(self, item: Object, error: SampanError) -> list[Group]:
+    def _handle_failure(self, item: Object, error: SampanError) -> list[ChangeGroup]:
         """Release a failed plan's allocations, log the error once, and set it on waiting tasks."""
-        self._follow(item)
-        if error.message not in self._told:  # not once for each of a thousand tasks
-            self._told.add(error.message)
+        self._sync_pools(item)
+        if error.message not in self._logged_errors:  # not once for each of a thousand tasks
+            self._logged_errors.add(error.message)
             event = log.fields("can't allocate", kind=item.KIND, id=item.id, error=error.message)
             logger.warning(event)
         if isinstance(item, Service):
-            self._refusals[item.id] = error
-            for task in filter(_is_new, self.tables.tasks_of(item.id)):
-                self.ask((Task.KIND, task.id))
-        return _explain(item, error) if isinstance(item, Task) else []
+            self._service_errors[item.id] = error
+            for task in filter(_is_new, self.tables.list_service_tasks(item.id)):
+                self.enqueue((Task.KIND, task.id))
+        return _plan_error_status(item, error) if isinstance(item, Task) else []
 
 
 def _make_keys(items: Iterable[Object]) -> list[Key]:
     return [(item.KIND, item.id) for item in items]
 
 
-def _explain(task: Task, error: SampanError) -> list[Group]:
+def _plan_error_status(task: Task, error: SampanError) -> list[ChangeGroup]:
     """Return the change that puts the error into the task's status, unless it is there."""
     if task.status.err == error.message:
         return []
@@ -283,7 +299,7 @@ def _explain(task: Task, error: SampanError) -> list[Group]:
     return [[Update(replace(task, status=status))]]
 
 
-def _has_other_addresses(old: Object, new: Object) -> bool:
+def _have_addresses_changed(old: Object, new: Object) -> bool:
     if isinstance(old, Service) and isinstance(new, Service):
         return old.endpoint != new.endpoint
     return list(list_addresses(old)) != list(list_addresses(new))
@@ -291,4 +307,4 @@ def _has_other_addresses(old: Object, new: Object) -> bool:
 
 def _is_new(task: Task) -> bool:
     """Return whether the task is in the state NEW and still wanted."""
-    return task.status.state == TaskState.NEW and is_wanted(task)
+    return task.status.state == TaskState.NEW and is_desired(task)

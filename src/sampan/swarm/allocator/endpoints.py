@@ -21,7 +21,7 @@ from sampan.swarm.orchestrator.policies import (
 from sampan.swarm.orchestrator.tasks import is_same_port
 from sampan.wire.services import NetworkAttachmentConfig, PortConfig
 
-PREDEFINED = frozenset({"host", "bridge", "none", "default"})
+PREDEFINED_NETWORKS = frozenset({"host", "bridge", "none", "default"})
 
 
 class NetworkLookup:
@@ -30,14 +30,14 @@ class NetworkLookup:
     def __init__(self) -> None:
         self._by_id: dict[str, Network] = {}
         self._by_name: dict[str, Network] = {}
-        self._ingress: str = ""
+        self._ingress_id: str = ""
 
     def put(self, network: Network) -> None:
         self._by_id[network.id] = self._by_name[network.name] = network
         if network.ingress:
-            self._ingress = network.id
+            self._ingress_id = network.id
 
-    def drop(self, network: Network) -> None:
+    def remove(self, network: Network) -> None:
         self._by_id.pop(network.id, None)
         if self._by_name.get(network.name, network).id == network.id:
             self._by_name.pop(network.name, None)
@@ -49,8 +49,8 @@ class NetworkLookup:
         """Return the network with this id or name, or None."""
         return self._by_id.get(target) or self._by_name.get(target)
 
-    def ingress(self) -> Network | None:
-        return self._by_id.get(self._ingress)
+    def find_ingress(self) -> Network | None:
+        return self._by_id.get(self._ingress_id)
 
 
 class NetworkNotAllocated(SampanError):
@@ -71,46 +71,50 @@ def allocate_endpoint(
     Raises NetworkNotAllocated or AddressesExhausted.
     """
     mode = get_endpoint_mode(service.spec)
-    had = {vip.network_id: vip for vip in (service.endpoint or ServiceEndpoint()).virtual_ips}
+    existing = {vip.network_id: vip for vip in (service.endpoint or ServiceEndpoint()).virtual_ips}
     overlays = _list_overlays(service, networks) if mode == "vip" else []
-    vips = [_allocate_vip(service, network, had.get(network.id), addresses) for network in overlays]
+    vips = [
+        _allocate_vip(service, network, existing.get(network.id), addresses) for network in overlays
+    ]
     return ServiceEndpoint(mode=mode, ports=ports, virtual_ips=tuple(vips))
 
 
 def _allocate_vip(
-    service: Service, network: Network, had: VirtualIP | None, addresses: AddressPools
+    service: Service, network: Network, existing: VirtualIP | None, addresses: AddressPools
 ) -> VirtualIP:
     """Return the `existing` virtual IP or reserve a new one, adding IPv6 if needed."""
-    known = had or VirtualIP(network_id=network.id, addr=addresses.give(service.id, network))
-    if subnets.has_ipv6(network) == bool(known.addr6):
-        return known
-    return replace(known, addr6=addresses.give(service.id, network, 6))
+    vip = existing or VirtualIP(network_id=network.id, addr=addresses.allocate(service.id, network))
+    if subnets.has_ipv6(network) == bool(vip.addr6):
+        return vip
+    return replace(vip, addr6=addresses.allocate(service.id, network, 6))
 
 
-def is_current(service: Service, networks: NetworkLookup) -> bool:
+def is_endpoint_current(service: Service, networks: NetworkLookup) -> bool:
     """Return whether the service's endpoint is what its spec asks for."""
     endpoint = service.endpoint
     spec = service.spec
     if endpoint is None or endpoint.mode != get_endpoint_mode(spec):
         return False
-    asked = list_ports(spec)
-    if len(asked) != len(endpoint.ports) or not all(map(_is_given, asked, endpoint.ports)):
+    requested = list_ports(spec)
+    if len(requested) != len(endpoint.ports) or not all(map(_satisfies, requested, endpoint.ports)):
         return False
     try:
-        wanted = [
+        desired = [
             (overlay.id, subnets.has_ipv6(overlay)) for overlay in _list_overlays(service, networks)
         ]
     except NetworkNotAllocated:
         return False
-    has = [(vip.network_id, bool(vip.addr6)) for vip in endpoint.virtual_ips]
-    return has == (wanted if endpoint.mode == "vip" else [])
+    actual = [(vip.network_id, bool(vip.addr6)) for vip in endpoint.virtual_ips]
+    return actual == (desired if endpoint.mode == "vip" else [])
 
 
-def _is_given(asked: PortConfig, given: PortConfig) -> bool:
+def _satisfies(requested: PortConfig, allocated: PortConfig) -> bool:
     """Return whether the allocated port satisfies the requested one."""
-    is_filled_in = is_ingress(asked) and not asked.PublishedPort and given.PublishedPort
-    is_numbered = is_filled_in or asked.PublishedPort == given.PublishedPort
-    return bool(is_numbered) and asked.Name == given.Name and is_same_port(asked, given)
+    is_dynamic = is_ingress(requested) and not requested.PublishedPort and allocated.PublishedPort
+    has_number = is_dynamic or requested.PublishedPort == allocated.PublishedPort
+    return (
+        bool(has_number) and requested.Name == allocated.Name and is_same_port(requested, allocated)
+    )
 
 
 def allocate_attachments(
@@ -120,57 +124,59 @@ def allocate_attachments(
 
     Raises NetworkNotAllocated or AddressesExhausted.
     """
-    asked = task.spec.Networks or (list_networks(service.spec) if service else [])
-    places = [(attachment, _resolve(attachment.Target, networks)) for attachment in asked]
+    requested = task.spec.Networks or (list_networks(service.spec) if service else [])
+    targets = [(attachment, _resolve(attachment.Target, networks)) for attachment in requested]
     if service is not None and has_ingress_ports(service.spec):
-        places.insert(0, (NetworkAttachmentConfig(), _get_ingress(networks)))
-    return tuple(_attach(task, attachment, network, addresses) for attachment, network in places)
+        targets.insert(0, (NetworkAttachmentConfig(), _get_ingress(networks)))
+    return tuple(_attach(task, attachment, network, addresses) for attachment, network in targets)
 
 
 def _attach(
-    task: Task, asked: NetworkAttachmentConfig, network: Network | None, addresses: AddressPools
+    task: Task, config: NetworkAttachmentConfig, network: Network | None, addresses: AddressPools
 ) -> TaskAttachment:
     """Build the task's attachment to the network, keeping or allocating overlay addresses."""
-    given: tuple[str, ...] = ()
+    allocated: tuple[str, ...] = ()
     if network is not None and _is_overlay(network):
-        had = (
+        existing = (
             attachment.addresses
             for attachment in task.networks
             if attachment.network_id == network.id
         )
-        given = next(had, ()) or _give_both(task, network, addresses)
+        allocated = next(existing, ()) or _allocate_task_addresses(task, network, addresses)
     return TaskAttachment(
-        network_id=network.id if network else asked.Target,
-        addresses=given,
-        aliases=tuple(asked.Aliases or ()),
-        driver_opts=asked.DriverOpts or {},
+        network_id=network.id if network else config.Target,
+        addresses=allocated,
+        aliases=tuple(config.Aliases or ()),
+        driver_opts=config.DriverOpts or {},
     )
 
 
-def _give_both(task: Task, network: Network, addresses: AddressPools) -> tuple[str, ...]:
+def _allocate_task_addresses(
+    task: Task, network: Network, addresses: AddressPools
+) -> tuple[str, ...]:
     """Allocate an IPv4 address for the task, and an IPv6 one if the network has IPv6."""
-    four = addresses.give(task.id, network)
-    return (four, addresses.give(task.id, network, 6)) if subnets.has_ipv6(network) else (four,)
+    ipv4 = addresses.allocate(task.id, network)
+    return (ipv4, addresses.allocate(task.id, network, 6)) if subnets.has_ipv6(network) else (ipv4,)
 
 
 def _list_overlays(service: Service, networks: NetworkLookup) -> list[Network]:
     """Return the networks in which the service has addresses, ingress first."""
     overlays = [_get_ingress(networks)] if has_ingress_ports(service.spec) else []
-    asked = (_resolve(network.Target, networks) for network in list_networks(service.spec))
-    return overlays + [network for network in asked if network and _is_overlay(network)]
+    resolved = (_resolve(network.Target, networks) for network in list_networks(service.spec))
+    return overlays + [network for network in resolved if network and _is_overlay(network)]
 
 
 def _resolve(target: str, networks: NetworkLookup) -> Network | None:
     """Return the network, or None for a predefined one. Raises NetworkNotAllocated."""
     network = networks.find(target)
-    if subnets.needs_allocation(network) if network else target not in PREDEFINED:
+    if subnets.needs_allocation(network) if network else target not in PREDEFINED_NETWORKS:
         raise NetworkNotAllocated(target)
     return network
 
 
 def _get_ingress(networks: NetworkLookup) -> Network:
     """Return the ingress network. Raises NetworkNotAllocated if it is missing or unallocated."""
-    network = networks.ingress()
+    network = networks.find_ingress()
     if network is None or not subnets.is_allocated(network):
         raise NetworkNotAllocated(subnets.INGRESS_NAME)
     return network

@@ -14,34 +14,34 @@ from sampan.swarm.model import Service
 from sampan.swarm.orchestrator.policies import get_protocol, is_ingress, list_ports
 from sampan.wire.services import PortConfig
 
-FIRST_DYNAMIC = 30000
-LAST_DYNAMIC = 32767
+FIRST_DYNAMIC_PORT = 30000
+LAST_DYNAMIC_PORT = 32767
 
-Published = tuple[str, int]  # protocol and number
+MeshPortKey = tuple[str, int]  # protocol and number
 
 
-def _get_key(port: PortConfig) -> Published:
+def _get_key(port: PortConfig) -> MeshPortKey:
     """Return the port's protocol and published number."""
     return get_protocol(port), port.PublishedPort
 
 
-class Ports:
+class MeshPortAllocator:
     """The owners of the routing mesh's ports."""
 
     def __init__(self) -> None:
-        self._owners: dict[Published, str] = {}
-        self._of: dict[str, set[Published]] = {}
-        self._next = FIRST_DYNAMIC
+        self._owners: dict[MeshPortKey, str] = {}
+        self._by_service: dict[str, set[MeshPortKey]] = {}
+        self._next = FIRST_DYNAMIC_PORT
 
-    def hold(self, service: Service) -> None:
+    def sync(self, service: Service) -> None:
         """Record exactly the ports of the stored service as its own."""
         self.release(service.id)
         for port in service.endpoint.ports if service.endpoint else ():
             if is_ingress(port) and port.PublishedPort:
-                self._take(service.id, _get_key(port))
+                self._reserve(service.id, _get_key(port))
 
     def release(self, service_id: str) -> None:
-        for key in self._of.pop(service_id, ()):
+        for key in self._by_service.pop(service_id, ()):
             if self._owners.get(key) == service_id:
                 del self._owners[key]
 
@@ -51,46 +51,48 @@ class Ports:
         Raises Unavailable if the dynamic range is exhausted.
         """
         old = service.endpoint.ports if service.endpoint else ()
-        given: list[PortConfig] = []
+        allocated: list[PortConfig] = []
         for port in list_ports(service.spec):
             if not is_ingress(port):
-                given.append(port)
+                allocated.append(port)
                 continue
             number = (
                 port.PublishedPort
-                or _find_earlier(port, old, given)
+                or _find_previous_port(port, old, allocated)
                 or self._find_free(get_protocol(port))
             )
             key = (get_protocol(port), number)
             if self._owners.get(key, service.id) != service.id:
                 return None
-            self._take(service.id, key)
-            given.append(replace(port, PublishedPort=number))
-        return tuple(given)
+            self._reserve(service.id, key)
+            allocated.append(replace(port, PublishedPort=number))
+        return tuple(allocated)
 
-    def _take(self, service_id: str, key: Published) -> None:
+    def _reserve(self, service_id: str, key: MeshPortKey) -> None:
         self._owners[key] = service_id
-        self._of.setdefault(service_id, set()).add(key)
+        self._by_service.setdefault(service_id, set()).add(key)
 
     def _find_free(self, protocol: str) -> int:
         """Return a free dynamic port, round-robin to delay reuse, or raise Unavailable."""
-        size = LAST_DYNAMIC - FIRST_DYNAMIC + 1
+        size = LAST_DYNAMIC_PORT - FIRST_DYNAMIC_PORT + 1
         for step in range(size):
-            number = FIRST_DYNAMIC + (self._next - FIRST_DYNAMIC + step) % size
+            number = FIRST_DYNAMIC_PORT + (self._next - FIRST_DYNAMIC_PORT + step) % size
             if (protocol, number) not in self._owners:
                 self._next = number + 1
                 return number
         raise Unavailable("dynamic port space is exhausted")
 
 
-def _find_earlier(port: PortConfig, old: Sequence[PortConfig], given: Sequence[PortConfig]) -> int:
+def _find_previous_port(
+    port: PortConfig, old: Sequence[PortConfig], allocated: Sequence[PortConfig]
+) -> int:
     """Return the number that the same target port had before, or 0."""
-    now = {_get_key(assigned_port) for assigned_port in given}
+    used = {_get_key(assigned_port) for assigned_port in allocated}
     for old_port in old:
-        same = (old_port.TargetPort, get_protocol(old_port)) == (
+        has_same_target = (old_port.TargetPort, get_protocol(old_port)) == (
             port.TargetPort,
             get_protocol(port),
         )
-        if same and is_ingress(old_port) and _get_key(old_port) not in now:
+        if has_same_target and is_ingress(old_port) and _get_key(old_port) not in used:
             return old_port.PublishedPort
     return 0

@@ -19,7 +19,14 @@ from msgspec.structs import replace
 
 from sampan.errors import InvalidArgument, Unavailable
 from sampan.swarm.membership.addresses import split_address
-from sampan.swarm.model import DEFAULT_POOLS, DEFAULT_SIZE, Cluster, Network, Node, generate_id
+from sampan.swarm.model import (
+    DEFAULT_POOLS,
+    DEFAULT_PREFIX_LENGTH,
+    Cluster,
+    Network,
+    Node,
+    generate_id,
+)
 from sampan.wire.networks import IPAMConfig, IPAMView
 
 FIRST_VNI = 4096
@@ -70,12 +77,14 @@ def allocate_network(
     Raises PoolsExhausted or SubnetOverlaps.
     """
     others = [other for other in others if other.id != network.id]
-    taken = [ip_network(text) for other in others for text in other.subnets]
-    asked = [pool for pool in (network.ipam.Config or () if network.ipam else ()) if pool.Subnet]
-    pairs = [_check_requested(pool, taken) for pool in asked]
+    used = [ip_network(text) for other in others for text in other.subnets]
+    requested = [
+        pool for pool in (network.ipam.Config or () if network.ipam else ()) if pool.Subnet
+    ]
+    pairs = [_check_requested(pool, used) for pool in requested]
     versions = {ip_network(subnet).version for subnet, _ in pairs}
     if 4 not in versions:
-        subnet = _find_free_subnet(cluster, [*taken, *_list_hosts(nodes)])
+        subnet = _find_free_subnet(cluster, [*used, *_list_hosts(nodes)])
         pairs.insert(0, (str(subnet), f"{subnet[1]}"))
     if network.ipv6 and not network.ingress and 6 not in versions:
         local = _derive_local_subnet(network.id)
@@ -95,17 +104,17 @@ def has_ipv6(network: Network) -> bool:
 
 def _derive_local_subnet(network_id: str) -> IPv6Network:
     """Derive a unique local IPv6 /64 from a hash of the network's id."""
-    drawn = hashlib.sha256(network_id.encode()).digest()[:7]
-    return IPv6Network((b"\xfd" + drawn + bytes(8), 64))
+    digest = hashlib.sha256(network_id.encode()).digest()[:7]
+    return IPv6Network((b"\xfd" + digest + bytes(8), 64))
 
 
-def choose_vni(network_id: str, taken: Iterable[int]) -> int:
+def choose_vni(network_id: str, used_vnis: Iterable[int]) -> int:
     """Return an unused VXLAN id that is derived from the network's id."""
-    used = set(taken)
+    used = set(used_vnis)
     count = LAST_VNI + 1 - FIRST_VNI
     first = zlib.crc32(network_id.encode())
-    drawn = (FIRST_VNI + (first + step) % count for step in range(count))
-    return next(vni for vni in drawn if vni not in used)
+    candidates = (FIRST_VNI + (first + step) % count for step in range(count))
+    return next(vni for vni in candidates if vni not in used)
 
 
 def _list_hosts(nodes: Iterable[Node]) -> Iterator[Subnet]:
@@ -116,20 +125,20 @@ def _list_hosts(nodes: Iterable[Node]) -> Iterator[Subnet]:
                 yield ip_network(split_address(text)[0])
 
 
-def _check_requested(asked: IPAMConfig, taken: Sequence[Subnet]) -> tuple[str, str]:
+def _check_requested(requested: IPAMConfig, used: Sequence[Subnet]) -> tuple[str, str]:
     """Return the requested subnet and its gateway; raise SubnetOverlaps if it is taken."""
-    subnet = ip_network(asked.Subnet, strict=False)
-    if any(map(subnet.overlaps, taken)):
+    subnet = ip_network(requested.Subnet, strict=False)
+    if any(map(subnet.overlaps, used)):
         raise SubnetOverlaps(subnet)
-    return str(subnet), asked.Gateway or str(subnet.network_address + 1)
+    return str(subnet), requested.Gateway or str(subnet.network_address + 1)
 
 
-def _find_free_subnet(cluster: Cluster | None, taken: Sequence[Subnet]) -> Subnet:
+def _find_free_subnet(cluster: Cluster | None, used: Sequence[Subnet]) -> Subnet:
     """Return the first free subnet of the cluster's address pools, or raise PoolsExhausted."""
-    size = cluster.network_size if cluster else DEFAULT_SIZE
+    size = cluster.prefix_length if cluster else DEFAULT_PREFIX_LENGTH
     for text in cluster.address_pools if cluster else DEFAULT_POOLS:
         pool = ip_network(text, strict=False)
         for candidate in pool.subnets(new_prefix=max(size, pool.prefixlen)):
-            if not any(candidate.overlaps(other) for other in taken if other.version == 4):
+            if not any(candidate.overlaps(other) for other in used if other.version == 4):
                 return candidate
     raise PoolsExhausted

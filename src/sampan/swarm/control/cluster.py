@@ -16,7 +16,7 @@ from sampan.wire.swarm import RaftConfig, SwarmSpec
 from sampan.wire.swarm_views import ClusterInfo, JoinTokens, SwarmView, UnlockKey
 
 
-class Rotations(Struct, frozen=True):
+class SecretRotations(Struct, frozen=True):
     """The secrets that an update of the swarm replaces."""
 
     worker_token: bool = False
@@ -27,7 +27,7 @@ class Rotations(Struct, frozen=True):
 class ClusterSettings(Protocol):
     """Applies changes of the swarm's settings: tokens, keys, the rotation of the CA."""
 
-    async def update(self, spec: SwarmSpec, version: int, rotations: Rotations) -> None:
+    async def update(self, spec: SwarmSpec, version: int, rotations: SecretRotations) -> None:
         """Store a complete spec and rotate the secrets. Raises OutOfDate or InvalidArgument."""
         ...
 
@@ -45,7 +45,7 @@ class Clusters:
             raise Internal("the swarm's cluster record isn't available yet; try again")
         return cluster
 
-    def info(self) -> ClusterInfo:
+    def get_info(self) -> ClusterInfo:
         return views.view_cluster(self._get())
 
     def inspect(self) -> SwarmView:
@@ -60,7 +60,7 @@ class Clusters:
             ),
         )
 
-    def unlock_key(self) -> UnlockKey:
+    def get_unlock_key(self) -> UnlockKey:
         """Return the key that unlocks the swarm's managers."""
         return UnlockKey(UnlockKey=self._get().unlock_key)
 
@@ -78,42 +78,44 @@ class Clusters:
         Raises InvalidArgument for an invalid spec, and OutOfSequence for a stale version.
         """
         cluster = self._get()
-        wanted = merge_specs(spec, cluster.spec)
+        merged = merge_specs(spec, cluster.spec)
         check_version(cluster, version)
         try:
-            rotations = Rotations(rotate_worker_token, rotate_manager_token, rotate_unlock_key)
-            await self._settings.update(wanted, version, rotations)
+            rotations = SecretRotations(
+                rotate_worker_token, rotate_manager_token, rotate_unlock_key
+            )
+            await self._settings.update(merged, version, rotations)
         except OutOfDate as error:
             raise OutOfSequence from error
 
 
-def merge_specs(given: SwarmSpec, held: SwarmSpec) -> SwarmSpec:
+def merge_specs(requested: SwarmSpec, stored: SwarmSpec) -> SwarmSpec:
     """Merge a client's spec into the stored spec; zero and absent fields keep the stored value.
 
     AutoLockManagers has no "absent", and of the CA's settings only the expiry is kept.
     """
-    expiry = given.CAConfig.NodeCertExpiry or held.CAConfig.NodeCertExpiry
-    external = given.CAConfig.ExternalCAs or None
-    has_limit = given.Orchestration.TaskHistoryRetentionLimit is not None
+    expiry = requested.CAConfig.NodeCertExpiry or stored.CAConfig.NodeCertExpiry
+    external = requested.CAConfig.ExternalCAs or None
+    has_limit = requested.Orchestration.TaskHistoryRetentionLimit is not None
     return replace(
-        given,
-        Name=given.Name or held.Name,
-        Labels=given.Labels or held.Labels or {},
-        Orchestration=(given if has_limit else held).Orchestration,
-        Raft=_merge_raft(given.Raft, held.Raft),
-        Dispatcher=(given if given.Dispatcher.HeartbeatPeriod else held).Dispatcher,
-        TaskDefaults=(given if given.TaskDefaults.LogDriver else held).TaskDefaults,
-        CAConfig=replace(given.CAConfig, NodeCertExpiry=expiry, ExternalCAs=external),
+        requested,
+        Name=requested.Name or stored.Name,
+        Labels=requested.Labels or stored.Labels or {},
+        Orchestration=(requested if has_limit else stored).Orchestration,
+        Raft=_merge_raft(requested.Raft, stored.Raft),
+        Dispatcher=(requested if requested.Dispatcher.HeartbeatPeriod else stored).Dispatcher,
+        TaskDefaults=(requested if requested.TaskDefaults.LogDriver else stored).TaskDefaults,
+        CAConfig=replace(requested.CAConfig, NodeCertExpiry=expiry, ExternalCAs=external),
     )
 
 
-def _merge_raft(given: RaftConfig, held: RaftConfig) -> RaftConfig:
-    keep = given.KeepOldSnapshots
-    entries = given.LogEntriesForSlowFollowers
+def _merge_raft(requested: RaftConfig, stored: RaftConfig) -> RaftConfig:
+    keep = requested.KeepOldSnapshots
+    entries = requested.LogEntriesForSlowFollowers
     return RaftConfig(
-        SnapshotInterval=given.SnapshotInterval or held.SnapshotInterval,
-        KeepOldSnapshots=held.KeepOldSnapshots if keep is None else keep,
-        LogEntriesForSlowFollowers=entries or held.LogEntriesForSlowFollowers,
-        ElectionTick=given.ElectionTick or held.ElectionTick,
-        HeartbeatTick=given.HeartbeatTick or held.HeartbeatTick,
+        SnapshotInterval=requested.SnapshotInterval or stored.SnapshotInterval,
+        KeepOldSnapshots=stored.KeepOldSnapshots if keep is None else keep,
+        LogEntriesForSlowFollowers=entries or stored.LogEntriesForSlowFollowers,
+        ElectionTick=requested.ElectionTick or stored.ElectionTick,
+        HeartbeatTick=requested.HeartbeatTick or stored.HeartbeatTick,
     )

@@ -1,9 +1,9 @@
 """Content updates and rollbacks of secrets and configs.
 
 The id and name do not change, so references remain valid. Nodes replace the content in running
-containers (daemon/tasks/file_renewal.py). The request or the ON_UPDATE label can ask for a signal
-or a rolling restart afterwards. As in Docker, a content change is rejected unless the request opts
-in or the label is set.
+containers (daemon/tasks/file_renewal.py). The request or the ON_UPDATE_LABEL label can ask for a
+signal or a rolling restart afterwards. As in Docker, a content change is rejected unless the
+request opts in or the label is set.
 """
 
 import asyncio
@@ -20,16 +20,16 @@ from sampan.lib.go import gotime
 from sampan.runtime.signals import parse_signal
 from sampan.swarm.agent.dependencies import list_file_ids
 from sampan.swarm.control.lookup import write
-from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence, Refused
+from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence, RpcInvalidArgument
 from sampan.swarm.model import Config, Edition, Secret, Service
 from sampan.swarm.store.interface import Change, ObjectMissing, OutOfDate, Store, Update
 from sampan.swarm.store.tables import Tables
 from sampan.wire.swarm import ConfigSpec, SecretSpec
 from sampan.wire.swarm_views import EditionView
 
-KEPT = 5
-RECORD_CHARACTERS = 1_400_000  # total for all editions; etcd's default limit is 1.5 MiB
-ON_UPDATE = "org.sampan.on-update"
+MAX_EARLIER_EDITIONS = 5
+MAX_RECORD_CHARACTERS = 1_400_000  # total for all editions; etcd's default limit is 1.5 MiB
+ON_UPDATE_LABEL = "org.sampan.on-update"
 RESTART = "restart"
 NOTHING = "nothing"
 NEW = "new"
@@ -65,7 +65,7 @@ def parse_reaction(text: str) -> ContentReaction:
     try:
         parse_signal(text)
     except InvalidArgument as error:
-        raise Refused(
+        raise RpcInvalidArgument(
             f"invalid reaction to an update: {text!r} is neither a signal nor {RESTART} nor "
             f"{NOTHING}"
         ) from error
@@ -73,33 +73,39 @@ def parse_reaction(text: str) -> ContentReaction:
 
 
 def check_update(
-    item: Secret | Config, spec: SecretSpec | ConfigSpec, asked: ContentUpdate
+    item: Secret | Config, spec: SecretSpec | ConfigSpec, request: ContentUpdate
 ) -> None:
     """Raise Refused or InvalidArgument unless the update changes only what it may."""
-    if asked.content not in {"", NEW, PREVIOUS}:
-        raise InvalidArgument(f"content is {NEW} or {PREVIOUS}, not {asked.content!r}")
-    if asked.content == PREVIOUS:
+    if request.content not in {"", NEW, PREVIOUS}:
+        raise InvalidArgument(f"content is {NEW} or {PREVIOUS}, not {request.content!r}")
+    if request.content == PREVIOUS:
         return
     labels = spec.Labels or {}
     differs = bool(spec.Data) and spec.Data != item.spec.Data
-    may_change = asked.content == NEW or ON_UPDATE in labels
+    may_change = request.content == NEW or ON_UPDATE_LABEL in labels
     if spec.Name != item.spec.Name or (differs and not may_change):
-        hint = f"to change its content, give the {item.KIND} the label {ON_UPDATE}=restart"
+        hint = f"to change its content, give the {item.KIND} the label {ON_UPDATE_LABEL}=restart"
         is_label_missing = differs and not may_change
-        raise Refused("only updates to Labels are allowed", hint=hint if is_label_missing else "")
-    parse_reaction(labels.get(ON_UPDATE, ""))
+        raise RpcInvalidArgument(
+            "only updates to Labels are allowed", hint=hint if is_label_missing else ""
+        )
+    parse_reaction(labels.get(ON_UPDATE_LABEL, ""))
 
 
 async def update(
-    store: Store, item: Item, spec: SecretSpec | ConfigSpec, asked: ContentUpdate, limit: int
+    store: Store,
+    item: Item,
+    spec: SecretSpec | ConfigSpec,
+    request: ContentUpdate,
+    limit_bytes: int,
 ) -> None:
     """Store new labels or content, or roll back, and restart services if requested.
 
     Call `check_update` first. `limit_bytes` is exclusive. Raises InvalidArgument
     for invalid content or an impossible rollback or restart, and OutOfSequence on a conflict.
     """
-    if asked.content == PREVIOUS:
-        reaction = _choose_reaction(item, asked)
+    if request.content == PREVIOUS:
+        reaction = _choose_reaction(item, request)
         await _commit(store, roll_back(item, gotime.now_ns(), reaction), reaction)
         return
     data = spec.Data if spec.Data and spec.Data != item.spec.Data else ""
@@ -107,14 +113,14 @@ async def update(
     if not data:
         await write(store, Update(item))
         return
-    check_content(data, item.KIND, limit)
-    reaction = _choose_reaction(item, asked)
+    check_content(data, item.KIND, limit_bytes)
+    reaction = _choose_reaction(item, request)
     await _commit(store, replace_content(item, data, gotime.now_ns(), reaction), reaction)
 
 
-def _choose_reaction(item: Secret | Config, asked: ContentUpdate) -> ContentReaction:
+def _choose_reaction(item: Secret | Config, request: ContentUpdate) -> ContentReaction:
     """Return how tasks react to new content: as the request says, else as the label says."""
-    return parse_reaction(asked.reaction or (item.spec.Labels or {}).get(ON_UPDATE, ""))
+    return parse_reaction(request.reaction or (item.spec.Labels or {}).get(ON_UPDATE_LABEL, ""))
 
 
 async def _commit(store: Store, item: Secret | Config, reaction: ContentReaction) -> None:
@@ -140,7 +146,7 @@ async def _commit(store: Store, item: Secret | Config, reaction: ContentReaction
 
 def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReaction) -> Item:
     """Return the item with new content; the current content becomes an earlier edition."""
-    before = Edition(
+    previous = Edition(
         number=item.edition, data=item.spec.Data, since_ns=item.since_ns or item.created_ns
     )
     return replace(
@@ -148,7 +154,7 @@ def replace_content(item: Item, data: str, now_ns: int, reaction: ContentReactio
         spec=replace(item.spec, Data=data),
         edition=item.edition + 1,
         since_ns=now_ns,
-        earlier=tuple(_limit_editions((before, *item.earlier), len(data))),
+        earlier=tuple(_limit_editions((previous, *item.earlier), len(data))),
         signal=reaction.signal,
     )
 
@@ -166,9 +172,9 @@ def roll_back(item: Item, now_ns: int, reaction: ContentReaction) -> Item:
 
 def _limit_editions(earlier: Sequence[Edition], size: int) -> Iterator[Edition]:
     """Yield as many earlier editions as fit in a record that already has `size` characters."""
-    for revision in earlier[:KEPT]:
+    for revision in earlier[:MAX_EARLIER_EDITIONS]:
         size += len(revision.data)
-        if size > RECORD_CHARACTERS:
+        if size > MAX_RECORD_CHARACTERS:
             return
         yield revision
 
@@ -188,18 +194,20 @@ def view_editions(item: Secret | Config) -> list[EditionView] | None:
     """Return the editions, newest first; None if the content never changed."""
     if item.edition == 1:
         return None
-    present = Edition(number=item.edition, data="", since_ns=item.since_ns)
+    current = Edition(number=item.edition, data="", since_ns=item.since_ns)
     return [
         EditionView(Number=revision.number, CreatedAt=gotime.format_ns(revision.since_ns))
-        for revision in (present, *item.earlier)
+        for revision in (current, *item.earlier)
     ]
 
 
-def check_content(content: str, kind: str, limit: int) -> None:
+def check_content(content: str, kind: str, limit_bytes: int) -> None:
     """Raise Refused unless the base64 `content` has a size between 1 and `limit_bytes` - 1."""
     try:
         size = len(base64.b64decode(content, validate=True))
     except (binascii.Error, ValueError) as error:
         raise InvalidArgument("illegal base64 data at input byte 0") from error
-    if not 0 < size < limit:
-        raise Refused(f"{kind} data must be larger than 0 and less than {limit} bytes")
+    if not 0 < size < limit_bytes:
+        raise RpcInvalidArgument(
+            f"{kind} data must be larger than 0 and less than {limit_bytes} bytes"
+        )

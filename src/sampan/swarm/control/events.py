@@ -66,7 +66,9 @@ def _describe_changes(item: Object, old: Object) -> dict[str, str]:
     changes: dict[str, str] = {}
     for key, (before, after) in pairs.items():
         if before != after:
-            changes |= {f"{key}.{word}": value for word, value in (("old", before), ("new", after))}
+            changes |= {
+                f"{key}.{suffix}": value for suffix, value in (("old", before), ("new", after))
+            }
     return {key: value for key, value in changes.items() if value}
 
 

@@ -12,12 +12,12 @@ from sampan.swarm.control.editions import ContentUpdate, Item
 from sampan.swarm.control.lookup import (
     check_version,
     describe_object,
-    find,
-    has_prefix,
-    remove,
+    get_object,
+    matches_prefix,
+    remove_object,
     write,
 )
-from sampan.swarm.control.refusals import Failed, Refused, Taken
+from sampan.swarm.control.refusals import RpcAlreadyExists, RpcInvalidArgument, RpcUnknown
 from sampan.swarm.model import Config, Secret, Service, generate_id
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
@@ -27,7 +27,7 @@ from sampan.wire.swarm_views import ConfigView, Created, SecretView
 Spec = TypeVar("Spec", SecretSpec, ConfigSpec)
 View = TypeVar("View")
 _NAME = re.compile(r"[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?")
-LONGEST_NAME = 64
+MAX_NAME_LENGTH = 64
 LIMIT_BYTES = {"secret": 512_000, "config": 1_024_000}  # the first size too large, as in swarmkit
 FILTERS = ("id", "name", "names", "label")
 
@@ -53,14 +53,14 @@ class SwarmFiles(Generic[Item, Spec, View]):
         return [
             self._view(item)
             for item in sorted(self._store.tables.all(self._kind), key=lambda file: file.id)
-            if has_prefix(filters, "id", item.id)
-            and has_prefix(filters, "name", item.spec.Name)
+            if matches_prefix(filters, "id", item.id)
+            and matches_prefix(filters, "name", item.spec.Name)
             and filters.match_exact("names", item.spec.Name)
             and filters.match_labels(item.spec.Labels or {})
         ]
 
-    def inspect(self, text: str) -> View:
-        return self._view(self._find(text))
+    def inspect(self, reference: str) -> View:
+        return self._view(self._get(reference))
 
     async def create(self, spec: Spec) -> Created:
         """Store a new secret or config.
@@ -68,54 +68,54 @@ class SwarmFiles(Generic[Item, Spec, View]):
         Raises Refused for an invalid name or size, Taken for a duplicate name, and Failed if a
         secret driver is set, because no drivers exist.
         """
-        word = self._kind.KIND
+        kind_name = self._kind.KIND
         check_name(spec.Name)
         if isinstance(spec, SecretSpec) and spec.Driver is not None:
-            raise Failed(f'plugin "{spec.Driver.Name}" not found')
-        editions.check_content(spec.Data, word, self._limit_bytes)
+            raise RpcUnknown(f'plugin "{spec.Driver.Name}" not found')
+        editions.check_content(spec.Data, kind_name, self._limit_bytes)
         if self._store.tables.find_named(self._kind, spec.Name) is not None:
-            raise Taken(f"{word} {spec.Name} already exists")
+            raise RpcAlreadyExists(f"{kind_name} {spec.Name} already exists")
         item = self._make(replace(spec, Labels=spec.Labels or {}))
         await write(self._store, Create(item))
         return Created(ID=item.id)
 
     async def update(
-        self, text: str, version: int, spec: Spec, asked: ContentUpdate | None = None
+        self, reference: str, version: int, spec: Spec, request: ContentUpdate | None = None
     ) -> None:
         """Replace the labels, and the content if the request allows it.
 
         Raises ObjectMissing, InvalidArgument, or OutOfSequence for a stale version.
         """
-        item = self._find(text)
-        asked = asked or ContentUpdate()
+        item = self._get(reference)
+        request = request or ContentUpdate()
         # Validate first, so that a request without a version still gets the specific error.
-        editions.check_update(item, spec, asked)
+        editions.check_update(item, spec, request)
         check_version(item, version)
-        await editions.update(self._store, item, spec, asked, self._limit_bytes)
+        await editions.update(self._store, item, spec, request, self._limit_bytes)
 
-    async def remove(self, text: str) -> None:
+    async def remove(self, reference: str) -> None:
         """Remove an item. Raises Refused while a service uses it."""
-        item = self._find(text)
+        item = self._get(reference)
         specs = (service.spec for service in self._store.tables.all(Service))
         if names := sorted(
             spec.Name for spec in specs if item.id in list_file_ids(spec.TaskTemplate)
         ):
-            raise Refused(
+            raise RpcInvalidArgument(
                 f"{item.KIND} '{item.spec.Name}' is in use by the following "
                 f"service{'s' if len(names) > 1 else ''}: {', '.join(names)}"
             )
-        await remove(self._store, item)
+        await remove_object(self._store, item)
 
-    def _find(self, text: str) -> Item:
-        return find(self._store.tables, self._kind, text)
+    def _get(self, reference: str) -> Item:
+        return get_object(self._store.tables, self._kind, reference)
 
 
 def check_name(name: str) -> None:
     """Raise Refused unless the name is valid for a secret or config."""
     if not name:
-        raise Refused("name must be provided")
-    if len(name) > LONGEST_NAME or _NAME.fullmatch(name) is None:
-        raise Refused(
+        raise RpcInvalidArgument("name must be provided")
+    if len(name) > MAX_NAME_LENGTH or _NAME.fullmatch(name) is None:
+        raise RpcInvalidArgument(
             "invalid name, only 64 [a-zA-Z0-9-_.] characters allowed, "
             "and the start and end character must be [a-zA-Z0-9]"
         )

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from sampan.swarm.model import Task
-from sampan.swarm.orchestrator.tasks import is_wanted
+from sampan.swarm.orchestrator.tasks import is_desired
 from sampan.wire.services import ServiceContainer, ServiceSpec
 
 _STACK_LABEL = "com.docker.stack.namespace"
@@ -31,7 +31,7 @@ class ManagerImage(Struct, frozen=True, kw_only=True):
 FindImage = Callable[[str], Awaitable[ManagerImage | None]]
 
 
-def implies_refresh(stored: ServiceSpec, request: ServiceSpec, *, names_credentials: bool) -> bool:
+def implies_refresh(stored: ServiceSpec, request: ServiceSpec, *, has_credentials: bool) -> bool:
     """Return whether a request of Docker's client, which can't say so, asks for an image lookup.
 
     - `stack deploy` writes a new spec. It has no `Runtime`, which every stored spec has.
@@ -40,10 +40,10 @@ def implies_refresh(stored: ServiceSpec, request: ServiceSpec, *, names_credenti
     """
     if _STACK_LABEL in (request.Labels or {}) and not request.TaskTemplate.Runtime:
         return True
-    return names_credentials and _with_image_id(request, get_container(stored).ImageID) == stored
+    return has_credentials and _with_image_id(request, get_container(stored).ImageID) == stored
 
 
-def set_first_image_id(spec: ServiceSpec, image: ManagerImage | None) -> ServiceSpec:
+def set_initial_image_id(spec: ServiceSpec, image: ManagerImage | None) -> ServiceSpec:
     """Return the spec with the local image's id, or with none if a registry has the image.
 
     Used for a new service, and when the image name changes.
@@ -53,7 +53,7 @@ def set_first_image_id(spec: ServiceSpec, image: ManagerImage | None) -> Service
 
 def update_image_id(
     stored: ServiceSpec,
-    wanted: ServiceSpec,
+    requested: ServiceSpec,
     image: ManagerImage | None,
     tasks: Iterable[Task],
     *,
@@ -64,21 +64,21 @@ def update_image_id(
     The stored id is kept unless the image name changes, the update is forced, or `refresh` is set.
     """
     stored_container = get_container(stored)
-    if get_container(wanted).Image != stored_container.Image:
-        return set_first_image_id(wanted, image)
-    kept = _with_image_id(wanted, stored_container.ImageID)
-    is_forced = wanted.TaskTemplate.ForceUpdate != stored.TaskTemplate.ForceUpdate
+    if get_container(requested).Image != stored_container.Image:
+        return set_initial_image_id(requested, image)
+    unchanged = _with_image_id(requested, stored_container.ImageID)
+    is_forced = requested.TaskTemplate.ForceUpdate != stored.TaskTemplate.ForceUpdate
     if not (refresh or is_forced) or image is None or image.id == stored_container.ImageID:
-        return kept
-    if not stored_container.ImageID and kept.TaskTemplate == stored.TaskTemplate:
+        return unchanged
+    if not stored_container.ImageID and unchanged.TaskTemplate == stored.TaskTemplate:
         # An earlier release stored no id. Recording one must not restart current tasks.
-        created_times = [task.created_ns for task in tasks if is_wanted(task)]
+        created_times = [task.created_ns for task in tasks if is_desired(task)]
         if created_times and image.created_ns < min(created_times):
-            return kept
-    return set_first_image_id(wanted, image)
+            return unchanged
+    return set_initial_image_id(requested, image)
 
 
-def warn_of_kept_id(
+def list_stale_image_warnings(
     stored: ServiceSpec, updated: ServiceSpec, image: ManagerImage | None
 ) -> list[str]:
     """Return a warning if an update creates tasks from another image than the tag names now."""

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from sampan.errors import Internal, SampanError
 from sampan.lib.go import gotime
-from sampan.swarm.control.lookup import find
+from sampan.swarm.control.lookup import get_object
 from sampan.swarm.messages import TaskLogLine, TaskLogOptions
 from sampan.swarm.model import Service, Task
 from sampan.swarm.store.interface import Store
@@ -22,7 +22,7 @@ from sampan.swarm.store.tables import Tables
 from sampan.wire.services import TaskSpec
 from sampan.wire.stdcopy import Stream, frame
 
-LABEL = "com.docker.swarm"
+LABEL_PREFIX = "com.docker.swarm"
 
 
 class LogSource(Protocol):
@@ -31,7 +31,7 @@ class LogSource(Protocol):
         tasks: Sequence[Task],
         options: TaskLogOptions,
         *,
-        later: Callable[[Task], bool] | None = None,
+        select_new: Callable[[Task], bool] | None = None,
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Stream the records of tasks on any nodes; `select_new` picks new tasks to follow too.
 
@@ -54,17 +54,21 @@ class Logs:
         self._store = store
         self._source = source
 
-    def of_service(self, text: str, request: LogRequest) -> tuple[bool, AsyncIterator[bytes]]:
+    def open_service_logs(
+        self, reference: str, request: LogRequest
+    ) -> tuple[bool, AsyncIterator[bytes]]:
         """Return whether the output is raw (a TTY), and its chunks. Bad requests raise at once."""
-        service = find(self._store.tables, Service, text)
+        service = get_object(self._store.tables, Service, reference)
         return self._open(
             lambda task: task.service_id == service.id, service.spec.TaskTemplate, request
         )
 
-    def of_task(self, text: str, request: LogRequest) -> tuple[bool, AsyncIterator[bytes]]:
+    def open_task_logs(
+        self, reference: str, request: LogRequest
+    ) -> tuple[bool, AsyncIterator[bytes]]:
         """Return whether the task's output is raw (a TTY) and its chunks, as for a service."""
-        wanted = find(self._store.tables, Task, text)
-        return self._open(lambda task: task.id == wanted.id, wanted.spec, request)
+        target = get_object(self._store.tables, Task, reference)
+        return self._open(lambda task: task.id == target.id, target.spec, request)
 
     def _open(
         self, select: Callable[[Task], bool], spec: TaskSpec, request: LogRequest
@@ -79,11 +83,13 @@ class Logs:
     ) -> AsyncIterator[bytes]:
         """Yield formatted log chunks. A SampanError is written to the stream, not raised."""
         tasks = [task for task in self._store.tables.all(Task) if select(task)]
-        writer = _Writer(self._store.tables, request, is_raw=is_raw)
+        formatter = _LineFormatter(self._store.tables, request, is_raw=is_raw)
         try:
-            async with aclosing(self._source.read(tasks, request.options, later=select)) as batches:
+            async with aclosing(
+                self._source.read(tasks, request.options, select_new=select)
+            ) as batches:
                 async for batch in batches:
-                    if chunk := b"".join(map(writer.format_line, batch)):
+                    if chunk := b"".join(map(formatter.format_line, batch)):
                         yield chunk
         except SampanError as error:
             # The HTTP status is already sent. Clients print errors from the system stream.
@@ -91,14 +97,14 @@ class Logs:
             yield text if is_raw else frame(Stream.SYSTEM, text)
 
 
-class _Writer:
+class _LineFormatter:
     """Formats records for the API: time, details, text. Caches each task's details."""
 
     def __init__(self, tables: Tables, request: LogRequest, *, is_raw: bool) -> None:
         self._tables = tables
         self._request = request
         self._is_raw = is_raw
-        self._told: dict[str, tuple[dict[str, str], bytes]] = {}  # by task id
+        self._details_cache: dict[str, tuple[dict[str, str], bytes]] = {}  # by task id
 
     def format_line(self, line: TaskLogLine) -> bytes:
         """Return the record's bytes; nothing if details are wanted and the task is unknown."""
@@ -116,19 +122,19 @@ class _Writer:
 
     def _format_details(self, line: TaskLogLine) -> bytes:
         """Return the line's details with its node, service and task ids, as `key=value,...`."""
-        told = self._told.get(line.task_id)
-        if told is not None and told[0] == line.details:
-            return told[1]
+        cached = self._details_cache.get(line.task_id)
+        if cached is not None and cached[0] == line.details:
+            return cached[1]
         task = self._tables.find(Task, line.task_id)
         if task is None:
             return b""
         details = {
             **(line.details if self._request.attributes else {}),
-            f"{LABEL}.node.id": task.node_id,
-            f"{LABEL}.service.id": task.service_id,
-            f"{LABEL}.task.id": task.id,
+            f"{LABEL_PREFIX}.node.id": task.node_id,
+            f"{LABEL_PREFIX}.service.id": task.service_id,
+            f"{LABEL_PREFIX}.task.id": task.id,
         }
         pairs = sorted(details.items())
         text = ",".join(f"{quote_plus(key)}={quote_plus(value)}" for key, value in pairs) + " "
-        self._told[line.task_id] = (line.details, text.encode())
+        self._details_cache[line.task_id] = (line.details, text.encode())
         return text.encode()

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import TypedDict, TypeVar
 
 from sampan.lib.go import gotime
-from sampan.swarm.control.refusals import Ambiguous, OutOfSequence, Taken
+from sampan.swarm.control.refusals import AmbiguousReference, OutOfSequence, RpcAlreadyExists
 from sampan.swarm.model import Node, Object
 from sampan.swarm.store.interface import (
     Change,
@@ -26,30 +26,30 @@ from sampan.wire.swarm import ObjectVersion
 Item = TypeVar("Item", bound=Object)
 
 
-def find(tables: Tables, kind: type[Item], text: str) -> Item:
+def get_object(tables: Tables, kind: type[Item], reference: str) -> Item:
     """Return the object with this id, name or id prefix. Raises ObjectMissing, Ambiguous."""
-    exact = tables.find(kind, text)
+    exact = tables.find(kind, reference)
     if exact is not None:
         return exact
     for matches in (
-        _list_named(tables, kind, text),
-        tables.find_prefix(kind, text) if text else [],
+        _list_named(tables, kind, reference),
+        tables.find_prefix(kind, reference) if reference else [],
     ):
         if len(matches) > 1:
-            raise Ambiguous(kind.KIND, text, len(matches))
+            raise AmbiguousReference(kind.KIND, reference, len(matches))
         if matches:
             return matches[0]
-    raise ObjectMissing(kind.KIND, text)
+    raise ObjectMissing(kind.KIND, reference)
 
 
-def _list_named(tables: Tables, kind: type[Item], text: str) -> Sequence[Item]:
+def _list_named(tables: Tables, kind: type[Item], reference: str) -> Sequence[Item]:
     if kind is Node:
         return [
             node
             for node in tables.all(kind)
-            if isinstance(node, Node) and text in {node.description.hostname, node.spec.Name}
+            if isinstance(node, Node) and reference in {node.description.hostname, node.spec.Name}
         ]
-    named = tables.find_named(kind, text)
+    named = tables.find_named(kind, reference)
     return [] if named is None else [named]
 
 
@@ -66,10 +66,10 @@ async def write(store: Store, *changes: Change) -> int:
     except (OutOfDate, ObjectMissing) as error:
         raise OutOfSequence from error
     except ObjectNameTaken as error:
-        raise Taken(error.message) from error
+        raise RpcAlreadyExists(error.message) from error
 
 
-async def remove(store: Store, item: Object) -> None:
+async def remove_object(store: Store, item: Object) -> None:
     """Remove an object regardless of its current version; do nothing if it is already gone."""
     current: Object | None = item
     while current is not None:
@@ -82,22 +82,22 @@ async def remove(store: Store, item: Object) -> None:
             return
 
 
-def has_prefix(filters: Filters, key: str, value: str) -> bool:
+def matches_prefix(filters: Filters, key: str, value: str) -> bool:
     """Return whether `value` begins with one of the filter's values, or there is no such filter."""
     return key not in filters or any(value.startswith(prefix) for prefix in filters.get(key))
 
 
-class ObjectHead(TypedDict):
+class ObjectMeta(TypedDict):
     ID: str
     Version: ObjectVersion
     CreatedAt: str
     UpdatedAt: str
 
 
-def describe_object(item: Object) -> ObjectHead:
+def describe_object(item: Object) -> ObjectMeta:
     """Return the fields that the API views of all objects share."""
     created = gotime.format_ns(item.created_ns)
     updated = gotime.format_ns(item.updated_ns)
-    return ObjectHead(
+    return ObjectMeta(
         ID=item.id, Version=ObjectVersion(Index=item.version), CreatedAt=created, UpdatedAt=updated
     )

@@ -13,50 +13,52 @@ from sampan.swarm.store.tables import Tables
 from sampan.wire.networks import NetworkContainer, NetworkPeer, NetworkService, NetworkServiceTask
 
 NO_ADDRESS = "<nil>"  # Docker's: with DNS round robin, and for containers without a service
-NAME_LENGTH = 12
+PEER_NAME_LENGTH = 12
 
 
 def list_peers(tables: Tables, network: Network) -> list[NetworkPeer]:
     """Return the nodes that take part in the network, ordered by address."""
-    there = {
+    node_ids = {
         task.node_id
         for task in tables.all(Task)
         if is_on_node(task) and find_address(task.networks, network.id)
     }
     return sorted(
         (
-            NetworkPeer(Name=node.id[:NAME_LENGTH], IP=node.data_path_addr)
+            NetworkPeer(Name=node.id[:PEER_NAME_LENGTH], IP=node.data_path_addr)
             for node in tables.all(Node)
-            if node.id in there or (network.ingress and find_address(node.attachments, network.id))
+            if node.id in node_ids
+            or (network.ingress and find_address(node.attachments, network.id))
         ),
         key=lambda peer: peer.IP,
     )
 
 
 def view_services(
-    tables: Tables, network: Network, here: Mapping[str, NetworkContainer]
+    tables: Tables, network: Network, local_containers: Mapping[str, NetworkContainer]
 ) -> dict[str, NetworkService]:
     """Return the services with running tasks in the network by name; "" holds plain containers.
 
     `local_containers` are this node's containers in the network, which provide endpoint ids.
     """
     ids = {
-        endpoint.IPv4Address.partition("/")[0]: endpoint.EndpointID for endpoint in here.values()
+        endpoint.IPv4Address.partition("/")[0]: endpoint.EndpointID
+        for endpoint in local_containers.values()
     }
     by_service: dict[str, list[Task]] = {}
     for task in sorted(tables.all(Task), key=lambda task: task.id):
         if is_serving(task) and find_address(task.networks, network.id):
             by_service.setdefault(task.service_id, []).append(task)
-    shown = {}
+    services = {}
     for service_id, tasks in by_service.items():
         service = tables.find(Service, service_id)
-        shown[service.spec.Name if service else tasks[0].service_name] = NetworkService(
+        services[service.spec.Name if service else tasks[0].service_name] = NetworkService(
             VIP=find_vips(service, network.id)[0] or NO_ADDRESS,
             Ports=list(_describe_ports(service)) if network.ingress else [],
             LocalLBIndex=0,
             Tasks=[_view_task(tables, task, network, ids) for task in tasks],
         )
-    return shown
+    return services
 
 
 def _view_task(

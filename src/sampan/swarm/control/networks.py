@@ -13,16 +13,16 @@ from sampan.errors import AlreadyExists, InvalidArgument, Unsupported
 from sampan.lib.go import gotime
 from sampan.network.model import OPTION_ENABLE_IPV6
 from sampan.network.options import parse_bool_option
-from sampan.swarm.allocator.addresses import count_addresses, warn_of_crowded
+from sampan.swarm.allocator.addresses import count_addresses, list_address_warnings
 from sampan.swarm.allocator.subnets import allocate_network
 from sampan.swarm.control import network_details, views
-from sampan.swarm.control.lookup import find, remove, write
-from sampan.swarm.control.refusals import FailedPrecondition, Refused, Taken
+from sampan.swarm.control.lookup import get_object, remove_object, write
+from sampan.swarm.control.refusals import FailedPrecondition, RpcAlreadyExists, RpcInvalidArgument
 from sampan.swarm.control.spec_check import check_name
 from sampan.swarm.model import Network, Node, Service, Task, generate_id
 from sampan.swarm.networkmap import is_encrypted
 from sampan.swarm.orchestrator.policies import has_ingress_ports, list_networks
-from sampan.swarm.states import has_ended
+from sampan.swarm.states import is_terminal_state
 from sampan.swarm.store.interface import Create, Store
 from sampan.wire.filters import Filters
 from sampan.wire.networks import (
@@ -39,7 +39,7 @@ DRIVER = "overlay"
 VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
 
-class NameInUse(AlreadyExists):
+class NetworkNameInUse(AlreadyExists):
     def __init__(self, name: str) -> None:
         super().__init__(f"network with name {name} already exists")
 
@@ -47,12 +47,12 @@ class NameInUse(AlreadyExists):
 class SwarmNetworks:
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._counted_at = -1
+        self._warnings_revision = -1
         self._warnings: list[str] = []
 
-    def find(self, text: str) -> Network:
+    def get(self, reference: str) -> Network:
         """Return the network with this id, name or id prefix. Raises NotFound, Ambiguous."""
-        return find(self._store.tables, Network, text)
+        return get_object(self._store.tables, Network, reference)
 
     def all(self) -> Sequence[Network]:
         return sorted(self._store.tables.all(Network), key=lambda network: network.id)
@@ -60,7 +60,7 @@ class SwarmNetworks:
     async def create(self, request: NetworkCreate) -> str:
         """Validate and store a new network, and return its id.
 
-        Raises InvalidArgument, NameInUse, Unsupported, PoolsExhausted, or Taken for a second
+        Raises InvalidArgument, NetworkNameInUse, Unsupported, PoolsExhausted, or Taken for a second
         ingress network.
         """
         name = request.Name.strip()
@@ -69,9 +69,9 @@ class SwarmNetworks:
         driver = request.Driver or DRIVER
         if driver != DRIVER:
             raise Unsupported(f"driver {driver} can't be used for swarm networks")
-        _refuse_unsupported(request)
+        _check_supported(request)
         if self._store.tables.find_named(Network, name) is not None:
-            raise NameInUse(name)
+            raise NetworkNameInUse(name)
         check_name(name)
         if request.Ingress:
             self._check_ingress(request)
@@ -113,25 +113,29 @@ class SwarmNetworks:
                 raise FailedPrecondition(f"network {network.id} is in use by service {service.id}")
         for task in tables.all(Task):
             is_attachment = task.spec.NetworkAttachmentSpec is not None
-            if is_attachment and not has_ended(task.status.state) and _is_in(task, network):
+            if (
+                is_attachment
+                and not is_terminal_state(task.status.state)
+                and _is_attached(task, network)
+            ):
                 raise FailedPrecondition(f"network {network.id} is in use by task {task.id}")
-        await remove(self._store, network)
+        await remove_object(self._store, network)
 
     def list_warnings(self) -> list[str]:
         """Return warnings about nearly full networks; they are counted only after changes."""
-        if self._counted_at != (revision := self._store.tables.revision):
-            self._counted_at = revision
-            self._warnings = list(warn_of_crowded(self._store.tables))
+        if self._warnings_revision != (revision := self._store.tables.revision):
+            self._warnings_revision = revision
+            self._warnings = list(list_address_warnings(self._store.tables))
         return self._warnings
 
     def list_tasks_in(self, network: Network) -> Iterable[Task]:
-        return (task for task in self._store.tables.all(Task) if _is_in(task, network))
+        return (task for task in self._store.tables.all(Task) if _is_attached(task, network))
 
-    def add_details(self, shown: NetworkView, network: Network, *, verbose: bool) -> NetworkView:
+    def add_details(self, view: NetworkView, network: Network, *, verbose: bool) -> NetworkView:
         """Return the view with nodes and counts of addresses; if `verbose`, with tasks too."""
         tables = self._store.tables
         services = (
-            network_details.view_services(tables, network, shown.Containers) if verbose else {}
+            network_details.view_services(tables, network, view.Containers) if verbose else {}
         )
         counts = {
             subnet: SubnetStatus(IPsInUse=used, DynamicIPsAvailable=free)
@@ -139,18 +143,18 @@ class SwarmNetworks:
         }
         status = NetworkStatus(IPAM=IPAMStatus(Subnets=counts))
         peers = network_details.list_peers(tables, network)
-        return replace(shown, Peers=peers, Services=services, Status=status)
+        return replace(view, Peers=peers, Services=services, Status=status)
 
     def _check_ingress(self, request: NetworkCreate) -> None:
         """Refuse a new ingress network if it is attachable or one already exists."""
         if request.Attachable:
-            raise Refused("An ingress network cannot be attachable")
+            raise RpcInvalidArgument("An ingress network cannot be attachable")
         for network in self._store.tables.all(Network):
             if network.ingress:
-                raise Taken(f"ingress network ({network.id}) is already present")
+                raise RpcAlreadyExists(f"ingress network ({network.id}) is already present")
 
 
-def _refuse_unsupported(request: NetworkCreate) -> None:
+def _check_supported(request: NetworkCreate) -> None:
     """Refuse the options that networks of a swarm don't implement."""
     options = request.Options or {}
     if request.EnableIPv4 is False:
@@ -163,14 +167,14 @@ def _refuse_unsupported(request: NetworkCreate) -> None:
 
 def _wants_ipv6(request: NetworkCreate) -> bool:
     """Return whether IPv6 is asked for, by the flag or by the option that stack files use."""
-    said = (request.Options or {}).get(OPTION_ENABLE_IPV6, "")
-    return bool(request.EnableIPv6) or bool(said and parse_bool_option(OPTION_ENABLE_IPV6, said))
+    value = (request.Options or {}).get(OPTION_ENABLE_IPV6, "")
+    return bool(request.EnableIPv6) or bool(value and parse_bool_option(OPTION_ENABLE_IPV6, value))
 
 
 def view_network(
     network: Network, containers: dict[str, NetworkContainer] | None = None
 ) -> NetworkView:
-    asked = network.ipam
+    ipam = network.ipam
     return NetworkView(
         Name=network.name,
         Id=network.id,
@@ -179,8 +183,8 @@ def view_network(
         Driver=network.driver,
         EnableIPv6=network.ipv6,
         IPAM=IPAMView(
-            Driver=(asked.Driver if asked is not None else "") or "default",
-            Options=asked.Options if asked is not None else None,
+            Driver=(ipam.Driver if ipam is not None else "") or "default",
+            Options=ipam.Options if ipam is not None else None,
             Config=views.list_pools(network),
         ),
         Internal=network.internal,
@@ -192,7 +196,7 @@ def view_network(
     )
 
 
-def is_selected(network: Network, filters: Filters, *, is_used: bool) -> bool:
+def matches_filters(network: Network, filters: Filters, *, is_used: bool) -> bool:
     """Return whether the network passes the filters of GET /networks."""
     if "type" in filters and "custom" not in filters.get("type"):
         return False
@@ -215,14 +219,20 @@ def _check_pools(ipam: IPAMView | None) -> None:
         try:
             subnet = ip_network(config.Subnet, strict=False)
         except ValueError as error:
-            raise Refused(f"ipam configuration: invalid subnet {config.Subnet}") from error
+            raise RpcInvalidArgument(
+                f"ipam configuration: invalid subnet {config.Subnet}"
+            ) from error
         try:
-            part = ip_network(config.IPRange or subnet, strict=False)
+            ip_range = ip_network(config.IPRange or subnet, strict=False)
         except ValueError as error:
-            raise Refused(f"ipam configuration: invalid range {config.IPRange}") from error
-        if part[0] not in subnet or part[-1] not in subnet:
-            raise Refused(f"ipam configuration: subnet {subnet} does not contain range {part}")
+            raise RpcInvalidArgument(
+                f"ipam configuration: invalid range {config.IPRange}"
+            ) from error
+        if ip_range[0] not in subnet or ip_range[-1] not in subnet:
+            raise RpcInvalidArgument(
+                f"ipam configuration: subnet {subnet} does not contain range {ip_range}"
+            )
 
 
-def _is_in(task: Task, network: Network) -> bool:
+def _is_attached(task: Task, network: Network) -> bool:
     return any(attachment.network_id == network.id for attachment in task.networks)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from sampan.errors import Internal, InvalidArgument
 from sampan.swarm.control import views
-from sampan.swarm.control.lookup import find, has_prefix, remove
+from sampan.swarm.control.lookup import get_object, matches_prefix, remove_object
 from sampan.swarm.control.refusals import FailedPrecondition, OutOfSequence
 from sampan.swarm.etcd.members import check_removal
 from sampan.swarm.model import Node
@@ -28,7 +28,8 @@ FILTERS = ("id", "label", "membership", "name", "node.label", "role")
 ROLES = frozenset({"worker", "manager"})
 AVAILABILITIES = frozenset({"active", "pause", "drain"})
 MEMBERSHIPS = frozenset({"accepted", "pending"})
-DEMOTION_S = 20.0  # etcd refuses to remove a member for some seconds after another has joined
+# Etcd refuses to remove a member for some seconds after another has joined.
+DEMOTION_TIMEOUT_S = 20.0
 
 
 class ManagerState(Struct, frozen=True):
@@ -39,7 +40,7 @@ class ManagerState(Struct, frozen=True):
 
 
 class ManagerStates(Protocol):
-    def manager_states(self) -> Mapping[str, ManagerState]:
+    def get_manager_states(self) -> Mapping[str, ManagerState]:
         """Return the states by node id; a missing manager counts as reachable and not leading."""
         ...
 
@@ -51,31 +52,31 @@ class Nodes:
 
     def list(self, filters: Filters) -> Sequence[NodeView]:
         filters.check_keys(FILTERS)
-        check_values(filters, "role", ROLES)
-        check_values(filters, "membership", MEMBERSHIPS)
+        check_filter_values(filters, "role", ROLES)
+        check_filter_values(filters, "membership", MEMBERSHIPS)
         if "membership" in filters and "accepted" not in filters.get("membership"):
             return []  # every joined node is accepted
-        states = self._managers.manager_states()
+        states = self._managers.get_manager_states()
         return [
             views.view_node(node, _view_manager(node, states))
             for node in sorted(self._store.tables.all(Node), key=lambda node: node.id)
-            if _is_selected(node, filters)
+            if _matches_filters(node, filters)
         ]
 
-    def inspect(self, text: str) -> NodeView:
-        node = find(self._store.tables, Node, text)
-        return views.view_node(node, _view_manager(node, self._managers.manager_states()))
+    def inspect(self, reference: str) -> NodeView:
+        node = get_object(self._store.tables, Node, reference)
+        return views.view_node(node, _view_manager(node, self._managers.get_manager_states()))
 
-    async def update(self, text: str, version: int, spec: NodeSpec) -> None:
+    async def update(self, reference: str, version: int, spec: NodeSpec) -> None:
         """Replace a node's spec. Raises InvalidArgument, FailedPrecondition, OutOfSequence."""
-        node = find(self._store.tables, Node, text)
+        node = get_object(self._store.tables, Node, reference)
         role = spec.Role.lower()
         availability = spec.Availability.lower()
         if role not in ROLES:
             raise InvalidArgument(f'invalid Role: "{spec.Role}"')
         if availability not in AVAILABILITIES:
             raise InvalidArgument(f'invalid Availability: "{spec.Availability}"')
-        wanted = replace(spec, Role=role, Availability=availability, Labels=spec.Labels or {})
+        normalized = replace(spec, Role=role, Availability=availability, Labels=spec.Labels or {})
         while True:
             if not node.spec_version < version <= node.version:
                 raise OutOfSequence
@@ -83,27 +84,27 @@ class Nodes:
                 self._check_demotion(node)
             try:
                 await self._store.apply(
-                    Update(replace(node, spec=wanted, spec_version=node.version))
+                    Update(replace(node, spec=normalized, spec_version=node.version))
                 )
             except OutOfDate:
                 # Retry: a change of the node's state or addresses is no conflict for the client.
-                node = find(self._store.tables, Node, node.id)
+                node = get_object(self._store.tables, Node, node.id)
                 await asyncio.sleep(0)
             else:
                 return
 
-    async def remove(self, text: str, *, force: bool = False) -> None:
-        """Remove a node, waiting up to DEMOTION_S for a pending demotion.
+    async def remove(self, reference: str, *, force: bool = False) -> None:
+        """Remove a node, waiting up to DEMOTION_TIMEOUT_S for a pending demotion.
 
         Raises FailedPrecondition for a manager and, unless forced, for a node that is not down.
         """
-        node = find(self._store.tables, Node, text)
+        node = get_object(self._store.tables, Node, reference)
         with suppress(TimeoutError, StopAsyncIteration), self._store.watch() as commits:
-            async with asyncio.timeout(DEMOTION_S):
-                while node.spec.Role == "worker" and _manages(node):
+            async with asyncio.timeout(DEMOTION_TIMEOUT_S):
+                while node.spec.Role == "worker" and _is_manager(node):
                     await anext(commits)
-                    node = find(self._store.tables, Node, node.id)
-        if _manages(node):
+                    node = get_object(self._store.tables, Node, node.id)
+        if _is_manager(node):
             raise FailedPrecondition(
                 f"node {node.id} is a cluster manager and is a member of the raft cluster. "
                 "It must be demoted to worker before removal"
@@ -112,11 +113,11 @@ class Nodes:
             raise FailedPrecondition(f"node {node.id} is a manager and can't be removed")
         if not force and node.status.state is not NodeState.DOWN:
             raise FailedPrecondition(f"node {node.id} is not down and can't be removed")
-        await remove(self._store, node)
+        await remove_object(self._store, node)
 
     def _check_demotion(self, node: Node) -> None:
         """Refuse to demote the last manager, or one without which there is no quorum."""
-        states = self._managers.manager_states()
+        states = self._managers.get_manager_states()
         managers = (other for other in self._store.tables.all(Node) if other.spec.Role == "manager")
         try:
             check_removal(
@@ -127,7 +128,7 @@ class Nodes:
             raise FailedPrecondition(error.message) from error
 
 
-def _manages(node: Node) -> bool:
+def _is_manager(node: Node) -> bool:
     return node.manager is not None or node.role == "manager"
 
 
@@ -147,17 +148,17 @@ def _view_manager(node: Node, states: Mapping[str, ManagerState]) -> ManagerStat
     )
 
 
-def check_values(filters: Filters, key: str, allowed: Container[str]) -> None:
+def check_filter_values(filters: Filters, key: str, allowed: Container[str]) -> None:
     """Raise Internal if the filter has a value that is not allowed."""
     for value in filters.get(key):
         if value not in allowed:
             raise Internal(f"Invalid {key} filter: '{value}'")  # dockerd answers 500
 
 
-def _is_selected(node: Node, filters: Filters) -> bool:
+def _matches_filters(node: Node, filters: Filters) -> bool:
     return (
-        has_prefix(filters, "id", node.id)
-        and has_prefix(filters, "name", node.spec.Name or node.description.hostname)
+        matches_prefix(filters, "id", node.id)
+        and matches_prefix(filters, "name", node.spec.Name or node.description.hostname)
         and filters.match_exact("role", node.spec.Role or node.role)
         and filters.match_labels(node.description.engine_labels)
         and filters.match_labels(node.spec.Labels or {}, key="node.label")

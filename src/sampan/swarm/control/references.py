@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from sampan.errors import Internal, NotFound
-from sampan.swarm.control.lookup import find
-from sampan.swarm.control.refusals import FailedPrecondition, Refused
+from sampan.swarm.control.lookup import get_object
+from sampan.swarm.control.refusals import FailedPrecondition, RpcInvalidArgument
 from sampan.swarm.model import Config, Network, Object, Secret, Service
 from sampan.swarm.orchestrator.policies import has_ingress_ports, list_ports
 from sampan.swarm.store.interface import ObjectMissing
@@ -56,16 +56,16 @@ def _resolve_network(
     """
     name = attachment.Target
     try:
-        network = find(tables, Network, name)
+        network = get_object(tables, Network, name)
     except ObjectMissing as error:
         if name in NODE_NETWORKS:
             return attachment
-        why = f"network {name} not found"
+        message = f"network {name} not found"
         if name == "none":
-            raise NotFound(f"{NOT_PREDEFINED}: {why}") from error
-        raise Internal(why) from error  # dockerd answers 500
+            raise NotFound(f"{NOT_PREDEFINED}: {message}") from error
+        raise Internal(message) from error  # dockerd answers 500
     if network.ingress:
-        raise Refused(
+        raise RpcInvalidArgument(
             f'Service cannot be explicitly attached to the ingress network "{network.name}"'
         )
     return replace(attachment, Target=network.id)
@@ -73,19 +73,19 @@ def _resolve_network(
 
 def _check_files(tables: Tables, container: ServiceContainer) -> None:
     """Raise Refused if a secret or config that the container refers to doesn't exist."""
-    _refuse_missing(tables, Secret, [(s.SecretID, s.SecretName) for s in container.Secrets or ()])
-    _refuse_missing(tables, Config, [(c.ConfigID, c.ConfigName) for c in container.Configs or ()])
+    _check_exist(tables, Secret, [(s.SecretID, s.SecretName) for s in container.Secrets or ()])
+    _check_exist(tables, Config, [(c.ConfigID, c.ConfigName) for c in container.Configs or ()])
 
 
-def _refuse_missing(tables: Tables, kind: type[Object], wanted: list[tuple[str, str]]) -> None:
+def _check_exist(tables: Tables, kind: type[Object], references: list[tuple[str, str]]) -> None:
     names = [
         name
-        for identifier, name in wanted
+        for identifier, name in references
         if (referenced := tables.find(kind, identifier)) is None or referenced.unique_name != name
     ]
     if names:
         plural = "s" if len(names) > 1 else ""
-        raise Refused(f"{kind.KIND}{plural} not found: {', '.join(names)}")
+        raise RpcInvalidArgument(f"{kind.KIND}{plural} not found: {', '.join(names)}")
 
 
 def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -> None:
@@ -93,7 +93,7 @@ def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -
 
     Two services may ask for the same host port: they then need different nodes.
     """
-    wanted = {
+    modes = {
         (port.Protocol, port.PublishedPort): port.PublishMode
         for port in ports
         if port.PublishedPort
@@ -106,11 +106,11 @@ def _check_ports(tables: Tables, ports: Iterable[PortConfig], service_id: str) -
             *list_ports(service.spec),
             *(service.endpoint.ports if service.endpoint else ()),
         ):
-            mode = wanted.get((port.Protocol, port.PublishedPort))
+            mode = modes.get((port.Protocol, port.PublishedPort))
             if mode is None or (mode == port.PublishMode == "host"):
                 continue
             article = "an ingress" if port.PublishMode == "ingress" else "a host-published"
-            raise Refused(
+            raise RpcInvalidArgument(
                 f"port '{port.PublishedPort}' is already in use by service "
                 f"'{service.spec.Name}' ({service.id}) as {article} port"
             )

@@ -11,7 +11,7 @@ def _format_rpc_error(code: str, text: str) -> str:
     return f"rpc error: code = {code} desc = {text}"
 
 
-class Refused(InvalidArgument):
+class RpcInvalidArgument(InvalidArgument):
     """The request is invalid (400)."""
 
     def __init__(self, text: str, *, hint: str = "") -> None:
@@ -25,7 +25,7 @@ class FailedPrecondition(InvalidArgument):
         super().__init__(_format_rpc_error("FailedPrecondition", text))
 
 
-class Taken(AlreadyExists):
+class RpcAlreadyExists(AlreadyExists):
     """The name or object exists already (409)."""
 
     def __init__(self, text: str) -> None:
@@ -39,20 +39,20 @@ class NotImplementedInSwarm(Unsupported):
         super().__init__(_format_rpc_error("Unimplemented", text))
 
 
-class Failed(Internal):
+class RpcUnknown(Internal):
     """A failure that Docker reports as an unknown error (500)."""
 
     def __init__(self, text: str) -> None:
         super().__init__(_format_rpc_error("Unknown", text))
 
 
-class OutOfSequence(Failed):
+class OutOfSequence(RpcUnknown):
     """The object is newer than the version that the client names; clients read it and retry."""
 
     def __init__(self) -> None:
         super().__init__("update out of sequence")
 
 
-class Ambiguous(InvalidArgument):
-    def __init__(self, kind: str, text: str, count: int) -> None:
-        super().__init__(f"{kind} {text} is ambiguous ({count} matches found)")
+class AmbiguousReference(InvalidArgument):
+    def __init__(self, kind: str, reference: str, count: int) -> None:
+        super().__init__(f"{kind} {reference} is ambiguous ({count} matches found)")

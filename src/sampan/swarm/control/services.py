@@ -15,13 +15,13 @@ from sampan.errors import Internal
 from sampan.lib.go import gotime
 from sampan.lib.structs import Collaborator
 from sampan.swarm.control import image_ids, views
-from sampan.swarm.control.lookup import find, has_prefix, remove, write
+from sampan.swarm.control.lookup import get_object, matches_prefix, remove_object, write
 from sampan.swarm.control.references import check_references, resolve_networks
 from sampan.swarm.control.refusals import (
     FailedPrecondition,
     NotImplementedInSwarm,
     OutOfSequence,
-    Taken,
+    RpcAlreadyExists,
 )
 from sampan.swarm.control.spec_check import check_spec
 from sampan.swarm.control.spec_defaults import fill_defaults
@@ -29,13 +29,13 @@ from sampan.swarm.control.spec_form import normalize_spec
 from sampan.swarm.model import JobStatus, Service, Task, UpdateStatus, generate_id
 from sampan.swarm.orchestrator.autoscaler import describe_loads
 from sampan.swarm.orchestrator.balance import choose_moves
-from sampan.swarm.orchestrator.policies import JOBS, get_mode
-from sampan.swarm.orchestrator.rebalance import find_unsettled, list_targets, plan_move
+from sampan.swarm.orchestrator.policies import JOB_MODES, get_mode
+from sampan.swarm.orchestrator.rebalance import find_move_blocker, list_target_nodes, plan_move
 from sampan.swarm.orchestrator.scheduled import begin_run
 from sampan.swarm.orchestrator.tasks import is_serving
 from sampan.swarm.service_labels import (
     check_labels,
-    check_socket_gaps,
+    check_socket_bypasses,
     find_scaling,
     get_schedule_text,
     keep_scaled_replicas,
@@ -43,7 +43,7 @@ from sampan.swarm.service_labels import (
 )
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, OutOfDate, Store, Update
-from sampan.swarm.store.tables import get_place
+from sampan.swarm.store.tables import get_slot_key
 from sampan.wire.filters import Filters
 from sampan.wire.services import ServiceSpec
 from sampan.wire.swarm_views import (
@@ -69,11 +69,11 @@ class SwarmServices(Collaborator):
         return [
             self._view(service, status=status)
             for service in services
-            if _is_selected(service, filters)
+            if _matches_filters(service, filters)
         ]
 
-    def inspect(self, text: str, *, insert_defaults: bool = False) -> ServiceView:
-        view = self._view(find(self.store.tables, Service, text))
+    def inspect(self, reference: str, *, insert_defaults: bool = False) -> ServiceView:
+        view = self._view(get_object(self.store.tables, Service, reference))
         return replace(view, Spec=fill_defaults(view.Spec)) if insert_defaults else view
 
     async def create(self, spec: ServiceSpec, *, registry_auth: str = "") -> ServiceCreated:
@@ -83,10 +83,10 @@ class SwarmServices(Collaborator):
         spec = resolve_networks(tables, normalize_spec(spec, name=self.random_name()))
         check_spec(spec)
         check_labels(spec)
-        check_socket_gaps(spec)
-        spec = image_ids.set_first_image_id(keep_scaled_replicas(spec, None), image)
+        check_socket_bypasses(spec)
+        spec = image_ids.set_initial_image_id(keep_scaled_replicas(spec, None), image)
         if tables.find_named(Service, spec.Name) is not None:
-            raise Taken(
+            raise RpcAlreadyExists(
                 f"name conflicts with an existing object: service {spec.Name} already exists"
             )
         check_references(tables, spec)
@@ -95,14 +95,14 @@ class SwarmServices(Collaborator):
             spec=spec,
             spec_version=tables.revision,
             registry_auth=registry_auth,
-            job=start_job(spec, gotime.now_ns()) if get_mode(spec) in JOBS else None,
+            job=start_job(spec, gotime.now_ns()) if get_mode(spec) in JOB_MODES else None,
         )
         await write(self.store, Create(service))
         return ServiceCreated(ID=service.id, Warnings=list_label_warnings(spec) or None)
 
     async def update(
         self,
-        text: str,
+        reference: str,
         version: int,
         spec: ServiceSpec,
         *,
@@ -117,82 +117,84 @@ class SwarmServices(Collaborator):
         `refresh_image` says whether to look up the image id again; with None, the request decides.
         """
         image = await self.find_image(image_ids.get_container(spec).Image)
-        service = find(self.store.tables, Service, text)
-        wanted = normalize_spec(spec, name=service.spec.Name)
+        service = get_object(self.store.tables, Service, reference)
+        requested = normalize_spec(spec, name=service.spec.Name)
         # dockerd answers 500 to these two
         if registry_auth_from not in {"", "spec", "previous-spec"}:
             raise Internal("unsupported registryAuthFrom value")
         if rollback not in {"", "none", PREVIOUS}:
             raise Internal(f"unrecognized rollback option {rollback}")
-        check_spec(wanted)
-        check_labels(wanted)
-        check_socket_gaps(wanted, service.spec)
+        check_spec(requested)
+        check_labels(requested)
+        check_socket_bypasses(requested, service.spec)
         refresh = refresh_image
         if refresh is None:
-            names_credentials = bool(registry_auth or registry_auth_from)
-            refresh = image_ids.implies_refresh(
-                service.spec, spec, names_credentials=names_credentials
-            )
+            has_credentials = bool(registry_auth or registry_auth_from)
+            refresh = image_ids.implies_refresh(service.spec, spec, has_credentials=has_credentials)
         while True:
-            held = service.registry_auth
+            stored_auth = service.registry_auth
             if registry_auth_from == "previous-spec":
-                held = service.previous_registry_auth
-            tasks = self.store.tables.tasks_of(service.id)
-            pinned = image_ids.update_image_id(service.spec, wanted, image, tasks, refresh=refresh)
-            changed = self._apply_spec(service, version, pinned, registry_auth or held)
+                stored_auth = service.previous_registry_auth
+            tasks = self.store.tables.list_service_tasks(service.id)
+            pinned = image_ids.update_image_id(
+                service.spec, requested, image, tasks, refresh=refresh
+            )
+            changed = self._apply_spec(service, version, pinned, registry_auth or stored_auth)
             if rollback == PREVIOUS:
                 changed = replace(self._roll_back(service), job=changed.job)
             try:
                 await self.store.apply(Update(changed))
             except OutOfDate:
                 # What the allocator or an orchestrator wrote meanwhile doesn't concern the client.
-                service = find(self.store.tables, Service, service.id)
+                service = get_object(self.store.tables, Service, service.id)
                 await asyncio.sleep(0)
             else:
-                warnings = _warn_of_ignored_count(wanted, changed.spec)
+                warnings = _list_autoscale_warnings(requested, changed.spec)
                 warnings += list_label_warnings(changed.spec)
                 if rollback != PREVIOUS:
-                    warnings += image_ids.warn_of_kept_id(service.spec, changed.spec, image)
+                    warnings += image_ids.list_stale_image_warnings(
+                        service.spec, changed.spec, image
+                    )
                 return ServiceUpdated(Warnings=warnings or None)
 
-    async def has_new_image(self, text: str) -> bool:
+    async def has_new_image(self, reference: str) -> bool:
         """Return whether deploying the service's stored spec again would change its image id."""
-        service = find(self.store.tables, Service, text)
+        service = get_object(self.store.tables, Service, reference)
         spec = service.spec
         image = await self.find_image(image_ids.get_container(spec).Image)
-        tasks = self.store.tables.tasks_of(service.id)
+        tasks = self.store.tables.list_service_tasks(service.id)
         return image_ids.update_image_id(spec, spec, image, tasks, refresh=True) != spec
 
-    async def rebalance(self, text: str) -> Rebalanced:
+    async def rebalance(self, reference: str) -> Rebalanced:
         """Mark tasks on crowded nodes to be replaced elsewhere. Raises FailedPrecondition."""
-        service = find(self.store.tables, Service, text)
-        if why := find_unsettled(service, self.store.tables):
-            raise FailedPrecondition(f"service {service.spec.Name} can't be rebalanced: {why}")
-        nodes = list_targets(self.store.tables)
+        service = get_object(self.store.tables, Service, reference)
+        if reason := find_move_blocker(service, self.store.tables):
+            raise FailedPrecondition(f"service {service.spec.Name} can't be rebalanced: {reason}")
+        nodes = list_target_nodes(self.store.tables)
         moves = list(choose_moves(service, self.store.tables, nodes))[: self.store.max_changes]
         if moves:
             await write(self.store, *map(plan_move, moves))
         return Rebalanced(Moved=[task.id for task in moves])
 
-    async def remove(self, text: str) -> None:
+    async def remove(self, reference: str) -> None:
         """Remove a service; the orchestrators remove its tasks."""
-        await remove(self.store, find(self.store.tables, Service, text))
+        await remove_object(self.store, get_object(self.store.tables, Service, reference))
 
     def _view(self, service: Service, *, status: bool = False) -> ServiceView:
         tables = self.store.tables
-        counts = _count_tasks(service, tables.tasks_of(service.id)) if status else None
+        counts = _count_tasks(service, tables.list_service_tasks(service.id)) if status else None
         return replace(
             views.view_service(service), Load=describe_loads(service, tables), ServiceStatus=counts
         )
 
     def _apply_spec(
-        self, service: Service, version: int, wanted: ServiceSpec, registry_auth: str
+        self, service: Service, version: int, requested: ServiceSpec, registry_auth: str
     ) -> Service:
         """Return the service with the requested spec. Raises OutOfSequence and others."""
         tables = self.store.tables
-        if not _is_current(service, version):
+        if not _has_seen_current_spec(service, version):
             raise OutOfSequence
-        spec = resolve_networks(tables, wanted)
+        spec = resolve_networks(tables, requested)
         check_references(tables, spec, service_id=service.id)
         if spec.Name != service.spec.Name:
             raise NotImplementedInSwarm("renaming services is not supported")
@@ -220,16 +222,18 @@ class SwarmServices(Collaborator):
         )
 
 
-def _warn_of_ignored_count(wanted: ServiceSpec, kept: ServiceSpec) -> list[str]:
+def _list_autoscale_warnings(requested: ServiceSpec, stored: ServiceSpec) -> list[str]:
     """Return a warning if autoscaling overrides the requested number of replicas."""
-    asked = wanted.Mode.Replicated
-    has = kept.Mode.Replicated
-    if find_scaling(kept) is None or asked == has or has is None:
+    requested_mode = requested.Mode.Replicated
+    stored_mode = stored.Mode.Replicated
+    if find_scaling(stored) is None or requested_mode == stored_mode or stored_mode is None:
         return []
-    return [f"service {kept.Name} autoscales: its number of replicas remains {has.Replicas}"]
+    return [
+        f"service {stored.Name} autoscales: its number of replicas remains {stored_mode.Replicas}"
+    ]
 
 
-def _is_current(service: Service, version: int) -> bool:
+def _has_seen_current_spec(service: Service, version: int) -> bool:
     """Return whether a client that read `version` has seen the service's current spec.
 
     Writes of addresses or update status do not conflict with a spec change. After a rollback,
@@ -241,11 +245,11 @@ def _is_current(service: Service, version: int) -> bool:
     return service.spec_version < version <= service.version
 
 
-def _is_selected(service: Service, filters: Filters) -> bool:
+def _matches_filters(service: Service, filters: Filters) -> bool:
     spec = service.spec
     return (
-        has_prefix(filters, "id", service.id)
-        and has_prefix(filters, "name", spec.Name)
+        matches_prefix(filters, "id", service.id)
+        and matches_prefix(filters, "name", spec.Name)
         and filters.match_labels(spec.Labels or {})
         and filters.match_exact("mode", get_mode(spec))
         and filters.match_exact("runtime", spec.TaskTemplate.Runtime or "container")
@@ -271,21 +275,23 @@ def update_job(job: JobStatus, old: ServiceSpec, new: ServiceSpec, now_ns: int) 
 
 def _count_tasks(service: Service, tasks: list[Task]) -> ServiceStatusView:
     mode = service.spec.Mode
-    is_job = get_mode(service.spec) in JOBS
+    is_job = get_mode(service.spec) in JOB_MODES
     iteration = service.job.iteration if service.job is not None else None
     current = [task for task in tasks if not is_job or task.job_iteration == iteration]
     # Deduplicate: a node that was lost and came back may have completed a second task.
-    done = {get_place(task) for task in current if task.status.state is TaskState.COMPLETE}
-    completed = len(done) if is_job else 0
+    completed_slots = {
+        get_slot_key(task) for task in current if task.status.state is TaskState.COMPLETE
+    }
+    completed = len(completed_slots) if is_job else 0
     if mode.Replicated is not None:
         desired = mode.Replicated.Replicas or 0
     elif mode.ReplicatedJob is not None:
         desired = mode.ReplicatedJob.MaxConcurrent or 0
     else:
         # One per node that has an unfinished task.
-        wanted = TaskState.COMPLETE if is_job else TaskState.RUNNING
+        active_state = TaskState.COMPLETE if is_job else TaskState.RUNNING
         desired = sum(
-            task.desired_state <= wanted and task.status.state is not TaskState.COMPLETE
+            task.desired_state <= active_state and task.status.state is not TaskState.COMPLETE
             for task in current
         )
     return ServiceStatusView(

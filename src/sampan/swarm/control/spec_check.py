@@ -8,10 +8,10 @@ from collections.abc import Iterable
 
 from sampan.errors import InvalidArgument
 from sampan.oci.reference import parse_reference
-from sampan.swarm.agent.templates import Expander, TemplateNotExpanded
-from sampan.swarm.control.refusals import Failed, Refused
+from sampan.swarm.agent.templates import TemplateExpander, TemplateNotExpanded
+from sampan.swarm.control.refusals import RpcInvalidArgument, RpcUnknown
 from sampan.swarm.model import Node, Task
-from sampan.swarm.orchestrator.policies import JOBS, get_mode
+from sampan.swarm.orchestrator.policies import JOB_MODES, get_mode
 from sampan.swarm.scheduler import constraints
 from sampan.swarm.volume_moves import check_moving_volumes
 from sampan.wire.containers import HealthConfig, Mount
@@ -30,10 +30,10 @@ from sampan.wire.services import (
 )
 from sampan.wire.swarm import NodeSpec
 
-LEAST_NANO_CPUS = 1_000_000
-LEAST_MEMORY_BYTES = 4 << 20
-LEAST_HEALTH_NS = 1_000_000
-LONGEST_NAME = 63
+MIN_NANO_CPUS = 1_000_000
+MIN_MEMORY_BYTES = 4 << 20
+MIN_HEALTH_DURATION_NS = 1_000_000
+MAX_NAME_LENGTH = 63
 _NAME = re.compile(r"[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?")
 
 
@@ -41,9 +41,9 @@ def check_spec(spec: ServiceSpec) -> None:
     """Raise Refused for an invalid spec (Failed for bad constraints, as Docker does)."""
     check_name(spec.Name)
     _check_task(spec.TaskTemplate)
-    for word, policy in (("update", spec.UpdateConfig), ("rollback", spec.RollbackConfig)):
+    for kind, policy in (("update", spec.UpdateConfig), ("rollback", spec.RollbackConfig)):
         if policy is not None:
-            _check_policy(policy, word)
+            _check_policy(policy, kind)
     if spec.EndpointSpec is not None:
         _check_endpoint(spec.EndpointSpec)
     _check_mode(spec.Mode, spec)
@@ -53,17 +53,17 @@ def check_spec(spec: ServiceSpec) -> None:
 def check_name(name: str) -> None:
     """Raise Refused unless the name is valid for a service or a network."""
     if not name:
-        raise Refused("meta: name must be provided")
+        raise RpcInvalidArgument("meta: name must be provided")
     if _NAME.fullmatch(name) is None:
-        raise Refused("name must be valid as a DNS name component")
-    if len(name) > LONGEST_NAME:
-        raise Refused(f"name must be {LONGEST_NAME} characters or fewer")
+        raise RpcInvalidArgument("name must be valid as a DNS name component")
+    if len(name) > MAX_NAME_LENGTH:
+        raise RpcInvalidArgument(f"name must be {MAX_NAME_LENGTH} characters or fewer")
 
 
 def _check_task(task: TaskSpec) -> None:
     if task.Resources is not None:
-        _check_amounts(task.Resources.Limits)
-        _check_amounts(task.Resources.Reservations)
+        _check_resources(task.Resources.Limits)
+        _check_resources(task.Resources.Reservations)
         _check_swap(task.Resources)
         reservations = task.Resources.Reservations
         if reservations is not None:
@@ -74,30 +74,36 @@ def _check_task(task: TaskSpec) -> None:
         try:
             constraints.parse(task.Placement.Constraints or ())
         except InvalidArgument as error:
-            raise Failed(error.message) from error
+            raise RpcUnknown(error.message) from error
     if task.ContainerSpec is not None:
         _check_container(task.ContainerSpec)
 
 
-def _check_amounts(amounts: Limit | ResourceAmounts | None) -> None:
+def _check_resources(amounts: Limit | ResourceAmounts | None) -> None:
     """Raise Refused for a non-zero CPU or memory amount below the minimum."""
     if amounts is None:
         return
-    if amounts.NanoCPUs and amounts.NanoCPUs < LEAST_NANO_CPUS:
-        raise Refused(f"invalid cpu value {amounts.NanoCPUs / 1e9:g}: Must be at least 0.001")
-    if amounts.MemoryBytes and amounts.MemoryBytes < LEAST_MEMORY_BYTES:
-        raise Refused(f"invalid memory value {amounts.MemoryBytes}: Must be at least 4MiB")
+    if amounts.NanoCPUs and amounts.NanoCPUs < MIN_NANO_CPUS:
+        raise RpcInvalidArgument(
+            f"invalid cpu value {amounts.NanoCPUs / 1e9:g}: Must be at least 0.001"
+        )
+    if amounts.MemoryBytes and amounts.MemoryBytes < MIN_MEMORY_BYTES:
+        raise RpcInvalidArgument(
+            f"invalid memory value {amounts.MemoryBytes}: Must be at least 4MiB"
+        )
 
 
 def _check_swap(resources: ResourceRequirements) -> None:
     swap = resources.SwapBytes
     swappiness = resources.MemorySwappiness
     if swap is not None and not (resources.Limits and resources.Limits.MemoryBytes):
-        raise Refused("memory swap provided, but no memory-limit was set")
+        raise RpcInvalidArgument("memory swap provided, but no memory-limit was set")
     if swap is not None and swap < -1:
-        raise Refused(f"invalid swap value {swap}: Must be -1 or more")
+        raise RpcInvalidArgument(f"invalid swap value {swap}: Must be -1 or more")
     if swappiness is not None and not -1 <= swappiness <= 100:
-        raise Refused(f"invalid memory swappiness {swappiness}: Must be between 0 and 100")
+        raise RpcInvalidArgument(
+            f"invalid memory swappiness {swappiness}: Must be between 0 and 100"
+        )
 
 
 def _check_generic(resources: Iterable[GenericResource]) -> None:
@@ -106,26 +112,28 @@ def _check_generic(resources: Iterable[GenericResource]) -> None:
         named = resource.NamedResourceSpec
         discrete = resource.DiscreteResourceSpec
         if (named is None) == (discrete is None) or (discrete is not None and discrete.Value < 0):
-            raise Refused("invalid argument for resource: a kind with a number or a name is needed")
+            raise RpcInvalidArgument(
+                "invalid argument for resource: a kind with a number or a name is needed"
+            )
 
 
 def _check_restart(policy: TaskRestart) -> None:
-    for word, value in (("delay", policy.Delay), ("window", policy.Window)):
+    for option, value in (("delay", policy.Delay), ("window", policy.Window)):
         if value is not None and value < 0:
-            raise Refused(f"TaskSpec: restart-{word} cannot be negative")
+            raise RpcInvalidArgument(f"TaskSpec: restart-{option} cannot be negative")
 
 
 def _check_container(container: ServiceContainer) -> None:
     if not container.Image:
-        raise Refused("ContainerSpec: image reference must be provided")
+        raise RpcInvalidArgument("ContainerSpec: image reference must be provided")
     try:
         parse_reference(container.Image)
     except InvalidArgument as error:
-        raise Refused(
+        raise RpcInvalidArgument(
             f'ContainerSpec: "{container.Image}" is not a valid repository/tag'
         ) from error
     if container.StopGracePeriod is not None and container.StopGracePeriod < 0:
-        raise Refused("ContainerSpec: StopGracePeriod cannot be negative")
+        raise RpcInvalidArgument("ContainerSpec: StopGracePeriod cannot be negative")
     _check_templates(container)
     _check_mounts(container.Mounts or ())
     if container.Healthcheck is not None:
@@ -135,26 +143,30 @@ def _check_container(container: ServiceContainer) -> None:
 
 def _check_templates(container: ServiceContainer) -> None:
     """Expand the templates for a sample task, so that errors show before nodes reject tasks."""
-    expander = Expander(Task(id="taskid", spec=TaskSpec()), Node(id="nodeid", spec=NodeSpec()))
+    expander = TemplateExpander(
+        Task(id="taskid", spec=TaskSpec()), Node(id="nodeid", spec=NodeSpec())
+    )
     texts = [
         ("hostname", container.Hostname),
         *(("env", variable) for variable in container.Env or ()),
     ]
     for mount in container.Mounts or ():
         texts += [("mounts", mount.Source), ("mounts", mount.Target)]
-    for where, text in texts:
+    for subject, text in texts:
         try:
-            expander.expand(text, where)
+            expander.expand(text, subject)
         except TemplateNotExpanded as error:
-            raise Refused(str(error)) from error
+            raise RpcInvalidArgument(str(error)) from error
 
 
 def _check_health(health: HealthConfig) -> None:
-    for word in ("Interval", "Timeout", "StartPeriod"):
-        if 0 != getattr(health, word) < LEAST_HEALTH_NS:
-            raise Refused(f"ContainerSpec: {word} in HealthConfig cannot be less than 1ms")
+    for field_name in ("Interval", "Timeout", "StartPeriod"):
+        if 0 != getattr(health, field_name) < MIN_HEALTH_DURATION_NS:
+            raise RpcInvalidArgument(
+                f"ContainerSpec: {field_name} in HealthConfig cannot be less than 1ms"
+            )
     if health.Retries < 0:
-        raise Refused("ContainerSpec: Retries in HealthConfig cannot be negative")
+        raise RpcInvalidArgument("ContainerSpec: Retries in HealthConfig cannot be negative")
 
 
 def _check_mounts(mounts: Iterable[Mount]) -> None:
@@ -162,7 +174,7 @@ def _check_mounts(mounts: Iterable[Mount]) -> None:
     seen: set[str] = set()
     for mount in mounts:
         if mount.Target in seen:
-            raise Refused(f"ContainerSpec: duplicate mount point: {mount.Target}")
+            raise RpcInvalidArgument(f"ContainerSpec: duplicate mount point: {mount.Target}")
         seen.add(mount.Target)
 
 
@@ -173,28 +185,32 @@ def _check_targets(container: ServiceContainer) -> None:
         (c.ConfigID, c.ConfigName, c.File, c.Runtime is not None) for c in container.Configs or ()
     ]
     for kind, references in (("secret", secrets), ("config", configs)):
-        taken: dict[str, str] = {}
+        names_by_target: dict[str, str] = {}
         for identifier, name, file, is_for_runtime in references:
             if not identifier or not name:
-                raise Refused(f"malformed {kind} reference")
+                raise RpcInvalidArgument(f"malformed {kind} reference")
             if file is None and not is_for_runtime:
-                raise Refused(f"malformed {kind} reference, no target provided")
+                raise RpcInvalidArgument(f"malformed {kind} reference, no target provided")
             if file is None:
                 continue
-            if file.Name in taken:
-                both = f"'{taken[file.Name]}' and '{name}'"
-                raise Refused(f"{kind} references {both} have a conflicting target: '{file.Name}'")
-            taken[file.Name] = name
+            if file.Name in names_by_target:
+                names = f"'{names_by_target[file.Name]}' and '{name}'"
+                raise RpcInvalidArgument(
+                    f"{kind} references {names} have a conflicting target: '{file.Name}'"
+                )
+            names_by_target[file.Name] = name
 
 
-def _check_policy(policy: UpdatePolicy, word: str) -> None:
+def _check_policy(policy: UpdatePolicy, kind: str) -> None:
     """Refuse an invalid update or rollback policy; `kind` says which, for the message."""
     if policy.Delay < 0:
-        raise Refused(f"TaskSpec: {word}-delay cannot be negative")
+        raise RpcInvalidArgument(f"TaskSpec: {kind}-delay cannot be negative")
     if policy.Monitor < 0:
-        raise Refused(f"TaskSpec: {word}-monitor cannot be negative")
+        raise RpcInvalidArgument(f"TaskSpec: {kind}-monitor cannot be negative")
     if not 0 <= policy.MaxFailureRatio <= 1:
-        raise Refused(f"TaskSpec: {word}-maxfailureratio cannot be less than 0 or bigger than 1")
+        raise RpcInvalidArgument(
+            f"TaskSpec: {kind}-maxfailureratio cannot be less than 0 or bigger than 1"
+        )
 
 
 def _check_endpoint(endpoint: EndpointChoice) -> None:
@@ -202,12 +218,12 @@ def _check_endpoint(endpoint: EndpointChoice) -> None:
     seen: set[tuple[str, int, str]] = set()
     for port in endpoint.Ports or ():
         if endpoint.Mode == "dnsrr" and port.PublishMode == "ingress":
-            raise Refused(
+            raise RpcInvalidArgument(
                 "EndpointSpec: port published with ingress mode can't be used with dnsrr mode"
             )
         key = (port.Protocol, port.PublishedPort, port.PublishMode)
         if port.PublishedPort and key in seen:
-            raise Refused("EndpointSpec: duplicate published ports provided")
+            raise RpcInvalidArgument("EndpointSpec: duplicate published ports provided")
         seen.add(key)
 
 
@@ -215,11 +231,11 @@ def _check_mode(mode: ServiceMode, spec: ServiceSpec) -> None:
     """Raise Refused for negative counts, or for a job with an update config."""
     replicas = mode.Replicated.Replicas if mode.Replicated is not None else None
     if replicas is not None and replicas < 0:
-        raise Refused("Number of replicas must be non-negative")
+        raise RpcInvalidArgument("Number of replicas must be non-negative")
     if mode.ReplicatedJob is not None:
         if (mode.ReplicatedJob.MaxConcurrent or 0) < 0:
-            raise Refused("Maximum concurrent jobs must not be negative")
+            raise RpcInvalidArgument("Maximum concurrent jobs must not be negative")
         if (mode.ReplicatedJob.TotalCompletions or 0) < 0:
-            raise Refused("Total completed jobs must not be negative")
-    if get_mode(spec) in JOBS and spec.UpdateConfig is not None:
-        raise Refused("Jobs may not have an update config")
+            raise RpcInvalidArgument("Total completed jobs must not be negative")
+    if get_mode(spec) in JOB_MODES and spec.UpdateConfig is not None:
+        raise RpcInvalidArgument("Jobs may not have an update config")

@@ -3,7 +3,12 @@
 from msgspec.structs import replace
 
 from sampan.lib.units import NANOS
-from sampan.swarm.orchestrator.policies import JOBS, MONITOR_NS, RESTART_DELAY_NS, get_mode
+from sampan.swarm.orchestrator.policies import (
+    DEFAULT_MONITOR_NS,
+    DEFAULT_RESTART_DELAY_NS,
+    JOB_MODES,
+    get_mode,
+)
 from sampan.wire.services import (
     DNSSettings,
     EndpointChoice,
@@ -15,12 +20,14 @@ from sampan.wire.services import (
     UpdatePolicy,
 )
 
-STOP_GRACE_NS = 10 * NANOS
-POLICY = UpdatePolicy(Parallelism=1, FailureAction="pause", Monitor=MONITOR_NS, Order="stop-first")
+DEFAULT_STOP_GRACE_NS = 10 * NANOS
+DEFAULT_POLICY = UpdatePolicy(
+    Parallelism=1, FailureAction="pause", Monitor=DEFAULT_MONITOR_NS, Order="stop-first"
+)
 
 
 def fill_defaults(spec: ServiceSpec) -> ServiceSpec:
-    is_job = get_mode(spec) in JOBS
+    is_job = get_mode(spec) in JOB_MODES
     return replace(
         spec,
         TaskTemplate=_fill_task(spec.TaskTemplate, is_job=is_job),
@@ -36,7 +43,7 @@ def _fill_task(task: TaskSpec, *, is_job: bool) -> TaskSpec:
         grace = container.StopGracePeriod
         container = replace(
             container,
-            StopGracePeriod=STOP_GRACE_NS if grace is None else grace,
+            StopGracePeriod=DEFAULT_STOP_GRACE_NS if grace is None else grace,
             DNSConfig=container.DNSConfig or DNSSettings(),
         )
     return replace(
@@ -53,12 +60,12 @@ def _fill_restart(policy: TaskRestart | None, *, is_job: bool) -> TaskRestart:
     return replace(
         policy,
         Condition=policy.Condition or ("on-failure" if is_job else "any"),
-        Delay=RESTART_DELAY_NS if policy.Delay is None else policy.Delay,
+        Delay=DEFAULT_RESTART_DELAY_NS if policy.Delay is None else policy.Delay,
         MaxAttempts=policy.MaxAttempts or 0,
     )
 
 
 def _fill_policy(policy: UpdatePolicy | None) -> UpdatePolicy:
     if policy is None:
-        return POLICY
-    return replace(policy, Monitor=policy.Monitor or MONITOR_NS)
+        return DEFAULT_POLICY
+    return replace(policy, Monitor=policy.Monitor or DEFAULT_MONITOR_NS)

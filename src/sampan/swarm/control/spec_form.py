@@ -83,11 +83,11 @@ def _normalize_mode(mode: ServiceMode) -> ServiceMode:
     if sum(kind is not None for kind in kinds) > 1:
         raise InvalidArgument("must specify only one service mode")
     if mode.ReplicatedJob is not None:
-        together = mode.ReplicatedJob.MaxConcurrent
-        together = 1 if together is None else together
+        concurrency = mode.ReplicatedJob.MaxConcurrent
+        concurrency = 1 if concurrency is None else concurrency
         total = mode.ReplicatedJob.TotalCompletions
         job = ReplicatedJobMode(
-            MaxConcurrent=together, TotalCompletions=together if total is None else total
+            MaxConcurrent=concurrency, TotalCompletions=concurrency if total is None else total
         )
         return ServiceMode(ReplicatedJob=job)
     if mode.Global is not None or mode.GlobalJob is not None:
@@ -97,15 +97,15 @@ def _normalize_mode(mode: ServiceMode) -> ServiceMode:
 
 
 def _normalize_policy(
-    policy: UpdatePolicy | None, word: str, actions: frozenset[str]
+    policy: UpdatePolicy | None, kind: str, actions: frozenset[str]
 ) -> UpdatePolicy | None:
     """Validate an update or rollback (`kind`) policy, and fill in its action and order."""
     if policy is None:
         return None
     if policy.FailureAction not in actions:
-        raise InvalidArgument(f"unrecognized {word} failure action {policy.FailureAction}")
+        raise InvalidArgument(f"unrecognized {kind} failure action {policy.FailureAction}")
     if policy.Order not in ORDERS:
-        raise InvalidArgument(f"unrecognized {word} order {policy.Order}")
+        raise InvalidArgument(f"unrecognized {kind} order {policy.Order}")
     return replace(
         policy,
         FailureAction=policy.FailureAction or "pause",

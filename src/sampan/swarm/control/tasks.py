@@ -7,8 +7,8 @@ display of `service create` and `service update` depends on it.
 from collections.abc import Sequence
 
 from sampan.swarm.control import views
-from sampan.swarm.control.lookup import find, has_prefix
-from sampan.swarm.control.nodes import check_values
+from sampan.swarm.control.lookup import get_object, matches_prefix
+from sampan.swarm.control.nodes import check_filter_values
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Store
@@ -18,7 +18,7 @@ from sampan.wire.swarm_views import TaskView
 
 FILTERS = ("_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service")
 # `accepted` is what old clients ask for: every task that isn't meant to stop.
-DESIRED = {
+DESIRED_STATES = {
     "running": frozenset({TaskState.RUNNING}),
     "ready": frozenset({TaskState.READY}),
     "shutdown": frozenset({TaskState.SHUTDOWN, TaskState.COMPLETE, TaskState.REMOVE}),
@@ -34,16 +34,18 @@ class Tasks:
         """Return the matching tasks. Raises NotFound for an unknown service or node."""
         filters.check_keys(FILTERS)
         tables = self._store.tables
-        nodes = {find(tables, Node, text).id for text in filters.get("node")}
-        check_values(filters, "desired-state", DESIRED)
-        desired = {state for word in filters.get("desired-state") for state in DESIRED[word]}
+        nodes = {get_object(tables, Node, reference).id for reference in filters.get("node")}
+        check_filter_values(filters, "desired-state", DESIRED_STATES)
+        desired = {
+            state for value in filters.get("desired-state") for state in DESIRED_STATES[value]
+        }
         runtimes = set(filters.get("runtime")) or {"container"}
         only_current = "_up-to-date" in filters and filters.boolean("_up-to-date")
         return [
             views.view_task(tables, task)
             for task in sorted(_list_candidates(tables, filters, nodes), key=lambda task: task.id)
-            if has_prefix(filters, "id", task.id)
-            and has_prefix(filters, "name", task.name)
+            if matches_prefix(filters, "id", task.id)
+            and matches_prefix(filters, "name", task.name)
             and filters.match_labels(task.service_labels)
             and (not nodes or task.node_id in nodes)
             and _get_runtime(task) in runtimes
@@ -51,16 +53,22 @@ class Tasks:
             and (not only_current or is_up_to_date(tables, task))
         ]
 
-    def inspect(self, text: str) -> TaskView:
-        return views.view_task(self._store.tables, find(self._store.tables, Task, text))
+    def inspect(self, reference: str) -> TaskView:
+        return views.view_task(self._store.tables, get_object(self._store.tables, Task, reference))
 
 
 def _list_candidates(tables: Tables, filters: Filters, nodes: set[str]) -> list[Task]:
     """Return the tasks of the services or nodes that are filtered on, or all tasks."""
     if "service" in filters:
-        services = {find(tables, Service, text).id for text in filters.get("service")}
-        return [task for service in services for task in tables.tasks_of(service)]
-    return [task for node in nodes for task in tables.tasks_on(node)] if nodes else tables.all(Task)
+        services = {
+            get_object(tables, Service, reference).id for reference in filters.get("service")
+        }
+        return [task for service in services for task in tables.list_service_tasks(service)]
+    return (
+        [task for node in nodes for task in tables.list_node_tasks(node)]
+        if nodes
+        else tables.all(Task)
+    )
 
 
 def _get_runtime(task: Task) -> str:

@@ -54,16 +54,16 @@ from sampan.wire.swarm_views import (
 def view_cluster(cluster: Cluster) -> ClusterInfo:
     """Return the cluster's API view, without the spec's signing certificate and key."""
     subject, key = ca.describe_root(cluster.ca_certificate.encode())
-    hidden = replace(cluster.spec.CAConfig, SigningCACert="", SigningCAKey="")
+    redacted = replace(cluster.spec.CAConfig, SigningCACert="", SigningCAKey="")
     return ClusterInfo(
         **describe_object(cluster),
-        Spec=replace(cluster.spec, CAConfig=hidden, Labels=cluster.spec.Labels or {}),
+        Spec=replace(cluster.spec, CAConfig=redacted, Labels=cluster.spec.Labels or {}),
         TLSInfo=TLSInfo(
             TrustRoot=cluster.ca_certificate, CertIssuerSubject=subject, CertIssuerPublicKey=key
         ),
         RootRotationInProgress=bool(cluster.next_ca_certificate),
         DefaultAddrPool=list(cluster.address_pools),
-        SubnetSize=cluster.network_size,
+        SubnetSize=cluster.prefix_length,
         DataPathPort=cluster.data_path_port,
     )
 
@@ -140,11 +140,11 @@ def _view_job(job: JobStatus, schedule: CronSchedule | None) -> JobStatusView:
     )
 
 
-def _view_endpoint(endpoint: ServiceEndpoint | None, asked: EndpointChoice | None) -> EndpointView:
+def _view_endpoint(endpoint: ServiceEndpoint | None, spec: EndpointChoice | None) -> EndpointView:
     if endpoint is None:
-        return EndpointView(Spec=asked or EndpointChoice())
+        return EndpointView(Spec=spec or EndpointChoice())
     return EndpointView(
-        Spec=asked or EndpointChoice(),
+        Spec=spec or EndpointChoice(),
         Ports=list(endpoint.ports) or None,
         VirtualIPs=[
             VirtualIPView(NetworkID=ip.network_id, Addr=address)
@@ -164,10 +164,10 @@ def view_task(tables: Tables, task: Task) -> TaskView:
         **describe_object(task),
         Spec=replace(task.spec, Runtime="") if task.spec.Runtime == "container" else task.spec,
         ServiceID=task.service_id,
-        Slot=task.shown_slot,
+        Slot=task.api_slot,
         NodeID=task.node_id,
         Status=_view_task_status(task.status),
-        DesiredState=task.desired_state.word,
+        DesiredState=task.desired_state.api_name,
         NetworksAttachments=attachments,
         GenericResources=list(task.generic_resources),
         JobIteration=None
@@ -180,7 +180,7 @@ def _view_task_status(status: TaskStatus) -> TaskStatusView:
     container = status.container
     return TaskStatusView(
         Timestamp=_format_if_set(status.timestamp_ns),
-        State=status.state.word,
+        State=status.state.api_name,
         Message=status.message,
         Err=status.err,
         ContainerStatus=None
@@ -204,10 +204,12 @@ def list_pools(network: Network) -> list[IPAMConfig]:
     """Return the subnets in use, or the requested ones while none is allocated."""
     if not network.subnets:
         return list(network.ipam.Config or ()) if network.ipam is not None else []
-    asked = {pool.Subnet: pool for pool in (network.ipam.Config or ())} if network.ipam else {}
+    requested = {pool.Subnet: pool for pool in (network.ipam.Config or ())} if network.ipam else {}
     gateways = (*network.gateways, *("" for _ in network.subnets))
     return [
-        replace(asked.get(subnet, IPAMConfig()), Subnet=subnet, Gateway=gateway.partition("/")[0])
+        replace(
+            requested.get(subnet, IPAMConfig()), Subnet=subnet, Gateway=gateway.partition("/")[0]
+        )
         for subnet, gateway in zip(network.subnets, gateways, strict=False)
     ]
 

@@ -13,13 +13,13 @@ from sampan.swarm.messages import Assigned
 from sampan.swarm.model import Config, Secret, Service, Task, TaskStatus
 from sampan.swarm.networkmap import NetworkStates
 from sampan.swarm.networkstate import NodeNetworks
-from sampan.swarm.states import TaskState, has_ended
+from sampan.swarm.states import TaskState, is_terminal_state
 from sampan.swarm.store.tables import Tables
 
 Item = TypeVar("Item", Secret, Config)
 
-_UNSEEN = TaskStatus()
-_ORPHANED = TaskStatus(state=TaskState.ORPHANED)
+_BLANK_STATUS = TaskStatus()
+_ORPHANED_STATUS = TaskStatus(state=TaskState.ORPHANED)
 
 
 class Assignments:
@@ -37,26 +37,26 @@ class Assignments:
 
     def take_all(self) -> Assigned:
         """Return the node's complete assignment. Call it first, and once."""
-        return replace(self._take(), complete=True)
+        return replace(self._take_diff(), complete=True)
 
     def take_changes(self) -> Assigned | None:
         """Return the changes since the last assignment, or None; remember them as sent."""
-        assigned = self._take()
+        assigned = self._take_diff()
         return (
             None
             if assigned == Assigned(revision=assigned.revision, log_driver=assigned.log_driver)
             else assigned
         )
 
-    def _take(self) -> Assigned:
+    def _take_diff(self) -> Assigned:
         """Return what differs from all that was sent so far, and remember it as sent."""
-        on_node = self._tables.tasks_on(self._node_id)
+        on_node = self._tables.list_node_tasks(self._node_id)
         cluster = self._tables.cluster
-        placed = [task for task in on_node if task.status.state >= TaskState.ASSIGNED]
-        shapes = {task.id: _strip_status(task) for task in placed}
-        secrets, configs, credentials = self._collect_dependencies(placed)
+        assigned_tasks = [task for task in on_node if task.status.state >= TaskState.ASSIGNED]
+        stripped = {task.id: _strip_status(task) for task in assigned_tasks}
+        secrets, configs, credentials = self._collect_dependencies(assigned_tasks)
         port = cluster.data_path_port if cluster else NodeNetworks().data_path_port
-        networks = self._states.everything(self._node_id, data_path_port=port)
+        networks = self._states.get_node_networks(self._node_id, data_path_port=port)
         assigned = Assigned(
             revision=self._tables.revision,
             networks=networks if networks != self._networks else None,
@@ -64,12 +64,14 @@ class Assignments:
             configs=tuple(_list_changed(configs, self._configs)),
             credentials=dict(credentials.items() - self._credentials.items()),
             log_driver=cluster.spec.TaskDefaults.LogDriver if cluster else None,
-            tasks=tuple(task for task in placed if shapes[task.id] != self._tasks.get(task.id)),
-            removed_tasks=tuple(self._tasks.keys() - shapes.keys()),
+            tasks=tuple(
+                task for task in assigned_tasks if stripped[task.id] != self._tasks.get(task.id)
+            ),
+            removed_tasks=tuple(self._tasks.keys() - stripped.keys()),
             removed_secrets=tuple(self._secrets.keys() - secrets.keys()),
             removed_configs=tuple(self._configs.keys() - configs.keys()),
         )
-        self._tasks = shapes
+        self._tasks = stripped
         self._networks = networks
         self._secrets = secrets
         self._configs = configs
@@ -85,15 +87,17 @@ class Assignments:
         credentials: dict[str, str] = {}
         for task in tasks:
             container = task.spec.ContainerSpec
-            over = task.desired_state >= TaskState.SHUTDOWN or has_ended(task.status.state)
-            if over or container is None:
+            is_finished = task.desired_state >= TaskState.SHUTDOWN or is_terminal_state(
+                task.status.state
+            )
+            if is_finished or container is None:
                 continue
             for secret in container.Secrets or ():
-                if (kept := self._tables.find(Secret, secret.SecretID)) is not None:
-                    secrets[kept.id] = _strip_history(kept)
+                if (stored_secret := self._tables.find(Secret, secret.SecretID)) is not None:
+                    secrets[stored_secret.id] = _strip_history(stored_secret)
             for config in container.Configs or ():
-                if (text := self._tables.find(Config, config.ConfigID)) is not None:
-                    configs[text.id] = _strip_history(text)
+                if (stored_config := self._tables.find(Config, config.ConfigID)) is not None:
+                    configs[stored_config.id] = _strip_history(stored_config)
             service = self._tables.find(Service, task.service_id)
             if service is not None and service.registry_auth:
                 credentials[service.id] = service.registry_auth
@@ -103,7 +107,7 @@ class Assignments:
 def _strip_status(task: Task) -> Task:
     """Return the task without what its own node reports, for comparisons."""
     orphaned = task.status.state == TaskState.ORPHANED
-    status = _ORPHANED if orphaned else _UNSEEN
+    status = _ORPHANED_STATUS if orphaned else _BLANK_STATUS
     return replace(task, version=0, updated_ns=0, status=status)
 
 
@@ -112,5 +116,5 @@ def _strip_history(item: Item) -> Item:
     return replace(item, earlier=(), version=0, updated_ns=0)
 
 
-def _list_changed(now: dict[str, Item], before: dict[str, Item]) -> list[Item]:
-    return [value for key, value in now.items() if before.get(key) != value]
+def _list_changed(current: dict[str, Item], previous: dict[str, Item]) -> list[Item]:
+    return [value for key, value in current.items() if previous.get(key) != value]

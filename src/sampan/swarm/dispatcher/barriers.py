@@ -2,7 +2,7 @@
 
 Nodes remove a task from DNS, virtual IPs and the routing mesh at different speeds. At the request
 of the task's node, every manager sends its nodes a `Barrier` after the update. The request
-completes when all nodes have acknowledged, or after `PATIENCE_NS`.
+completes when all nodes have acknowledged, or after `BARRIER_TIMEOUT_NS`.
 """
 
 import asyncio
@@ -16,43 +16,43 @@ from sampan.lib.structs import Collaborator
 from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.sessions import NodeSession
 
-PATIENCE_NS = 3 * NANOS
-POLL_NS = NANOS // 50
+BARRIER_TIMEOUT_NS = 3 * NANOS
+POLL_INTERVAL_NS = NANOS // 50
 
 
-class OtherNodes(Protocol):
+class RemoteBarriers(Protocol):
     """The barriers of another manager, for the nodes that have their sessions there."""
 
-    async def settle(self, revision: int) -> None: ...
+    async def wait_applied(self, revision: int) -> None: ...
 
 
 class Barriers(Collaborator, kw_only=True):
     """Waits for nodes to apply changes. `seen_revision` is the last revision that sessions saw."""
 
     sessions: Callable[[], Iterable[NodeSession]]
-    followed: Callable[[], int]
-    others: Callable[[], Sequence[OtherNodes]]
+    seen_revision: Callable[[], int]
+    others: Callable[[], Sequence[RemoteBarriers]]
     clock: Clock
 
-    async def settle_everywhere(self, revision: int) -> None:
+    async def wait_applied_everywhere(self, revision: int) -> None:
         """Wait until all nodes have applied this revision; a timeout is not an error."""
-        others = [self._ask_manager(other, revision) for other in self.others()]
-        await asyncio.gather(self.settle(revision), *others)
+        others = [self._wait_for_manager(other, revision) for other in self.others()]
+        await asyncio.gather(self.wait_applied(revision), *others)
 
-    async def _ask_manager(self, other: OtherNodes, revision: int) -> None:
+    async def _wait_for_manager(self, other: RemoteBarriers, revision: int) -> None:
         """Wait until another manager's nodes have applied `revision`; ignore its failure."""
         with suppress(SampanError):
-            await other.settle(revision)
+            await other.wait_applied(revision)
 
-    async def settle(self, revision: int) -> None:
-        """Wait until this manager's nodes have applied this revision, at most PATIENCE_NS."""
-        give_up_ns = self.clock.monotonic_ns() + PATIENCE_NS
-        while self.followed() < revision:
-            if self.clock.monotonic_ns() >= give_up_ns:
+    async def wait_applied(self, revision: int) -> None:
+        """Wait until this manager's nodes have applied this revision, at most BARRIER_TIMEOUT_NS."""
+        deadline_ns = self.clock.monotonic_ns() + BARRIER_TIMEOUT_NS
+        while self.seen_revision() < revision:
+            if self.clock.monotonic_ns() >= deadline_ns:
                 return
-            await self.clock.sleep(POLL_NS)
-        barriers = [(session, session.ask_barrier()) for session in self.sessions()]
+            await self.clock.sleep(POLL_INTERVAL_NS)
+        barriers = [(session, session.request_barrier()) for session in self.sessions()]
         while any(not session.has_passed(number) for session, number in barriers):
-            if self.clock.monotonic_ns() >= give_up_ns:
+            if self.clock.monotonic_ns() >= deadline_ns:
                 return
-            await self.clock.sleep(POLL_NS)
+            await self.clock.sleep(POLL_INTERVAL_NS)

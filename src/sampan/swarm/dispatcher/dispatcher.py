@@ -22,7 +22,7 @@ from sampan.lib.concurrency.tasks import background_tasks
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.swarm.dispatcher.assignments import Assignments
-from sampan.swarm.dispatcher.barriers import Barriers, OtherNodes
+from sampan.swarm.dispatcher.barriers import Barriers, RemoteBarriers
 from sampan.swarm.dispatcher.registration import Registrar
 from sampan.swarm.dispatcher.report_writer import ReportWriter
 from sampan.swarm.dispatcher.sessions import NodeSession, NoSuchSession, measure_stall_ns
@@ -41,12 +41,12 @@ from sampan.swarm.store.tables import Tables
 
 log = logging.getLogger(__name__)
 
-PERIOD_NS = 5 * NANOS  # swarmkit's default
-EXPIRY_CHECK_NS = NANOS // 4  # expiry is also checked at least once a period
-CATCH_UP_S = 10.0  # wait for a replica that is behind the node's revision
-POLL_NS = NANOS // 50
-FAREWELL_S = 1.0
-SILENT_STORE_S = 10  # then nodes are sent to other managers
+DEFAULT_HEARTBEAT_NS = 5 * NANOS  # swarmkit's default
+MIN_EXPIRY_CHECK_NS = NANOS // 4  # expiry is also checked at least once a period
+CATCH_UP_TIMEOUT_S = 10.0  # wait for a replica that is behind the node's revision
+POLL_INTERVAL_NS = NANOS // 50
+SHUTDOWN_TIMEOUT_S = 1.0
+STORE_UNRESPONSIVE_TIMEOUT_S = 10  # then nodes are sent to other managers
 
 
 class NodeDispatcher:
@@ -56,22 +56,22 @@ class NodeDispatcher:
         self,
         store: Store,
         clock: Clock,
-        others: Callable[[], Sequence[OtherNodes]] = tuple,
-        is_store_silent: Callable[[], bool] = lambda: False,
+        others: Callable[[], Sequence[RemoteBarriers]] = tuple,
+        is_store_unresponsive: Callable[[], bool] = lambda: False,
     ) -> None:
         self._store = store
         self._clock = clock
-        self._is_store_silent = is_store_silent
+        self._is_store_unresponsive = is_store_unresponsive
         self._registrar = Registrar(store, clock)
         self._reports = ReportWriter(store, clock)
         self._sessions: dict[str, NodeSession] = {}  # by node id
         self._networks: NetworkStates | None = None
-        self._following = asyncio.Event()
+        self._ready = asyncio.Event()
         self._closing = False
-        self._followed = 0  # the revision up to which sessions have been notified
-        self.settling = Barriers(
+        self._seen_revision = 0  # the revision up to which sessions have been notified
+        self.barriers = Barriers(
             sessions=lambda: list(self._sessions.values()),
-            followed=lambda: self._followed,
+            seen_revision=lambda: self._seen_revision,
             others=others,
             clock=clock,
         )
@@ -82,41 +82,41 @@ class NodeDispatcher:
         """Follow commits, write reports and expire sessions until cancelled or the store closes."""
         async with background_tasks() as group:
             group.create_task(self._reports.run())
-            group.create_task(self._expire())
-            group.create_task(self._watch_store())
-            await self._follow()
+            group.create_task(self._expire_sessions())
+            group.create_task(self._monitor_store_health())
+            await self._watch_commits()
 
     async def close(self) -> None:
         """Reject new sessions, and end open sessions with `ManagerShutdown`."""
         self._closing = True
-        await self._dismiss()
+        await self._disconnect_all()
 
-    async def _watch_store(self) -> None:
+    async def _monitor_store_health(self) -> None:
         """Disconnect nodes while etcd is unresponsive, because they would get no new tasks here."""
-        silent_s = 0
+        unresponsive_s = 0
         while True:
             # No other manager to send them to.
-            is_calm = not silent_s and not self.settling.others()
-            await self._clock.sleep(PERIOD_NS if is_calm else NANOS)
-            silent_s = silent_s + 1 if self._is_store_silent() else 0
-            if silent_s >= SILENT_STORE_S and self._sessions:
+            polls_slowly = not unresponsive_s and not self.barriers.others()
+            await self._clock.sleep(DEFAULT_HEARTBEAT_NS if polls_slowly else NANOS)
+            unresponsive_s = unresponsive_s + 1 if self._is_store_unresponsive() else 0
+            if unresponsive_s >= STORE_UNRESPONSIVE_TIMEOUT_S and self._sessions:
                 log.warning(fields("dispatcher.store_silent", nodes=len(self._sessions)))
-                await self._dismiss()
+                await self._disconnect_all()
 
-    async def _dismiss(self) -> None:
+    async def _disconnect_all(self) -> None:
         """End all sessions with `ManagerShutdown`, without marking their nodes as down."""
         sessions = list(self._sessions.values())
         self._sessions.clear()
         for session in sessions:
             session.send(ManagerShutdown())
         with suppress(TimeoutError):
-            async with asyncio.timeout(FAREWELL_S):
+            async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
                 for session in sessions:
-                    await session.gone.wait()
+                    await session.stream_closed.wait()
         for session in sessions:
             session.end()
 
-    async def claims(self) -> dict[str, int]:
+    async def list_sessions(self) -> dict[str, int]:
         """Return the nodes that have a session here, each with its session's `since_ns`."""
         return {
             node_id: session.since_ns
@@ -130,12 +130,14 @@ class NodeDispatcher:
 
     # --- for nodes --------------------------------------------------------------------------------
 
-    async def session(self, node_id: str, hello: Hello, addr: str) -> AsyncGenerator[Down, None]:
+    async def serve_session(
+        self, node_id: str, hello: Hello, addr: str
+    ) -> AsyncGenerator[Down, None]:
         """Mark the node as ready, replace any previous session, and stream its messages.
 
         Raises Unavailable during shutdown, and ObjectMissing if the node is not a member.
         """
-        session = await self._open(node_id, hello, addr)
+        session = await self._open_session(node_id, hello, addr)
         node = self._store.tables.find(Node, node_id)
         if node is None:
             raise ObjectMissing("node", node_id)
@@ -143,42 +145,42 @@ class NodeDispatcher:
             async for message in stream:
                 yield message
 
-    async def beat(self, node_id: str, session_id: str) -> int:
+    async def handle_heartbeat(self, node_id: str, session_id: str) -> int:
         """Extend a session and return the heartbeat period in ns. Raises NoSuchSession."""
-        session = self._get(node_id, session_id)
-        session.period_ns = get_period_ns(self._store.tables)
+        session = self._get_session(node_id, session_id)
+        session.period_ns = get_heartbeat_period_ns(self._store.tables)
         session.touch()
         return session.period_ns
 
     async def report(self, node_id: str, session_id: str, reports: Sequence[TaskReport]) -> None:
         """Store a node's task statuses durably. Raises NoSuchSession, NoQuorum."""
-        self._get(node_id, session_id)
+        self._get_session(node_id, session_id)
         await self._reports.write(node_id, reports)
 
-    async def passed(self, node_id: str, session_id: str, number: int) -> None:
+    async def ack_barrier(self, node_id: str, session_id: str, number: int) -> None:
         """Record the node's acknowledgement of a barrier. Raises NoSuchSession."""
-        self._get(node_id, session_id).pass_barrier(number)
+        self._get_session(node_id, session_id).ack_barrier(number)
 
-    async def settled(self, node_id: str, session_id: str, revision: int) -> None:
+    async def wait_for_withdrawal(self, node_id: str, session_id: str, revision: int) -> None:
         """Wait until no node routes to tasks withdrawn at this revision. Raises NoSuchSession."""
-        self._get(node_id, session_id)
-        await self.settling.settle_everywhere(revision)
+        self._get_session(node_id, session_id)
+        await self.barriers.wait_applied_everywhere(revision)
 
     # --- inside -----------------------------------------------------------------------------------
 
-    async def _open(self, node_id: str, hello: Hello, addr: str) -> NodeSession:
+    async def _open_session(self, node_id: str, hello: Hello, addr: str) -> NodeSession:
         """Mark the node as ready, and start a session for it that replaces any old one."""
-        await self._following.wait()
+        await self._ready.wait()
         if self._closing:
             raise Unavailable("the manager is shutting down")
-        await self._reach(hello.revision)
+        await self._wait_for_revision(hello.revision)
         since_ns = await self._registrar.mark_ready(node_id, hello, addr)
         assert self._networks is not None
         session = NodeSession(
             identifier=secrets.token_hex(12),
             node_id=node_id,
             since_ns=since_ns,
-            period_ns=get_period_ns(self._store.tables),
+            period_ns=get_heartbeat_period_ns(self._store.tables),
             assignments=Assignments(node_id, self._store.tables, self._networks),
             clock=self._clock,
             barriers=hello.barriers,
@@ -189,14 +191,14 @@ class NodeDispatcher:
         log.info(fields("dispatcher.session", node=node_id, addr=addr))
         return session
 
-    async def _reach(self, revision: int) -> None:
-        """Wait up to CATCH_UP_S for the replica to reach `revision`; a timeout is ignored."""
+    async def _wait_for_revision(self, revision: int) -> None:
+        """Wait up to CATCH_UP_TIMEOUT_S for the replica to reach `revision`; a timeout is ignored."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(CATCH_UP_S):
+            async with asyncio.timeout(CATCH_UP_TIMEOUT_S):
                 while self._store.tables.revision < revision:
-                    await self._clock.sleep(POLL_NS)
+                    await self._clock.sleep(POLL_INTERVAL_NS)
 
-    def _get(self, node_id: str, session_id: str) -> NodeSession:
+    def _get_session(self, node_id: str, session_id: str) -> NodeSession:
         """Return the node's live session with this id, or raise NoSuchSession."""
         session = self.find_session(node_id)
         if session is None or session.id != session_id:
@@ -211,68 +213,70 @@ class NodeDispatcher:
 
     # --- the store's commits ----------------------------------------------------------------------
 
-    async def _follow(self) -> None:
+    async def _watch_commits(self) -> None:
         """Watch the store, and pass its changes and new lists of managers on to the sessions."""
         with self._store.watch() as commits:
             self._networks = NetworkStates(self._store.tables)
-            self._followed = self._store.tables.revision
-            told = self._list_managers()
-            self._following.set()
+            self._seen_revision = self._store.tables.revision
+            managers = self._list_managers()
+            self._ready.set()
             async for commit in commits:
-                self._spread(commit)
-                self._followed = commit.revision
-                if commit.touches(Node) and (now := self._list_managers()) != told:
-                    told = now
+                self._notify_sessions(commit)
+                self._seen_revision = commit.revision
+                if commit.touches(Node) and (current := self._list_managers()) != managers:
+                    managers = current
                     for session in self._sessions.values():
-                        session.send(told)
+                        session.send(managers)
 
-    def _spread(self, commit: StoreCommit) -> None:
+    def _notify_sessions(self, commit: StoreCommit) -> None:
         """Wake the sessions that a commit may concern."""
         assert self._networks is not None
-        everybody = bool(self._networks.follow(commit))
+        affects_all = bool(self._networks.apply_commit(commit))
         for event in commit.events:
             item = event.item
             if isinstance(item, Task):
-                if (own := self._sessions.get(item.node_id)) is not None:
-                    own.outdated()
+                if (task_session := self._sessions.get(item.node_id)) is not None:
+                    task_session.mark_stale()
             elif isinstance(item, Node):
-                self._note_node(event, item)
+                self._handle_node_event(event, item)
             elif not isinstance(item, Volume):
-                everybody = True
-        if everybody:
+                affects_all = True
+        if affects_all:
             for session in self._sessions.values():
-                session.outdated()
+                session.mark_stale()
 
-    def _note_node(self, event: StoreEvent, node: Node) -> None:
+    def _handle_node_event(self, event: StoreEvent, node: Node) -> None:
         """Send a changed node its record, or end its session if that is no longer valid."""
         session = self._sessions.get(node.id)
         if session is None:
             return
-        gone = event.action is StoreAction.REMOVED
-        if gone or node.status.since_ns > session.since_ns:
+        is_removed = event.action is StoreAction.REMOVED
+        if is_removed or node.status.since_ns > session.since_ns:
             # The node was removed, moved to another manager, or marked down by a leader that could
             # not reach this manager. A live node registers again.
             session.end()
             del self._sessions[node.id]
         elif event.old is None or _strip_session_data(node) != _strip_session_data(event.old):
             session.send(NodeUpdate(node=node))
-            session.outdated()
+            session.mark_stale()
 
     # --- expiry -----------------------------------------------------------------------------------
 
-    async def _expire(self) -> None:
+    async def _expire_sessions(self) -> None:
         """Periodically end the sessions whose heartbeats are overdue, until cancelled."""
         while True:
             now_ns = self._clock.monotonic_ns()
-            lefts = (session.expires_ns - now_ns for session in self._sessions.values())
-            left_ns = min([get_period_ns(self._store.tables), PERIOD_NS, *lefts])
-            stall_ns = await measure_stall_ns(self._clock, max(left_ns, EXPIRY_CHECK_NS))
+            remaining = (session.expires_ns - now_ns for session in self._sessions.values())
+            delay_ns = min(
+                [get_heartbeat_period_ns(self._store.tables), DEFAULT_HEARTBEAT_NS, *remaining]
+            )
+            stall_ns = await measure_stall_ns(self._clock, max(delay_ns, MIN_EXPIRY_CHECK_NS))
             for session in list(self._sessions.values()):
                 session.expires_ns += stall_ns
                 if session.expires_ns <= self._clock.monotonic_ns():
-                    await self._give_up(session)
+                    await self._expire_session(session)
 
-    async def _give_up(self, session: NodeSession) -> None:
+    async def _expire_session(self, session: NodeSession) -> None:
         """End the session and mark its node as down; a failure is logged and retried later."""
         session.end()
         try:
@@ -293,7 +297,7 @@ def _strip_session_data(item: object) -> object:
     )
 
 
-def get_period_ns(tables: Tables) -> int:
+def get_heartbeat_period_ns(tables: Tables) -> int:
     """Return the time between two heartbeats."""
     cluster = tables.cluster
-    return (cluster.spec.Dispatcher.HeartbeatPeriod if cluster else 0) or PERIOD_NS
+    return (cluster.spec.Dispatcher.HeartbeatPeriod if cluster else 0) or DEFAULT_HEARTBEAT_NS

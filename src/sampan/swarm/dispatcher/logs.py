@@ -26,8 +26,8 @@ from sampan.swarm.store.interface import Store, StoreCommit
 
 log = logging.getLogger(__name__)
 
-QUEUED = 1  # per node, in each of the two queues
-LOOK_S = 1.0  # interval for checking that the node's session is still open
+MAX_QUEUED_BATCHES = 1  # per node, in each of the two queues
+SESSION_CHECK_INTERVAL_S = 1.0  # interval for checking that the node's session is still open
 
 
 class IncompleteLogs(Internal):
@@ -38,7 +38,7 @@ class IncompleteLogs(Internal):
         )
 
 
-class NodeNotHere(NotFound):
+class NodeNotConnected(NotFound):
     """The node has no session with this manager."""
 
     def __init__(self, node_id: str) -> None:
@@ -51,7 +51,7 @@ class NodeLogs(Protocol):
     def read(
         self, node_id: str, tasks: Sequence[str], options: TaskLogOptions
     ) -> AsyncGenerator[LogLines, None]:
-        """Stream the logs of a node's tasks. Raises NodeNotHere if it has no session there."""
+        """Stream the logs of a node's tasks. Raises NodeNotConnected if it has no session there."""
         ...
 
 
@@ -67,29 +67,30 @@ class LogBroker:
     ) -> AsyncGenerator[LogLines, None]:
         """Subscribe to a node's logs and yield the batches; unsubscribe on exit.
 
-        Raises NodeNotHere if the node has no session here, or the session ends.
+        Raises NodeNotConnected if the node has no session here, or the session ends.
         """
         session = self._sessions(node_id)
         if session is None:
-            raise NodeNotHere(node_id)
-        name = secrets.token_hex(12)
-        queue = self._queues[name] = asyncio.Queue(QUEUED)
-        asked = frozenset(tasks)
-        session.send(LogsWanted(subscription=name, tasks=tuple(tasks), options=options))
+            raise NodeNotConnected(node_id)
+        subscription = secrets.token_hex(12)
+        queue = self._queues[subscription] = asyncio.Queue(MAX_QUEUED_BATCHES)
+        requested = frozenset(tasks)
+        session.send(LogsWanted(subscription=subscription, tasks=tuple(tasks), options=options))
         try:
             while True:
                 batch = await _wait_for_batch(queue, session)
-                own = tuple(line for line in batch.lines if line.task_id in asked)
-                yield replace(batch, lines=own)  # a node may send only the requested tasks' logs
+                allowed_lines = tuple(line for line in batch.lines if line.task_id in requested)
+                # A node may send only the requested tasks' logs.
+                yield replace(batch, lines=allowed_lines)
                 if batch.ended:
                     return
         finally:
-            del self._queues[name]
+            del self._queues[subscription]
             while not queue.empty():  # unblock a pending `publish`
                 queue.get_nowait()
-            session.send(LogsUnwanted(subscription=name))
+            session.send(LogsUnwanted(subscription=subscription))
 
-    async def take(self, batch: LogLines) -> bool:
+    async def publish(self, batch: LogLines) -> bool:
         """Queue a batch, waiting while the reader lags. Return False if the reader is gone."""
         queue = self._queues.get(batch.subscription)
         if queue is None:
@@ -99,14 +100,14 @@ class LogBroker:
 
 
 async def _wait_for_batch(queue: "asyncio.Queue[LogLines]", session: NodeSession) -> LogLines:
-    """Return the next batch. Raises NodeNotHere if the session ends first."""
+    """Return the next batch. Raises NodeNotConnected if the session ends first."""
     while True:
         try:
-            async with asyncio.timeout(LOOK_S):
+            async with asyncio.timeout(SESSION_CHECK_INTERVAL_S):
                 return await queue.get()
         except TimeoutError:
             if session.ended:
-                raise NodeNotHere(session.node_id) from None
+                raise NodeNotConnected(session.node_id) from None
 
 
 class TaskLogs:
@@ -121,22 +122,22 @@ class TaskLogs:
         tasks: Sequence[Task],
         options: TaskLogOptions,
         *,
-        later: Callable[[Task], bool] = lambda _: False,
+        select_new: Callable[[Task], bool] = lambda _: False,
     ) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Stream the tasks' lines in time order. Raises IncompleteLogs at the end if any failed.
 
         With `follow`, lines are ordered only within each task, the stream stays open, and new tasks
         that match `select_new` are included.
         """
-        reading = _LogReader(self._brokers, options)
-        async with aclosing(reading), AsyncExitStack() as stack:
-            reading.begin(tasks)
+        reader = _LogReader(self._brokers, options)
+        async with aclosing(reader), AsyncExitStack() as stack:
+            reader.add_tasks(tasks)
             if options.follow:  # an unread watch would accumulate commits
-                reading.add_later(stack.enter_context(self._store.watch()), later)
-            async for batch in await stack.enter_async_context(aclosing(reading.lines())):
+                reader.watch_new_tasks(stack.enter_context(self._store.watch()), select_new)
+            async for batch in await stack.enter_async_context(aclosing(reader.stream())):
                 yield batch
-        if reading.reasons:
-            raise IncompleteLogs(reading.reasons)
+        if reader.reasons:
+            raise IncompleteLogs(reader.reasons)
 
 
 class _Queue(asyncio.Queue[LogLines | None]):
@@ -151,26 +152,26 @@ class _LogReader:
     def __init__(self, brokers: Callable[[], Sequence[NodeLogs]], options: TaskLogOptions) -> None:
         self._brokers = brokers
         self._options = options
-        self._queue = _Queue(QUEUED)  # shared by all nodes when following
-        self._apart: list[_Queue] = []  # otherwise one per node, merged by time
-        self._works: set[asyncio.Task[None]] = set()
-        self._known: set[str] = set()
+        self._queue = _Queue(MAX_QUEUED_BATCHES)  # shared by all nodes when following
+        self._node_queues: list[_Queue] = []  # otherwise one per node, merged by time
+        self._workers: set[asyncio.Task[None]] = set()
+        self._task_ids: set[str] = set()
         self.reasons: list[str] = []
 
-    def begin(self, tasks: Sequence[Task]) -> None:
+    def add_tasks(self, tasks: Sequence[Task]) -> None:
         """Start fetching the logs of those tasks that have one and aren't being read yet."""
         by_node: dict[str, list[str]] = {}
         for task in tasks:
-            if _has_log(task) and task.id not in self._known:
-                self._known.add(task.id)
+            if _has_log(task) and task.id not in self._task_ids:
+                self._task_ids.add(task.id)
                 by_node.setdefault(task.node_id, []).append(task.id)
-        for node_id, identifiers in by_node.items():
+        for node_id, task_ids in by_node.items():
             queue = self._queue
             if not self._options.follow:
-                self._apart.append(queue := _Queue(QUEUED))
-            self._spawn(self._forward(node_id, identifiers, queue), queue)
+                self._node_queues.append(queue := _Queue(MAX_QUEUED_BATCHES))
+            self._spawn(self._forward(node_id, task_ids, queue), queue)
 
-    def add_later(
+    def watch_new_tasks(
         self, commits: AsyncIterator[StoreCommit], select: Callable[[Task], bool]
     ) -> None:
         """Also read the logs of the selected tasks that appear in future commits."""
@@ -178,16 +179,16 @@ class _LogReader:
         async def watch() -> None:
             async for commit in commits:
                 items = [event.item for event in commit.events]
-                self.begin([item for item in items if isinstance(item, Task) and select(item)])
+                self.add_tasks([item for item in items if isinstance(item, Task) and select(item)])
             await self._queue.put(None)
 
         self._spawn(watch(), self._queue)
 
-    def lines(self) -> AsyncGenerator[Sequence[TaskLogLine], None]:
+    def stream(self) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Return the batches of lines: as they come when following, else merged by time."""
         if self._options.follow:
             return self._drain(self._queue)
-        return merge_by_time([self._drain(queue) for queue in self._apart])
+        return merge_by_time([self._drain(queue) for queue in self._node_queues])
 
     async def _drain(self, queue: _Queue) -> AsyncGenerator[Sequence[TaskLogLine], None]:
         """Yield batches until all writers finish, collecting errors in `reasons`."""
@@ -201,14 +202,14 @@ class _LogReader:
                 yield batch.lines
 
     async def aclose(self) -> None:
-        await cancel_all(self._works)
+        await cancel_all(self._workers)
 
     def _spawn(self, work: Coroutine[Any, Any, None], queue: _Queue) -> None:
         """Start `work` in the background, counting it as a writer of the queue."""
         queue.writers += 1
         task = asyncio.ensure_future(work)
-        self._works.add(task)
-        task.add_done_callback(self._works.discard)
+        self._workers.add(task)
+        task.add_done_callback(self._workers.discard)
 
     async def _forward(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
         """Put one node's logs into the queue, record any failure, and end with None."""
@@ -224,19 +225,19 @@ class _LogReader:
     async def _forward_from_any(self, node_id: str, tasks: Sequence[str], queue: _Queue) -> None:
         """Forward a node's logs from the manager that has its session; skip dead managers."""
         for broker in self._brokers():
-            has_begun = False
+            has_started = False
             try:
                 async with aclosing(broker.read(node_id, tasks, self._options)) as batches:
                     async for batch in batches:
-                        has_begun = True
+                        has_started = True
                         await queue.put(batch)
                 return
             except NotFound:
                 continue
             except Unavailable:
-                if has_begun:
+                if has_started:
                     raise
-        raise NodeNotHere(node_id)
+        raise NodeNotConnected(node_id)
 
 
 def _has_log(task: Task) -> bool:

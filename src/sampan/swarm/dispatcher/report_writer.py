@@ -16,16 +16,16 @@ from sampan.lib.concurrency.clock import Clock
 from sampan.lib.units import NANOS
 from sampan.swarm.messages import TaskReport
 from sampan.swarm.model import Task
-from sampan.swarm.states import TaskState, can_become
+from sampan.swarm.states import TaskState, can_transition
 from sampan.swarm.store.interface import ObjectMissing, OutOfDate, Store, Update
 
-GATHER_NS = NANOS // 100
-BATCH = 500
-TOGETHER, ALONE = 3, 20  # tries
-LOST_NS = NANOS // 100
+BATCH_DELAY_NS = NANOS // 100
+MAX_BATCH_SIZE = 500
+BATCH_ATTEMPTS, SINGLE_ATTEMPTS = 3, 20  # tries
+CONFLICT_BACKOFF_NS = NANOS // 100
 
 
-class _Call(Struct, eq=False):
+class _PendingWrite(Struct, eq=False):
     """One caller's reports."""
 
     node_id: str
@@ -41,23 +41,23 @@ class ReportWriter:
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
-        self._calls: list[_Call] = []
-        self._news = asyncio.Event()
+        self._pending: list[_PendingWrite] = []
+        self._wakeup = asyncio.Event()
 
     async def write(self, node_id: str, reports: Sequence[TaskReport]) -> None:
         """Queue a node's reports and wait until they are durable. Raises NoQuorum."""
-        call = _Call(node_id, reports)
-        self._calls.append(call)
-        self._news.set()
+        call = _PendingWrite(node_id, reports)
+        self._pending.append(call)
+        self._wakeup.set()
         await call.done
 
     async def run(self) -> None:
         """Write queued reports until cancelled, passing each result to the waiting callers."""
         while True:
-            await self._news.wait()
-            await self._clock.sleep(GATHER_NS)
-            self._news.clear()
-            calls, self._calls = self._calls, []
+            await self._wakeup.wait()
+            await self._clock.sleep(BATCH_DELAY_NS)
+            self._wakeup.clear()
+            calls, self._pending = self._pending, []
             try:
                 await self._write_all(calls)
             except SampanError as error:
@@ -68,36 +68,36 @@ class ReportWriter:
             else:
                 _finish_calls(calls, None)
 
-    async def _write_all(self, calls: Iterable[_Call]) -> None:
+    async def _write_all(self, calls: Iterable[_PendingWrite]) -> None:
         # by node as well: a report about another node's task must not displace the true one
         newest = {
             (call.node_id, report.task_id): report for call in calls for report in call.reports
         }
-        wanted = [(node_id, report) for (node_id, _), report in newest.items()]
-        size = min(BATCH, self._store.max_changes)
-        for start in range(0, len(wanted), size):
-            await self._write_batch(wanted[start : start + size])
+        reports = [(node_id, report) for (node_id, _), report in newest.items()]
+        size = min(MAX_BATCH_SIZE, self._store.max_changes)
+        for start in range(0, len(reports), size):
+            await self._write_batch(reports[start : start + size])
 
-    async def _write_batch(self, wanted: Sequence[tuple[str, TaskReport]]) -> None:
+    async def _write_batch(self, reports: Sequence[tuple[str, TaskReport]]) -> None:
         """Write the reports together, or else individually. Raises OutOfDate if that fails too."""
-        if await self._attempt(wanted, TOGETHER):
+        if await self._try_write(reports, BATCH_ATTEMPTS):
             return
-        for report in wanted:
-            if not await self._attempt([report], ALONE):
+        for report in reports:
+            if not await self._try_write([report], SINGLE_ATTEMPTS):
                 raise OutOfDate
 
-    async def _attempt(self, wanted: Sequence[tuple[str, TaskReport]], tries: int) -> bool:
+    async def _try_write(self, reports: Sequence[tuple[str, TaskReport]], attempts: int) -> bool:
         """Store the (node id, report) pairs in one transaction; False if all attempts conflict."""
-        for number in range(tries):
+        for attempt in range(attempts):
             changes = [
                 Update(changed)
-                for node_id, report in wanted
+                for node_id, report in reports
                 if (changed := self._apply_report(node_id, report)) is not None
             ]
             try:
                 await self._store.apply(*changes)
             except (OutOfDate, ObjectMissing):
-                await self._clock.sleep(LOST_NS * (number + 1))
+                await self._clock.sleep(CONFLICT_BACKOFF_NS * (attempt + 1))
             else:
                 return True
         return False
@@ -108,14 +108,14 @@ class ReportWriter:
         status = report.status
         if task is None or task.node_id != node_id or task.status == status:
             return None
-        if not can_become(task.status.state, status.state) or status.state > TaskState.REJECTED:
+        if not can_transition(task.status.state, status.state) or status.state > TaskState.REJECTED:
             return None
         if task.status.state == status.state and status.timestamp_ns < task.status.timestamp_ns:
             return None
         return replace(task, status=status)
 
 
-def _finish_calls(calls: Iterable[_Call], error: SampanError | None) -> None:
+def _finish_calls(calls: Iterable[_PendingWrite], error: SampanError | None) -> None:
     for call in calls:
         if call.done.done():
             continue

@@ -13,56 +13,57 @@ import msgspec
 from aiohttp import web
 
 from sampan.lib.units import NANOS
-from sampan.swarm.dispatcher.barriers import PATIENCE_NS
+from sampan.swarm.dispatcher.barriers import BARRIER_TIMEOUT_NS
 from sampan.swarm.dispatcher.dispatcher import NodeDispatcher
-from sampan.swarm.dispatcher.logs import LogBroker, NodeNotHere
+from sampan.swarm.dispatcher.logs import LogBroker, NodeNotConnected
 from sampan.swarm.messages import Hello, LogLines, TaskLogOptions, TaskReport
 from sampan.swarm.peer.client import PeerClient
 from sampan.swarm.peer.methods import PeerMethod
 from sampan.swarm.peer.server import MANAGERS, MEMBERS, PeerCall, PeerRoute
 
-SESSION = "/dispatcher/session"
-READ_LOGS = "/dispatcher/logs/read"
+SESSION_PATH = "/dispatcher/session"
+READ_LOGS_PATH = "/dispatcher/logs/read"
 
 
 class HeartbeatRequest(msgspec.Struct, frozen=True):
     session: str
 
 
-class Reported(msgspec.Struct, frozen=True):
+class ReportRequest(msgspec.Struct, frozen=True):
     session: str
     reports: tuple[TaskReport, ...]
 
 
-class Passed(msgspec.Struct, frozen=True):
+class BarrierAck(msgspec.Struct, frozen=True):
     session: str
     number: int
 
 
-class Settled(msgspec.Struct, frozen=True):
+class WithdrawalRequest(msgspec.Struct, frozen=True):
     session: str
     revision: int
 
 
-class Logged(msgspec.Struct, frozen=True):
+class PublishLogsRequest(msgspec.Struct, frozen=True):
     session: str
     lines: LogLines
 
 
-class LogsAsked(msgspec.Struct, frozen=True):
+class ReadLogsRequest(msgspec.Struct, frozen=True):
     node: str
     tasks: tuple[str, ...]
     options: TaskLogOptions
 
 
-BEAT = PeerMethod("/dispatcher/beat", HeartbeatRequest, int)  # the period in nanoseconds
-REPORT = PeerMethod("/dispatcher/report", Reported, NoneType, timeout_s=15)  # outlasts an election
-PASSED = PeerMethod("/dispatcher/passed", Passed, NoneType)
-SETTLED = PeerMethod("/dispatcher/settled", Settled, NoneType)
+HEARTBEAT = PeerMethod("/dispatcher/beat", HeartbeatRequest, int)  # the period in nanoseconds
+# Outlasts an election.
+REPORT = PeerMethod("/dispatcher/report", ReportRequest, NoneType, timeout_s=15)
+ACK_BARRIER = PeerMethod("/dispatcher/passed", BarrierAck, NoneType)
+WAIT_FOR_WITHDRAWAL = PeerMethod("/dispatcher/settled", WithdrawalRequest, NoneType)
 # A slow reader delays the response.
-LOGS = PeerMethod("/dispatcher/logs", Logged, bool, timeout_s=3600)
-CLAIMS = PeerMethod("/dispatcher/claims", NoneType, dict[str, int], MANAGERS)
-SETTLE = PeerMethod("/dispatcher/settle", int, NoneType, MANAGERS, PATIENCE_NS / NANOS)
+PUBLISH_LOGS = PeerMethod("/dispatcher/logs", PublishLogsRequest, bool, timeout_s=3600)
+LIST_SESSIONS = PeerMethod("/dispatcher/claims", NoneType, dict[str, int], MANAGERS)
+WAIT_APPLIED = PeerMethod("/dispatcher/settle", int, NoneType, MANAGERS, BARRIER_TIMEOUT_NS / NANOS)
 
 
 def map_session_calls(
@@ -70,33 +71,42 @@ def map_session_calls(
 ) -> dict[PeerMethod[Any, Any], Callable[[str, Any], Awaitable[object]]]:  # each has its types
     """Return the function that serves each call of a node in session, given the node's id."""
     return {
-        BEAT: lambda node, asked: dispatcher.beat(node, asked.session),
-        REPORT: lambda node, asked: dispatcher.report(node, asked.session, asked.reports),
-        PASSED: lambda node, asked: dispatcher.passed(node, asked.session, asked.number),
-        SETTLED: lambda node, asked: dispatcher.settled(node, asked.session, asked.revision),
-        LOGS: lambda _, asked: broker.take(asked.lines),
+        HEARTBEAT: lambda node, request: dispatcher.handle_heartbeat(node, request.session),
+        REPORT: lambda node, request: dispatcher.report(node, request.session, request.reports),
+        ACK_BARRIER: lambda node, request: dispatcher.ack_barrier(
+            node, request.session, request.number
+        ),
+        WAIT_FOR_WITHDRAWAL: lambda node, request: dispatcher.wait_for_withdrawal(
+            node, request.session, request.revision
+        ),
+        PUBLISH_LOGS: lambda _, request: broker.publish(request.lines),
     }
 
 
 def make_dispatcher_routes(dispatcher: NodeDispatcher, broker: LogBroker) -> list[PeerRoute]:
     async def serve_session(call: PeerCall) -> web.StreamResponse:
-        hello = await call.body(Hello)
-        async with aclosing(dispatcher.session(call.node_id, hello, call.remote_address)) as told:
-            return await call.answer_stream(_encode_lines(told))
+        hello = await call.read_body(Hello)
+        async with aclosing(
+            dispatcher.serve_session(call.node_id, hello, call.remote_address)
+        ) as messages:
+            return await call.respond_stream(_encode_lines(messages))
 
     async def serve_logs(call: PeerCall) -> web.StreamResponse:
-        asked = await call.body(LogsAsked)
-        if dispatcher.find_session(asked.node) is None:
-            raise NodeNotHere(asked.node)
-        async with aclosing(broker.read(asked.node, asked.tasks, asked.options)) as batches:
-            return await call.answer_stream(_encode_lines(batches), first=b"")
+        request = await call.read_body(ReadLogsRequest)
+        if dispatcher.find_session(request.node) is None:
+            raise NodeNotConnected(request.node)
+        async with aclosing(broker.read(request.node, request.tasks, request.options)) as batches:
+            return await call.respond_stream(_encode_lines(batches), first=b"")
 
     return [
-        PeerRoute("POST", SESSION, MEMBERS, serve_session),
-        PeerRoute("POST", READ_LOGS, MANAGERS, serve_logs),
-        *(method.route(serve) for method, serve in map_session_calls(dispatcher, broker).items()),
-        CLAIMS.route(lambda *_: dispatcher.claims()),
-        SETTLE.route(lambda _, revision: dispatcher.settling.settle(revision)),
+        PeerRoute("POST", SESSION_PATH, MEMBERS, serve_session),
+        PeerRoute("POST", READ_LOGS_PATH, MANAGERS, serve_logs),
+        *(
+            method.route(handler)
+            for method, handler in map_session_calls(dispatcher, broker).items()
+        ),
+        LIST_SESSIONS.route(lambda *_: dispatcher.list_sessions()),
+        WAIT_APPLIED.route(lambda _, revision: dispatcher.barriers.wait_applied(revision)),
     ]
 
 
@@ -105,25 +115,25 @@ async def _encode_lines(values: AsyncIterator[object]) -> AsyncIterator[bytes]:
         yield msgspec.json.encode(value) + b"\n"
 
 
-class OtherManager:
+class RemoteDispatcher:
     """A client for another manager's dispatcher: its sessions, logs and barriers."""
 
     def __init__(self, client: PeerClient, address: str) -> None:
         self._client = client
         self._address = address
 
-    async def claims(self) -> Mapping[str, int]:
+    async def list_sessions(self) -> Mapping[str, int]:
         """Return the start time of each session that this manager has, by node id."""
-        return await self._client.call(self._address, CLAIMS, None)
+        return await self._client.call(self._address, LIST_SESSIONS, None)
 
-    async def settle(self, revision: int) -> None:
+    async def wait_applied(self, revision: int) -> None:
         """Wait until the nodes in session with this manager have applied `revision`."""
-        await self._client.call(self._address, SETTLE, revision)
+        await self._client.call(self._address, WAIT_APPLIED, revision)
 
     async def read(
         self, node_id: str, tasks: Sequence[str], options: TaskLogOptions
     ) -> AsyncGenerator[LogLines, None]:
-        asked = LogsAsked(node_id, tuple(tasks), options)
-        async with self._client.stream(self._address, READ_LOGS, asked) as lines:
+        request = ReadLogsRequest(node_id, tuple(tasks), options)
+        async with self._client.stream(self._address, READ_LOGS_PATH, request) as lines:
             async for line in lines:
                 yield msgspec.json.decode(line, type=LogLines)

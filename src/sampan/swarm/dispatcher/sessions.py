@@ -25,8 +25,8 @@ from sampan.swarm.messages import (
     Welcome,
 )
 
-GATHER_NS = NANOS // 50  # changes within this time are sent together
-MISSED = 3  # heartbeats
+BATCH_DELAY_NS = NANOS // 50  # changes within this time are sent together
+MAX_MISSED_HEARTBEATS = 3  # heartbeats
 KEEPALIVE_NS = 5 * NANOS
 
 
@@ -62,49 +62,50 @@ class NodeSession:
         self.since_ns = since_ns
         self.period_ns = period_ns
         self.expires_ns = 0  # by the monotonic clock
-        self.gone = asyncio.Event()  # its stream has ended
+        self.stream_closed = asyncio.Event()  # its stream has ended
         self._assignments = assignments
         self._clock = clock
         self._queue: deque[Down] = deque()
         self._stale = False
         self.ended = False
-        self._answers = barriers
-        self._barriers = self._sent = self._passed = 0  # the latest barrier numbers
-        self._wake = asyncio.Event()
+        self._supports_barriers = barriers
+        # The latest barrier numbers.
+        self._requested_barrier = self._sent_barrier = self._acked_barrier = 0
+        self._wakeup = asyncio.Event()
         self.touch()
 
     def touch(self) -> None:
         """Extend the session by three heartbeat periods."""
-        self.expires_ns = self._clock.monotonic_ns() + MISSED * self.period_ns
+        self.expires_ns = self._clock.monotonic_ns() + MAX_MISSED_HEARTBEATS * self.period_ns
 
     def send(self, message: Down) -> None:
         """Queue a message for the node without waiting."""
         self._queue.append(message)
-        self._wake.set()
+        self._wakeup.set()
 
-    def outdated(self) -> None:
+    def mark_stale(self) -> None:
         """Record that the node's assignments may have changed."""
         self._stale = True
-        self._wake.set()
+        self._wakeup.set()
 
-    def ask_barrier(self) -> int:
+    def request_barrier(self) -> int:
         """Queue a barrier after all pending messages, and return its number."""
-        if self._answers and self._barriers == self._sent:
-            self._barriers += 1
-            self._wake.set()
-        return self._barriers
+        if self._supports_barriers and self._requested_barrier == self._sent_barrier:
+            self._requested_barrier += 1
+            self._wakeup.set()
+        return self._requested_barrier
 
-    def pass_barrier(self, number: int) -> None:
+    def ack_barrier(self, number: int) -> None:
         """Record that the node has applied all messages before the barrier `number`."""
-        self._passed = max(self._passed, number)
+        self._acked_barrier = max(self._acked_barrier, number)
 
     def has_passed(self, number: int) -> bool:
         """Return whether the node passed the barrier, is gone, or does not support barriers."""
-        return self.ended or self._passed >= number
+        return self.ended or self._acked_barrier >= number
 
     def end(self) -> None:
         self.ended = True
-        self._wake.set()
+        self._wakeup.set()
 
     async def stream(
         self, node: NodeUpdate, managers: ManagerAddresses
@@ -116,7 +117,7 @@ class NodeSession:
             yield managers
             yield self._assignments.take_all()
             while not self.ended:
-                await self._wait_for_news()
+                await self._wait_for_work()
                 while self._queue:
                     message = self._queue.popleft()
                     yield message
@@ -124,27 +125,27 @@ class NodeSession:
                         return
                 changes = None
                 if self._stale and not self.ended:
-                    await self._clock.sleep(GATHER_NS)
+                    await self._clock.sleep(BATCH_DELAY_NS)
                     self._stale = False
                     changes = self._assignments.take_changes()
-                # Update `_sent` before yielding: a request that arrives meanwhile may cover newer
-                # changes and needs its own barrier.
-                before, self._sent = self._sent, self._barriers
+                # Update `_sent_barrier` before yielding: a request that arrives meanwhile may cover
+                # newer changes and needs its own barrier.
+                previous, self._sent_barrier = self._sent_barrier, self._requested_barrier
                 if changes is not None:
                     yield changes
-                if self._sent > before:
-                    yield Barrier(number=self._sent)
+                if self._sent_barrier > previous:
+                    yield Barrier(number=self._sent_barrier)
         finally:
             self.ended = True
-            self.gone.set()
+            self.stream_closed.set()
 
-    async def _wait_for_news(self) -> None:
+    async def _wait_for_work(self) -> None:
         """Wait for something to send; queue a keepalive if nothing comes in time."""
-        asked = self._barriers > self._sent
-        if not (self._queue or self._stale or asked or self.ended):
-            self._wake.clear()
+        has_barrier = self._requested_barrier > self._sent_barrier
+        if not (self._queue or self._stale or has_barrier or self.ended):
+            self._wakeup.clear()
             try:
                 async with asyncio.timeout(min(self.period_ns, KEEPALIVE_NS) / NANOS):
-                    await self._wake.wait()
+                    await self._wakeup.wait()
             except TimeoutError:
                 self._queue.append(Alive())

@@ -4,8 +4,8 @@
 client switches endpoints and aborts the old endpoint's streams, which could otherwise hang. The
 call is not retried, because only the caller knows whether that is safe.
 
-EtcdSilent means no response, no leader or a timeout: the call may have taken effect. EtcdRefused
-means that etcd rejected the call: it had no effect.
+EtcdUnavailable means no response, no leader or a timeout: the call may have taken effect.
+EtcdRejected means that etcd rejected the call: it had no effect.
 """
 
 import asyncio
@@ -26,28 +26,28 @@ from sampan.swarm.concurrency import split_lines
 # gRPC codes by which etcd itself rejects a call: invalid argument, not found, already exists,
 # permission denied, resource exhausted, failed precondition, out of range, unimplemented,
 # unauthenticated. All others may come from a gateway whose etcd has gone away.
-_REFUSALS = frozenset({3, 5, 6, 7, 8, 9, 11, 12, 16})
+_REJECTION_CODES = frozenset({3, 5, 6, 7, 8, 9, 11, 12, 16})
 
-NO_ROOM = 8  # the quota is used up, or the request is too large
+RESOURCE_EXHAUSTED = 8  # the quota is used up, or the request is too large
 
-AUTHENTICATE = "/v3/auth/authenticate"
-LOGIN_S = 5.0
+AUTHENTICATE_PATH = "/v3/auth/authenticate"
+LOGIN_TIMEOUT_S = 5.0
 
-Answer = dict[str, Any]  # the gateway's JSON; read only by the modules of this package
-Tls = Callable[[], ssl.SSLContext | None]
+EtcdJson = dict[str, Any]  # the gateway's JSON; read only by the modules of this package
+TlsProvider = Callable[[], ssl.SSLContext | None]
 INVALID_ARGUMENT, UNAUTHENTICATED = 3, 16  # gRPC's codes
 
 
-class EtcdSilent(Unavailable):
-    def __init__(self, why: str) -> None:
-        super().__init__(f"the swarm's store doesn't answer: {why}")
+class EtcdUnavailable(Unavailable):
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"the swarm's store doesn't answer: {reason}")
 
 
-class EtcdRefused(Internal):
+class EtcdRejected(Internal):
     """etcd refused a call; `code` is gRPC's status."""
 
-    def __init__(self, code: int, why: str) -> None:
-        super().__init__(why)
+    def __init__(self, code: int, reason: str) -> None:
+        super().__init__(reason)
         self.code = code
 
 
@@ -59,28 +59,28 @@ def decode_base64(text: str) -> bytes:
     return base64.b64decode(text)
 
 
-def read_value(response: Answer) -> str:
+def read_value(response: EtcdJson) -> str:
     """Return the value of the first key in a range response, or ""."""
     return next((decode_base64(value["value"]).decode() for value in response.get("kvs", [])), "")
 
 
-def select_prefix(prefix: str) -> Answer:
+def select_prefix(prefix: str) -> EtcdJson:
     """Return the range of all keys that begin with `prefix` (which doesn't end in 0xff)."""
     end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
     return {"key": encode_base64(prefix), "range_end": encode_base64(end)}
 
 
-def make_claim(key: str, value: str, **more: str) -> Answer:
+def make_put_if_absent(key: str, value: str, **put_options: str) -> EtcdJson:
     """Return the transaction that creates a key if it is absent, and otherwise reads it."""
-    named = {"key": encode_base64(key)}
+    key_field = {"key": encode_base64(key)}
     return {
-        "compare": [{**named, "target": "CREATE", "create_revision": "0"}],
-        "success": [{"request_put": {**named, "value": encode_base64(value), **more}}],
-        "failure": [{"request_range": named}],
+        "compare": [{**key_field, "target": "CREATE", "create_revision": "0"}],
+        "success": [{"request_put": {**key_field, "value": encode_base64(value), **put_options}}],
+        "failure": [{"request_range": key_field}],
     }
 
 
-class Login(Struct):
+class EtcdCredentials(Struct):
     """Credentials and the expiring auth token for etcd; `token` is "" before login.
 
     `password` is called for each login, so a change applies immediately. It may raise OSError.
@@ -90,10 +90,11 @@ class Login(Struct):
     password: Callable[[], str]
     token: str = ""
 
-    def drop_stale_token(self, code: int, why: str) -> bool:
+    def drop_stale_token(self, code: int, reason: str) -> bool:
         """Drop the token if this error says that it has expired; return whether it did."""
         stale = code == UNAUTHENTICATED or (
-            code == INVALID_ARGUMENT and ("auth store is old" in why or "user name is empty" in why)
+            code == INVALID_ARGUMENT
+            and ("auth store is old" in reason or "user name is empty" in reason)
         )
         if stale:
             self.token = ""
@@ -106,46 +107,48 @@ class EtcdClient:
     def __init__(
         self,
         endpoints: Sequence[str],
-        tls: Tls | None = None,
+        tls: TlsProvider | None = None,
         headers: Mapping[str, str] | None = None,
-        login: Login | None = None,
+        login: EtcdCredentials | None = None,
     ) -> None:
         self._endpoints = tuple(endpoint.rstrip("/") for endpoint in endpoints)
         self._tls = tls
         self._headers = dict(headers or {})
         self._login = login
         self._streams: set[aiohttp.ClientResponse] = set()
-        self._at = 0
+        self._endpoint_index = 0
         self._session: aiohttp.ClientSession | None = None
         self._closed = False
 
-    async def call(self, path: str, body: Answer | None = None, *, timeout_s: float = 5) -> Answer:
-        """Send one request and return its response. Raises EtcdSilent, EtcdRefused.
+    async def call(
+        self, path: str, body: EtcdJson | None = None, *, timeout_s: float = 5
+    ) -> EtcdJson:
+        """Send one request and return its response. Raises EtcdUnavailable, EtcdRejected.
 
         If the auth token has expired, logs in again and retries once.
         """
         try:
             await self._log_in(timeout_s)
-            return await self._ask(path, body or {}, timeout_s)
-        except EtcdRefused as error:
+            return await self._call_once(path, body or {}, timeout_s)
+        except EtcdRejected as error:
             if self._login is None or not self._login.drop_stale_token(error.code, error.message):
                 raise
         await self._log_in(timeout_s)
-        return await self._ask(path, body or {}, timeout_s)
+        return await self._call_once(path, body or {}, timeout_s)
 
-    async def _ask(self, path: str, body: Answer, timeout_s: float) -> Answer:
-        """Send one request; if the endpoint fails, switch to the next and raise EtcdSilent."""
-        at = self._at
+    async def _call_once(self, path: str, body: EtcdJson, timeout_s: float) -> EtcdJson:
+        """Send one request; if the endpoint fails, switch to the next and raise EtcdUnavailable."""
+        endpoint_index = self._endpoint_index
         try:
             async with asyncio.timeout(timeout_s), self._post(path, body) as response:
-                answer = msgspec.json.decode(await response.read(), type=Answer)
+                result = msgspec.json.decode(await response.read(), type=EtcdJson)
                 status = response.status
         except (TimeoutError, aiohttp.ClientError, OSError, msgspec.DecodeError) as error:
-            self._move_on(at)
-            raise EtcdSilent(describe_failure(error)) from error
+            self._fail_over(endpoint_index)
+            raise EtcdUnavailable(describe_failure(error)) from error
         if status != 200:
-            self._refuse(answer, at)
-        return answer
+            self._raise_error(result, endpoint_index)
+        return result
 
     async def read_metric(self, name: str, *, timeout_s: float = 2) -> float:
         """Return one of the endpoint's Prometheus metrics; 0 if it can't be read."""
@@ -157,83 +160,85 @@ class EtcdClient:
             return 0.0
 
     async def _log_in(self, timeout_s: float) -> None:
-        """Fetch an auth token if needed. Raises EtcdSilent if the password is unreadable."""
+        """Fetch an auth token if needed. Raises EtcdUnavailable if the password is unreadable."""
         login = self._login
         if login is None or login.token:
             return
         try:
-            question = {"name": login.user, "password": login.password()}
+            request = {"name": login.user, "password": login.password()}
         except OSError as error:
-            raise EtcdSilent(f"its password can't be read: {error}") from error
-        answer = await self._ask(AUTHENTICATE, question, timeout_s)
-        login.token = str(answer["token"])
+            raise EtcdUnavailable(f"its password can't be read: {error}") from error
+        result = await self._call_once(AUTHENTICATE_PATH, request, timeout_s)
+        login.token = str(result["token"])
 
     @asynccontextmanager
-    async def stream(self, path: str, body: Answer) -> AsyncIterator[AsyncIterator[Answer]]:
+    async def stream(self, path: str, body: EtcdJson) -> AsyncIterator[AsyncIterator[EtcdJson]]:
         """Send one request and yield the `result` of each response, until etcd ends the stream."""
-        await self._log_in(LOGIN_S)
-        at = self._at
+        await self._log_in(LOGIN_TIMEOUT_S)
+        endpoint_index = self._endpoint_index
         try:
             async with self._post(path, body) as response:
                 self._streams.add(response)
                 try:
                     lines = split_lines(response.content.iter_any())
-                    yield (self._decode_result(line, at) async for line in lines)
+                    yield (self._decode_result(line, endpoint_index) async for line in lines)
                 finally:
                     self._streams.discard(response)
         except (aiohttp.ClientError, OSError, msgspec.DecodeError) as error:
-            self._move_on(at)
-            raise EtcdSilent(describe_failure(error)) from error
+            self._fail_over(endpoint_index)
+            raise EtcdUnavailable(describe_failure(error)) from error
 
-    def _decode_result(self, line: bytes, at: int) -> Answer:
+    def _decode_result(self, line: bytes, endpoint_index: int) -> EtcdJson:
         """Return the result in a stream's line, or raise the endpoint's error."""
-        answer = msgspec.json.decode(line, type=Answer)
-        if "result" not in answer:
+        message = msgspec.json.decode(line, type=EtcdJson)
+        if "result" not in message:
             try:
-                self._refuse(answer.get("error", answer), at)
-            except EtcdRefused as error:
+                self._raise_error(message.get("error", message), endpoint_index)
+            except EtcdRejected as error:
                 if self._login is None or not self._login.drop_stale_token(
                     error.code, error.message
                 ):
                     raise
-                raise EtcdSilent(error.message) from error  # the next stream has a new token
-        return dict(answer["result"])
+                raise EtcdUnavailable(error.message) from error  # the next stream has a new token
+        return dict(message["result"])
 
-    def _refuse(self, answer: Answer, at: int) -> None:
-        """Raise EtcdRefused for a definite rejection; otherwise fail over and raise EtcdSilent."""
-        code = int(answer.get("code") or answer.get("grpc_code") or 2)
-        why = str(answer.get("message") or answer.get("error") or "no reason given")
-        if code not in _REFUSALS:
-            self._move_on(at)
-            raise EtcdSilent(why)
-        raise EtcdRefused(code, why)
+    def _raise_error(self, body: EtcdJson, endpoint_index: int) -> None:
+        """Raise EtcdRejected for a definite rejection; otherwise fail over and raise
+        EtcdUnavailable.
+        """
+        code = int(body.get("code") or body.get("grpc_code") or 2)
+        reason = str(body.get("message") or body.get("error") or "no reason given")
+        if code not in _REJECTION_CODES:
+            self._fail_over(endpoint_index)
+            raise EtcdUnavailable(reason)
+        raise EtcdRejected(code, reason)
 
-    def _post(self, path: str, body: Answer) -> Any:
+    def _post(self, path: str, body: EtcdJson) -> Any:
         return self._request("POST", path, msgspec.json.encode(body))
 
     def _request(self, method: str, path: str, data: bytes | None = None) -> Any:
         if self._closed:
-            raise EtcdSilent("the client is closed")
+            raise EtcdUnavailable("the client is closed")
         if self._session is None:
             timeout = aiohttp.ClientTimeout(total=None, sock_connect=2)
             connector = aiohttp.TCPConnector(limit=0)
             self._session = aiohttp.ClientSession(
                 connector=connector, timeout=timeout, read_bufsize=1 << 20
             )
-        login = self._login if path != AUTHENTICATE else None
+        login = self._login if path != AUTHENTICATE_PATH else None
         return self._session.request(
             method,
-            self._endpoints[self._at % len(self._endpoints)] + path,
+            self._endpoints[self._endpoint_index % len(self._endpoints)] + path,
             data=data,
             headers=self._headers | ({"Authorization": login.token} if login else {}),
             ssl=(self._tls() if self._tls else None) or True,
         )
 
-    def _move_on(self, at: int) -> None:
+    def _fail_over(self, endpoint_index: int) -> None:
         """Switch endpoints and abort open streams, unless another call already did."""
-        if self._at != at:
+        if self._endpoint_index != endpoint_index:
             return
-        self._at += 1
+        self._endpoint_index += 1
         if len(self._endpoints) > 1:
             for response in self._streams:
                 if response.connection is not None and response.connection.transport is not None:

@@ -20,17 +20,17 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 
 from sampan.swarm.etcd.client import (
-    Answer,
     EtcdClient,
-    EtcdRefused,
-    EtcdSilent,
+    EtcdJson,
+    EtcdRejected,
+    EtcdUnavailable,
     decode_base64,
-    make_claim,
+    make_put_if_absent,
 )
 from sampan.swarm.etcd.members import EtcdMember, EtcdStatus, LastManager
 
 TTL_S = 3  # etcd grants at least 1.5 times its election timeout
-STAND_BACK_S = 2.0  # campaign delay after handing over leadership
+CAMPAIGN_DELAY_S = 2.0  # campaign delay after handing over leadership
 
 
 def _read_loop_time() -> float:
@@ -45,35 +45,39 @@ class Election:
     def __init__(
         self,
         client: EtcdClient,
-        own: str,
+        node_id: str,
         prefix: str,
         clock: Callable[[], float] = _read_loop_time,
     ) -> None:
         self._client = client
-        self._own = own
+        self._node_id = node_id
         self._key = f"{prefix}leader"
         self._clock = clock
         self._lease = ""  # decimal; "" for none
         self._ttl_s = 0.0
-        self._asked_at = 0.0  # when the lease was last extended, at the earliest
-        self._stands_back_until = 0.0
-        self._last: EtcdStatus | None = None
-        self._turn = asyncio.Lock()
+        self._renewed_at = 0.0  # when the lease was last extended, at the earliest
+        self._abstain_until = 0.0
+        self._last_status: EtcdStatus | None = None
+        self._lock = asyncio.Lock()
 
-    async def status(self, timeout_s: float = 1.0) -> EtcdStatus:
+    async def fetch_status(self, timeout_s: float = 1.0) -> EtcdStatus:
         """Renew the lease, campaign if there is no leader, and return the status.
 
-        Raises EtcdRefused or EtcdSilent. A leader with a valid lease gets its last status instead
-        of EtcdSilent.
+        Raises EtcdRejected or EtcdUnavailable. A leader with a valid lease gets its last status
+        instead of EtcdUnavailable.
         """
-        async with self._turn:
+        async with self._lock:
             try:
-                self._last = await self._ask_status(timeout_s)
-            except EtcdSilent:
-                if self._last is None or not self._last.leads or not self._holds:
-                    self._last = None
+                self._last_status = await self._poll_leader(timeout_s)
+            except EtcdUnavailable:
+                if (
+                    self._last_status is None
+                    or not self._last_status.is_leader
+                    or not self._has_valid_lease
+                ):
+                    self._last_status = None
                     raise
-            return self._last
+            return self._last_status
 
     async def list(self) -> tuple[EtcdMember, ...]:
         """Return no members, because managers aren't members of an external etcd."""
@@ -87,84 +91,88 @@ class Election:
         if not reachable.keys() - {leaving}:
             raise LastManager
 
-    async def hand_over(self, member_id: str) -> None:
+    async def transfer_leadership(self, member_id: str) -> None:
         """Resign and delay campaigning, so that another manager wins. `member_id` is ignored."""
-        self._stands_back_until = self._clock() + STAND_BACK_S
+        self._abstain_until = self._clock() + CAMPAIGN_DELAY_S
         await self.resign()
 
     async def resign(self) -> None:
         """Revoke the lease, so that other managers need not wait for it to expire. Best effort."""
-        async with self._turn:
-            lease, self._lease, self._last = self._lease, "", None
+        async with self._lock:
+            lease, self._lease, self._last_status = self._lease, "", None
             if lease:
-                with suppress(EtcdSilent, EtcdRefused):
+                with suppress(EtcdUnavailable, EtcdRejected):
                     await self._client.call("/v3/lease/revoke", {"ID": lease}, timeout_s=1.0)
 
     @property
-    def _holds(self) -> bool:
+    def _has_valid_lease(self) -> bool:
         """Return whether the lease can't have expired yet."""
-        return bool(self._lease) and self._clock() < self._asked_at + self._ttl_s
+        return bool(self._lease) and self._clock() < self._renewed_at + self._ttl_s
 
-    async def _ask_status(self, timeout_s: float) -> EtcdStatus:
+    async def _poll_leader(self, timeout_s: float) -> EtcdStatus:
         """Renew the lease if due, and find the leader, campaigning if there is none."""
-        if not self._holds or self._clock() > self._asked_at + self._ttl_s / 3:
-            await self._extend(timeout_s)
+        if not self._has_valid_lease or self._clock() > self._renewed_at + self._ttl_s / 3:
+            await self._ensure_lease(timeout_s)
         # Read first where possible: a campaign is a write, which a full etcd rejects.
-        known = self._last is not None and bool(self._last.leader)
-        campaign = make_claim(self._key, self._own, lease=self._lease)
-        steps = [{"success": campaign["failure"]}] if known or self._stands_back else []
-        if not self._stands_back:
-            steps.append(campaign)
+        has_leader = self._last_status is not None and bool(self._last_status.leader)
+        campaign = make_put_if_absent(self._key, self._node_id, lease=self._lease)
+        transactions = (
+            [{"success": campaign["failure"]}] if has_leader or self._is_abstaining else []
+        )
+        if not self._is_abstaining:
+            transactions.append(campaign)
         leader = ""
-        while not leader and steps:
+        while not leader and transactions:
             limit_s = self._limit_timeout(timeout_s)
-            answer = await self._client.call("/v3/kv/txn", steps.pop(0), timeout_s=limit_s)
-            said = answer["responses"][0]
+            response = await self._client.call("/v3/kv/txn", transactions.pop(0), timeout_s=limit_s)
+            result = response["responses"][0]
             leader = (
-                self._own if "response_put" in said else self._read_leader(said["response_range"])
+                self._node_id
+                if "response_put" in result
+                else self._read_leader(result["response_range"])
             )
-        if leader == self._own and not self._holds:
+        if leader == self._node_id and not self._has_valid_lease:
             leader = ""  # the lease may have expired during the call
-        return EtcdStatus(member=self._own, leader=leader)
+        return EtcdStatus(member=self._node_id, leader=leader)
 
     def _limit_timeout(self, timeout_s: float) -> float:
         """Shorten a timeout to the lease's remaining time, so that its expiry isn't missed."""
-        rest_s = self._asked_at + self._ttl_s - self._clock()
-        return max(min(timeout_s, rest_s), 0.01)
+        remaining_s = self._renewed_at + self._ttl_s - self._clock()
+        return max(min(timeout_s, remaining_s), 0.01)
 
     @property
-    def _stands_back(self) -> bool:
+    def _is_abstaining(self) -> bool:
         """Return whether this manager is staying out of elections for now."""
-        return self._clock() < self._stands_back_until
+        return self._clock() < self._abstain_until
 
-    def _read_leader(self, response: Answer) -> str:
+    def _read_leader(self, response: EtcdJson) -> str:
         """Return the leader's id, or "" if there is none or the key has our previous lease."""
         for value in response.get("kvs", []):
             holder = decode_base64(value["value"]).decode()
-            if holder != self._own or value.get("lease") == self._lease:
+            if holder != self._node_id or value.get("lease") == self._lease:
                 return holder
         return ""
 
-    async def _extend(self, timeout_s: float) -> None:
+    async def _ensure_lease(self, timeout_s: float) -> None:
         """Keep this manager's lease alive, or get a new one if it has expired."""
-        limit_s = self._limit_timeout(timeout_s) if self._holds else timeout_s
+        limit_s = self._limit_timeout(timeout_s) if self._has_valid_lease else timeout_s
         if self._lease and not await self._keep_alive(limit_s):
             self._lease = ""
         if not self._lease:
             now = self._clock()
-            wanted: Answer = {"TTL": str(TTL_S)}
-            answer = await self._client.call("/v3/lease/grant", wanted, timeout_s=timeout_s)
-            self._lease, self._ttl_s, self._asked_at = answer["ID"], float(answer["TTL"]), now
+            request: EtcdJson = {"TTL": str(TTL_S)}
+            response = await self._client.call("/v3/lease/grant", request, timeout_s=timeout_s)
+            self._lease, self._ttl_s, self._renewed_at = response["ID"], float(response["TTL"]), now
 
     async def _keep_alive(self, timeout_s: float) -> bool:
         """Renew the lease, and return whether it still existed."""
         now = self._clock()
-        body: Answer = {"ID": self._lease}
-        answer = await self._client.call("/v3/lease/keepalive", body, timeout_s=timeout_s)
-        if "result" not in answer:  # a stream's errors come with status 200
-            raise EtcdSilent("the lease isn't kept alive")
-        ttl_s = float(answer["result"].get("TTL", 0))
+        body: EtcdJson = {"ID": self._lease}
+        response = await self._client.call("/v3/lease/keepalive", body, timeout_s=timeout_s)
+        if "result" not in response:  # a stream's errors come with status 200
+            raise EtcdUnavailable("the lease isn't kept alive")
+        ttl_s = float(response["result"].get("TTL", 0))
         if ttl_s > 0:
-            self._asked_at = now
+            self._renewed_at = now
             self._ttl_s = ttl_s
         return ttl_s > 0

@@ -20,10 +20,10 @@ from sampan.errors import Conflict, InvalidArgument, Unavailable
 from sampan.lib.tls import make_client_context
 from sampan.swarm.etcd.client import (
     EtcdClient,
-    EtcdSilent,
-    Login,
+    EtcdCredentials,
+    EtcdUnavailable,
     encode_base64,
-    make_claim,
+    make_put_if_absent,
     read_value,
     select_prefix,
 )
@@ -41,7 +41,7 @@ class PrefixInUse(Conflict):
         )
 
 
-class NotThisSwarm(Unavailable):
+class PrefixOwnerMismatch(Unavailable):
     def __init__(self, prefix: str, cluster_id: str) -> None:
         super().__init__(
             f"the external etcd doesn't hold the swarm {cluster_id} under {prefix}: all managers "
@@ -49,7 +49,7 @@ class NotThisSwarm(Unavailable):
         )
 
 
-class OwnStoreThere(InvalidArgument):
+class EmbeddedEtcdInUse(InvalidArgument):
     def __init__(self) -> None:
         super().__init__(
             "this manager stores the swarm in its own etcd, and swarm-etcd-endpoints only "
@@ -57,7 +57,7 @@ class OwnStoreThere(InvalidArgument):
         )
 
 
-class ExternalStoreThere(InvalidArgument):
+class ExternalEtcdInUse(InvalidArgument):
     def __init__(self) -> None:
         super().__init__(
             "this manager stores the swarm in an external etcd, but swarm-etcd-endpoints isn't "
@@ -65,7 +65,7 @@ class ExternalStoreThere(InvalidArgument):
         )
 
 
-class NoForce(InvalidArgument):
+class ForceNewClusterUnsupported(InvalidArgument):
     def __init__(self) -> None:
         super().__init__(
             "force-new-cluster can't be used with an external etcd: restore the quorum of that "
@@ -87,15 +87,15 @@ class ExternalEtcd(Struct, frozen=True):
     user: str = ""
     password_file: str = ""
 
-    def client(self) -> EtcdClient:
-        login = Login(self.user, self._read_password) if self.user else None
-        return EtcdClient(self.endpoints, _Tls(self).context, REQUIRE_LEADER, login)
+    def create_client(self) -> EtcdClient:
+        login = EtcdCredentials(self.user, self._read_password) if self.user else None
+        return EtcdClient(self.endpoints, _TlsCache(self).get_context, REQUIRE_LEADER, login)
 
     def _read_password(self) -> str:
         return Path(self.password_file).read_text().rstrip("\n")
 
 
-def external_etcd(
+def parse_external_etcd(
     endpoints: Sequence[str],
     *,
     prefix: str,
@@ -120,35 +120,37 @@ def external_etcd(
         raise InvalidArgument("swarm-etcd-user and swarm-etcd-password-file must be used together")
     if prefix and not re.fullmatch(r"(/[\w.-]+)+/?", prefix):
         raise InvalidArgument(f"invalid swarm-etcd-prefix {prefix}: must be like /sampan/v1/")
-    whole = f"{prefix.rstrip('/')}/" if prefix else DEFAULT_PREFIX
-    return ExternalEtcd(tuple(endpoints), whole, ca, certificate, key, user, password_file)
+    normalized_prefix = f"{prefix.rstrip('/')}/" if prefix else DEFAULT_PREFIX
+    return ExternalEtcd(
+        tuple(endpoints), normalized_prefix, ca, certificate, key, user, password_file
+    )
 
 
-class _Tls:
+class _TlsCache:
     """Caches the TLS context, and rebuilds it when its files change."""
 
     def __init__(self, etcd: ExternalEtcd) -> None:
         self._etcd = etcd
         self._is_used = any(endpoint.startswith("https:") for endpoint in etcd.endpoints)
         self._context: ssl.SSLContext | None = None
-        self._of: list[int] = []
+        self._mtimes: list[int] = []
 
-    def context(self) -> ssl.SSLContext | None:
-        """Return the current context; None for plain HTTP. Raises EtcdSilent."""
+    def get_context(self) -> ssl.SSLContext | None:
+        """Return the current context; None for plain HTTP. Raises EtcdUnavailable."""
         if not self._is_used:
             return None
         etcd = self._etcd
         try:
             files = [name for name in (etcd.ca, etcd.certificate, etcd.key) if name]
-            seen = [Path(name).stat().st_mtime_ns for name in files]
-            if self._context is None or seen != self._of:
+            mtimes = [Path(name).stat().st_mtime_ns for name in files]
+            if self._context is None or mtimes != self._mtimes:
                 context = make_client_context(etcd.ca)
                 if etcd.certificate:
                     context.load_cert_chain(etcd.certificate, etcd.key or None)
                 self._context = context
-                self._of = seen
+                self._mtimes = mtimes
         except OSError as error:  # includes ssl.SSLError
-            raise EtcdSilent(f"its certificates can't be used: {error}") from error
+            raise EtcdUnavailable(f"its certificates can't be used: {error}") from error
         return self._context
 
 
@@ -161,33 +163,36 @@ class PrefixOwnership:
         self._key = f"{prefix}owner"
 
     async def check_free(self) -> None:
-        """Raise PrefixInUse if a swarm owns the prefix. Also raises EtcdSilent."""
+        """Raise PrefixInUse if a swarm owns the prefix. Also raises EtcdUnavailable."""
         if owner := await self._read_owner():
             raise PrefixInUse(self._prefix, owner)
 
     async def claim(self, cluster_id: str) -> None:
-        """Make the swarm the prefix's owner. Idempotent. Raises PrefixInUse, EtcdSilent."""
-        answer = await self._client.call("/v3/kv/txn", make_claim(self._key, cluster_id))
-        if answer.get("succeeded"):
+        """Make the swarm the prefix's owner. Idempotent. Raises PrefixInUse, EtcdUnavailable."""
+        response = await self._client.call("/v3/kv/txn", make_put_if_absent(self._key, cluster_id))
+        if response.get("succeeded"):
             return
-        owner = read_value(answer["responses"][0]["response_range"])
+        owner = read_value(response["responses"][0]["response_range"])
         if owner != cluster_id:
             raise PrefixInUse(self._prefix, owner)
 
-    async def check(self, cluster_id: str) -> None:
-        """Raise NotThisSwarm unless this swarm owns the prefix. Also raises EtcdSilent."""
+    async def check_owner(self, cluster_id: str) -> None:
+        """Raise PrefixOwnerMismatch unless this swarm owns the prefix.
+
+        Also raises EtcdUnavailable.
+        """
         if await self._read_owner() != cluster_id:
-            raise NotThisSwarm(self._prefix, cluster_id)
+            raise PrefixOwnerMismatch(self._prefix, cluster_id)
 
     async def erase(self, cluster_id: str) -> None:
-        """Delete all keys under the prefix, if this swarm owns it. Raises EtcdSilent."""
-        owned = {
+        """Delete all keys under the prefix, if this swarm owns it. Raises EtcdUnavailable."""
+        is_owner = {
             "key": encode_base64(self._key),
             "target": "VALUE",
             "value": encode_base64(cluster_id),
         }
         body = {
-            "compare": [owned],
+            "compare": [is_owner],
             "success": [{"request_delete_range": select_prefix(self._prefix)}],
         }
         await self._client.call("/v3/kv/txn", body)

@@ -12,11 +12,11 @@ from typing import Protocol
 from msgspec import Struct
 
 from sampan.errors import InvalidArgument
-from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdRefused, EtcdSilent
+from sampan.swarm.etcd.client import EtcdClient, EtcdJson, EtcdRejected, EtcdUnavailable
 from sampan.swarm.store.interface import NoQuorum
 
-LEARNING_S = 30.0
-PAUSE_S = 0.1
+PROMOTION_TIMEOUT_S = 30.0
+RETRY_DELAY_S = 0.1
 
 
 class LastManager(InvalidArgument):
@@ -45,7 +45,7 @@ class EtcdStatus(Struct, frozen=True):
     leader: str
 
     @property
-    def leads(self) -> bool:
+    def is_leader(self) -> bool:
         return bool(self.leader) and self.leader == self.member
 
 
@@ -58,7 +58,7 @@ def check_removal(reachable: Mapping[str, bool], leaving: str) -> None:
 
     `reachable` must list all managers.
     """
-    remaining = {name: here for name, here in reachable.items() if name != leaving}
+    remaining = {name: is_reachable for name, is_reachable in reachable.items() if name != leaving}
     if not remaining:
         raise LastManager
     if sum(remaining.values()) < compute_quorum(len(remaining)):
@@ -66,7 +66,8 @@ def check_removal(reachable: Mapping[str, bool], leaving: str) -> None:
 
 
 class EtcdMembership(Protocol):
-    """Leader election and member removal: `Members`, or `Election` for an external etcd.
+    """Leader election and member removal: `EmbeddedEtcdMembers`, or `Election` for an external
+    etcd.
 
     `period_s` is the polling interval for `fetch_status`.
     """
@@ -78,18 +79,18 @@ class EtcdMembership(Protocol):
     def grace_s(self) -> float:
         """Return how long a leader continues while the election status is unknown."""
 
-    async def status(self) -> EtcdStatus: ...
+    async def fetch_status(self) -> EtcdStatus: ...
 
     async def list(self) -> tuple[EtcdMember, ...]: ...
 
     async def remove(self, member_id: str) -> None: ...
 
-    async def hand_over(self, member_id: str) -> None: ...
+    async def transfer_leadership(self, member_id: str) -> None: ...
 
     def check_removal(self, reachable: Mapping[str, bool], leaving: str) -> None: ...
 
 
-class Members:
+class EmbeddedEtcdMembers:
     """The members of the managers' own etcd. Implements EtcdMembership."""
 
     period_s = 0.1
@@ -102,65 +103,65 @@ class Members:
         """Raise if the removal of the member `leaving` would cost the quorum."""
         check_removal(reachable, leaving)
 
-    async def status(self, timeout_s: float = 1.0) -> EtcdStatus:
-        """Return the local member's view of the leader. Raises EtcdSilent."""
-        answer = await self._client.call("/v3/maintenance/status", timeout_s=timeout_s)
+    async def fetch_status(self, timeout_s: float = 1.0) -> EtcdStatus:
+        """Return the local member's view of the leader. Raises EtcdUnavailable."""
+        response = await self._client.call("/v3/maintenance/status", timeout_s=timeout_s)
         return EtcdStatus(
-            member=_convert_to_hex(answer["header"]["member_id"]),
-            leader=_convert_to_hex(answer["leader"]) if int(answer.get("leader", 0)) else "",
+            member=_convert_to_hex(response["header"]["member_id"]),
+            leader=_convert_to_hex(response["leader"]) if int(response.get("leader", 0)) else "",
         )
 
     async def list(self) -> tuple[EtcdMember, ...]:
-        """Return the members as the local member knows them. Raises EtcdSilent."""
-        answer = await self._client.call("/v3/cluster/member/list")
-        return tuple(_parse_member(member) for member in answer["members"])
+        """Return the members as the local member knows them. Raises EtcdUnavailable."""
+        response = await self._client.call("/v3/cluster/member/list")
+        return tuple(_parse_member(member) for member in response["members"])
 
-    async def add(self, peer_url: str) -> EtcdMember:
+    async def add_learner(self, peer_url: str) -> EtcdMember:
         """Add and return a learner, or return the member with this URL. Raises NoQuorum."""
         for member in await self.list():
             if member.peer_url == peer_url:
                 return member
-        body: Answer = {"peerURLs": [peer_url], "isLearner": True}
+        body: EtcdJson = {"peerURLs": [peer_url], "isLearner": True}
         return _parse_member((await self._change("/v3/cluster/member/add", body))["member"])
 
     async def promote(self, member_id: str) -> None:
         """Promote a learner as soon as it has caught up. Idempotent. Raises NoQuorum."""
         loop = asyncio.get_running_loop()
-        deadline = loop.time() + LEARNING_S
+        deadline = loop.time() + PROMOTION_TIMEOUT_S
         while any(member.id == member_id and member.is_learner for member in await self.list()):
             try:
                 await self._change(
                     "/v3/cluster/member/promote", {"ID": _convert_to_decimal(member_id)}
                 )
-            except EtcdRefused as error:
+            except EtcdRejected as error:
                 if loop.time() > deadline:
                     raise NoQuorum from error
-                await asyncio.sleep(PAUSE_S)
+                await asyncio.sleep(RETRY_DELAY_S)
 
     async def remove(self, member_id: str) -> None:
         """Remove a member, if it exists. Raises NoQuorum."""
         if any(member.id == member_id for member in await self.list()):
             await self._change("/v3/cluster/member/remove", {"ID": _convert_to_decimal(member_id)})
 
-    async def relocate(self, member_id: str, peer_url: str) -> None:
+    async def update_peer_url(self, member_id: str, peer_url: str) -> None:
         """Change a member's peer URL. Raises NoQuorum."""
-        body: Answer = {"ID": _convert_to_decimal(member_id), "peerURLs": [peer_url]}
+        body: EtcdJson = {"ID": _convert_to_decimal(member_id), "peerURLs": [peer_url]}
         await self._change("/v3/cluster/member/update", body)
 
-    async def hand_over(self, member_id: str) -> None:
+    async def transfer_leadership(self, member_id: str) -> None:
         """Transfer leadership from the local member to `member_id`. Raises NoQuorum."""
-        body: Answer = {"targetID": _convert_to_decimal(member_id)}
+        body: EtcdJson = {"targetID": _convert_to_decimal(member_id)}
         await self._change("/v3/maintenance/transfer-leadership", body)
 
-    async def _change(self, path: str, body: Answer) -> Answer:
+    async def _change(self, path: str, body: EtcdJson) -> EtcdJson:
         """Send a change of membership to etcd; raise NoQuorum if it doesn't answer."""
         try:
             return await self._client.call(path, body)
-        except EtcdSilent as error:
+        except EtcdUnavailable as error:
             raise NoQuorum from error
 
 
-def _parse_member(member: Answer) -> EtcdMember:
+def _parse_member(member: EtcdJson) -> EtcdMember:
     return EtcdMember(
         id=_convert_to_hex(member["ID"]),
         name=member.get("name", ""),

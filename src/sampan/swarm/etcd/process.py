@@ -34,20 +34,20 @@ log = logging.getLogger(__name__)
 
 HEARTBEAT_MS = 50
 ELECTION_MS = 300
-LONE_HEARTBEAT_MS = 150
-LONE_ELECTION_MS = 750
+SINGLE_MEMBER_HEARTBEAT_MS = 150
+SINGLE_MEMBER_ELECTION_MS = 750
 MAX_TXN_OPS = 4096
 MAX_REQUEST_BYTES = 16 << 20
 QUOTA_BYTES = 2 << 30
-FIRST_PAUSE_S = 0.1
-LONGEST_PAUSE_S = 3.0
-SETTLED_S = 3.0  # an etcd that cannot start exits sooner than this
-STOP_S = 5.0
-UNREST_S = 1.0  # the status may still change this long after etcd logs about a leader
-OLDEST = (3, 4)
-NEWEST = (99, 0)
+MIN_BACKOFF_S = 0.1
+MAX_BACKOFF_S = 3.0
+STABLE_AFTER_S = 3.0  # an etcd that cannot start exits sooner than this
+STOP_TIMEOUT_S = 5.0
+LEADER_CHANGE_WINDOW_S = 1.0  # the status may still change this long after etcd logs about a leader
+OLDEST_VERSION = (3, 4)
+NEWEST_VERSION = (99, 0)
 ROLE_NAME = "swarm-manager"  # a DNS name in every manager's certificate
-_HARMLESS = re.compile(r'\{"level":"(info|warn)"')
+_NON_ERROR_LINE = re.compile(r'\{"level":"(info|warn)"')
 
 
 class EtcdMissing(Unsupported):
@@ -111,8 +111,8 @@ def find_free_port() -> int:
 
 
 async def read_version(program: str) -> tuple[int, int]:
-    """Return etcd's major and minor version; NEWEST if it can't be read."""
-    asked = await asyncio.create_subprocess_exec(
+    """Return etcd's major and minor version; NEWEST_VERSION if it can't be read."""
+    process = await asyncio.create_subprocess_exec(
         program,
         "--version",
         stdin=asyncio.subprocess.DEVNULL,
@@ -120,25 +120,25 @@ async def read_version(program: str) -> tuple[int, int]:
         stderr=asyncio.subprocess.DEVNULL,
     )
     try:
-        async with asyncio.timeout(STOP_S):
-            said, _ = await asked.communicate()
+        async with asyncio.timeout(STOP_TIMEOUT_S):
+            output, _ = await process.communicate()
     except TimeoutError:
-        said = b""
+        output = b""
     finally:
-        await _end(asked)
-    match = re.search(rb"etcd Version: (\d+)\.(\d+)", said)
-    return (int(match[1]), int(match[2])) if match else NEWEST
+        await _terminate(process)
+    match = re.search(rb"etcd Version: (\d+)\.(\d+)", output)
+    return (int(match[1]), int(match[2])) if match else NEWEST_VERSION
 
 
 def make_arguments(
     settings: MemberSettings,
     *,
     force_new_cluster: bool = False,
-    version: tuple[int, int] = OLDEST,
+    version: tuple[int, int] = OLDEST_VERSION,
 ) -> list[str]:
     """Build the command-line flags for an etcd of this version."""
     initial = settings.initial or {settings.name: settings.peer_url}
-    words = {
+    options = {
         "name": settings.name,
         "data-dir": settings.data_dir,
         "listen-client-urls": settings.endpoint,
@@ -148,8 +148,8 @@ def make_arguments(
         "initial-cluster": ",".join(f"{name}={url}" for name, url in initial.items()),
         "initial-cluster-state": "existing" if settings.joins else "new",
         "initial-cluster-token": settings.token,
-        "heartbeat-interval": LONE_HEARTBEAT_MS if settings.is_alone else HEARTBEAT_MS,
-        "election-timeout": LONE_ELECTION_MS if settings.is_alone else ELECTION_MS,
+        "heartbeat-interval": SINGLE_MEMBER_HEARTBEAT_MS if settings.is_alone else HEARTBEAT_MS,
+        "election-timeout": SINGLE_MEMBER_ELECTION_MS if settings.is_alone else ELECTION_MS,
         "pre-vote": "true",  # a member back from a partition doesn't disturb the leader
         "max-txn-ops": MAX_TXN_OPS,
         "max-request-bytes": MAX_REQUEST_BYTES,
@@ -161,10 +161,10 @@ def make_arguments(
         "log-level": "info",  # elections are logged at this level
         "backend-batch-interval": "1s",  # wakes it less often; its WAL makes writes durable
     }
-    listed = [f"--{name}={value}" for name, value in words.items()]
+    args = [f"--{name}={value}" for name, value in options.items()]
     if force_new_cluster:
-        listed.append("--force-new-cluster")
-    return listed + (_make_tls_arguments(settings.tls, version) if settings.tls else [])
+        args.append("--force-new-cluster")
+    return args + (_make_tls_arguments(settings.tls, version) if settings.tls else [])
 
 
 def _make_tls_arguments(tls: NodeTlsFiles, version: tuple[int, int]) -> list[str]:
@@ -191,26 +191,26 @@ class EtcdProcess:
     def __init__(self, settings: MemberSettings) -> None:
         self.settings = settings
         self._process: asyncio.subprocess.Process | None = None
-        self._words: deque[str] = deque(maxlen=20)
-        self._why_ended = ""  # output of the last unexpected exit
-        self._began = self._stirred = 0.0
-        self._news = asyncio.Event()
+        self._error_lines: deque[str] = deque(maxlen=20)
+        self._exit_reason = ""  # output of the last unexpected exit
+        self._started_at = self._leader_event_at = 0.0
+        self._leader_event = asyncio.Event()
 
     async def run(self, *, force_new_cluster: bool = False) -> None:
         """Run etcd and restart it with backoff whenever it exits, until cancelled.
 
         `force_new_cluster` applies only to the first start. Raises EtcdMissing.
         """
-        pause_s = FIRST_PAUSE_S
+        backoff_s = MIN_BACKOFF_S
         loop = asyncio.get_running_loop()
         while True:
-            self._began = began = loop.time()
+            self._started_at = started_at = loop.time()
             code = await self._run_once(force_new_cluster=force_new_cluster)
             force_new_cluster = False
-            self._why_ended = self.last_words if code > 0 else ""  # not by a signal
-            log.warning(fields("etcd ended", status=code, output=self.last_words))
-            pause_s = FIRST_PAUSE_S if loop.time() - began > LONGEST_PAUSE_S else pause_s * 2
-            await asyncio.sleep(min(pause_s, LONGEST_PAUSE_S))
+            self._exit_reason = self.error_output if code > 0 else ""  # not by a signal
+            log.warning(fields("etcd ended", status=code, output=self.error_output))
+            backoff_s = MIN_BACKOFF_S if loop.time() - started_at > MAX_BACKOFF_S else backoff_s * 2
+            await asyncio.sleep(min(backoff_s, MAX_BACKOFF_S))
 
     @property
     def pid(self) -> int | None:
@@ -218,30 +218,32 @@ class EtcdProcess:
         return self._process.pid if running and self._process else None
 
     @property
-    def last_words(self) -> str:
+    def error_output(self) -> str:
         """Return the last lines of etcd's error output, joined into one."""
-        return " | ".join(self._words)
+        return " | ".join(self._error_lines)
 
     @property
-    def trouble(self) -> str:
+    def failure_reason(self) -> str:
         """Return why etcd keeps exiting, or "" if it is healthy."""
-        settled = self.pid and asyncio.get_running_loop().time() > self._began + SETTLED_S
-        return "" if settled else self._why_ended
+        is_stable = (
+            self.pid and asyncio.get_running_loop().time() > self._started_at + STABLE_AFTER_S
+        )
+        return "" if is_stable else self._exit_reason
 
-    async def rest(self, limit_s: float) -> None:
+    async def wait_for_leader_event(self, timeout_s: float) -> None:
         """Wait up to `timeout_s` until etcd logs about a leader or exits, unless it just did."""
-        if asyncio.get_running_loop().time() > self._stirred + UNREST_S:
-            self._news.clear()
+        if asyncio.get_running_loop().time() > self._leader_event_at + LEADER_CHANGE_WINDOW_S:
+            self._leader_event.clear()
             with suppress(TimeoutError):
-                async with asyncio.timeout(limit_s):
-                    await self._news.wait()
+                async with asyncio.timeout(timeout_s):
+                    await self._leader_event.wait()
 
-    def _stir(self) -> None:
+    def _record_leader_event(self) -> None:
         """Record a possible leader change, and wake `wait_for_leader_event`."""
-        self._stirred = asyncio.get_running_loop().time()
-        self._news.set()
+        self._leader_event_at = asyncio.get_running_loop().time()
+        self._leader_event.set()
 
-    def quicken(self) -> bool:
+    def switch_to_cluster_timing(self) -> bool:
         """Restart etcd with faster timeouts if it ran as a single member; return whether it did."""
         was_alone = self.settings.is_alone
         self.settings = replace(self.settings, is_alone=False)
@@ -257,12 +259,12 @@ class EtcdProcess:
 
     async def _run_once(self, *, force_new_cluster: bool) -> int:
         """Run etcd and return its exit status. Cancellation terminates the process."""
-        program, keeper = find_programs()
+        program, setpriv = find_programs()
         self.settings.data_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
-        version = await read_version(program) if self.settings.tls else OLDEST
-        words = make_arguments(self.settings, force_new_cluster=force_new_cluster, version=version)
+        version = await read_version(program) if self.settings.tls else OLDEST_VERSION
+        args = make_arguments(self.settings, force_new_cluster=force_new_cluster, version=version)
         process = self._process = await asyncio.create_subprocess_exec(
-            *(keeper, "--pdeathsig", "KILL", program, *words),
+            *(setpriv, "--pdeathsig", "KILL", program, *args),
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
@@ -274,43 +276,45 @@ class EtcdProcess:
         )
         log.info(fields("etcd started", pid=process.pid, member=self.settings.name))
         try:
-            await self._listen(process)
+            await self._read_stderr(process)
             return await process.wait()
         finally:
-            await _end(process)
+            await _terminate(process)
 
-    async def _listen(self, process: asyncio.subprocess.Process) -> None:
+    async def _read_stderr(self, process: asyncio.subprocess.Process) -> None:
         """Keep etcd's last error lines, until it closes its standard error.
 
         Wakes `wait_for_leader_event` when the output mentions a leader, and at EOF.
         """
         assert process.stderr is not None
-        self._words.clear()
+        self._error_lines.clear()
         while chunk := await process.stderr.read(1 << 16):
             lines = chunk.decode(errors="replace").splitlines()
-            self._words.extend(_parse_log_line(line) for line in lines if not _HARMLESS.match(line))
+            self._error_lines.extend(
+                _parse_log_line(line) for line in lines if not _NON_ERROR_LINE.match(line)
+            )
             if b"leader" in chunk:
-                self._stir()
-        self._stir()
+                self._record_leader_event()
+        self._record_leader_event()
 
 
 def _parse_log_line(line: str) -> str:
     """Return the message and error of one line of etcd's log."""
     try:
-        said = msgspec.json.decode(line, type=dict[str, object])
+        entry = msgspec.json.decode(line, type=dict[str, object])
     except msgspec.DecodeError:
         return line
-    return ": ".join(str(said[part]) for part in ("msg", "error") if part in said)
+    return ": ".join(str(entry[part]) for part in ("msg", "error") if part in entry)
 
 
-async def _end(process: asyncio.subprocess.Process) -> None:
+async def _terminate(process: asyncio.subprocess.Process) -> None:
     """Terminate the process, and kill it if it doesn't exit in time."""
     if process.returncode is not None:
         return
     with suppress(ProcessLookupError):
         process.terminate()
-    ended = asyncio.create_task(process.wait())
-    await asyncio.wait([ended], timeout=STOP_S)
+    exited = asyncio.create_task(process.wait())
+    await asyncio.wait([exited], timeout=STOP_TIMEOUT_S)
     with suppress(ProcessLookupError):  # it exited in time
         process.kill()
-    await ended
+    await exited

@@ -22,9 +22,9 @@ from sampan.swarm.etcd.members import EtcdMember
 
 log = logging.getLogger(__name__)
 
-PERIOD_S = 1.0
-LONE_PERIOD_S = 5.0
-REPEATS = 4  # retransmissions; the delay starts at 0.2 s and doubles
+CHECK_INTERVAL_S = 1.0
+SINGLE_MEMBER_INTERVAL_S = 5.0
+MAX_RETRANSMISSIONS = 4  # retransmissions; the delay starts at 0.2 s and doubles
 
 
 class SilentPeers(Collaborator):
@@ -39,30 +39,30 @@ class SilentPeers(Collaborator):
     async def run(self) -> None:
         """Check each second, until cancelled or the kernel can't abort connections."""
         while True:
-            await asyncio.sleep(PERIOD_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
             while self.is_alone():  # noqa: ASYNC110 - a late check does no harm
-                await asyncio.sleep(LONE_PERIOD_S)
+                await asyncio.sleep(SINGLE_MEMBER_INTERVAL_S)
             try:
                 self._peers = list_peer_addresses(await self.members()) or self._peers
-                ended = await self.workers.run(self._end)
+                aborted = await self.workers.run(self._abort_dead)
             except SampanError as error:  # local etcd is unresponsive; keep the known peers
                 log.debug(fields("peers not listed", reason=error.message))
             except OSError as error:
                 log.info(fields("silent peers can't be told off", reason=error))
                 return
             else:
-                for connection in ended:
+                for connection in aborted:
                     log.info(fields("store.silent_peer", peer=connection.remote))
 
-    def _end(self) -> list[TcpConnection]:
+    def _abort_dead(self) -> list[TcpConnection]:
         """Abort the connections to other etcd members that don't answer, and return them."""
-        there = tcpdiag.list_established(local_port=self.own_port)
+        connections = tcpdiag.list_established(local_port=self.own_port)
         for port in {port for _, port in self._peers}:
-            there += tcpdiag.list_established(remote_port=port)
-        ended = list_silent(there, self.own_port, self._peers)
-        for connection in ended:
+            connections += tcpdiag.list_established(remote_port=port)
+        aborted = list_dead_connections(connections, self.own_port, self._peers)
+        for connection in aborted:
             tcpdiag.abort(connection)
-        return ended
+        return aborted
 
 
 def list_peer_addresses(members: Iterable[EtcdMember]) -> frozenset[tuple[str, int]]:
@@ -77,7 +77,7 @@ def list_peer_addresses(members: Iterable[EtcdMember]) -> frozenset[tuple[str, i
     return frozenset(addresses)
 
 
-def list_silent(
+def list_dead_connections(
     connections: Iterable[TcpConnection], own_port: int, peers: frozenset[tuple[str, int]]
 ) -> list[TcpConnection]:
     """Return the connections with members whose data has gone unacknowledged for too long."""
@@ -85,7 +85,7 @@ def list_silent(
     return [
         connection
         for connection in connections
-        if connection.repeats >= REPEATS
+        if connection.repeats >= MAX_RETRANSMISSIONS
         and (
             (connection.local_port == own_port and str(connection.remote) in hosts)
             or (str(connection.remote), connection.remote_port) in peers

@@ -14,19 +14,23 @@ from msgspec import Struct
 from sampan.errors import InvalidArgument
 from sampan.swarm.membership.defaults import LISTEN_PORT
 
-BAD_LISTEN = "listen address must be an IP address or network interface (with optional port number)"
-BAD_ADVERTISE = (
+BAD_LISTEN_MESSAGE = (
+    "listen address must be an IP address or network interface (with optional port number)"
+)
+BAD_ADVERTISE_MESSAGE = (
     "advertise address must be a non-zero IP address or network interface "
     "(with optional port number)"
 )
-BAD_DATA_PATH = (
+BAD_DATA_PATH_MESSAGE = (
     "data path address must be a non-zero IP address or network interface (without a port number)"
 )
-NO_IP = "could not find the system's IP address"
-AMBIGUOUS = "could not choose an IP address to advertise since this system has multiple addresses"
+NO_IP_MESSAGE = "could not find the system's IP address"
+AMBIGUOUS_MESSAGE = (
+    "could not choose an IP address to advertise since this system has multiple addresses"
+)
 
 
-class Interface(Struct, frozen=True):
+class HostInterface(Struct, frozen=True):
     """A network interface that is up; its `addresses` have no prefix lengths."""
 
     name: str
@@ -83,13 +87,13 @@ def parse_remote(text: str) -> str:
     return join_address(host, port or LISTEN_PORT)
 
 
-def resolve(
-    interfaces: Sequence[Interface],
+def resolve_addresses(
+    interfaces: Sequence[HostInterface],
     *,
     listen: str,
     advertise: str,
     data_path: str,
-    detects: bool = True,
+    autodetect: bool = True,
 ) -> NodeAddresses:
     """Resolve the requested addresses. Raises InvalidArgument with dockerd's messages.
 
@@ -103,30 +107,41 @@ def resolve(
     if not host:
         raise InvalidArgument(f'invalid ListenAddr "{listen}": invalid address')
     port = port or LISTEN_PORT
-    listen_host = _resolve_host(interfaces, host, BAD_LISTEN, unspecified=True)
+    listen_host = _resolve_host(interfaces, host, BAD_LISTEN_MESSAGE, allow_unspecified=True)
     if advertise:
-        shown = _resolve_advertised(interfaces, advertise, port)
+        advertised = _resolve_advertised(interfaces, advertise, port)
     elif not ipaddress.ip_address(listen_host).is_unspecified:
-        shown = join_address(listen_host, port)
+        advertised = join_address(listen_host, port)
     else:
-        shown = join_address(get_system_address(interfaces), port) if detects else ""
-    path = _resolve_host(interfaces, data_path, BAD_DATA_PATH) if data_path else ""
+        advertised = join_address(get_system_address(interfaces), port) if autodetect else ""
+    data_path_addr = (
+        _resolve_host(interfaces, data_path, BAD_DATA_PATH_MESSAGE) if data_path else ""
+    )
     return NodeAddresses(
-        listen_host, port, shown, path or (split_address(shown)[0] if shown else "")
+        listen_host,
+        port,
+        advertised,
+        data_path_addr or (split_address(advertised)[0] if advertised else ""),
     )
 
 
-def _resolve_advertised(interfaces: Sequence[Interface], text: str, port: int) -> str:
+def _resolve_advertised(interfaces: Sequence[HostInterface], text: str, port: int) -> str:
     """Turn an address or interface name into `host:port`, with `port` as the default."""
     try:
-        host, given = split_address(text)
+        host, explicit_port = split_address(text)
     except ValueError:
-        raise InvalidArgument(BAD_ADVERTISE) from None
-    return join_address(_resolve_host(interfaces, host, BAD_ADVERTISE), given or port)
+        raise InvalidArgument(BAD_ADVERTISE_MESSAGE) from None
+    return join_address(
+        _resolve_host(interfaces, host, BAD_ADVERTISE_MESSAGE), explicit_port or port
+    )
 
 
 def _resolve_host(
-    interfaces: Sequence[Interface], text: str, refusal: str, *, unspecified: bool = False
+    interfaces: Sequence[HostInterface],
+    text: str,
+    error_message: str,
+    *,
+    allow_unspecified: bool = False,
 ) -> str:
     """Resolve an interface name or IP address. Raises InvalidArgument with `error_message`."""
     for interface in interfaces:
@@ -135,13 +150,13 @@ def _resolve_host(
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
-        raise InvalidArgument(refusal) from None
-    if address.is_unspecified and not unspecified:
-        raise InvalidArgument(refusal)
+        raise InvalidArgument(error_message) from None
+    if address.is_unspecified and not allow_unspecified:
+        raise InvalidArgument(error_message)
     return str(address)
 
 
-def _list_usable(interface: Interface, version: int) -> list[str]:
+def _list_usable(interface: HostInterface, version: int) -> list[str]:
     """Return the interface's addresses of one IP version, without the link-local ones."""
     parsed = {text: ipaddress.ip_address(text) for text in interface.addresses}
     return [
@@ -151,7 +166,7 @@ def _list_usable(interface: Interface, version: int) -> list[str]:
     ]
 
 
-def _get_only_address(interface: Interface) -> str:
+def _get_only_address(interface: HostInterface) -> str:
     """Return the interface's address, IPv4 before IPv6. Raises InvalidArgument for none or two."""
     for version in (4, 6):
         usable_addresses = _list_usable(interface, version)
@@ -165,7 +180,7 @@ def _get_only_address(interface: Interface) -> str:
     raise InvalidArgument(f"interface {interface.name} has no usable IPv4 or IPv6 address")
 
 
-def get_system_address(interfaces: Sequence[Interface]) -> str:
+def get_system_address(interfaces: Sequence[HostInterface]) -> str:
     """Return the system's only address, IPv4 before IPv6. Raises InvalidArgument."""
     usable = [interface for interface in interfaces if not interface.loopback]
     for version in (4, 6):
@@ -175,15 +190,17 @@ def get_system_address(interfaces: Sequence[Interface]) -> str:
             for text in _list_usable(interface, version)
         ]
         if len(candidates) > 1:
-            (first, here), (second, there) = candidates[:2]
-            if here == there:
-                raise InvalidArgument(f"{AMBIGUOUS} on interface {here} ({first} and {second})")
+            (first, first_name), (second, second_name) = candidates[:2]
+            if first_name == second_name:
+                raise InvalidArgument(
+                    f"{AMBIGUOUS_MESSAGE} on interface {first_name} ({first} and {second})"
+                )
             raise InvalidArgument(
-                f"{AMBIGUOUS} on different interfaces ({first} on {here} and {second} on {there})"
+                f"{AMBIGUOUS_MESSAGE} on different interfaces ({first} on {first_name} and {second} on {second_name})"
             )
         if candidates:
             return candidates[0][0]
-    raise InvalidArgument(NO_IP)
+    raise InvalidArgument(NO_IP_MESSAGE)
 
 
 def find_source_address(address: str) -> str:

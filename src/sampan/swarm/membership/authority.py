@@ -20,15 +20,15 @@ from sampan.errors import InvalidArgument, Unauthenticated
 from sampan.lib.units import NANOS
 from sampan.swarm import ca, tokens
 from sampan.swarm.ca import KeyPair, NodeSubject
-from sampan.swarm.control.refusals import Refused
+from sampan.swarm.control.refusals import RpcInvalidArgument
 from sampan.swarm.membership.defaults import CLUSTER_NAME, make_node
-from sampan.swarm.membership.documents import CertificateRequest, Issued, MembershipState
+from sampan.swarm.membership.documents import CertificateRequest, IssuedCertificate, MembershipState
 from sampan.swarm.membership.external_ca import ExternalSigner, list_signer_urls
 from sampan.swarm.model import ID_LENGTH, Cluster, Node, NodeTls, encode_base36
 from sampan.swarm.store.interface import Create, NoQuorum, OutOfDate, Store, Update
 
 
-class NoToken(Refused):
+class InvalidJoinToken(RpcInvalidArgument):
     def __init__(self) -> None:
         super().__init__("A valid join token is necessary to join this cluster")
 
@@ -65,23 +65,23 @@ def _describe_root(root: bytes) -> NodeTls:
 
 
 def get_token_role(cluster: Cluster, token: str) -> str:
-    """Return the role that a join token grants. Raises NoToken."""
+    """Return the role that a join token grants. Raises InvalidJoinToken."""
     try:
         parsed = tokens.parse_token(token)
     except InvalidArgument as error:
-        raise NoToken from error
+        raise InvalidJoinToken from error
     for role, secret in (
         ("manager", cluster.manager_token_secret),
         ("worker", cluster.worker_token_secret),
     ):
         if hmac.compare_digest(parsed.secret, secret):
             return role
-    raise NoToken
+    raise InvalidJoinToken
 
 
 def derive_node_id(csr: str) -> str:
     """Derive a node's id from the key in its certificate request."""
-    digest = hashlib.sha256(ca.read_request_key(csr.encode())).digest()
+    digest = hashlib.sha256(ca.read_csr_key(csr.encode())).digest()
     return encode_base36(int.from_bytes(digest[:16], "big"), ID_LENGTH)
 
 
@@ -99,7 +99,7 @@ def issue_certificate(
         get_signing_root(cluster),
         csr.encode(),
         NodeSubject(node_id, role, cluster.id),
-        life=timedelta(seconds=cluster.spec.CAConfig.NodeCertExpiry / NANOS),
+        lifetime=timedelta(seconds=cluster.spec.CAConfig.NodeCertExpiry / NANOS),
         # a worker must not be able to impersonate a manager's address
         addresses=(address,) if role == "manager" and address else (),
         backdated=backdated,
@@ -107,14 +107,14 @@ def issue_certificate(
     return certificate.decode() + cluster.next_ca_cross
 
 
-class Authority:
+class NodeCertificateAuthority:
     """Issues certificates and answers questions about membership, on one manager."""
 
     def __init__(self, store: Store, external: ExternalSigner) -> None:
         self._store = store
         self._external = external
 
-    def admit(self, identity: NodeSubject) -> NodeSubject | None:
+    def authenticate(self, identity: NodeSubject) -> NodeSubject | None:
         """Return the holder's current identity: None if removed, a worker if demoted."""
         node = self._store.tables.find(Node, identity.node_id)
         cluster = self._store.tables.find_named(Cluster, CLUSTER_NAME)
@@ -124,10 +124,12 @@ class Authority:
             return identity
         return NodeSubject(identity.node_id, "worker", identity.cluster_id)
 
-    async def issue(self, request: CertificateRequest, caller: NodeSubject | None) -> Issued:
+    async def issue(
+        self, request: CertificateRequest, caller: NodeSubject | None
+    ) -> IssuedCertificate:
         """Issue a certificate to a member, or register a joining node and issue its first.
 
-        Raises NoToken, BadRequest, InvalidArgument, NoQuorum or SigningFailed.
+        Raises InvalidJoinToken, InvalidCsr, InvalidArgument, NoQuorum or SigningFailed.
         """
         cluster = get_cluster(self._store)
         if caller is None or request.token:
@@ -135,12 +137,12 @@ class Authority:
         else:
             node = self._get_node(caller.node_id)
         certificate = await self._sign(cluster, node, request)
-        return Issued(
+        return IssuedCertificate(
             node_id=node.id,
             cluster_id=cluster.id,
             role=node.role,
             certificate=certificate,
-            managers=self.managers(),
+            managers=self.get_manager_addresses(),
             roots=get_roots(cluster),
         )
 
@@ -159,12 +161,12 @@ class Authority:
             )
         identity = NodeSubject(node.id, node.role, cluster.id)
         address = request.address if node.role == "manager" else ""
-        text = await self._external.sign(
+        certificate = await self._external.sign(
             urls, root.certificate.decode(), request.csr, identity, address
         )
-        return ca.normalize(text) + cluster.next_ca_cross
+        return ca.normalize(certificate) + cluster.next_ca_cross
 
-    async def membership(self, node_id: str, certificate: bytes) -> MembershipState:
+    async def report_membership(self, node_id: str, certificate: bytes) -> MembershipState:
         """Return the node's role, the roots and the managers; record who signed its certificate."""
         cluster = get_cluster(self._store)
         node = self._get_node(node_id)
@@ -177,7 +179,7 @@ class Authority:
             role=node.role,
             issuer=tls.issuer_public_key,
             roots=get_roots(cluster),
-            managers=self.managers(),
+            managers=self.get_manager_addresses(),
         )
 
     def _get_node(self, node_id: str) -> Node:
@@ -187,7 +189,7 @@ class Authority:
             raise Unauthenticated("the node isn't a member of this swarm")
         return node
 
-    def managers(self) -> dict[str, str]:
+    def get_manager_addresses(self) -> dict[str, str]:
         """Return the managers' addresses by node id."""
         nodes = self._store.tables.all(Node)
         return {node.id: node.manager.addr for node in nodes if node.manager}

@@ -10,9 +10,9 @@ from sampan.errors import InvalidArgument
 from sampan.lib.units import NANOS
 from sampan.swarm import ca, tokens
 from sampan.swarm.control.cluster import merge_specs
-from sampan.swarm.control.refusals import Refused
-from sampan.swarm.membership.external_ca import check_external
-from sampan.swarm.model import DEFAULT_POOLS, DOCKERS_SIZE, Cluster, Node, generate_id
+from sampan.swarm.control.refusals import RpcInvalidArgument
+from sampan.swarm.membership.external_ca import check_external_cas
+from sampan.swarm.model import DEFAULT_POOLS, DOCKER_PREFIX_LENGTH, Cluster, Node, generate_id
 from sampan.wire.swarm import (
     CertificateConfig,
     DispatcherConfig,
@@ -25,9 +25,9 @@ from sampan.wire.swarm import (
 LISTEN_PORT = 2377
 DATA_PATH_PORT = 4789
 CLUSTER_NAME = "default"
-LARGEST_SUBNET_SIZE = 29
-LEAST_EXPIRY_NS = 3600 * NANOS
-SETTINGS = SwarmSpec(
+MAX_SUBNET_PREFIX_LENGTH = 29
+MIN_CERT_EXPIRY_NS = 3600 * NANOS
+DEFAULT_SPEC = SwarmSpec(
     Name=CLUSTER_NAME,
     Labels={},
     Orchestration=OrchestrationConfig(TaskHistoryRetentionLimit=5),
@@ -44,18 +44,20 @@ SETTINGS = SwarmSpec(
 AVAILABILITIES = ("active", "pause", "drain")
 
 
-class NetworkChoice(Struct, frozen=True):
+class SwarmNetworkOptions(Struct, frozen=True):
     """The settings of `swarm init` for the swarm's networks."""
 
     pools: tuple[str, ...] = DEFAULT_POOLS
-    subnet_size: int = DOCKERS_SIZE
+    subnet_size: int = DOCKER_PREFIX_LENGTH
     data_path_port: int = DATA_PATH_PORT
 
 
-def choose_networks(pools: Sequence[str], subnet_size: int, data_path_port: int) -> NetworkChoice:
+def parse_network_options(
+    pools: Sequence[str], subnet_size: int, data_path_port: int
+) -> SwarmNetworkOptions:
     """Check the settings and fill in defaults. Raises InvalidArgument with dockerd's messages."""
-    size = subnet_size or DOCKERS_SIZE
-    if size > LARGEST_SUBNET_SIZE:
+    size = subnet_size or DOCKER_PREFIX_LENGTH
+    if size > MAX_SUBNET_PREFIX_LENGTH:
         raise InvalidArgument(f"subnet size is out of range: {size}")
     for pool in pools:
         try:
@@ -71,45 +73,45 @@ def choose_networks(pools: Sequence[str], subnet_size: int, data_path_port: int)
     port = data_path_port or DATA_PATH_PORT
     if not 1024 <= port <= 49151:
         raise InvalidArgument(f"Datapath port number is not in valid range (1024-49151) : {port}")
-    return NetworkChoice(tuple(pool.strip() for pool in pools) or DEFAULT_POOLS, size, port)
+    return SwarmNetworkOptions(tuple(pool.strip() for pool in pools) or DEFAULT_POOLS, size, port)
 
 
 def check_settings(spec: SwarmSpec) -> None:
     """Check a complete spec. Raises InvalidArgument with swarmkit's messages."""
-    check_external(spec.CAConfig.ExternalCAs or ())
+    check_external_cas(spec.CAConfig.ExternalCAs or ())
     if spec.Name != CLUSTER_NAME:
-        raise Refused("modification of cluster name is not allowed")
-    if spec.CAConfig.NodeCertExpiry < LEAST_EXPIRY_NS:
-        raise Refused("minimum certificate expiry time is: 1h0m0s")
+        raise RpcInvalidArgument("modification of cluster name is not allowed")
+    if spec.CAConfig.NodeCertExpiry < MIN_CERT_EXPIRY_NS:
+        raise RpcInvalidArgument("minimum certificate expiry time is: 1h0m0s")
     if spec.Dispatcher.HeartbeatPeriod < 0:
-        raise Refused("heartbeat time period cannot be a negative duration")
+        raise RpcInvalidArgument("heartbeat time period cannot be a negative duration")
     if spec.Dispatcher.HeartbeatPeriod < NANOS:
-        raise Refused("invalid heartbeat period: it must be at least 1 second")
+        raise RpcInvalidArgument("invalid heartbeat period: it must be at least 1 second")
     if spec.Raft.ElectionTick <= spec.Raft.HeartbeatTick:
-        raise Refused("the election tick must be greater than the heartbeat tick")
+        raise RpcInvalidArgument("the election tick must be greater than the heartbeat tick")
 
 
-def make_cluster(spec: SwarmSpec, choice: NetworkChoice) -> Cluster:
+def make_cluster(spec: SwarmSpec, options: SwarmNetworkOptions) -> Cluster:
     """Return a new cluster with the root from the spec, or a new one. Raises InvalidArgument."""
-    wanted = merge_specs(spec, SETTINGS)
-    given = spec.CAConfig
-    check_settings(wanted)
-    if given.SigningCACert:
-        root = ca.parse_root(given.SigningCACert, given.SigningCAKey)
+    merged = merge_specs(spec, DEFAULT_SPEC)
+    ca_config = spec.CAConfig
+    check_settings(merged)
+    if ca_config.SigningCACert:
+        root = ca.parse_root(ca_config.SigningCACert, ca_config.SigningCAKey)
     else:
         root = ca.generate_root()
-    locked = spec.EncryptionConfig.AutoLockManagers
+    autolock = spec.EncryptionConfig.AutoLockManagers
     return Cluster(
         id=generate_id(),
-        spec=replace(wanted, CAConfig=replace(wanted.CAConfig, SigningCAKey="")),
+        spec=replace(merged, CAConfig=replace(merged.CAConfig, SigningCAKey="")),
         worker_token_secret=tokens.generate_secret(),
         manager_token_secret=tokens.generate_secret(),
         ca_certificate=root.certificate.decode(),
         ca_key=root.key.decode(),
-        unlock_key=tokens.generate_unlock_key() if locked else "",
-        address_pools=choice.pools,
-        subnet_size=choice.subnet_size,
-        data_path_port=choice.data_path_port,
+        unlock_key=tokens.generate_unlock_key() if autolock else "",
+        address_pools=options.pools,
+        subnet_size=options.subnet_size,
+        data_path_port=options.data_path_port,
     )
 
 

@@ -26,7 +26,7 @@ class CertificateRequest(MembershipDocument, frozen=True, kw_only=True):
     address: str = ""
 
 
-class Issued(MembershipDocument, frozen=True, kw_only=True):
+class IssuedCertificate(MembershipDocument, frozen=True, kw_only=True):
     """A signed certificate, maybe followed by an intermediate, and one or two trusted roots."""
 
     node_id: str
@@ -50,7 +50,7 @@ class MembershipState(MembershipDocument, frozen=True, kw_only=True):
     managers: dict[str, str]
 
 
-class ManagerJoin(MembershipDocument, frozen=True, kw_only=True):
+class ManagerJoinRequest(MembershipDocument, frozen=True, kw_only=True):
     """The request of POST /cluster/managers.
 
     `fresh` means that the caller has no store data. `peer_url` is empty with an external etcd.
@@ -61,7 +61,7 @@ class ManagerJoin(MembershipDocument, frozen=True, kw_only=True):
     fresh: bool
 
 
-class ManagerJoined(MembershipDocument, frozen=True, kw_only=True):
+class ManagerJoinResponse(MembershipDocument, frozen=True, kw_only=True):
     """The response to a new manager. `initial` has the other members' peer URLs by name."""
 
     member_id: str
@@ -70,21 +70,25 @@ class ManagerJoined(MembershipDocument, frozen=True, kw_only=True):
     unlock_key: str = ""
 
 
-class Promotion(MembershipDocument, frozen=True, kw_only=True):
+class PromotionRequest(MembershipDocument, frozen=True, kw_only=True):
     """POST /cluster/managers/promotion: the caller's member has started; promote it."""
 
     member_id: str
 
 
-class Nothing(MembershipDocument, frozen=True, kw_only=True):
+class EmptyResponse(MembershipDocument, frozen=True, kw_only=True):
     """An empty success response."""
 
 
 ROOT = PeerMethod("/ca/root", NoneType, bytes, ANYONE, timeout_s=5, verb="GET")
-CERTIFICATE = PeerMethod("/ca/certificate", CertificateRequest, Issued, ANYONE)
-PING = PeerMethod("/cluster/ping", NoneType, Nothing, ANYONE, timeout_s=1.5, verb="GET")
+CERTIFICATE = PeerMethod("/ca/certificate", CertificateRequest, IssuedCertificate, ANYONE)
+PING = PeerMethod("/cluster/ping", NoneType, EmptyResponse, ANYONE, timeout_s=1.5, verb="GET")
 MEMBERSHIP = PeerMethod("/cluster/membership", NoneType, MembershipState, timeout_s=5, verb="GET")
-DEPARTURE = PeerMethod("/cluster/departure", NoneType, Nothing, timeout_s=3)
+DEPARTURE = PeerMethod("/cluster/departure", NoneType, EmptyResponse, timeout_s=3)
 # These two come from a node that has a manager's certificate but is not a store member yet.
-JOIN = PeerMethod("/cluster/managers", ManagerJoin, ManagerJoined, MANAGERS, timeout_s=40)
-PROMOTION = PeerMethod("/cluster/managers/promotion", Promotion, Nothing, MANAGERS, timeout_s=40)
+JOIN = PeerMethod(
+    "/cluster/managers", ManagerJoinRequest, ManagerJoinResponse, MANAGERS, timeout_s=40
+)
+PROMOTION = PeerMethod(
+    "/cluster/managers/promotion", PromotionRequest, EmptyResponse, MANAGERS, timeout_s=40
+)

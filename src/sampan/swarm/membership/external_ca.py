@@ -22,7 +22,7 @@ from sampan.lib.web.bodies import open_session, read_up_to
 from sampan.lib.web.failures import describe_failure
 from sampan.swarm import ca
 from sampan.swarm.ca import NodeSubject
-from sampan.swarm.control.refusals import Refused
+from sampan.swarm.control.refusals import RpcInvalidArgument
 from sampan.swarm.etcd.process import NodeTlsFiles
 from sampan.swarm.model import Cluster
 from sampan.wire.swarm import ExternalCA
@@ -30,58 +30,58 @@ from sampan.wire.swarm import ExternalCA
 log = logging.getLogger(__name__)
 
 CFSSL = "cfssl"
-ANSWER_S = 5.0
-MOST_BYTES = 256 << 10
+REQUEST_TIMEOUT_S = 5.0
+MAX_RESPONSE_BYTES = 256 << 10
 CROSS_PROFILE = "CA"  # the CFSSL profile that Docker requests for cross-signing a root
-SIGN = "/sign"
-INFO = "/info"
+SIGN_PATH = "/sign"
+INFO_PATH = "/info"
 
 
 class SigningFailed(Unavailable):
-    def __init__(self, url: str, why: str) -> None:
-        super().__init__(f"the external CA at {url} didn't sign: {why}")
+    def __init__(self, url: str, reason: str) -> None:
+        super().__init__(f"the external CA at {url} didn't sign: {reason}")
 
 
-class NoExternalCA(Refused):
-    def __init__(self, which: str) -> None:
+class NoExternalCA(RpcInvalidArgument):
+    def __init__(self, label: str) -> None:
         super().__init__(
-            f"there must be at least one valid, reachable external CA corresponding to the {which} "
+            f"there must be at least one valid, reachable external CA corresponding to the {label} "
             "CA certificate"
         )
 
 
-class _Problem(msgspec.Struct, frozen=True):
+class _CfsslError(msgspec.Struct, frozen=True):
     message: str = ""
 
 
-class _Result(msgspec.Struct, frozen=True):
+class _CfsslResult(msgspec.Struct, frozen=True):
     certificate: str = ""
 
 
-class _Answer(msgspec.Struct, frozen=True):
+class _CfsslResponse(msgspec.Struct, frozen=True):
     success: bool = False
-    result: _Result | None = None
-    errors: list[_Problem] | None = None
+    result: _CfsslResult | None = None
+    errors: list[_CfsslError] | None = None
 
 
-def check_external(authorities: Sequence[ExternalCA]) -> None:
+def check_external_cas(authorities: Sequence[ExternalCA]) -> None:
     """Raise Refused unless all external CAs use CFSSL's protocol over HTTPS."""
     for authority in authorities:
         if authority.Protocol not in {"", CFSSL}:
-            raise Refused(
+            raise RpcInvalidArgument(
                 f"unknown external CA protocol {authority.Protocol}: only {CFSSL} is supported"
             )
         if not authority.URL.startswith("https://"):
-            raise Refused(f"external CA {authority.URL}: invalid HTTP scheme")
+            raise RpcInvalidArgument(f"external CA {authority.URL}: invalid HTTP scheme")
 
 
 def list_signer_urls(cluster: Cluster, root: str) -> list[str]:
     """Return the URLs of the external CAs that sign for a root."""
-    wanted = ca.normalize(root)
+    normalized_root = ca.normalize(root)
     return [
         authority.URL
         for authority in cluster.spec.CAConfig.ExternalCAs or ()
-        if ca.normalize(authority.CACert or cluster.ca_certificate) == wanted
+        if ca.normalize(authority.CACert or cluster.ca_certificate) == normalized_root
     ]
 
 
@@ -94,99 +94,101 @@ class ExternalSigner(msgspec.Struct, frozen=True):
         self, urls: Sequence[str], root: str, csr: str, identity: NodeSubject, address: str
     ) -> str:
         """Return a node's certificate from the first URL that signs it. Raises SigningFailed."""
-        hosts = [identity.node_id, ca.ROLES[identity.role], "localhost", "127.0.0.1"]
-        names = {"O": identity.cluster_id, "OU": ca.ROLES[identity.role]}
-        asked = {
+        hosts = [identity.node_id, ca.ROLE_UNITS[identity.role], "localhost", "127.0.0.1"]
+        names = {"O": identity.cluster_id, "OU": ca.ROLE_UNITS[identity.role]}
+        request = {
             "hosts": [*hosts, address] if address else hosts,
             "certificate_request": csr,
             "subject": {"CN": identity.node_id, "names": [names]},
         }
 
-        def refusal(signed: str) -> str:
-            is_right = ca.is_answer(signed.encode(), csr.encode(), identity, root.encode())
+        def validate(signed: str) -> str:
+            is_valid = ca.is_issued_for(signed.encode(), csr.encode(), identity, root.encode())
             return (
-                "" if is_right else "it returned a certificate from another CA or for another node"
+                "" if is_valid else "it returned a certificate from another CA or for another node"
             )
 
-        return await self._try_urls(urls, root, asked, refusal)
+        return await self._try_urls(urls, root, request, validate)
 
     async def cross_sign(self, urls: Sequence[str], root: str, other: ca.KeyPair) -> str:
         """Have another root signed as an intermediate of `root`. Raises SigningFailed."""
-        csr, common_name, constraints = ca.make_root_request(other)
-        extension = {"id": ca.BASIC_CONSTRAINTS, "critical": True, "value": constraints.hex()}
-        asked = {
+        csr, common_name, constraints = ca.make_root_csr(other)
+        extension = {"id": ca.BASIC_CONSTRAINTS_OID, "critical": True, "value": constraints.hex()}
+        request = {
             "certificate_request": csr.decode(),
             "subject": {"CN": common_name, "names": []},
             "profile": CROSS_PROFILE,
             "extensions": [extension],
         }
 
-        def refusal(signed: str) -> str:
-            is_right = ca.is_authority(signed.encode(), other.certificate)
-            return "" if is_right else f"its profile {CROSS_PROFILE!r} doesn't sign CAs"
+        def validate(signed: str) -> str:
+            is_valid = ca.is_ca_with_same_key(signed.encode(), other.certificate)
+            return "" if is_valid else f"its profile {CROSS_PROFILE!r} doesn't sign CAs"
 
-        return await self._try_urls(urls, root, asked, refusal)
+        return await self._try_urls(urls, root, request, validate)
 
     async def _try_urls(
-        self, urls: Sequence[str], root: str, asked: object, refusal: Callable[[str], str]
+        self, urls: Sequence[str], root: str, request: object, validate: Callable[[str], str]
     ) -> str:
         """Return the first certificate for which `validate` returns "", or raise SigningFailed."""
         failure = SigningFailed("", "no URL is known")
         for url in urls:
             try:
-                signed = await self._ask(url, root, asked)
+                signed = await self._post(url, root, request)
             except SigningFailed as error:
                 failure = error
             else:
-                if not (why := refusal(signed)):
+                if not (reason := validate(signed)):
                     return signed
-                failure = SigningFailed(url, why)
+                failure = SigningFailed(url, reason)
             log.warning(fields("external CA", url=url, reason=failure.message))
         raise failure
 
-    async def check(self, urls: Sequence[str], root: str, which: str) -> None:
+    async def check_reachable(self, urls: Sequence[str], root: str, label: str) -> None:
         """Raise NoExternalCA unless one of the URLs answers."""
         for url in urls:
             try:
                 async with self._open_session(root) as session, session.get(url) as response:
-                    await read_up_to(response, MOST_BYTES)
+                    await read_up_to(response, MAX_RESPONSE_BYTES)
             except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
                 log.warning(fields("external CA", url=url, reason=describe_failure(error)))
             else:
                 return
-        raise NoExternalCA(which)
+        raise NoExternalCA(label)
 
     async def fetch_root(self, url: str) -> str:
         """Ask the CA's server for its own certificate, trusting the host's root CAs."""
-        if not url.endswith(SIGN):
+        if not url.endswith(SIGN_PATH):
             raise InvalidArgument(f"external CA {url}: specify its certificate with cacert=FILE")
-        answer = await self._ask(url.removesuffix(SIGN) + INFO, "", {"label": ""})
-        return ca.normalize(answer)
+        certificate = await self._post(url.removesuffix(SIGN_PATH) + INFO_PATH, "", {"label": ""})
+        return ca.normalize(certificate)
 
-    async def _ask(self, url: str, root: str, asked: object) -> str:
+    async def _post(self, url: str, root: str, request: object) -> str:
         """Post a signing request to a CFSSL server, trusting `root`; return the certificate."""
         try:
             async with (
                 self._open_session(root) as session,
-                session.post(url, data=msgspec.json.encode(asked)) as response,
+                session.post(url, data=msgspec.json.encode(request)) as response,
             ):
-                body = await read_up_to(response, MOST_BYTES)
+                body = await read_up_to(response, MAX_RESPONSE_BYTES)
                 status = response.status
         except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
             raise SigningFailed(url, describe_failure(error)) from error
         try:
-            answer = msgspec.json.decode(body, type=_Answer)
+            reply = msgspec.json.decode(body, type=_CfsslResponse)
         except msgspec.DecodeError as error:
             raise SigningFailed(url, f"its response ({status}) is not a CFSSL response") from error
-        if not answer.success or answer.result is None or not answer.result.certificate:
-            why = ", ".join(error.message for error in answer.errors or ()) or f"status {status}"
-            raise SigningFailed(url, why)
-        return answer.result.certificate
+        if not reply.success or reply.result is None or not reply.result.certificate:
+            reason = ", ".join(error.message for error in reply.errors or ()) or f"status {status}"
+            raise SigningFailed(url, reason)
+        return reply.result.certificate
 
     def _open_session(self, root: str) -> aiohttp.ClientSession:
         connector = aiohttp.TCPConnector(ssl=self._make_context(root))
         headers = {"Content-Type": "application/json"}
-        return open_session(connector, aiohttp.ClientTimeout(total=ANSWER_S), headers=headers)
+        return open_session(
+            connector, aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S), headers=headers
+        )
 
     def _make_context(self, root: str) -> ssl.SSLContext:
         """Build a TLS context that also trusts `root` and offers this manager's certificate."""

@@ -78,7 +78,7 @@ class Keyring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     founding: Cluster | None = None  # created by `init`, and not yet in the store
 
 
-class _Sealed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class _KeyringEnvelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     body: bytes
     nonce: bytes = b""  # empty: not encrypted
 
@@ -90,15 +90,15 @@ class NodeFiles(msgspec.Struct, frozen=True):
     runtime: Path
 
     @property
-    def etcd(self) -> Path:
+    def etcd_dir(self) -> Path:
         return self.folder / "etcd"
 
     @property
-    def backups(self) -> Path:
+    def backups_dir(self) -> Path:
         return self.folder / "backups"
 
     @property
-    def worker(self) -> Path:
+    def worker_dir(self) -> Path:
         return self.folder / "worker"
 
     @property
@@ -121,19 +121,19 @@ class NodeFiles(msgspec.Struct, frozen=True):
     @property
     def is_locked(self) -> bool:
         """Return whether the stored keyring is encrypted with an unlock key."""
-        sealed = _load_json(self.folder / "keyring", _Sealed)
-        return sealed is not None and bool(sealed.nonce)
+        envelope = _load_json(self.folder / "keyring", _KeyringEnvelope)
+        return envelope is not None and bool(envelope.nonce)
 
     def load_keyring(self, unlock_key: str = "") -> Keyring | None:
         """Return the decrypted keyring, or None if missing. Raises WrongUnlockKey or DataLoss."""
-        sealed = _load_json(self.folder / "keyring", _Sealed)
-        if sealed is None:
+        envelope = _load_json(self.folder / "keyring", _KeyringEnvelope)
+        if envelope is None:
             return None
-        body = sealed.body
-        if sealed.nonce:
+        body = envelope.body
+        if envelope.nonce:
             try:
                 cipher = AESGCM(tokens.parse_unlock_key(unlock_key))
-                body = cipher.decrypt(sealed.nonce, body, None)
+                body = cipher.decrypt(envelope.nonce, body, None)
             except InvalidTag as error:
                 raise WrongUnlockKey from error
         return msgspec.json.decode(body, type=Keyring)
@@ -146,10 +146,12 @@ class NodeFiles(msgspec.Struct, frozen=True):
             nonce = secrets.token_bytes(_NONCE_BYTES)
             body = AESGCM(tokens.parse_unlock_key(keyring.unlock_key)).encrypt(nonce, body, None)
         self.folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        write_atomic(self.folder / "keyring", msgspec.json.encode(_Sealed(body=body, nonce=nonce)))
-        self.expose(keyring)
+        write_atomic(
+            self.folder / "keyring", msgspec.json.encode(_KeyringEnvelope(body=body, nonce=nonce))
+        )
+        self.write_tls_files(keyring)
 
-    def expose(self, keyring: Keyring) -> None:
+    def write_tls_files(self, keyring: Keyring) -> None:
         """Write the unencrypted key, certificate and roots to the runtime directory for TLS."""
         self.runtime.mkdir(parents=True, exist_ok=True, mode=0o700)
         for path, text in (
@@ -159,12 +161,12 @@ class NodeFiles(msgspec.Struct, frozen=True):
         ):
             write_atomic(path, text.encode(), durable=False)
 
-    def forget_store(self) -> None:
+    def delete_store(self) -> None:
         """Delete this node's etcd data and backups."""
-        shutil.rmtree(self.etcd, ignore_errors=True)
-        shutil.rmtree(self.backups, ignore_errors=True)
+        shutil.rmtree(self.etcd_dir, ignore_errors=True)
+        shutil.rmtree(self.backups_dir, ignore_errors=True)
 
-    def forget(self) -> None:
+    def delete_all(self) -> None:
         """Delete all files, `state.json` first: without it nothing else counts."""
         (self.folder / "state.json").unlink(missing_ok=True)
         shutil.rmtree(self.folder, ignore_errors=True)

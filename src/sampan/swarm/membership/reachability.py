@@ -12,17 +12,17 @@ from sampan.swarm.model import Node
 from sampan.swarm.peer.client import PeerClient
 from sampan.swarm.store.interface import Store
 
-PERIOD_S = 1.5
+PING_INTERVAL_S = 1.5
 
 
 class Reachability:
     """Pings the other managers. This node, and managers not pinged yet, count as reachable."""
 
-    def __init__(self, store: Store, client: PeerClient, own: str) -> None:
+    def __init__(self, store: Store, client: PeerClient, node_id: str) -> None:
         self._store = store
         self._client = client
-        self._own = own
-        self._lost: set[str] = set()
+        self._node_id = node_id
+        self._unreachable: set[str] = set()
 
     async def run(self) -> None:
         """Ping the other managers periodically and record the results, until cancelled."""
@@ -30,17 +30,17 @@ class Reachability:
             others = {
                 node.id: node.manager.addr
                 for node in self._store.tables.all(Node)
-                if node.manager is not None and node.id != self._own
+                if node.manager is not None and node.id != self._node_id
             }
-            outcomes = await asyncio.gather(
-                *(self._is_answering(address) for address in others.values())
-            )
-            self._lost = {
-                name for name, answers in zip(others, outcomes, strict=True) if not answers
+            outcomes = await asyncio.gather(*(self._ping(address) for address in others.values()))
+            self._unreachable = {
+                node_id
+                for node_id, is_reachable in zip(others, outcomes, strict=True)
+                if not is_reachable
             }
-            await asyncio.sleep(PERIOD_S)
+            await asyncio.sleep(PING_INTERVAL_S)
 
-    async def _is_answering(self, address: str) -> bool:
+    async def _ping(self, address: str) -> bool:
         try:
             await self._client.call(address, PING, None)
         except SampanError:  # any error means that it isn't a working manager
@@ -50,7 +50,7 @@ class Reachability:
     def map_reachable(self) -> Mapping[str, bool]:
         """Return whether each manager is reachable, by node id."""
         return {
-            node.id: node.id not in self._lost
+            node.id: node.id not in self._unreachable
             for node in self._store.tables.all(Node)
             if node.manager is not None
         }

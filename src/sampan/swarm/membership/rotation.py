@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from sampan.lib.log import fields
 from sampan.swarm import ca, tokens
-from sampan.swarm.control.cluster import Rotations
-from sampan.swarm.control.refusals import Refused
+from sampan.swarm.control.cluster import SecretRotations
+from sampan.swarm.control.refusals import RpcInvalidArgument
 from sampan.swarm.membership import defaults
 from sampan.swarm.membership.authority import describe_issuer, get_cluster
 from sampan.swarm.membership.external_ca import (
     ExternalSigner,
     NoExternalCA,
-    check_external,
+    check_external_cas,
     list_signer_urls,
 )
 from sampan.swarm.model import Cluster, Node
@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 
 def update_cluster(
-    cluster: Cluster, version: int, spec: SwarmSpec, rotations: Rotations
+    cluster: Cluster, version: int, spec: SwarmSpec, rotations: SecretRotations
 ) -> Cluster:
     """Return the cluster with the new spec, rotated secrets and any requested next root.
 
@@ -41,7 +41,7 @@ def update_cluster(
     """
     defaults.check_settings(spec)
     new = replace(cluster, version=version, spec=spec)
-    if is_rotation_wanted(cluster, spec):
+    if is_rotation_requested(cluster, spec):
         new = begin_rotation(new)
     if rotations.worker_token:
         new = replace(new, worker_token_secret=tokens.generate_secret())
@@ -54,14 +54,14 @@ def update_cluster(
     return new
 
 
-def is_rotation_wanted(cluster: Cluster, spec: SwarmSpec) -> bool:
+def is_rotation_requested(cluster: Cluster, spec: SwarmSpec) -> bool:
     """Return whether a new spec asks for another root, or another way to sign with this one."""
     old = cluster.spec.CAConfig
     new = spec.CAConfig
-    known = {cluster.ca_certificate, cluster.next_ca_certificate}
-    is_other = bool(new.SigningCACert) and ca.normalize(new.SigningCACert) not in known
+    known_roots = {cluster.ca_certificate, cluster.next_ca_certificate}
+    is_new_root = bool(new.SigningCACert) and ca.normalize(new.SigningCACert) not in known_roots
     gets_key = bool(new.SigningCACert and new.SigningCAKey and not cluster.ca_key)
-    return new.ForceRotate != old.ForceRotate or is_other or gets_key
+    return new.ForceRotate != old.ForceRotate or is_new_root or gets_key
 
 
 def begin_rotation(cluster: Cluster) -> Cluster:
@@ -71,29 +71,33 @@ def begin_rotation(cluster: Cluster) -> Cluster:
     remains empty if an external CA must sign it (see `verify_external_cas`). Raises
     InvalidArgument.
     """
-    given = cluster.spec.CAConfig
+    ca_config = cluster.spec.CAConfig
     key = ""
-    if given.SigningCACert and given.SigningCAKey:
-        root = ca.parse_root(given.SigningCACert, given.SigningCAKey)
+    if ca_config.SigningCACert and ca_config.SigningCAKey:
+        root = ca.parse_root(ca_config.SigningCACert, ca_config.SigningCAKey)
         certificate = root.certificate.decode()
         key = root.key.decode()
-    elif given.SigningCACert:
-        certificate = ca.normalize(given.SigningCACert)
+    elif ca_config.SigningCACert:
+        certificate = ca.normalize(ca_config.SigningCACert)
         if not list_signer_urls(cluster, certificate):
             raise NoExternalCA("desired")
     else:
         root = ca.generate_root()
         certificate = root.certificate.decode()
         key = root.key.decode()
-    cluster = replace(cluster, spec=replace(cluster.spec, CAConfig=replace(given, SigningCAKey="")))
+    cluster = replace(
+        cluster, spec=replace(cluster.spec, CAConfig=replace(ca_config, SigningCAKey=""))
+    )
     if ca.normalize(certificate) == ca.normalize(cluster.ca_certificate):
         return _drop_next_root(replace(cluster, ca_key=key))
     if not key and not cluster.ca_key:
-        raise Refused("rotating from one external CA to a different external CA is not supported")
+        raise RpcInvalidArgument(
+            "rotating from one external CA to a different external CA is not supported"
+        )
     cross = ""
     if cluster.ca_key:
-        present = ca.KeyPair(cluster.ca_certificate.encode(), cluster.ca_key.encode())
-        cross = ca.cross_sign(present, certificate.encode()).decode()
+        current = ca.KeyPair(cluster.ca_certificate.encode(), cluster.ca_key.encode())
+        cross = ca.cross_sign(current, certificate.encode()).decode()
     return replace(cluster, next_ca_certificate=certificate, next_ca_key=key, next_ca_cross=cross)
 
 
@@ -107,7 +111,7 @@ async def fetch_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[
     Missing certificates are fetched from the CAs' servers. Raises Refused or SigningFailed.
     """
     authorities = spec.CAConfig.ExternalCAs or []
-    check_external(authorities)
+    check_external_cas(authorities)
     if not authorities or spec.CAConfig.SigningCACert:
         return spec, ""
     completed = [
@@ -118,31 +122,33 @@ async def fetch_external_root(spec: SwarmSpec, signer: ExternalSigner) -> tuple[
         for authority in authorities
     ]
     if len({authority.CACert for authority in completed}) > 1:
-        raise Refused("the external CAs have different certificates")
+        raise RpcInvalidArgument("the external CAs have different certificates")
     return replace(spec, CAConfig=replace(spec.CAConfig, ExternalCAs=completed)), completed[
         0
     ].CACert
 
 
-async def confirm(cluster: Cluster, signer: ExternalSigner) -> Cluster:
+async def verify_external_cas(cluster: Cluster, signer: ExternalSigner) -> Cluster:
     """Probe the required external CAs, and return the cluster with its next root cross-signed.
 
     Raises NoExternalCA, SigningFailed, or Refused if the CA re-encodes a user-supplied root's name.
     """
-    present = cluster.ca_certificate
-    following = cluster.next_ca_certificate
+    current = cluster.ca_certificate
+    next_root = cluster.next_ca_certificate
     if not cluster.ca_key:
-        await signer.check(list_signer_urls(cluster, present), present, "current")
-    if following and not cluster.next_ca_key:
-        await signer.check(list_signer_urls(cluster, following), following, "desired")
-    if not following or cluster.next_ca_cross:
+        await signer.check_reachable(list_signer_urls(cluster, current), current, "current")
+    if next_root and not cluster.next_ca_key:
+        await signer.check_reachable(list_signer_urls(cluster, next_root), next_root, "desired")
+    if not next_root or cluster.next_ca_cross:
         return cluster
-    root = ca.KeyPair(following.encode(), cluster.next_ca_key.encode())
-    cross = ca.normalize(await signer.cross_sign(list_signer_urls(cluster, present), present, root))
-    if not ca.has_name_of(root.certificate, cross.encode()):
+    root = ca.KeyPair(next_root.encode(), cluster.next_ca_key.encode())
+    cross = ca.normalize(await signer.cross_sign(list_signer_urls(cluster, current), current, root))
+    if not ca.has_same_subject(root.certificate, cross.encode()):
         if cluster.spec.CAConfig.SigningCACert:
-            raise Refused("the external CA encodes the name of the new CA certificate differently")
-        root = ca.rename_root(root, cross.encode())
+            raise RpcInvalidArgument(
+                "the external CA encodes the name of the new CA certificate differently"
+            )
+        root = ca.resign_with_subject(root, cross.encode())
     return replace(cluster, next_ca_certificate=root.certificate.decode(), next_ca_cross=cross)
 
 
@@ -155,12 +161,12 @@ class RootRotation:
     async def run(self) -> None:
         """Try to complete the rotation after each node or cluster change, until cancelled."""
         with self._store.watch() as commits:
-            await self._finish()
+            await self._try_to_complete()
             async for commit in commits:
                 if commit.touches(Node, Cluster):
-                    await self._finish()
+                    await self._try_to_complete()
 
-    async def _finish(self) -> None:
+    async def _try_to_complete(self) -> None:
         """Make the next root CA the current one once all nodes have certificates from it.
 
         Also rotates both join tokens.
@@ -168,8 +174,8 @@ class RootRotation:
         cluster = get_cluster(self._store)
         if not cluster.next_ca_certificate:
             return
-        wanted = describe_issuer(cluster).issuer_public_key
-        if any(node.tls.issuer_public_key != wanted for node in self._store.tables.all(Node)):
+        issuer_key = describe_issuer(cluster).issuer_public_key
+        if any(node.tls.issuer_public_key != issuer_key for node in self._store.tables.all(Node)):
             return
         rotated = replace(
             cluster,

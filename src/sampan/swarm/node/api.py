@@ -20,7 +20,7 @@ from sampan.swarm.states import NodeState
 from sampan.swarm.store.interface import Store
 from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmInfo
 
-READY_S = 10.0
+READY_TIMEOUT_S = 10.0
 
 
 class SwarmApi(Collaborator):
@@ -30,13 +30,13 @@ class SwarmApi(Collaborator):
     logs: LogSource
     random_name: Callable[[], str]
     find_image: FindImage
-    _made: tuple[Store, ManagerApi] | None = None
+    _cached: tuple[Store, ManagerApi] | None = None
 
     @property
     def control(self) -> ManagerApi:
-        """Return the manager's API. Raises NotManager, WorkerOnly, Locked and others."""
-        store = self.node.store()
-        if self._made is None or self._made[0] is not store:
+        """Return the manager's API. Raises NotManager, NodeIsWorker, Locked and others."""
+        store = self.node.get_store()
+        if self._cached is None or self._cached[0] is not store:
             control = ManagerApi(
                 store,
                 self.node,
@@ -45,46 +45,50 @@ class SwarmApi(Collaborator):
                 random_name=self.random_name,
                 find_image=self.find_image,
             )
-            self._made = store, control
-        return self._made[1]
+            self._cached = store, control
+        return self._cached[1]
 
-    async def settle(self) -> None:
+    async def wait_for_manager(self) -> None:
         """Wait for the manager of a node that has just started, 20 s at most, as dockerd does."""
-        await self.node.settle()
+        await self.node.wait_for_manager()
 
     async def refresh(self) -> None:
         """Wait until this manager's replica has all changes that any manager has confirmed."""
-        await self.settle()
+        await self.wait_for_manager()
         with suppress(SampanError):  # no manager: there's nothing to be read
-            await self.node.store().refresh()
+            await self.node.get_store().refresh()
 
-    def standing(self) -> SwarmInfo:
+    def get_info(self) -> SwarmInfo:
         """Return this node's swarm status for `docker info`, with the cluster's on a manager."""
-        standing = self.node.standing()
-        if not standing.ControlAvailable:
-            return standing
+        info = self.node.get_info()
+        if not info.ControlAvailable:
+            return info
         try:
             control = self.control
-            warnings = [*(standing.Warnings or ()), *control.networks.list_warnings()] or None
-            return replace(standing, Cluster=control.cluster.info(), Warnings=warnings)
+            warnings = [*(info.Warnings or ()), *control.networks.list_warnings()] or None
+            return replace(info, Cluster=control.cluster.get_info(), Warnings=warnings)
         except SampanError:
-            return standing
+            return info
 
     async def init(self, request: InitRequest) -> str:
         """Create a swarm; return the node's id once the node has registered, as dockerd does."""
         node_id = await self.node.init(request)
         with suppress(SampanError):
-            await wait_until(lambda: self._is_ready(node_id), READY_S)
+            await wait_until(lambda: self._is_ready(node_id), READY_TIMEOUT_S)
         return node_id
 
     def _is_ready(self, node_id: str) -> bool:
         """Return whether the node is ready and has its address in the ingress network."""
-        tables = self.node.store().tables
+        tables = self.node.get_store().tables
         node = tables.find(Node, node_id)
         if node is None or node.status.state is not NodeState.READY:
             return False
-        held = {attachment.network_id for attachment in node.attachments if attachment.addresses}
-        return all(network.id in held for network in tables.all(Network) if network.ingress)
+        addressed_ids = {
+            attachment.network_id for attachment in node.attachments if attachment.addresses
+        }
+        return all(
+            network.id in addressed_ids for network in tables.all(Network) if network.ingress
+        )
 
     async def join(self, request: JoinRequest) -> None:
         await self.node.join(request)

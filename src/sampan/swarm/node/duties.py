@@ -27,7 +27,7 @@ class ManagerContext(Struct, frozen=True):
     is_store_silent: Callable[[], bool]  # its etcd doesn't answer at all
 
 
-class ManagerSide(Struct, frozen=True):
+class ManagerServices(Struct, frozen=True):
     """A manager's routes, and the components that run on every manager."""
 
     routes: Sequence[PeerRoute] = ()
@@ -45,7 +45,7 @@ class AgentContext(Struct, frozen=True):
     exchange_addr: str
 
 
-class Duties(Struct, frozen=True):
+class RoleFactories(Struct, frozen=True):
     """Factories that are called each time the node assumes a role.
 
     `leave` removes the swarm's containers and networks from this node, and is idempotent.
@@ -53,7 +53,7 @@ class Duties(Struct, frozen=True):
     use instead of an embedded one.
     """
 
-    manager: Callable[[ManagerContext], ManagerSide]
+    manager: Callable[[ManagerContext], ManagerServices]
     leader: Callable[[ManagerContext], Sequence[SwarmComponent]]
     agent: Callable[[AgentContext], SwarmComponent]
     leave: Callable[[], Awaitable[None]]

@@ -19,7 +19,7 @@ from sampan.swarm.peer.server import PeerRoute, PeerServer, bind_listener
 
 log = logging.getLogger(__name__)
 
-AGAIN_S = 30.0
+RETRY_DELAY_S = 30.0
 
 
 class ExchangeServer(Collaborator):
@@ -36,15 +36,15 @@ class ExchangeServer(Collaborator):
                 break
             except OSError as error:
                 log.warning(fields("exchange.not_listening", port=port, why=error))
-                await asyncio.sleep(AGAIN_S)
-        server = PeerServer(self.credentials.server(), self._admit)
-        server.add(self.routes)
+                await asyncio.sleep(RETRY_DELAY_S)
+        server = PeerServer(self.credentials.get_server_context(), self._authenticate)
+        server.add_routes(self.routes)
         try:
             await server.listen(listener)
             await asyncio.get_running_loop().create_future()
         finally:
             await server.close()
 
-    def _admit(self, identity: NodeSubject) -> NodeSubject | None:
+    def _authenticate(self, identity: NodeSubject) -> NodeSubject | None:
         """Return the identity if it belongs to this node's swarm, else None."""
         return identity if identity.cluster_id == self.identity.state.cluster_id else None

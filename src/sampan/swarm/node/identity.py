@@ -26,12 +26,12 @@ class NodeIdentity:
         self.keyring: Keyring | None = None
         self._workers = workers
 
-    async def save(self, state: MemberState) -> None:
+    async def save_state(self, state: MemberState) -> None:
         """Write the state to disk, then update it in memory."""
         await self._workers.run(self.files.save_state, state)
         self.state = state
 
-    async def keep(self, keyring: Keyring) -> None:
+    async def save_keyring(self, keyring: Keyring) -> None:
         """Save the keyring, then use it."""
         await self._workers.run(self.files.save_keyring, keyring)
         self.keyring = keyring
@@ -46,17 +46,17 @@ class KeyringLock:
 
     async def run(self) -> None:
         with self._store.watch() as commits:
-            await self._keep_up()
+            await self._sync()
             async for commit in commits:
                 if commit.touches(Cluster):
-                    await self._keep_up()
+                    await self._sync()
 
-    async def _keep_up(self) -> None:
+    async def _sync(self) -> None:
         """Rewrite the keyring if the cluster's unlock key has changed."""
         unlock_key = get_cluster(self._store).unlock_key
         keyring = self._identity.keyring
         if keyring is not None and keyring.unlock_key != unlock_key:
-            await self._identity.keep(replace(keyring, unlock_key=unlock_key))
+            await self._identity.save_keyring(replace(keyring, unlock_key=unlock_key))
 
 
 def get_store_addresses(state: MemberState) -> tuple[str, str]:
@@ -79,7 +79,7 @@ def make_member_settings(identity: NodeIdentity) -> MemberSettings:
     peer_listen, peer_advertise = get_store_addresses(state)
     return MemberSettings(
         name=state.node_id,
-        data_dir=identity.files.etcd,
+        data_dir=identity.files.etcd_dir,
         client_port=find_free_port(),
         peer_listen=peer_listen,
         peer_advertise=peer_advertise,

@@ -26,32 +26,32 @@ from sampan.swarm.membership.documents import (
     DEPARTURE,
     ROOT,
     CertificateRequest,
-    Issued,
+    IssuedCertificate,
 )
 from sampan.swarm.membership.files import Keyring, PendingJoin
 from sampan.swarm.node.identity import NodeIdentity
 from sampan.swarm.peer.client import KnownManagers, ManagerCaller, NodeUnreachable, PeerClient
-from sampan.swarm.peer.credentials import NodeCredentials, make_stranger_context
+from sampan.swarm.peer.credentials import NodeCredentials, make_anonymous_context
 from sampan.swarm.tokens import parse_token
 
 log = logging.getLogger(__name__)
 
-AGAIN_S = 1.0
+RETRY_DELAY_S = 1.0
 
 
-class WrongRoot(InvalidArgument):
+class CaFingerprintMismatch(InvalidArgument):
     def __init__(self, expected: str) -> None:
         super().__init__(f"remote CA does not match fingerprint. Expected: {expected}")
 
 
-async def _ask_remotes(pending: PendingJoin, address: str) -> Issued:
+async def _request_certificate(pending: PendingJoin, address: str) -> IssuedCertificate:
     """Request a certificate from each remote in order, verifying its root against the token.
 
-    Raises BadJoinToken, WrongRoot, Unavailable, or a manager's error.
+    Raises BadJoinToken, CaFingerprintMismatch, Unavailable, or a manager's error.
     """
     token = parse_token(pending.token)
     request = CertificateRequest(
-        csr=ca.make_request(pending.key.encode()).decode(),
+        csr=ca.make_csr(pending.key.encode()).decode(),
         token=pending.token,
         availability=pending.availability,
         address=address,
@@ -59,18 +59,18 @@ async def _ask_remotes(pending: PendingJoin, address: str) -> Issued:
     failure: Unavailable | None = None
     for remote in pending.remotes:
         try:
-            async with aclosing(PeerClient(partial(make_stranger_context, None))) as client:
+            async with aclosing(PeerClient(partial(make_anonymous_context, None))) as client:
                 root = await client.call(remote, ROOT, None)
-            if not token.fits(root):
-                raise WrongRoot(f"{int(token.ca_digest, 36):064x}")
-            async with aclosing(PeerClient(partial(make_stranger_context, root))) as client:
+            if not token.matches_root(root):
+                raise CaFingerprintMismatch(f"{int(token.ca_digest, 36):064x}")
+            async with aclosing(PeerClient(partial(make_anonymous_context, root))) as client:
                 return await client.call(remote, CERTIFICATE, request)
         except Unavailable as error:
             failure = error
     raise failure or InvalidArgument("at least 1 RemoteAddr is required to join")
 
 
-async def obtain_certificate(identity: NodeIdentity, attempts: int | None) -> Issued:
+async def obtain_certificate(identity: NodeIdentity, attempts: int | None) -> IssuedCertificate:
     """Obtain and return this node's certificate, saving the keyring and the new state.
 
     Raises a manager's rejection, or NodeUnreachable after `attempts` tries (None: unlimited).
@@ -81,17 +81,17 @@ async def obtain_certificate(identity: NodeIdentity, attempts: int | None) -> Is
     failures = 0
     while True:
         try:
-            issued = await _ask_remotes(pending, host)
+            issued = await _request_certificate(pending, host)
             break
         except Unavailable as error:
             failures += isinstance(error, NodeUnreachable)
             if failures == attempts:
                 raise
             log.warning(fields("not joined yet", reason=error.message))
-        await asyncio.sleep(AGAIN_S)
+        await asyncio.sleep(RETRY_DELAY_S)
     keyring = Keyring(certificate=issued.certificate, key=pending.key, roots=issued.roots)
-    await identity.keep(keyring)
-    await identity.save(
+    await identity.save_keyring(keyring)
+    await identity.save_state(
         replace(
             identity.state,
             node_id=issued.node_id,
@@ -109,12 +109,12 @@ async def announce_departure(identity: NodeIdentity) -> None:
     Stop the agent first, or it would register again. Failures are only logged.
     """
     managers = identity.state.managers.items()
-    others = [address for name, address in managers if name != identity.state.node_id]
+    others = [address for node_id, address in managers if node_id != identity.state.node_id]
     if identity.keyring is None or not others:  # it hasn't joined yet, or is locked
         return
     try:
-        client = PeerClient(NodeCredentials(identity.files.tls).client)
+        client = PeerClient(NodeCredentials(identity.files.tls).get_client_context)
         async with aclosing(client), asyncio.timeout(DEPARTURE.timeout_s):
-            await ManagerCaller(client, KnownManagers(others)).ask(DEPARTURE, None)
+            await ManagerCaller(client, KnownManagers(others)).call(DEPARTURE, None)
     except (SampanError, OSError) as error:  # TimeoutError and ssl.SSLError are OSErrors
         log.info(fields("departure not announced", reason=error))

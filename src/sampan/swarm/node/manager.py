@@ -26,29 +26,35 @@ from sampan.lib.log import fields
 from sampan.swarm.allocator.subnets import make_ingress_network
 from sampan.swarm.control.nodes import ManagerState
 from sampan.swarm.etcd.backups import Backups, restore
-from sampan.swarm.etcd.client import EtcdClient, EtcdRefused, EtcdSilent
-from sampan.swarm.etcd.external import ExternalStoreThere, OwnStoreThere
-from sampan.swarm.etcd.members import EtcdMembership, LastManager, Members
+from sampan.swarm.etcd.client import EtcdClient, EtcdRejected, EtcdUnavailable
+from sampan.swarm.etcd.external import EmbeddedEtcdInUse, ExternalEtcdInUse
+from sampan.swarm.etcd.members import EmbeddedEtcdMembers, EtcdMembership, LastManager
 from sampan.swarm.etcd.process import EtcdProcess, find_programs
 from sampan.swarm.etcd.quota import EtcdMaintenance
 from sampan.swarm.etcd.silent_peers import SilentPeers
-from sampan.swarm.leader import ComponentSupervisor, Leadership, Routine, SwarmComponent
+from sampan.swarm.leader import ComponentSupervisor, FunctionComponent, Leadership, SwarmComponent
 from sampan.swarm.membership.addresses import split_address
-from sampan.swarm.membership.authority import Authority, describe_issuer
+from sampan.swarm.membership.authority import NodeCertificateAuthority, describe_issuer
 from sampan.swarm.membership.defaults import make_node
-from sampan.swarm.membership.documents import JOIN, PROMOTION, ManagerJoin, ManagerJoined, Promotion
+from sampan.swarm.membership.documents import (
+    JOIN,
+    PROMOTION,
+    ManagerJoinRequest,
+    ManagerJoinResponse,
+    PromotionRequest,
+)
 from sampan.swarm.membership.external_ca import ExternalSigner
 from sampan.swarm.membership.reachability import Reachability
 from sampan.swarm.membership.roles import Roles
 from sampan.swarm.membership.rotation import RootRotation
 from sampan.swarm.membership.routes import MembershipRoutes
 from sampan.swarm.model import Cluster, Manager, Node
-from sampan.swarm.node.duties import Duties, ManagerContext
+from sampan.swarm.node.duties import ManagerContext, RoleFactories
 from sampan.swarm.node.external_store import ExternalStore
 from sampan.swarm.node.identity import KeyringLock, NodeIdentity, make_member_settings
 from sampan.swarm.peer.client import ManagerCaller
 from sampan.swarm.peer.credentials import NodeCredentials
-from sampan.swarm.peer.methods import PeerMethod, Question, Reply
+from sampan.swarm.peer.methods import PeerMethod, Reply, RequestBody
 from sampan.swarm.peer.server import PeerServer
 from sampan.swarm.store.encryption import ObjectCipher
 from sampan.swarm.store.etcd import EtcdStore
@@ -57,14 +63,15 @@ from sampan.swarm.store.interface import Create, ObjectMissing, Store, Update, u
 log = logging.getLogger(__name__)
 
 
-AGAIN_S = 0.3
-REST_S, LONE_REST_S = 1.0, 10.0  # polling intervals while etcd logs no leader change
+RETRY_DELAY_S = 0.3
+# Polling intervals while etcd logs no leader change.
+IDLE_POLL_INTERVAL_S, SINGLE_MANAGER_POLL_INTERVAL_S = 1.0, 10.0
 
 
 class StoreMissing(DataLoss):
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         super().__init__(
-            f"the data of the swarm's store is missing ({folder}): restore the directory, or "
+            f"the data of the swarm's store is missing ({directory}): restore the directory, or "
             "restore the newest backup with `docker swarm init --force-new-cluster`, or, if "
             "there are other managers, leave the swarm and join again"
         )
@@ -77,7 +84,7 @@ class ManagerRole:
         identity: NodeIdentity,
         credentials: NodeCredentials,
         caller: ManagerCaller,
-        duties: Duties,
+        factories: RoleFactories,
         workers: Workers,
     ) -> None:
         self.ready = asyncio.Event()
@@ -87,17 +94,25 @@ class ManagerRole:
         self._identity = identity
         self._credentials = credentials
         self._caller = caller
-        self._duties = duties
+        self._factories = factories
         self._workers = workers
-        self._outside = ExternalStore(duties.external, identity.state) if duties.external else None
-        if self._outside is not None:
-            self._etcd = self._outside.client
-            self.upkeep = EtcdMaintenance(self._outside.members, self._outside.prefix)
+        self._external = (
+            ExternalStore(factories.external, identity.state) if factories.external else None
+        )
+        if self._external is not None:
+            self._etcd = self._external.client
+            self.maintenance = EtcdMaintenance(
+                self._external.endpoint_clients, self._external.prefix
+            )
         else:
-            self._etcd = EtcdClient([self.process.settings.endpoint], credentials.client)
-            self.upkeep = EtcdMaintenance([self._etcd])
-        self._members = Members(self._etcd)
-        self._roster: EtcdMembership = self._outside.election if self._outside else self._members
+            self._etcd = EtcdClient(
+                [self.process.settings.endpoint], credentials.get_client_context
+            )
+            self.maintenance = EtcdMaintenance([self._etcd])
+        self._members = EmbeddedEtcdMembers(self._etcd)
+        self._membership: EtcdMembership = (
+            self._external.election if self._external else self._members
+        )
         self._leadership: Leadership | None = None
         self._reachability: Reachability | None = None
 
@@ -110,15 +125,16 @@ class ManagerRole:
         async with AsyncExitStack() as stack:
             stack.callback(listener.close)
             stack.push_async_callback(self._etcd.close)
-            for client in self._outside.members if self._outside else ():
+            for client in self._external.endpoint_clients if self._external else ():
                 stack.push_async_callback(client.close)
             await self._start_member(stack, force_new_cluster=force_new_cluster)
-            keeping = ComponentSupervisor()
-            stack.push_async_callback(keeping.stop)
-            keeping.start([self.upkeep])  # start first: a full store can block the next steps
+            supervisor = ComponentSupervisor()
+            stack.push_async_callback(supervisor.stop)
+            # Start first: a full store can block the next steps.
+            supervisor.start([self.maintenance])
             store = await self._open_store(stack)
             stack.callback(self._drop_store)
-            members = None if self._outside else self._members
+            members = None if self._external else self._members
             peer_url = self.process.settings.peer_url
             await create_first_objects(store, self._identity, members, peer_url)
             if force_new_cluster:
@@ -127,11 +143,11 @@ class ManagerRole:
             self.ready.set()
             await asyncio.get_running_loop().create_future()
 
-    def states(self) -> Mapping[str, ManagerState]:
+    def get_manager_states(self) -> Mapping[str, ManagerState]:
         """Return each manager's state by node id; empty until this manager serves."""
         if self.store is None or self._leadership is None or self._reachability is None:
             return {}
-        leader = self._leadership.leader
+        leader = self._leadership.leader_id
         reachable = self._reachability.map_reachable()
         return {
             node.id: ManagerState(
@@ -142,7 +158,7 @@ class ManagerRole:
             if node.manager is not None
         }
 
-    def reachable(self) -> Mapping[str, bool]:
+    def map_reachable(self) -> Mapping[str, bool]:
         """Return whether each manager is reachable, by node id; nothing before serving begins."""
         return {} if self._reachability is None else self._reachability.map_reachable()
 
@@ -151,20 +167,20 @@ class ManagerRole:
 
         The last manager deletes the swarm from an external etcd, and still raises LastManager.
 
-        Raises LastManager, LossOfQuorum, NoQuorum, EtcdSilent, OutOfDate.
+        Raises LastManager, LossOfQuorum, NoQuorum, EtcdUnavailable, OutOfDate.
         """
         store = self.store
         node = store.tables.find(Node, self._identity.state.node_id) if store else None
         if store is None or node is None or node.manager is None:
             return
         try:
-            self._roster.check_removal(self.reachable(), node.id)
+            self._membership.check_removal(self.map_reachable(), node.id)
         except LastManager:
-            if self._outside is not None:
-                await self._outside.ownership.erase(self._identity.state.cluster_id)
+            if self._external is not None:
+                await self._external.ownership.erase(self._identity.state.cluster_id)
             raise
         await store.apply(Update(_set_role(None, node)))
-        await self._roster.remove(node.manager.member_id)
+        await self._membership.remove(node.manager.member_id)
 
     def _drop_store(self) -> None:
         """Mark the manager as not ready, and clear `store`."""
@@ -177,157 +193,173 @@ class ManagerRole:
         nodes = self.store.tables.all(Node) if self.store else ()
         return sum(bool(node.manager) or node.role == "manager" for node in nodes) == 1
 
-    async def _rest(self) -> None:
+    async def _wait_for_leader_event(self) -> None:
         """Wait for a possible leader change, with a longer timeout on a single manager."""
-        await self.process.rest(LONE_REST_S if self.is_alone else REST_S)
+        await self.process.wait_for_leader_event(
+            SINGLE_MANAGER_POLL_INTERVAL_S if self.is_alone else IDLE_POLL_INTERVAL_S
+        )
 
-    def _is_store_silent(self) -> bool:
+    def _is_store_unresponsive(self) -> bool:
         return self._leadership is not None and self._leadership.status is None
 
     async def _start_member(self, stack: AsyncExitStack, *, force_new_cluster: bool) -> None:
         """Start this manager's etcd, joining or restoring it if needed, or use the external one.
 
         Deletes store data left by an interrupted `init`. Raises StoreMissing, EtcdMissing, and
-        OwnStoreThere or ExternalStoreThere if the etcd settings contradict the saved state.
+        EmbeddedEtcdInUse or ExternalEtcdInUse if the etcd settings contradict the saved state.
         """
         settings = self.process.settings
-        if self._outside is not None:
+        if self._external is not None:
             if settings.has_been_member:
-                raise OwnStoreThere
-            await self._start_outside(stack, self._outside)
+                raise EmbeddedEtcdInUse
+            await self._start_external(stack, self._external)
             return
         if self._identity.state.external:
-            raise ExternalStoreThere
+            raise ExternalEtcdInUse
         find_programs()
         if force_new_cluster and not settings.has_been_member:
-            taken = await restore(self._identity.files.backups, settings)
-            log.warning(fields("store restored", snapshot=taken))
+            snapshot = await restore(self._identity.files.backups_dir, settings)
+            log.warning(fields("store restored", snapshot=snapshot))
             force_new_cluster = False  # the restore already created a new cluster
         if self._identity.state.store_joined:
             keyring = self._identity.keyring
-            founds = keyring is not None and keyring.founding is not None
-            if not settings.has_been_member and not founds:
+            is_founder = keyring is not None and keyring.founding is not None
+            if not settings.has_been_member and not is_founder:
                 raise StoreMissing(settings.data_dir)  # etcd would create an empty store
-            if settings.has_been_member and founds:
+            if settings.has_been_member and is_founder:
                 # If killed during its first start, etcd waits forever for members that it had not
                 # recorded. Nothing has used this store yet, so recreate it.
-                await self._workers.run(self._identity.files.forget_store)
+                await self._workers.run(self._identity.files.delete_store)
             await self._run_etcd(stack, force_new_cluster=force_new_cluster)
             return
-        answer = await self._join_store(settings.peer_url)
-        initial = {**answer.initial, settings.name: settings.peer_url}
+        response = await self._join_store(settings.peer_url)
+        initial = {**response.initial, settings.name: settings.peer_url}
         self.process.settings = replace(settings, initial=initial)
         await self._run_etcd(stack)
-        await self._ask_until_done(PROMOTION, Promotion(member_id=answer.member_id))
-        await self._identity.save(replace(self._identity.state, store_joined=True))
+        await self._call_with_retries(PROMOTION, PromotionRequest(member_id=response.member_id))
+        await self._identity.save_state(replace(self._identity.state, store_joined=True))
 
-    async def _start_outside(self, stack: AsyncExitStack, outside: ExternalStore) -> None:
+    async def _start_external(self, stack: AsyncExitStack, external: ExternalStore) -> None:
         """Join the swarm's store in an external etcd; resign from its election at the end."""
         identity = self._identity
         if not identity.state.store_joined:
             await self._join_store("")
-        await identity.save(replace(identity.state, store_joined=True, external=True))
+        await identity.save_state(replace(identity.state, store_joined=True, external=True))
         keyring = identity.keyring
-        await outside.settle(founds=keyring is not None and keyring.founding is not None)
-        stack.push_async_callback(outside.election.resign)
+        await external.ensure_ownership(
+            is_founder=keyring is not None and keyring.founding is not None
+        )
+        stack.push_async_callback(external.election.resign)
 
     async def _run_etcd(self, stack: AsyncExitStack, *, force_new_cluster: bool = False) -> None:
         """Start etcd in the background; `stack` stops it."""
-        crew = ComponentSupervisor()
-        crew.start(
-            [Routine("etcd", partial(self.process.run, force_new_cluster=force_new_cluster))]
+        supervisor = ComponentSupervisor()
+        supervisor.start(
+            [
+                FunctionComponent(
+                    "etcd", partial(self.process.run, force_new_cluster=force_new_cluster)
+                )
+            ]
         )
-        stack.push_async_callback(crew.stop)
+        stack.push_async_callback(supervisor.stop)
 
-    async def _join_store(self, peer_url: str) -> ManagerJoined:
+    async def _join_store(self, peer_url: str) -> ManagerJoinResponse:
         """Request store membership from the managers, and save the data keys that they send."""
-        wanted = ManagerJoin(
+        request = ManagerJoinRequest(
             addr=self._identity.state.advertise,
             peer_url=peer_url,
             fresh=not self.process.settings.has_been_member,
         )
-        answer = await self._ask_until_done(JOIN, wanted)
+        response = await self._call_with_retries(JOIN, request)
         keyring = self._identity.keyring
         assert keyring is not None
-        await self._identity.keep(
-            replace(keyring, data_keys=answer.data_keys, unlock_key=answer.unlock_key)
+        await self._identity.save_keyring(
+            replace(keyring, data_keys=response.data_keys, unlock_key=response.unlock_key)
         )
-        return answer
+        return response
 
-    async def _ask_until_done(
-        self, method: PeerMethod[Question, Reply], question: Question
+    async def _call_with_retries(
+        self, method: PeerMethod[RequestBody, Reply], request: RequestBody
     ) -> Reply:
         """Retry a call to the managers until it succeeds. Raises InvalidArgument."""
         while True:
             try:
-                return await self._caller.ask(method, question)
+                return await self._caller.call(method, request)
             except InvalidArgument:
                 raise  # mismatched etcd settings, which the user must see
             except SampanError as error:
                 log.warning(fields("joining the store", path=method.path, reason=error.message))
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_DELAY_S)
 
     async def _open_store(self, stack: AsyncExitStack) -> EtcdStore:
         """Open and set `store`, retrying until etcd responds; `stack` closes it."""
         keyring = self._identity.keyring
         assert keyring is not None
-        sealer = ObjectCipher(keyring.data_keys)
+        cipher = ObjectCipher(keyring.data_keys)
         node_id = self._identity.state.node_id
         while True:
-            if self._outside is not None:
+            if self._external is not None:
                 store = EtcdStore(
-                    self._etcd, sealer, node_id, self._outside.prefix, own_member=False
+                    self._etcd, cipher, node_id, self._external.prefix, is_local_member=False
                 )
             else:
-                store = EtcdStore(self._etcd, sealer, node_id, trouble=lambda: self.process.trouble)
+                store = EtcdStore(
+                    self._etcd, cipher, node_id, describe_outage=lambda: self.process.failure_reason
+                )
             try:
                 self.store = await stack.enter_async_context(store.opened())
                 return self.store
-            except (EtcdSilent, EtcdRefused) as error:
+            except (EtcdUnavailable, EtcdRejected) as error:
                 log.debug(fields("store not there yet", reason=error.message))
-                await asyncio.sleep(AGAIN_S)
+                await asyncio.sleep(RETRY_DELAY_S)
 
     async def _serve(self, stack: AsyncExitStack, store: EtcdStore, listener: socket) -> None:
         """Start the manager's components and its server for other nodes; `stack` stops them."""
         identity = self._identity
         assert identity.keyring is not None
         node_id = identity.state.node_id
-        context = ManagerContext(node_id, store, self._caller.client, self._is_store_silent)
-        side = self._duties.manager(context)
-        authority = Authority(store, ExternalSigner(lambda: self._credentials.files))
-        members = None if self._outside else self._members
+        context = ManagerContext(node_id, store, self._caller.client, self._is_store_unresponsive)
+        services = self._factories.manager(context)
+        authority = NodeCertificateAuthority(store, ExternalSigner(lambda: self._credentials.files))
+        members = None if self._external else self._members
         membership = MembershipRoutes(
-            store, authority, members, identity.keyring.data_keys, self.process.quicken
+            store,
+            authority,
+            members,
+            identity.keyring.data_keys,
+            self.process.switch_to_cluster_timing,
         )
-        server = PeerServer(self._credentials.server(), authority.admit)
-        server.add([*membership.routes(), *side.routes, *self._duties.exchange])
+        server = PeerServer(self._credentials.get_server_context(), authority.authenticate)
+        server.add_routes([*membership.routes(), *services.routes, *self._factories.exchange])
         reachability = Reachability(store, self._caller.client, node_id)
-        roles = Roles(store, self._roster, reachability, node_id)
+        roles = Roles(store, self._membership, reachability, node_id)
 
         def make_leader_components() -> list[SwarmComponent]:
-            return [roles, RootRotation(store), *self._duties.leader(context)]
+            return [roles, RootRotation(store), *self._factories.leader(context)]
 
         if not self.is_alone:  # the daemon may have died before saving the other managers
-            self.process.quicken()
+            self.process.switch_to_cluster_timing()
         self._reachability = reachability
-        rest = None if self._outside else self._rest
-        self._leadership = Leadership(self._roster, make_leader_components, roles.hand_over, rest)
-        crew = ComponentSupervisor()
-        stack.push_async_callback(crew.stop)
-        crew.start([self._leadership, reachability, KeyringLock(store, identity), *side.components])
-        if self._outside is None:
+        idle_wait = None if self._external else self._wait_for_leader_event
+        self._leadership = Leadership(
+            self._membership, make_leader_components, roles.transfer_leadership, idle_wait
+        )
+        supervisor = ComponentSupervisor()
+        stack.push_async_callback(supervisor.stop)
+        supervisor.start(
+            [self._leadership, reachability, KeyringLock(store, identity), *services.components]
+        )
+        if self._external is None:
             own_port = split_address(self.process.settings.peer_listen)[1] or 0
-            silence = SilentPeers(
-                own_port, self._members.list, self._workers, lambda: self.is_alone
-            )
-            self.backups = Backups(self._etcd, identity.files.backups, self._workers)
-            crew.start([silence, self.backups])
+            reaper = SilentPeers(own_port, self._members.list, self._workers, lambda: self.is_alone)
+            self.backups = Backups(self._etcd, identity.files.backups_dir, self._workers)
+            supervisor.start([reaper, self.backups])
         stack.push_async_callback(server.close)
         await server.listen(listener)
 
 
 async def create_first_objects(
-    store: Store, identity: NodeIdentity, members: Members | None, peer_url: str
+    store: Store, identity: NodeIdentity, members: EmbeddedEtcdMembers | None, peer_url: str
 ) -> None:
     """After `init`, store the cluster, this node and the ingress network.
 
@@ -342,25 +374,25 @@ async def create_first_objects(
         node = make_node(identity.state.node_id, "manager", identity.state.availability)
         manager = Manager(addr=identity.state.advertise, member_id=identity.state.node_id)
         if members is not None:
-            member_id = (await members.status()).member
+            member_id = (await members.fetch_status()).member
             manager = replace(manager, member_id=member_id, peer_url=peer_url)
         node = replace(node, manager=manager, tls=describe_issuer(cluster))
         await store.apply(Create(cluster), Create(node), Create(make_ingress_network()))
-    await identity.keep(replace(identity.keyring, founding=None))
+    await identity.save_keyring(replace(identity.keyring, founding=None))
 
 
 async def become_only_manager(
-    store: Store, identity: NodeIdentity, members: Members, peer_url: str
+    store: Store, identity: NodeIdentity, members: EmbeddedEtcdMembers, peer_url: str
 ) -> None:
     """After `init --force-new-cluster`, store this node as manager and all others as workers."""
-    own = identity.state
-    status = await members.status()
+    state = identity.state
+    status = await members.fetch_status()
     if any(member.peer_url != peer_url for member in await members.list()):
-        await members.relocate(status.member, peer_url)
-    manager = Manager(addr=own.advertise, member_id=status.member, peer_url=peer_url)
+        await members.update_peer_url(status.member, peer_url)
+    manager = Manager(addr=state.advertise, member_id=status.member, peer_url=peer_url)
     for node in store.tables.all(Node):
         with suppress(ObjectMissing):
-            change = partial(_set_role, manager if node.id == own.node_id else None)
+            change = partial(_set_role, manager if node.id == state.node_id else None)
             await update_node(store, node.id, change)
 
 

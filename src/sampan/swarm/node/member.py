@@ -20,7 +20,7 @@ from sampan.errors import SampanError, Unauthenticated, Unavailable
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.swarm import ca
-from sampan.swarm.leader import ComponentSupervisor, Routine
+from sampan.swarm.leader import ComponentSupervisor, FunctionComponent
 from sampan.swarm.membership.addresses import join_address, split_address
 from sampan.swarm.membership.documents import (
     CERTIFICATE,
@@ -30,7 +30,7 @@ from sampan.swarm.membership.documents import (
 )
 from sampan.swarm.membership.files import Keyring
 from sampan.swarm.model import Node
-from sampan.swarm.node.duties import AgentContext, Duties
+from sampan.swarm.node.duties import AgentContext, RoleFactories
 from sampan.swarm.node.exchange import ExchangeServer
 from sampan.swarm.node.identity import NodeIdentity, get_store_addresses
 from sampan.swarm.node.manager import ManagerRole
@@ -40,10 +40,10 @@ from sampan.swarm.peer.server import bind_listener
 
 log = logging.getLogger(__name__)
 
-CHANCE = SystemRandom()
-PERIOD_S = 2.0
-ETCD_RESTART_S = 8.0  # managers restart their members at a random time within this
-LOOPBACK = {"0.0.0.0": "127.0.0.1", "::": "::1"}
+RNG = SystemRandom()
+POLL_INTERVAL_S = 2.0
+ETCD_RESTART_JITTER_S = 8.0  # managers restart their members at a random time within this
+LOOPBACK_BY_WILDCARD = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 class MemberRole:
@@ -52,23 +52,25 @@ class MemberRole:
     `docker info` shows `error`; "" if there is none.
     """
 
-    def __init__(self, identity: NodeIdentity, duties: Duties, workers: Workers) -> None:
+    def __init__(self, identity: NodeIdentity, factories: RoleFactories, workers: Workers) -> None:
         self.error = ""
         self.manager: ManagerRole | None = None
         self.listener: socket | None = None  # bound beforehand, for the first start as a manager
         self.force_new_cluster = False
         self._identity = identity
-        self._duties = duties
+        self._factories = factories
         self._workers = workers
         self._credentials = NodeCredentials(identity.files.tls)
-        self._client = PeerClient(self._credentials.client)
+        self._client = PeerClient(self._credentials.get_client_context)
         self._caller = ManagerCaller(self._client, KnownManagers(self._list_managers()))
-        self._asked = ManagerCaller(self._client, KnownManagers(self._list_to_ask()))
-        self._agent = ComponentSupervisor()
-        self._managing = ComponentSupervisor()
-        self._exchange = ComponentSupervisor()
-        self._renew_at = self._choose_renewal()
-        self._followed = 0  # the store revision at a single manager's last poll
+        self._membership_caller = ManagerCaller(
+            self._client, KnownManagers(self._list_managers_to_poll())
+        )
+        self._agent_supervisor = ComponentSupervisor()
+        self._manager_supervisor = ComponentSupervisor()
+        self._exchange_supervisor = ComponentSupervisor()
+        self._renew_at = self._choose_renewal_time()
+        self._synced_revision = 0  # the store revision at a single manager's last poll
 
     @property
     def _keyring(self) -> Keyring:
@@ -80,9 +82,9 @@ class MemberRole:
         return ca.read_identity(self._keyring.certificate.encode()).role
 
     @property
-    def trouble(self) -> str:
+    def etcd_failure_reason(self) -> str:
         """Return why the local etcd member is not running, or "". It may still recover."""
-        return self.manager.process.trouble if self.manager is not None else ""
+        return self.manager.process.failure_reason if self.manager is not None else ""
 
     async def run(self) -> None:
         """Start this node's parts and follow changes of its membership, until cancelled.
@@ -91,24 +93,24 @@ class MemberRole:
         """
         try:
             if self.role == "manager":
-                self._managing.start([Routine("manager", self._manage)])
+                self._manager_supervisor.start([FunctionComponent("manager", self._run_manager)])
             else:
-                await self._workers.run(self._identity.files.forget_store)
-                self._open_exchange()
-            self._agent.start([self._duties.agent(self._make_agent_context())])
+                await self._workers.run(self._identity.files.delete_store)
+                self._start_exchange()
+            self._agent_supervisor.start([self._factories.agent(self._make_agent_context())])
             while True:
-                await asyncio.sleep(PERIOD_S * CHANCE.uniform(0.8, 1.2))
-                await self._keep_up()
+                await asyncio.sleep(POLL_INTERVAL_S * RNG.uniform(0.8, 1.2))
+                await self._poll_membership()
         finally:
-            await self._agent.stop()
-            await self._exchange.stop()
-            await self._managing.stop()
+            await self._agent_supervisor.stop()
+            await self._exchange_supervisor.stop()
+            await self._manager_supervisor.stop()
             await self._client.aclose()
 
-    def _open_exchange(self) -> None:
+    def _start_exchange(self) -> None:
         """Start the server by which this worker exchanges data directly with other nodes."""
-        self._exchange.start(
-            [ExchangeServer(self._identity, self._credentials, self._duties.exchange)]
+        self._exchange_supervisor.start(
+            [ExchangeServer(self._identity, self._credentials, self._factories.exchange)]
         )
 
     def _make_agent_context(self) -> AgentContext:
@@ -116,13 +118,13 @@ class MemberRole:
         return AgentContext(
             node_id=state.node_id,
             caller=self._caller,
-            folder=self._identity.files.worker,
+            folder=self._identity.files.worker_dir,
             address=split_address(state.advertise)[0],
             data_path_addr=state.data_path,
             exchange_addr=get_store_addresses(state)[1],
         )
 
-    async def _manage(self) -> None:
+    async def _run_manager(self) -> None:
         """Run the manager, recording a failure in `error` before re-raising it.
 
         Consumes `listener` and `force_new_cluster`, so a restart uses neither.
@@ -131,7 +133,7 @@ class MemberRole:
             identity=self._identity,
             credentials=self._credentials,
             caller=self._caller,
-            duties=self._duties,
+            factories=self._factories,
             workers=self._workers,
         )
         state = self._identity.state
@@ -147,17 +149,17 @@ class MemberRole:
     def _list_managers(self) -> list[str]:
         return list(self._identity.state.managers.values())
 
-    def _list_to_ask(self) -> list[str]:
+    def _list_managers_to_poll(self) -> list[str]:
         """Return the other managers' addresses, or the local address if there is no other."""
         state = self._identity.state
-        host = LOOPBACK.get(state.listen_host, state.listen_host)
-        own = join_address(host, state.listen_port)
+        host = LOOPBACK_BY_WILDCARD.get(state.listen_host, state.listen_host)
+        local_address = join_address(host, state.listen_port)
         # The saved list may name only former managers, who can't report their own demotion.
         stored = self._read_stored_managers()
         if list(stored) == [state.node_id]:
-            return [own]
-        known = [*state.managers.items(), *stored.items()]
-        return [addr for name, addr in known if name != state.node_id] or [own]
+            return [local_address]
+        managers = [*state.managers.items(), *stored.items()]
+        return [addr for node_id, addr in managers if node_id != state.node_id] or [local_address]
 
     def _read_stored_managers(self) -> dict[str, str]:
         """Return the managers' addresses by node id, if this node has a replica of the store."""
@@ -165,18 +167,18 @@ class MemberRole:
         nodes = store.tables.all(Node) if store else ()
         return {node.id: node.manager.addr for node in nodes if node.manager}
 
-    async def _keep_up(self) -> None:
+    async def _poll_membership(self) -> None:
         """Fetch and apply this node's membership; log failures or record them in `error`."""
         store = self.manager.store if self.manager and self.manager.is_alone else None
         revision = store.tables.revision if store else 0
-        if revision and revision == self._followed and datetime.now(UTC) < self._renew_at:
+        if revision and revision == self._synced_revision and datetime.now(UTC) < self._renew_at:
             return  # it would ask itself, and nothing has changed
-        self._asked.managers.replace(self._list_to_ask())
+        self._membership_caller.managers.replace(self._list_managers_to_poll())
         try:
-            membership = await self._asked.ask(MEMBERSHIP, None)
-            await self._follow(membership)
+            membership = await self._membership_caller.call(MEMBERSHIP, None)
+            await self._apply_membership(membership)
             self.error = ""
-            self._followed = revision
+            self._synced_revision = revision
         except Unauthenticated as error:
             self.error = error.message
         except Unavailable as error:
@@ -184,25 +186,26 @@ class MemberRole:
         except (SampanError, OSError) as error:
             log.warning(fields("swarm membership not kept up", reason=error))
 
-    async def _follow(self, membership: MembershipState) -> None:
+    async def _apply_membership(self, membership: MembershipState) -> None:
         """Adopt the current managers, root CAs and role, renewing the certificate if needed."""
         identity = self._identity
         if membership.managers and membership.managers != identity.state.managers:
-            await identity.save(replace(identity.state, managers=membership.managers))
+            await identity.save_state(replace(identity.state, managers=membership.managers))
         self._caller.managers.replace(self._list_managers())
-        self._asked.managers.replace(self._list_to_ask())
+        self._membership_caller.managers.replace(self._list_managers_to_poll())
         keyring = self._keyring
         if membership.roots != keyring.roots:
-            await identity.keep(replace(keyring, roots=membership.roots))
+            await identity.save_keyring(replace(keyring, roots=membership.roots))
             self._credentials.refresh()
             if self.manager is not None and has_lost_root(keyring.roots, membership.roots):
                 await self._restart_etcd()
-        before = self.role
-        if before != membership.role or self._must_renew(membership):
-            await self._renew()
-            if before != self.role:
+        old_role = self.role
+        if old_role != membership.role or self._must_renew(membership):
+            await self._renew_certificate()
+            if old_role != self.role:
                 await self._change_role()
-            await self._asked.ask(MEMBERSHIP, None)  # a rotation waits to see the new certificate
+            # A rotation waits to see the new certificate.
+            await self._membership_caller.call(MEMBERSHIP, None)
 
     def _must_renew(self, membership: MembershipState) -> bool:
         """Return whether this node's certificate is from an old root CA or due for renewal."""
@@ -210,50 +213,50 @@ class MemberRole:
         by_old_root = membership.issuer != _find_issuer_key(keyring.roots, keyring.certificate)
         return by_old_root or datetime.now(UTC) >= self._renew_at
 
-    async def _renew(self) -> None:
+    async def _renew_certificate(self) -> None:
         """Get and store a new certificate for a new key."""
         keyring = self._keyring
         state = self._identity.state
         key = ca.generate_key().decode()
-        csr = ca.make_request(key.encode()).decode()
+        csr = ca.make_csr(key.encode()).decode()
         address = split_address(state.advertise)[0]
         request = CertificateRequest(csr=csr, address=address, backdated=True)
-        issued = await self._asked.ask(CERTIFICATE, request)
+        issued = await self._membership_caller.call(CERTIFICATE, request)
         keyring = replace(keyring, renewed_s=int(datetime.now(UTC).timestamp()))
-        await self._identity.keep(
+        await self._identity.save_keyring(
             replace(keyring, certificate=issued.certificate, key=key, roots=issued.roots)
         )
         self._credentials.refresh()
-        self._renew_at = self._choose_renewal()
+        self._renew_at = self._choose_renewal_time()
         log.info(fields("certificate renewed", node=issued.node_id, role=issued.role))
 
     async def _change_role(self) -> None:
         """Start the manager after a promotion; after a demotion stop it and erase its store."""
         identity = self._identity
         if self.role == "manager":
-            await self._exchange.stop()  # the store takes its port
-            self._managing.start([Routine("manager", self._manage)])
+            await self._exchange_supervisor.stop()  # the store takes its port
+            self._manager_supervisor.start([FunctionComponent("manager", self._run_manager)])
             return
-        await self._managing.stop()
+        await self._manager_supervisor.stop()
         self.manager = None
-        await self._workers.run(identity.files.forget_store)
-        await identity.save(
+        await self._workers.run(identity.files.delete_store)
+        await identity.save_state(
             replace(identity.state, store_joined=False, founded=False, external=False)
         )
-        await identity.keep(replace(self._keyring, data_keys=(), unlock_key=""))
-        self._open_exchange()
+        await identity.save_keyring(replace(self._keyring, data_keys=(), unlock_key=""))
+        self._start_exchange()
 
     async def _restart_etcd(self) -> None:
         """Restart etcd at a random moment: it reads the roots only at its start."""
         if len(self._identity.state.managers) > 1:
-            await asyncio.sleep(CHANCE.uniform(0, ETCD_RESTART_S))
+            await asyncio.sleep(RNG.uniform(0, ETCD_RESTART_JITTER_S))
         if self.manager is not None:
             self.manager.process.restart()
 
-    def _choose_renewal(self) -> datetime:
+    def _choose_renewal_time(self) -> datetime:
         """Choose the time at which this node's certificate is to be renewed."""
-        return ca.choose_renewal(
-            self._keyring.certificate.encode(), CHANCE, self._keyring.renewed_s
+        return ca.choose_renewal_time(
+            self._keyring.certificate.encode(), RNG, self._keyring.renewed_s
         )
 
 
@@ -273,9 +276,9 @@ def has_lost_root(before: str, after: str) -> bool:
     return not set(split_roots(before)) <= set(split_roots(after))
 
 
-END = "-----END CERTIFICATE-----\n"
+PEM_FOOTER = "-----END CERTIFICATE-----\n"
 
 
 def split_roots(roots: str) -> list[str]:
     """Split a PEM bundle into its certificates."""
-    return [part + END for part in roots.split(END) if part.strip()]
+    return [part + PEM_FOOTER for part in roots.split(PEM_FOOTER) if part.strip()]

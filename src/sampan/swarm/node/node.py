@@ -23,18 +23,22 @@ from sampan.errors import Internal, SampanError, Unavailable
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.log import fields
 from sampan.swarm import ca
-from sampan.swarm.control.cluster import Rotations, merge_specs
+from sampan.swarm.control.cluster import SecretRotations, merge_specs
 from sampan.swarm.control.nodes import ManagerState
-from sampan.swarm.leader import ComponentSupervisor, Routine
+from sampan.swarm.leader import ComponentSupervisor, FunctionComponent
 from sampan.swarm.membership import defaults
-from sampan.swarm.membership.addresses import Interface, NodeAddresses
+from sampan.swarm.membership.addresses import HostInterface, NodeAddresses
 from sampan.swarm.membership.authority import get_cluster
 from sampan.swarm.membership.external_ca import ExternalSigner
 from sampan.swarm.membership.files import NodeFiles
-from sampan.swarm.membership.rotation import confirm, fetch_external_root, update_cluster
+from sampan.swarm.membership.rotation import (
+    fetch_external_root,
+    update_cluster,
+    verify_external_cas,
+)
 from sampan.swarm.model import Cluster
 from sampan.swarm.node import records
-from sampan.swarm.node.duties import Duties
+from sampan.swarm.node.duties import RoleFactories
 from sampan.swarm.node.external_store import check_init
 from sampan.swarm.node.identity import NodeIdentity
 from sampan.swarm.node.join import announce_departure, obtain_certificate
@@ -42,15 +46,15 @@ from sampan.swarm.node.member import MemberRole
 from sampan.swarm.node.refusals import (
     AlreadyInSwarm,
     CertificatesExpired,
-    JoinGoesOn,
-    Locked,
-    LockedLeave,
+    JoinStillPending,
+    LeaveWhileLocked,
     ManagerNotReady,
+    NodeIsWorker,
     NotInSwarm,
     NotLocked,
     NotManager,
-    WorkerOnly,
-    refuse_leaving,
+    SwarmLocked,
+    make_leave_error,
 )
 from sampan.swarm.store.interface import Store, Update
 from sampan.wire.swarm import SwarmSpec
@@ -58,24 +62,24 @@ from sampan.wire.swarm_views import InitRequest, JoinRequest, SwarmInfo
 
 log = logging.getLogger(__name__)
 
-WAIT_S = 20.0  # as dockerd waits for a join
-ATTEMPTS = 5  # to reach a manager, before `join` says that none is there
-PERIOD_S = 0.02
+WAIT_TIMEOUT_S = 20.0  # as dockerd waits for a join
+JOIN_ATTEMPTS = 5  # to reach a manager, before `join` says that none is there
+POLL_INTERVAL_S = 0.02
 
 
 def _add_autolock(spec: SwarmSpec) -> SwarmSpec:
     return replace(spec, EncryptionConfig=replace(spec.EncryptionConfig, AutoLockManagers=True))
 
 
-def merge_forced_settings(request: InitRequest, held: SwarmSpec) -> SwarmSpec:
+def merge_forced_settings(request: InitRequest, stored: SwarmSpec) -> SwarmSpec:
     """Merge a forced `init`'s settings into the swarm's, retaining its root CA and autolock."""
-    merged = merge_specs(request.Spec, held)
-    authority = replace(
-        held.CAConfig,
+    merged = merge_specs(request.Spec, stored)
+    ca_config = replace(
+        stored.CAConfig,
         NodeCertExpiry=merged.CAConfig.NodeCertExpiry,
-        ExternalCAs=merged.CAConfig.ExternalCAs or held.CAConfig.ExternalCAs,
+        ExternalCAs=merged.CAConfig.ExternalCAs or stored.CAConfig.ExternalCAs,
     )
-    spec = replace(merged, CAConfig=authority, EncryptionConfig=held.EncryptionConfig)
+    spec = replace(merged, CAConfig=ca_config, EncryptionConfig=stored.EncryptionConfig)
     return _add_autolock(spec) if request.AutoLockManagers else spec
 
 
@@ -83,9 +87,9 @@ class SwarmNode:
     def __init__(
         self,
         files: NodeFiles,
-        duties: Duties,
+        factories: RoleFactories,
         workers: Workers,
-        interfaces: Callable[[], Sequence[Interface]],
+        interfaces: Callable[[], Sequence[HostInterface]],
         *,
         advertise: str = "",
     ) -> None:
@@ -96,44 +100,45 @@ class SwarmNode:
         """
         self._advertise = advertise
         self._files = files
-        self._duties = duties
+        self._factories = factories
         self._workers = workers
         self._interfaces = interfaces
         self._identity: NodeIdentity | None = None
         self._member: MemberRole | None = None
-        self._crew = ComponentSupervisor()
+        self._supervisor = ComponentSupervisor()
         self._lock = asyncio.Lock()
         self._error: SampanError | None = None
-        self._comes_until = 0.0  # deadline for waiting on a restarting manager
+        self._startup_deadline = 0.0  # deadline for waiting on a restarting manager
         self._signer = ExternalSigner(lambda: files.tls if self._identity is not None else None)
 
     async def start(self) -> None:
         """Resume the saved membership or join. Failures are logged and shown, never raised."""
-        self._comes_until = asyncio.get_running_loop().time() + WAIT_S
+        self._startup_deadline = asyncio.get_running_loop().time() + WAIT_TIMEOUT_S
         try:
             state = await self._workers.run(self._files.load_state)
             if state is None:
                 return
             self._identity = NodeIdentity(self._files, self._workers, state)
             if state.join is not None:
-                self._crew.start([Routine("join", partial(self._join, None))])
+                self._supervisor.start([FunctionComponent("join", partial(self._join, None))])
             elif await self._workers.run(lambda: self._files.is_locked):
-                self._error = Locked()
+                self._error = SwarmLocked()
             else:
                 await self._resume("")
         except SampanError as error:
             log.error(fields("swarm not taken up", reason=error.message))
             self._error = error
 
-    async def settle(self) -> None:
-        """Wait until a manager that has just restarted can be used, at most WAIT_S."""
+    async def wait_for_manager(self) -> None:
+        """Wait until a manager that has just restarted can be used, at most WAIT_TIMEOUT_S."""
         await wait_until(
-            lambda: not self._is_coming(), self._comes_until - asyncio.get_running_loop().time()
+            lambda: not self._is_starting(),
+            self._startup_deadline - asyncio.get_running_loop().time(),
         )
 
     async def close(self) -> None:
         """Stop this node's components; its tasks' containers keep running."""
-        await self._crew.stop()
+        await self._supervisor.stop()
 
     # --- joining and leaving
 
@@ -145,49 +150,49 @@ class SwarmNode:
         async with self._lock:
             if self._identity is not None and not request.ForceNewCluster:
                 raise AlreadyInSwarm
-            choice = defaults.choose_networks(
+            network_options = defaults.parse_network_options(
                 request.DefaultAddrPool or (), request.SubnetSize, request.DataPathPort
             )
-            where = await self._resolve_addresses(request)
+            node_addresses = await self._resolve_addresses(request)
             defaults.parse_availability(request.Availability)
-            await check_init(self._duties.external, force_new_cluster=request.ForceNewCluster)
+            await check_init(self._factories.external, force_new_cluster=request.ForceNewCluster)
             if self._identity is not None:
-                node_id = await self._force_new_cluster(where)
-                cluster = self.cluster()
+                node_id = await self._force_new_cluster(node_addresses)
+                cluster = self.get_cluster()
                 if (spec := merge_forced_settings(request, cluster.spec)) != cluster.spec:
-                    await self.update(spec, cluster.version, Rotations())
+                    await self.update(spec, cluster.version, SecretRotations())
                 return node_id
             spec = _add_autolock(request.Spec) if request.AutoLockManagers else request.Spec
             spec, root = await fetch_external_root(spec, self._signer)
-            cluster = defaults.make_cluster(spec, choice)
-            node_id = await self._begin(cluster, where, request.Availability)
+            cluster = defaults.make_cluster(spec, network_options)
+            node_id = await self._create_swarm(cluster, node_addresses, request.Availability)
             if root:
-                await self._adopt(root)
+                await self._rotate_to_external_root(root)
             return node_id
 
     async def join(self, request: JoinRequest) -> None:
-        """Join a swarm, waiting up to WAIT_S.
+        """Join a swarm, waiting up to WAIT_TIMEOUT_S.
 
-        Raises AlreadyInSwarm, InvalidArgument or a manager's error. On timeout, raises JoinGoesOn
-        and continues in the background.
+        Raises AlreadyInSwarm, InvalidArgument or a manager's error. On timeout, raises
+        JoinStillPending and continues in the background.
         """
         async with self._lock:
             if self._identity is not None:
                 raise AlreadyInSwarm
             remotes = records.parse_remotes(request)
-            where = await self._resolve_addresses(request, remotes[0])
-            state = records.make_joiner(request, remotes, where)
+            node_addresses = await self._resolve_addresses(request, remotes[0])
+            state = records.make_join_state(request, remotes, node_addresses)
             self._identity = NodeIdentity(self._files, self._workers, state)
-            await self._identity.save(state)
+            await self._identity.save_state(state)
             self._error = None
-            self._crew.start([Routine("join", partial(self._join, ATTEMPTS))])
+            self._supervisor.start([FunctionComponent("join", partial(self._join, JOIN_ATTEMPTS))])
             await wait_until(lambda: self._error is not None or self.is_ready)
             if self._error is not None and self._member is None:
                 failure = self._error
-                await self._forget()
+                await self._reset()
                 raise failure
             if not self.is_ready:
-                raise JoinGoesOn
+                raise JoinStillPending
 
     async def leave(self, *, force: bool) -> None:
         """Leave the swarm, and delete this node's tasks and membership files.
@@ -197,24 +202,24 @@ class SwarmNode:
         async with self._lock:
             if self._identity is None:
                 raise NotInSwarm
-            if not force and isinstance(self._error, Locked):
-                raise LockedLeave
+            if not force and isinstance(self._error, SwarmLocked):
+                raise LeaveWhileLocked
             manager = self._member.manager if self._member else None
             if not force and self._member is not None and self._member.role == "manager":
-                raise refuse_leaving(manager.reachable() if manager else {})
+                raise make_leave_error(manager.map_reachable() if manager else {})
             if manager is not None:
                 with suppress(SampanError):
                     await manager.resign()
-            await self._crew.stop()
+            await self._supervisor.stop()
             await announce_departure(self._identity)
-            await self._forget()
-            await self._duties.leave()
+            await self._reset()
+            await self._factories.leave()
             log.info("left the swarm")
 
     async def unlock(self, key: str) -> None:
         """Decrypt the keyring and resume the membership. Raises NotLocked, WrongUnlockKey."""
         async with self._lock:
-            if not isinstance(self._error, Locked):
+            if not isinstance(self._error, SwarmLocked):
                 raise NotLocked
             await self._resume(key)
             self._error = None
@@ -222,34 +227,34 @@ class SwarmNode:
 
     # --- the cluster's settings
 
-    async def update(self, spec: SwarmSpec, version: int, rotations: Rotations) -> None:
+    async def update(self, spec: SwarmSpec, version: int, rotations: SecretRotations) -> None:
         """Store new swarm settings and start the requested rotations.
 
         Raises OutOfDate, InvalidArgument, NoQuorum or Unavailable.
         """
-        store = self.store()
-        new = await confirm(
+        store = self.get_store()
+        new = await verify_external_cas(
             update_cluster(get_cluster(store), version, spec, rotations), self._signer
         )
         await store.apply(Update(new))
 
-    def cluster(self) -> Cluster:
-        return get_cluster(self.store())
+    def get_cluster(self) -> Cluster:
+        return get_cluster(self.get_store())
 
     async def take_snapshot(self) -> None:
         """Take a snapshot of the store now, if this manager has an embedded etcd."""
         manager = self._member.manager if self._member else None
         if manager and manager.backups:
-            await manager.backups.take()
+            await manager.backups.take_snapshot()
 
-    def store(self) -> Store:
+    def get_store(self) -> Store:
         """Return the store. Raises Unavailable unless this node is a working manager."""
         if self._identity is None:
             raise NotManager
-        if isinstance(self._error, Locked | CertificatesExpired):
+        if isinstance(self._error, SwarmLocked | CertificatesExpired):
             raise self._error
         if self._member is None or self._member.role != "manager":
-            raise NotManager if self._member is None else WorkerOnly
+            raise NotManager if self._member is None else NodeIsWorker
         manager = self._member.manager
         if manager is None or manager.store is None or not manager.ready.is_set():
             raise ManagerNotReady
@@ -270,42 +275,42 @@ class SwarmNode:
         manager = self._member.manager
         return self._member.role == "worker" or (manager is not None and manager.ready.is_set())
 
-    def _is_coming(self) -> bool:
+    def _is_starting(self) -> bool:
         """Return whether the node is a member that is still starting, without an error."""
         return self._member is not None and not (self.is_ready or self._member.error)
 
-    def manager_states(self) -> Mapping[str, ManagerState]:
+    def get_manager_states(self) -> Mapping[str, ManagerState]:
         """Return each manager's state by node id; empty if this node is not a manager."""
         manager = self._member.manager if self._member else None
-        return manager.states() if manager else {}
+        return manager.get_manager_states() if manager else {}
 
     def is_leaderless(self) -> bool:
         """Return whether this is a manager that knows of no leader."""
         is_manager = self._member is not None and self._member.role == "manager"
-        return is_manager and not any(state.leads for state in self.manager_states().values())
+        return is_manager and not any(state.leads for state in self.get_manager_states().values())
 
-    def standing(self) -> SwarmInfo:
+    def get_info(self) -> SwarmInfo:
         """Return the swarm's part of /info, without the cluster."""
         if self._identity is None:
             return SwarmInfo()
         state = self._identity.state
         try:
-            tables = self.store().tables
+            tables = self.get_store().tables
             error = ""
-        except Unavailable as refusal:
-            tables, error = None, refusal.message
+        except Unavailable as failure:
+            tables, error = None, failure.message
         if self._member is not None:
-            error = self._member.error or self._member.trouble
+            error = self._member.error or self._member.etcd_failure_reason
         if self._member is None and self._error is None:
             error = ""
         manager = self._member.manager if self._member else None
-        warnings = list(manager.upkeep.warnings) if manager else []
-        shown = records.view_standing(state, tables, self._get_local_state(), error)
-        is_manager = tables is not None or (state.store_joined and self._is_coming())
-        return replace(shown, ControlAvailable=is_manager, Warnings=warnings or None)
+        warnings = list(manager.maintenance.warnings) if manager else []
+        info = records.view_swarm_info(state, tables, self._get_local_state(), error)
+        is_manager = tables is not None or (state.store_joined and self._is_starting())
+        return replace(info, ControlAvailable=is_manager, Warnings=warnings or None)
 
     def _get_local_state(self) -> str:
-        if isinstance(self._error, Locked):
+        if isinstance(self._error, SwarmLocked):
             return "locked"
         if self._error is not None or (self._member is not None and self._member.error):
             return "error"
@@ -322,73 +327,81 @@ class SwarmNode:
             lambda: records.resolve_addresses(self._interfaces(), request, remote)
         )
 
-    async def _begin(self, cluster: Cluster, where: NodeAddresses, availability: str) -> str:
+    async def _create_swarm(
+        self, cluster: Cluster, node_addresses: NodeAddresses, availability: str
+    ) -> str:
         """Found the swarm with this node as its first manager, and return the node's id.
 
         Deletes the membership files on failure or cancellation.
         """
-        state, keyring = records.make_founder(cluster, where, availability)
-        listener = records.open_listener(where)
+        state, keyring = records.make_init_state(cluster, node_addresses, availability)
+        listener = records.open_listener(node_addresses)
         try:
             identity = NodeIdentity(self._files, self._workers, state)
-            await identity.keep(keyring)
-            await identity.save(state)  # from here on, a restart resumes the init
+            await identity.save_keyring(keyring)
+            await identity.save_state(state)  # from here on, a restart resumes the init
             self._identity = identity
             self._error = None
-            await self._run(listener)
+            await self._start_member(listener)
         except BaseException:
             listener.close()
-            await self._forget()
+            await self._reset()
             raise
         return state.node_id
 
-    async def _adopt(self, root: str) -> None:
+    async def _rotate_to_external_root(self, root: str) -> None:
         """Rotate a new swarm to an external CA's root; leave the swarm if that fails."""
         try:
-            cluster = self.cluster()
-            wanted = replace(cluster.spec.CAConfig, SigningCACert=root)
-            await self.update(replace(cluster.spec, CAConfig=wanted), cluster.version, Rotations())
-            await wait_until(lambda: not self.cluster().next_ca_certificate)
+            cluster = self.get_cluster()
+            ca_config = replace(cluster.spec.CAConfig, SigningCACert=root)
+            await self.update(
+                replace(cluster.spec, CAConfig=ca_config), cluster.version, SecretRotations()
+            )
+            await wait_until(lambda: not self.get_cluster().next_ca_certificate)
         except SampanError:
-            await self._forget()
-            await self._duties.leave()
+            await self._reset()
+            await self._factories.leave()
             raise
 
-    async def _force_new_cluster(self, where: NodeAddresses) -> str:
+    async def _force_new_cluster(self, node_addresses: NodeAddresses) -> str:
         """Restart this manager as the only one, with the data of its own etcd member."""
         identity = self._identity
         assert identity is not None
         if self._member is None or self._member.role != "manager" or identity.keyring is None:
-            self.store()  # raises the specific reason
+            self.get_store()  # raises the specific reason
             raise NotManager
-        await self._crew.stop()
+        await self._supervisor.stop()
         try:
-            listener = records.open_listener(where)
+            listener = records.open_listener(node_addresses)
         except Internal:
-            self._member = MemberRole(identity, self._duties, self._workers)
-            self._crew.start([self._member])  # at its previous address
+            self._member = MemberRole(identity, self._factories, self._workers)
+            self._supervisor.start([self._member])  # at its previous address
             raise
         try:
-            await identity.save(records.make_lone_manager(identity.state, where))
+            await identity.save_state(
+                records.make_single_manager_state(identity.state, node_addresses)
+            )
         except BaseException:
             listener.close()
             raise
-        await self._run(listener, force_new_cluster=True)
+        await self._start_member(listener, force_new_cluster=True)
         return identity.state.node_id
 
-    async def _run(self, listener: socket | None, *, force_new_cluster: bool = False) -> None:
+    async def _start_member(
+        self, listener: socket | None, *, force_new_cluster: bool = False
+    ) -> None:
         """Start the member, and wait until a manager can be used. Raises Internal."""
         identity = self._identity
         assert identity is not None
-        member = MemberRole(identity, self._duties, self._workers)
+        member = MemberRole(identity, self._factories, self._workers)
         member.listener = listener
         member.force_new_cluster = force_new_cluster
         self._member = member
-        self._crew.start([member])
+        self._supervisor.start([member])
         await wait_until(lambda: self.is_ready or bool(member.error))
         if not self.is_ready:
-            words = member.manager.process.last_words if member.manager else ""
-            raise Internal(member.error or f"the swarm's store failed to start: {words}")
+            output = member.manager.process.error_output if member.manager else ""
+            raise Internal(member.error or f"the swarm's store failed to start: {output}")
 
     async def _resume(self, unlock_key: str) -> None:
         """Load the keyring, write the TLS files and start the member.
@@ -402,10 +415,10 @@ class SwarmNode:
             raise Internal("the node's certificate is missing")
         if ca.read_expiry(keyring.certificate.encode()) < datetime.now(UTC):
             raise CertificatesExpired
-        await self._workers.run(self._files.expose, keyring)
+        await self._workers.run(self._files.write_tls_files, keyring)
         identity.keyring = keyring
-        self._member = MemberRole(identity, self._duties, self._workers)
-        self._crew.start([self._member])
+        self._member = MemberRole(identity, self._factories, self._workers)
+        self._supervisor.start([self._member])
 
     async def _join(self, attempts: int | None) -> None:
         """Get a certificate and start the member; record and log the error on failure."""
@@ -417,22 +430,22 @@ class SwarmNode:
             self._error = error
             return
         # Polls the join addresses first.
-        member = MemberRole(self._identity, self._duties, self._workers)
+        member = MemberRole(self._identity, self._factories, self._workers)
         if issued.managers:
-            await self._identity.save(replace(self._identity.state, managers=issued.managers))
+            await self._identity.save_state(replace(self._identity.state, managers=issued.managers))
         self._member = member
-        self._crew.start([member])
+        self._supervisor.start([member])
 
-    async def _forget(self) -> None:
+    async def _reset(self) -> None:
         """Stop all swarm components, and delete this node's membership files."""
-        await self._crew.stop()
-        await self._workers.run(self._files.forget)
+        await self._supervisor.stop()
+        await self._workers.run(self._files.delete_all)
         self._identity = self._member = self._error = None
 
 
-async def wait_until(condition: Callable[[], bool], limit_s: float | None = None) -> None:
+async def wait_until(condition: Callable[[], bool], timeout_s: float | None = None) -> None:
     """Poll `condition` until it holds; return without an error after the timeout (default: 20 s)."""
     with suppress(TimeoutError):
-        async with asyncio.timeout(WAIT_S if limit_s is None else limit_s):
+        async with asyncio.timeout(WAIT_TIMEOUT_S if timeout_s is None else timeout_s):
             while not condition():  # noqa: ASYNC110 - made of several parts' states
-                await asyncio.sleep(PERIOD_S)
+                await asyncio.sleep(POLL_INTERVAL_S)

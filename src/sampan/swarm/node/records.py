@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from sampan.errors import Internal, InvalidArgument, SystemFailed
 from sampan.swarm import ca, tokens
 from sampan.swarm.membership import addresses, defaults
-from sampan.swarm.membership.addresses import Interface, NodeAddresses
+from sampan.swarm.membership.addresses import HostInterface, NodeAddresses
 from sampan.swarm.membership.authority import derive_node_id, issue_certificate
 from sampan.swarm.membership.files import Keyring, MemberState, PendingJoin
 from sampan.swarm.model import Cluster, Node
@@ -19,51 +19,58 @@ from sampan.wire.swarm_views import InitRequest, JoinRequest, Peer, SwarmInfo
 
 
 def resolve_addresses(
-    interfaces: Sequence[Interface], request: InitRequest | JoinRequest, remote: str = ""
+    interfaces: Sequence[HostInterface], request: InitRequest | JoinRequest, remote: str = ""
 ) -> NodeAddresses:
     """Resolve a request's addresses; by default advertise the one that leads to `remote`. Blocks.
 
     Raises InvalidArgument.
     """
-    where = addresses.resolve(
+    node_addresses = addresses.resolve_addresses(
         interfaces,
         listen=request.ListenAddr,
         advertise=request.AdvertiseAddr,
         data_path=request.DataPathAddr,
-        detects=not remote,
+        autodetect=not remote,
     )
-    if where.advertise:
-        return where
+    if node_addresses.advertise:
+        return node_addresses
     try:
-        own = addresses.find_source_address(remote)
+        source_address = addresses.find_source_address(remote)
     except gaierror as error:
         raise InvalidArgument(f"{remote} can't be reached: lookup: no such host") from error
     except OSError as error:
-        why = SystemFailed(error).message
-        raise InvalidArgument(f"{remote} can't be reached: {why}") from error
-    shown = addresses.join_address(own, where.listen_port)
-    return NodeAddresses(where.listen_host, where.listen_port, shown, where.data_path or own)
+        reason = SystemFailed(error).message
+        raise InvalidArgument(f"{remote} can't be reached: {reason}") from error
+    advertise = addresses.join_address(source_address, node_addresses.listen_port)
+    return NodeAddresses(
+        node_addresses.listen_host,
+        node_addresses.listen_port,
+        advertise,
+        node_addresses.data_path or source_address,
+    )
 
 
-def make_founder(
-    cluster: Cluster, where: NodeAddresses, availability: str
+def make_init_state(
+    cluster: Cluster, node_addresses: NodeAddresses, availability: str
 ) -> tuple[MemberState, Keyring]:
     """Return state and keyring of a swarm's first manager, signing its certificate."""
     key = ca.generate_key().decode()
-    csr = ca.make_request(key.encode()).decode()
+    csr = ca.make_csr(key.encode()).decode()
     node_id = derive_node_id(csr)
     state = replace(
-        _make_state(where),
+        _make_state(node_addresses),
         node_id=node_id,
         cluster_id=cluster.id,
         role="manager",
-        managers={node_id: where.advertise},
+        managers={node_id: node_addresses.advertise},
         founded=True,
         store_joined=True,
         availability=availability,
     )
     keyring = Keyring(
-        certificate=issue_certificate(cluster, node_id, "manager", csr, where.advertise_host),
+        certificate=issue_certificate(
+            cluster, node_id, "manager", csr, node_addresses.advertise_host
+        ),
         key=key,
         roots=cluster.ca_certificate,
         data_keys=(generate_data_key(),),
@@ -82,8 +89,8 @@ def parse_remotes(request: JoinRequest) -> tuple[str, ...]:
     return remotes
 
 
-def make_joiner(
-    request: JoinRequest, remotes: tuple[str, ...], where: NodeAddresses
+def make_join_state(
+    request: JoinRequest, remotes: tuple[str, ...], node_addresses: NodeAddresses
 ) -> MemberState:
     """Return the state of a node that is about to join, with a new key. Raises InvalidArgument."""
     pending = PendingJoin(
@@ -92,23 +99,25 @@ def make_joiner(
         availability=defaults.parse_availability(request.Availability),
         key=ca.generate_key().decode(),
     )
-    return replace(_make_state(where), join=pending, managers={text: text for text in remotes})
+    return replace(
+        _make_state(node_addresses), join=pending, managers={text: text for text in remotes}
+    )
 
 
-def make_lone_manager(state: MemberState, where: NodeAddresses) -> MemberState:
+def make_single_manager_state(state: MemberState, node_addresses: NodeAddresses) -> MemberState:
     """Return the state of a sole remaining manager at the given addresses."""
     return replace(
         state,
-        listen_host=where.listen_host,
-        listen_port=where.listen_port,
-        advertise=where.advertise,
-        data_path=where.data_path,
-        managers={state.node_id: where.advertise},
+        listen_host=node_addresses.listen_host,
+        listen_port=node_addresses.listen_port,
+        advertise=node_addresses.advertise,
+        data_path=node_addresses.data_path,
+        managers={state.node_id: node_addresses.advertise},
         store_joined=True,
     )
 
 
-def view_standing(
+def view_swarm_info(
     state: MemberState, tables: Tables | None, local_state: str, error: str
 ) -> SwarmInfo:
     """Return the swarm section of /info, without the cluster. Only managers have `tables`."""
@@ -119,28 +128,28 @@ def view_standing(
         LocalNodeState=local_state,
         Error=error,
         RemoteManagers=[
-            Peer(NodeID="" if name == addr else name, Addr=addr)
-            for name, addr in sorted(state.managers.items())
+            Peer(NodeID="" if node_id == addr else node_id, Addr=addr)
+            for node_id, addr in sorted(state.managers.items())
         ],
         Nodes=len(nodes),
         Managers=sum(node.manager is not None for node in nodes),
     )
 
 
-def _make_state(where: NodeAddresses) -> MemberState:
+def _make_state(node_addresses: NodeAddresses) -> MemberState:
     return MemberState(
-        listen_host=where.listen_host,
-        listen_port=where.listen_port,
-        advertise=where.advertise,
-        data_path=where.data_path,
+        listen_host=node_addresses.listen_host,
+        listen_port=node_addresses.listen_port,
+        advertise=node_addresses.advertise,
+        data_path=node_addresses.data_path,
     )
 
 
-def open_listener(where: NodeAddresses) -> socket:
+def open_listener(node_addresses: NodeAddresses) -> socket:
     """Return a socket that listens at the node's address. Raises Internal."""
     try:
-        return bind_listener(where.listen_host, where.listen_port)
+        return bind_listener(node_addresses.listen_host, node_addresses.listen_port)
     except OSError as error:
-        at = addresses.join_address(where.listen_host, where.listen_port)
-        why = SystemFailed(error).message  # socket's own text has Python's addresses in it
-        raise Internal(f"listen tcp {at}: bind: {why}") from error
+        address = addresses.join_address(node_addresses.listen_host, node_addresses.listen_port)
+        reason = SystemFailed(error).message  # socket's own text has Python's addresses in it
+        raise Internal(f"listen tcp {address}: bind: {reason}") from error

@@ -26,7 +26,7 @@ class NotManager(Unavailable):
         )
 
 
-class WorkerOnly(Unavailable):
+class NodeIsWorker(Unavailable):
     def __init__(self) -> None:
         super().__init__(
             "This node is not a swarm manager. Worker nodes can't be used to view or modify "
@@ -43,7 +43,7 @@ class ManagerNotReady(Unavailable):
         )
 
 
-class Locked(Unavailable):
+class SwarmLocked(Unavailable):
     def __init__(self) -> None:
         super().__init__(
             "Swarm is encrypted and needs to be unlocked before it can be used. Please use "
@@ -51,7 +51,7 @@ class Locked(Unavailable):
         )
 
 
-class LockedLeave(Unavailable):
+class LeaveWhileLocked(Unavailable):
     def __init__(self) -> None:
         super().__init__(
             "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore "
@@ -71,7 +71,7 @@ class CertificatesExpired(Unavailable):
         )
 
 
-class JoinGoesOn(Unavailable):
+class JoinStillPending(Unavailable):
     def __init__(self) -> None:
         super().__init__(
             "Timeout was reached before node joined. The attempt to join the swarm will continue "
@@ -80,33 +80,34 @@ class JoinGoesOn(Unavailable):
         )
 
 
-class ManagerLeaves(Unavailable):
-    def __init__(self, why: str) -> None:
+class ManagerLeaveRefused(Unavailable):
+    def __init__(self, reason: str) -> None:
         super().__init__(
             "You are attempting to leave the swarm on a node that is participating as a manager. "
-            + why
+            + reason
         )
 
 
-def refuse_leaving(reachable: Mapping[str, bool]) -> ManagerLeaves:
+def make_leave_error(reachable: Mapping[str, bool]) -> ManagerLeaveRefused:
     """Return the error for a manager leaving without force. `reachable` is empty if unknown."""
-    here = sum(reachable.values())
-    all_of_them = len(reachable)
-    if all_of_them == here == 1:
-        return ManagerLeaves(
+    reachable_count = sum(reachable.values())
+    total = len(reachable)
+    if total == reachable_count == 1:
+        return ManagerLeaveRefused(
             "Removing the last manager erases all current state of the swarm. Use `--force` to "
             "ignore this message. "
         )
     if not reachable:
-        why = "Doing so may lose the consensus of your cluster. "
-    elif here - 2 <= all_of_them - here:
-        why = (
-            f"Removing this node leaves {here - 1} managers out of {all_of_them}. Without a Raft "
+        reason = "Doing so may lose the consensus of your cluster. "
+    elif reachable_count - 2 <= total - reachable_count:
+        reason = (
+            f"Removing this node leaves {reachable_count - 1} managers out of {total}. Without a Raft "
             "quorum your swarm will be inaccessible. "
         )
     else:
-        why = ""
-    return ManagerLeaves(
-        why + "The only way to restore a swarm that has lost consensus is to reinitialize it with "
+        reason = ""
+    return ManagerLeaveRefused(
+        reason
+        + "The only way to restore a swarm that has lost consensus is to reinitialize it with "
         "`--force-new-cluster`. Use `--force` to suppress this message."
     )

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from sampan.swarm.agent.load_meter import PERIOD_NS
+from sampan.swarm.agent.load_meter import SAMPLE_INTERVAL_NS
 from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.policies import get_replicas
-from sampan.swarm.orchestrator.rollout import GOING_ON
+from sampan.swarm.orchestrator.rollout import IN_PROGRESS_STATES
 from sampan.swarm.orchestrator.scaling import (
     CPU,
     REQUESTS,
@@ -20,10 +20,10 @@ from sampan.swarm.orchestrator.scaling import (
     decide_replicas,
     describe_load,
 )
-from sampan.swarm.orchestrator.tasks import is_serving, is_wanted
-from sampan.swarm.orchestrator.update import STOPPED
-from sampan.swarm.reconciler import Group, Reconciler
-from sampan.swarm.service_labels import find_scaling, set_replicas
+from sampan.swarm.orchestrator.tasks import is_desired, is_serving
+from sampan.swarm.orchestrator.update import PAUSED_STATES
+from sampan.swarm.reconciler import ChangeGroup, Reconciler
+from sampan.swarm.service_labels import find_scaling, with_replicas
 from sampan.swarm.store.interface import StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables
 
@@ -31,11 +31,11 @@ from sampan.swarm.store.tables import Tables
 class Autoscaler(Reconciler[str]):
     """Adjusts the replicas of services. Keys are ids of services."""
 
-    def seed(self) -> Iterator[str]:
+    def list_initial_keys(self) -> Iterator[str]:
         """Yield the ids of all autoscaling services."""
         return (service.id for service in self.tables.all(Service) if find_scaling(service.spec))
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
         """Return the id of the service to plan again, if the event changed it or its load."""
         item = event.item
         old = event.old
@@ -45,24 +45,24 @@ class Autoscaler(Reconciler[str]):
             return (item.service_id,) if _get_loads(item) != _get_loads(old) else ()
         return ()
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan the metering of the service's tasks, and the replicas that their load calls for."""
         service = self.tables.find(Service, key)
         scaling = find_scaling(service.spec) if service else None
         if service is None or scaling is None:
             return
         now_ns = self.clock.now_ns()
-        self.ask_in(key, PERIOD_NS)
-        for task in self.tables.tasks_of(key):  # tasks may predate the autoscaling labels
-            if is_wanted(task) and not task.metered:
+        self.enqueue_after(key, SAMPLE_INTERVAL_NS)
+        for task in self.tables.list_service_tasks(key):  # tasks may predate the autoscaling labels
+            if is_desired(task) and not task.metered:
                 yield [Update(replace(task, metered=True))]
-        if service.update_state in GOING_ON | STOPPED:
+        if service.update_state in IN_PROGRESS_STATES | PAUSED_STATES:
             return
         count = get_replicas(service.spec)
-        loads = _collect_loads(scaling, self.tables.tasks_of(key))
-        chosen, status = decide_replicas(scaling, count, loads, service.scaling, now_ns)
-        if chosen != count or status != service.scaling:
-            spec = set_replicas(service.spec, chosen)
+        loads = _collect_loads(scaling, self.tables.list_service_tasks(key))
+        replicas, status = decide_replicas(scaling, count, loads, service.scaling, now_ns)
+        if replicas != count or status != service.scaling:
+            spec = with_replicas(service.spec, replicas)
             yield [Update(replace(service, spec=spec, scaling=status))]
 
 
@@ -70,9 +70,9 @@ def describe_loads(service: Service, tables: Tables) -> str | None:
     """Describe the service's measured and target loads; None if it does not autoscale."""
     if (scaling := find_scaling(service.spec)) is None:
         return None
-    if not (loads := _collect_loads(scaling, tables.tasks_of(service.id))):
+    if not (loads := _collect_loads(scaling, tables.list_service_tasks(service.id))):
         return "not yet measured for all tasks"
-    return "; ".join(describe_load(scaling, unit, loads[unit]) for unit in scaling.aims)
+    return "; ".join(describe_load(scaling, unit, loads[unit]) for unit in scaling.targets)
 
 
 def _get_loads(task: Task) -> tuple[int | None, int | None]:
@@ -89,5 +89,5 @@ def _collect_loads(scaling: Scaling, tasks: Iterable[Task]) -> Loads:
         CPU: [status.cpu for status in running if status.cpu is not None],
         REQUESTS: [status.requests for status in running if status.requests is not None],
     }
-    whole = running and all(len(loads[unit]) == len(running) for unit in scaling.aims)
-    return loads if whole else {}
+    is_complete = running and all(len(loads[unit]) == len(running) for unit in scaling.targets)
+    return loads if is_complete else {}

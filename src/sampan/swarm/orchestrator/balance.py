@@ -18,33 +18,39 @@ from sampan.swarm.scheduler.filters import FilterPipeline
 from sampan.swarm.scheduler.nodeset import NodeInfo, NodeSet
 from sampan.swarm.store.tables import Tables
 
-Levels = tuple[str, ...]
+SpreadPath = tuple[str, ...]
 
 
 def choose_moves(service: Service, tables: Tables, nodes: Iterable[Node]) -> Iterator[Task]:
     """Yield the tasks that should move, most useful first. `nodes` are the possible targets."""
-    there = NodeSet()
+    node_set = NodeSet()
     for node in tables.all(Node):
-        there.put_node(node, tables.tasks_on(node.id))
-    tasks = [task for task in tables.tasks_of(service.id) if is_serving(task) and not task.moves]
+        node_set.put_node(node, tables.list_node_tasks(node.id))
+    tasks = [
+        task
+        for task in tables.list_service_tasks(service.id)
+        if is_serving(task) and not task.moves
+    ]
     levels = {node.id: _list_levels(service, node) for node in tables.all(Node)}
-    count = Counter(part for task in tasks for part in _list_prefixes(levels.get(task.node_id, ())))
-    free = [info for node in nodes if (info := there.find(node.id)) is not None]
-    while (best := _find_best(tasks, free, levels, count, tables)) is not None:
+    task_counts = Counter(
+        prefix for task in tasks for prefix in _list_prefixes(levels.get(task.node_id, ()))
+    )
+    candidates = [info for node in nodes if (info := node_set.find(node.id)) is not None]
+    while (best := _find_best_move(tasks, candidates, levels, task_counts, tables)) is not None:
         task, target = best
         yield task
         tasks.remove(task)
-        there.drop_task(task)
-        there.put_task(replace(task, node_id=target))
-        count.subtract(_list_prefixes(levels[task.node_id]))
-        count.update(_list_prefixes(levels[target]))
+        node_set.drop_task(task)
+        node_set.put_task(replace(task, node_id=target))
+        task_counts.subtract(_list_prefixes(levels[task.node_id]))
+        task_counts.update(_list_prefixes(levels[target]))
 
 
-def _find_best(
+def _find_best_move(
     tasks: Iterable[Task],
-    free: Iterable[NodeInfo],
-    levels: Mapping[str, Levels],
-    count: Counter[Levels],
+    candidates: Iterable[NodeInfo],
+    levels: Mapping[str, SpreadPath],
+    task_counts: Counter[SpreadPath],
     tables: Tables,
 ) -> tuple[Task, str] | None:
     """Return the most beneficial move as (task, target node id), or None.
@@ -57,28 +63,30 @@ def _find_best(
         if source is None:
             continue
         pipeline = FilterPipeline(task, tables)
-        for info in free:
+        for info in candidates:
             target = levels[info.node.id]
-            gain = _compute_gain(source, target, count)
-            rank = (gain, count[source], -count[target], task.created_ns, task.id)
+            gain = _compute_gain(source, target, task_counts)
+            rank = (gain, task_counts[source], -task_counts[target], task.created_ns, task.id)
             if gain > 1 and (best is None or rank > best[0]) and pipeline.fits(info):
                 best = rank, task, info.node.id
     return best and best[1:]
 
 
-def _list_levels(service: Service, node: Node) -> Levels:
+def _list_levels(service: Service, node: Node) -> SpreadPath:
     """Return the node's values of the labels that the service spreads over, then its id."""
-    over = list_spread_labels(service.spec.TaskTemplate)
-    return (*(get_label_value(preference, node) for preference in over), node.id)
+    labels = list_spread_labels(service.spec.TaskTemplate)
+    return (*(get_label_value(preference, node) for preference in labels), node.id)
 
 
-def _list_prefixes(levels: Levels) -> Iterator[Levels]:
+def _list_prefixes(levels: SpreadPath) -> Iterator[SpreadPath]:
     return (levels[: depth + 1] for depth in range(len(levels)))
 
 
-def _compute_gain(source: Levels, target: Levels, count: Counter[Levels]) -> int:
+def _compute_gain(source: SpreadPath, target: SpreadPath, task_counts: Counter[SpreadPath]) -> int:
     """Return how many more tasks `source` has than `target` at the first level that differs."""
-    for source_prefix, other in zip(_list_prefixes(source), _list_prefixes(target), strict=True):
-        if source_prefix != other:
-            return count[source_prefix] - count[other]
+    for source_prefix, target_prefix in zip(
+        _list_prefixes(source), _list_prefixes(target), strict=True
+    ):
+        if source_prefix != target_prefix:
+            return task_counts[source_prefix] - task_counts[target_prefix]
     return 0

@@ -19,84 +19,86 @@ from sampan.swarm.orchestrator.tasks import (
     affects_placement,
     can_run_on,
     is_unusable,
-    plan_desired,
+    plan_desired_state,
 )
-from sampan.swarm.orchestrator.update import SlotKeeper
-from sampan.swarm.reconciler import Group
+from sampan.swarm.orchestrator.update import SlotOrchestrator
+from sampan.swarm.reconciler import ChangeGroup
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent
 
 Key = tuple[str, str]
-ALL = ""
+ALL_NODES = ""
 
 
-class GlobalServices(SlotKeeper[Key]):
-    def seed(self) -> Iterator[Key]:
+class GlobalServices(SlotOrchestrator[Key]):
+    def list_initial_keys(self) -> Iterator[Key]:
         """Yield a key for each global service on all nodes, to plan at the start."""
-        return ((service.id, ALL) for service in self._list_services())
+        return ((service.id, ALL_NODES) for service in self._list_services())
 
-    def keys(self, event: StoreEvent) -> Iterable[Key]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[Key]:
         """Return the (service, node) pairs to plan again after a service or node changed."""
         item = event.item
         if isinstance(item, Service):
-            return () if event.action == StoreAction.REMOVED else ((item.id, ALL),)
+            return () if event.action == StoreAction.REMOVED else ((item.id, ALL_NODES),)
         if isinstance(item, Node) and affects_placement(event):
             return [(service.id, item.id) for service in self._list_services()]
         return ()
 
-    def rank(self, key: Key) -> int:
+    def get_rank(self, key: Key) -> int:
         """Rank keys for all nodes before keys for a single node."""
-        return 0 if key[1] == ALL else 1  # separate ranks: both can touch the same tasks
+        return 0 if key[1] == ALL_NODES else 1  # separate ranks: both can touch the same tasks
 
-    def plan(self, key: Key) -> Iterable[Group]:
+    def plan(self, key: Key) -> Iterable[ChangeGroup]:
         """Plan a global service's tasks on one node or on all, and request updates if needed."""
         service_id, node_id = key
         service = self.tables.find(Service, service_id)
         if service is None or get_mode(service.spec) != Mode.GLOBAL:
             return
-        places = self._list_places(service_id) if node_id == ALL else [node_id]
+        node_ids = self._list_node_ids(service_id) if node_id == ALL_NODES else [node_id]
         slots: list[Slot] = []
-        for place in places:
+        for target_node in node_ids:
             slot: Slot = []
-            yield from self._plan_place(service, place, slot)
+            yield from self._plan_node(service, target_node, slot)
             if slot:
                 slots.append(slot)
-        if node_id == ALL:
-            self._updates.consider(service, slots)
+        if node_id == ALL_NODES:
+            self._updates.request_update(service, slots)
         elif self._updates.has_dirty(service, slots):
-            self.ask((service_id, ALL))
+            self.enqueue((service_id, ALL_NODES))
 
     def _list_services(self) -> Iterator[Service]:
         return (
             service for service in self.tables.all(Service) if get_mode(service.spec) == Mode.GLOBAL
         )
 
-    def _list_places(self, service_id: str) -> Iterable[str]:
+    def _list_node_ids(self, service_id: str) -> Iterable[str]:
         """Return the ids of all nodes, including removed nodes with tasks of the service."""
-        places = {node.id: None for node in self.tables.all(Node)}
-        places.update(dict.fromkeys(task.node_id for task in self.tables.tasks_of(service_id)))
-        return places
+        node_ids = {node.id: None for node in self.tables.all(Node)}
+        node_ids.update(
+            dict.fromkeys(task.node_id for task in self.tables.list_service_tasks(service_id))
+        )
+        return node_ids
 
-    def _plan_place(self, service: Service, node_id: str, staying: Slot) -> Iterable[Group]:
+    def _plan_node(self, service: Service, node_id: str, retained: Slot) -> Iterable[ChangeGroup]:
         """Plan the service's task on one node, and append updatable tasks to `retained`."""
         node = self.tables.find(Node, node_id)
-        tasks = self.tables.tasks_at((service.id, 0, node_id))
+        tasks = self.tables.list_slot_tasks((service.id, 0, node_id))
         if node is None:
-            return [plan_desired(task, TaskState.REMOVE) for task in tasks]
+            return [plan_desired_state(task, TaskState.REMOVE) for task in tasks]
         if is_unusable(node) or not can_run_on(service.spec.TaskTemplate, node):
-            return [plan_desired(task, TaskState.SHUTDOWN) for task in tasks]
+            return [plan_desired_state(task, TaskState.SHUTDOWN) for task in tasks]
         if node.spec.Availability == PAUSE:
             return []
         # A task evicted for node state or constraints does not occupy the node's slot.
         now_ns = self.clock.now_ns()
-        alive = [task for task in tasks if not _was_sent_away(task)]
-        staying.extend(list_occupants(service, alive, now_ns))
-        if staying or node.status.state != NodeState.READY:
+        alive = [task for task in tasks if not _was_shut_down(task)]
+        retained.extend(list_occupants(service, alive, now_ns))
+        if retained or node.status.state != NodeState.READY:
             return []
-        return [self._fill(service, tasks, node_id=node_id)]
+        return [self._plan_new_task(service, tasks, node_id=node_id)]
 
 
-def _was_sent_away(task: Task) -> bool:
+def _was_shut_down(task: Task) -> bool:
     """Return whether the task was shut down, as opposed to completing or failing."""
     state = task.status.state
     is_stopped = state <= TaskState.RUNNING or state in {TaskState.SHUTDOWN, TaskState.ORPHANED}

@@ -17,37 +17,37 @@ from sampan.swarm.orchestrator.tasks import (
     affects_placement,
     can_run_on,
     get_iteration,
-    has_task_ended,
+    has_task_terminated,
     is_available,
+    is_desired,
     is_on_node,
     is_unusable,
-    is_wanted,
     make_task,
-    plan_desired,
+    plan_desired_state,
 )
-from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.service_labels import get_schedule_text
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, StoreAction, StoreEvent
 
-TOGETHER_NS = 100_000_000
+DEBOUNCE_NS = 100_000_000
 
 
 class Jobs(Reconciler[str]):
     """Creates the tasks of jobs. Keys are ids of services."""
 
-    def seed(self) -> Iterator[str]:
+    def list_initial_keys(self) -> Iterator[str]:
         """Yield the ids of all jobs, to plan at the start."""
         return (service.id for service in self.tables.all(Service) if is_job(service))
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
         """Return the ids of the jobs to plan now; when a task ends, plan its job later."""
         item = event.item
         if isinstance(item, Service):
             return () if event.action == StoreAction.REMOVED or not is_job(item) else (item.id,)
         if isinstance(item, Task) and item.job_iteration is not None:
-            if has_task_ended(item):  # debounce: planning scans all of the job's tasks
-                self.ask_in(item.service_id, TOGETHER_NS)
+            if has_task_terminated(item):  # debounce: planning scans all of the job's tasks
+                self.enqueue_after(item.service_id, DEBOUNCE_NS)
             return ()
         if isinstance(item, Node) and affects_placement(event):
             return [
@@ -57,27 +57,27 @@ class Jobs(Reconciler[str]):
             ]
         return ()
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan the tasks of the job's current iteration, and retire those of earlier ones."""
         service = self.tables.find(Service, key)
         if service is None or not is_job(service):
             return []
         if service.job is not None and not service.job.last_execution_ns and is_scheduled(service):
             return []  # the first run is not due yet
-        present: list[Task] = []
-        groups: list[Group] = []
-        oldest = get_iteration(service) - self._count_kept_runs(service)
-        for task in self.tables.tasks_of(key):
+        current_tasks: list[Task] = []
+        groups: list[ChangeGroup] = []
+        oldest_kept = get_iteration(service) - self._count_kept_runs(service)
+        for task in self.tables.list_service_tasks(key):
             if task.job_iteration == get_iteration(service):
-                present.append(task)
-            elif (task.job_iteration or 0) < oldest:
-                groups.append(plan_desired(task, TaskState.REMOVE))
-            elif not has_task_ended(task):
-                groups.append(plan_desired(task, TaskState.SHUTDOWN))
+                current_tasks.append(task)
+            elif (task.job_iteration or 0) < oldest_kept:
+                groups.append(plan_desired_state(task, TaskState.REMOVE))
+            elif not has_task_terminated(task):
+                groups.append(plan_desired_state(task, TaskState.SHUTDOWN))
         if get_mode(service.spec) == Mode.GLOBAL_JOB:
-            groups.extend(self._plan_global(service, present))
+            groups.extend(self._plan_global(service, current_tasks))
         else:
-            groups.extend(self._plan_replicated(service, present))
+            groups.extend(self._plan_replicated(service, current_tasks))
         return groups
 
     def _count_kept_runs(self, service: Service) -> int:
@@ -87,37 +87,43 @@ class Jobs(Reconciler[str]):
         limit = get_history_limit(self.tables)
         return get_iteration(service) if limit < 0 else max(0, limit - 1)
 
-    def _plan_replicated(self, service: Service, present: list[Task]) -> Iterator[Group]:
+    def _plan_replicated(
+        self, service: Service, current_tasks: list[Task]
+    ) -> Iterator[ChangeGroup]:
         """Plan tasks for free slots, within MaxConcurrent and TotalCompletions."""
-        at_once, in_all = get_job_counts(service.spec)
-        taken = {task.slot: task for task in present if task.desired_state < TaskState.REMOVE}
-        active = {task.slot for task in present if is_wanted(task) and not _is_done(task)}
-        count = min(at_once - len(active), in_all - len(taken))
-        for slot in list_free_slots(taken, count):
+        max_concurrent, total = get_job_counts(service.spec)
+        occupied = {
+            task.slot: task for task in current_tasks if task.desired_state < TaskState.REMOVE
+        }
+        active = {task.slot for task in current_tasks if is_desired(task) and not _is_done(task)}
+        count = min(max_concurrent - len(active), total - len(occupied))
+        for slot in list_free_slots(occupied, count):
             yield [Create(self._make_task(service, slot=slot))]
 
-    def _plan_global(self, service: Service, present: list[Task]) -> Iterator[Group]:
+    def _plan_global(self, service: Service, current_tasks: list[Task]) -> Iterator[ChangeGroup]:
         """Plan one task per eligible node, and remove unfinished tasks on unusable nodes."""
-        served = set()
-        for task in present:
+        covered_nodes = set()
+        for task in current_tasks:
             if not is_unusable(self.tables.find(Node, task.node_id)):
                 if _is_done(task) or task.desired_state < TaskState.REMOVE:
-                    served.add(task.node_id)
-            elif not has_task_ended(task):
-                yield plan_desired(task, TaskState.REMOVE)
+                    covered_nodes.add(task.node_id)
+            elif not has_task_terminated(task):
+                yield plan_desired_state(task, TaskState.REMOVE)
         for node in self.tables.all(Node):
             fits = is_available(node) and can_run_on(service.spec.TaskTemplate, node)
-            if fits and node.id not in served:
+            if fits and node.id not in covered_nodes:
                 yield [Create(self._make_task(service, node_id=node.id))]
 
     def _make_task(self, service: Service, *, slot: int = 0, node_id: str = "") -> Task:
         """Return a new task, held in `ready` while an earlier scheduled run is still stopping."""
-        there = self.tables.tasks_at((service.id, slot, node_id))
+        slot_tasks = self.tables.list_slot_tasks((service.id, slot, node_id))
         now_ns = self.clock.now_ns()
-        waits = is_scheduled(service) and any(map(is_on_node, there))
-        desired = TaskState.READY if waits else TaskState.COMPLETE
-        same = [task for task in there if task.job_iteration == get_iteration(service)]
-        return make_task(service, now_ns, slot=slot, node_id=node_id, desired=desired, after=same)
+        must_wait = is_scheduled(service) and any(map(is_on_node, slot_tasks))
+        desired = TaskState.READY if must_wait else TaskState.COMPLETE
+        same_run = [task for task in slot_tasks if task.job_iteration == get_iteration(service)]
+        return make_task(
+            service, now_ns, slot=slot, node_id=node_id, desired=desired, predecessors=same_run
+        )
 
 
 def is_scheduled(service: Service) -> bool:

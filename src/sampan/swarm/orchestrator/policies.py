@@ -20,8 +20,8 @@ from sampan.wire.services import (
     UpdatePolicy,
 )
 
-RESTART_DELAY_NS = 5 * NANOS
-MONITOR_NS = 5 * NANOS
+DEFAULT_RESTART_DELAY_NS = 5 * NANOS
+DEFAULT_MONITOR_NS = 5 * NANOS
 INGRESS = "ingress"
 HOST = "host"
 
@@ -33,7 +33,7 @@ class Mode(StrEnum):
     GLOBAL_JOB = "global-job"
 
 
-JOBS = frozenset({Mode.REPLICATED_JOB, Mode.GLOBAL_JOB})
+JOB_MODES = frozenset({Mode.REPLICATED_JOB, Mode.GLOBAL_JOB})
 
 
 class Condition(StrEnum):
@@ -55,7 +55,7 @@ class Order(StrEnum):
 
 class TaskRestartPolicy(Struct, frozen=True):
     condition: Condition = Condition.ANY
-    delay_ns: int = RESTART_DELAY_NS
+    delay_ns: int = DEFAULT_RESTART_DELAY_NS
     max_attempts: int = 0  # 0: unlimited
     window_ns: int = 0  # 0: unlimited window
 
@@ -66,7 +66,7 @@ class Rollout(Struct, frozen=True):
     parallelism: int = 1  # 0: all at once
     delay_ns: int = 0
     failure_action: FailureAction = FailureAction.PAUSE
-    monitor_ns: int = MONITOR_NS
+    monitor_ns: int = DEFAULT_MONITOR_NS
     max_failure_ratio: float = 0.0
     order: Order = Order.STOP_FIRST
 
@@ -83,48 +83,48 @@ def get_mode(spec: ServiceSpec) -> Mode:
 
 
 def is_job(service: Service) -> bool:
-    return get_mode(service.spec) in JOBS
+    return get_mode(service.spec) in JOB_MODES
 
 
 def get_replicas(spec: ServiceSpec) -> int:
     replicated = spec.Mode.Replicated
-    asked = replicated.Replicas if replicated else None
-    return 1 if asked is None else asked
+    replicas = replicated.Replicas if replicated else None
+    return 1 if replicas is None else replicas
 
 
 def get_job_counts(spec: ServiceSpec) -> tuple[int, int]:
     """Return how many tasks of a job may run at once, and how many must complete in all."""
     job = spec.Mode.ReplicatedJob
-    at_once = job.MaxConcurrent if job else None
-    in_all = job.TotalCompletions if job else None
-    at_once = 1 if at_once is None else at_once
-    in_all = at_once if in_all is None else in_all
-    return at_once or in_all, in_all
+    max_concurrent = job.MaxConcurrent if job else None
+    total = job.TotalCompletions if job else None
+    max_concurrent = 1 if max_concurrent is None else max_concurrent
+    total = max_concurrent if total is None else total
+    return max_concurrent or total, total
 
 
 def get_restart_policy(spec: TaskSpec) -> TaskRestartPolicy:
-    asked = spec.RestartPolicy
-    if asked is None:
+    policy = spec.RestartPolicy
+    if policy is None:
         return TaskRestartPolicy()
     return TaskRestartPolicy(
-        condition=Condition(asked.Condition or Condition.ANY),
-        delay_ns=RESTART_DELAY_NS if asked.Delay is None else asked.Delay,
-        max_attempts=asked.MaxAttempts or 0,
-        window_ns=asked.Window or 0,
+        condition=Condition(policy.Condition or Condition.ANY),
+        delay_ns=DEFAULT_RESTART_DELAY_NS if policy.Delay is None else policy.Delay,
+        max_attempts=policy.MaxAttempts or 0,
+        window_ns=policy.Window or 0,
     )
 
 
-def get_rollout(asked: UpdatePolicy | None) -> Rollout:
+def get_rollout(policy: UpdatePolicy | None) -> Rollout:
     """Return the settings of an update or rollback, with the defaults filled in."""
-    if asked is None:
+    if policy is None:
         return Rollout()
     return Rollout(
-        parallelism=asked.Parallelism,
-        delay_ns=asked.Delay,
-        failure_action=FailureAction(asked.FailureAction or FailureAction.PAUSE),
-        monitor_ns=asked.Monitor or MONITOR_NS,
-        max_failure_ratio=asked.MaxFailureRatio,
-        order=Order(asked.Order or Order.STOP_FIRST),
+        parallelism=policy.Parallelism,
+        delay_ns=policy.Delay,
+        failure_action=FailureAction(policy.FailureAction or FailureAction.PAUSE),
+        monitor_ns=policy.Monitor or DEFAULT_MONITOR_NS,
+        max_failure_ratio=policy.MaxFailureRatio,
+        order=Order(policy.Order or Order.STOP_FIRST),
     )
 
 

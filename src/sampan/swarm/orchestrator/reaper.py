@@ -18,31 +18,31 @@ from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (
     advance_task,
     get_iteration,
-    has_task_ended,
+    has_task_terminated,
+    is_desired,
     is_on_node,
-    is_wanted,
-    plan_desired,
+    plan_desired_state,
     sort_by_age,
 )
-from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Remove, StoreAction, StoreEvent, Update
-from sampan.swarm.store.tables import Place, Tables, get_place
+from sampan.swarm.store.tables import SlotKey, Tables, get_slot_key
 
-HISTORY = 5
+DEFAULT_HISTORY_LIMIT = 5
 ORPHANED_AFTER_NS = 24 * 3600 * NANOS
-NODE_DELETED = "Task belonged to a node that has been deleted"
-NODE_LOST = "Task belonged to a node that has been down for too long"
+NODE_DELETED_MESSAGE = "Task belonged to a node that has been deleted"
+NODE_LOST_MESSAGE = "Task belonged to a node that has been down for too long"
 
 
 class ServiceRemoval(Reconciler[str]):
     """Marks the tasks of removed services for removal. Keys are ids of services."""
 
-    def seed(self) -> Iterable[str]:
+    def list_initial_keys(self) -> Iterable[str]:
         """Return the ids of all services that tasks refer to, to plan at the start."""
         return {task.service_id for task in self.tables.all(Task) if task.service_id}
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
         """Return the id of a removed service, also when a new task still refers to it."""
         item = event.item
         if isinstance(item, Service):
@@ -52,28 +52,31 @@ class ServiceRemoval(Reconciler[str]):
             return () if self.tables.find(Service, item.service_id) else (item.service_id,)
         return ()
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan the removal of the service's tasks if the service no longer exists."""
         if self.tables.find(Service, key) is not None:
             return []
-        return [plan_desired(task, TaskState.REMOVE) for task in self.tables.tasks_of(key)]
+        return [
+            plan_desired_state(task, TaskState.REMOVE)
+            for task in self.tables.list_service_tasks(key)
+        ]
 
 
 class TaskReaper(Reconciler[str]):
     """Deletes tasks that have nothing left on a node. Keys are ids of tasks."""
 
-    def seed(self) -> Iterator[str]:
+    def list_initial_keys(self) -> Iterator[str]:
         """Yield the ids of all tasks that can be deleted, to plan at the start."""
         return (task.id for task in self.tables.all(Task) if _can_delete(task))
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
         """Return the task's id if the event leaves it ready for deletion."""
         item = event.item
         if isinstance(item, Task) and event.action != StoreAction.REMOVED and _can_delete(item):
             return (item.id,)
         return ()
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan the task's deletion, if it still can be deleted."""
         task = self.tables.find(Task, key)
         return [[Remove(task)]] if task is not None and _can_delete(task) else []
@@ -82,28 +85,28 @@ class TaskReaper(Reconciler[str]):
 def _can_delete(task: Task) -> bool:
     """Return whether the task is needed neither on a node nor as history."""
     if not task.service_id:  # a standalone container's network attachment
-        return has_task_ended(task)
+        return has_task_terminated(task)
     if task.desired_state >= TaskState.SHUTDOWN and task.status.state < TaskState.ASSIGNED:
         return True  # no agent would ever end it, and it has no useful history
     return task.desired_state == TaskState.REMOVE and not is_on_node(task)
 
 
-class HistoryReaper(Reconciler[Place]):
-    def seed(self) -> Iterable[Place]:
+class HistoryReaper(Reconciler[SlotKey]):
+    def list_initial_keys(self) -> Iterable[SlotKey]:
         """Return the keys (a service's slot or node) of all tasks, to plan at the start."""
-        return {get_place(task) for task in self.tables.all(Task)}
+        return {get_slot_key(task) for task in self.tables.all(Task)}
 
-    def keys(self, event: StoreEvent) -> Iterable[Place]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[SlotKey]:
         """Return the slot of a new or ended task, or all slots if the history limit changed."""
         item = event.item
         if isinstance(item, Cluster):
-            return self.seed() if _has_new_limit(event) else ()
+            return self.list_initial_keys() if _has_new_limit(event) else ()
         if not isinstance(item, Task) or event.action == StoreAction.REMOVED or not item.service_id:
             return ()
-        is_news = event.action == StoreAction.CREATED or has_task_ended(item)
-        return (get_place(item),) if is_news else ()
+        is_relevant = event.action == StoreAction.CREATED or has_task_terminated(item)
+        return (get_slot_key(item),) if is_relevant else ()
 
-    def plan(self, key: Place) -> Iterable[Group]:
+    def plan(self, key: SlotKey) -> Iterable[ChangeGroup]:
         """Plan the deletion of the slot's oldest finished tasks beyond the history limit."""
         service = self.tables.find(Service, key[0])
         limit = get_history_limit(self.tables)
@@ -113,20 +116,24 @@ class HistoryReaper(Reconciler[Place]):
         if attempts:
             limit = max(limit, attempts + 1)
         # Only the current job iteration: jobs.py limits the history of earlier runs.
-        run = get_iteration(service) if is_job(service) else None
-        slot = [task for task in self.tables.tasks_at(key) if task.job_iteration == run]
+        iteration = get_iteration(service) if is_job(service) else None
+        slot = [
+            task for task in self.tables.list_slot_tasks(key) if task.job_iteration == iteration
+        ]
         surplus = len(slot) - limit
         if surplus <= 0:
             return []
-        old = sort_by_age(task for task in slot if not is_wanted(task) and not is_on_node(task))
-        return [[Remove(task)] for task in old[:surplus]]
+        finished = sort_by_age(
+            task for task in slot if not is_desired(task) and not is_on_node(task)
+        )
+        return [[Remove(task)] for task in finished[:surplus]]
 
 
 def get_history_limit(tables: Tables) -> int:
     """Return how many tasks are remembered in each slot; below 0 means all."""
     cluster = tables.cluster
-    asked = cluster.spec.Orchestration.TaskHistoryRetentionLimit if cluster else None
-    return HISTORY if asked is None else asked
+    limit = cluster.spec.Orchestration.TaskHistoryRetentionLimit if cluster else None
+    return DEFAULT_HISTORY_LIMIT if limit is None else limit
 
 
 def _has_new_limit(event: StoreEvent) -> bool:
@@ -141,11 +148,11 @@ def _has_new_limit(event: StoreEvent) -> bool:
 class OrphanReaper(Reconciler[str]):
     """Marks the tasks of lost nodes as orphaned. Keys are ids of nodes."""
 
-    def seed(self) -> Iterable[str]:
+    def list_initial_keys(self) -> Iterable[str]:
         """Return the ids of all nodes that have tasks, to plan at the start."""
         return {task.node_id for task in self.tables.all(Task) if task.node_id}
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
         """Return the id of the node that the event shows as down or removed, if any."""
         item = event.item
         if isinstance(item, Node):
@@ -156,10 +163,10 @@ class OrphanReaper(Reconciler[str]):
             return () if self.tables.find(Node, item.node_id) else (item.node_id,)
         return ()
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan to orphan the node's tasks if it was removed or has been down for long."""
         node = self.tables.find(Node, key)
-        message = NODE_DELETED
+        message = NODE_DELETED_MESSAGE
         if node is not None:
             if node.status.state != NodeState.DOWN:
                 return
@@ -168,10 +175,10 @@ class OrphanReaper(Reconciler[str]):
                 yield [Update(node)]  # restart the wait with a fresh `updated_ns`
             lost_at_ns = down_ns + ORPHANED_AFTER_NS
             if self.clock.now_ns() < lost_at_ns:
-                self.ask_at(key, lost_at_ns)
+                self.enqueue_at(key, lost_at_ns)
                 return
-            message = NODE_LOST
-        for task in self.tables.tasks_on(key):
+            message = NODE_LOST_MESSAGE
+        for task in self.tables.list_node_tasks(key):
             if is_on_node(task):
                 now_ns = self.clock.now_ns()
                 err = task.status.err

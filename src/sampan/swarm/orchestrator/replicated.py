@@ -11,32 +11,32 @@ from collections.abc import Iterable, Iterator, Mapping
 from sampan.swarm.model import Service, Task
 from sampan.swarm.orchestrator.policies import Mode, get_mode, get_replicas
 from sampan.swarm.orchestrator.restart import list_occupants
-from sampan.swarm.orchestrator.tasks import Slot, is_wanted, plan_desired
-from sampan.swarm.orchestrator.update import SlotKeeper
-from sampan.swarm.reconciler import Group
+from sampan.swarm.orchestrator.tasks import Slot, is_desired, plan_desired_state
+from sampan.swarm.orchestrator.update import SlotOrchestrator
+from sampan.swarm.reconciler import ChangeGroup
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import StoreAction, StoreEvent
 
 
 def split_surplus(slots: Iterable[Slot], count: int) -> tuple[list[Slot], list[Slot]]:
     """Split slots into the `count` to keep (evenly spread, running if possible) and the rest."""
-    copies: dict[str, int] = {}
+    count_by_node: dict[str, int] = {}
     ranked: list[tuple[tuple[bool, int], Slot]] = []
     for slot in sorted(slots, key=lambda slot: (not _is_running(slot), slot[0].slot)):
         node_id = slot[0].node_id if len(slot) == 1 else ""
-        copies[node_id] = copies.get(node_id, 0) + 1
-        ranked.append(((not node_id, copies[node_id]), slot))
+        count_by_node[node_id] = count_by_node.get(node_id, 0) + 1
+        ranked.append(((not node_id, count_by_node[node_id]), slot))
     ranked.sort(key=lambda entry: entry[0])
-    best = [slot for _, slot in ranked]
-    return best[:count], best[count:]
+    ordered = [slot for _, slot in ranked]
+    return ordered[:count], ordered[count:]
 
 
-def list_free_slots(taken: Mapping[int, object], count: int) -> Iterator[int]:
+def list_free_slots(used: Mapping[int, object], count: int) -> Iterator[int]:
     """Yield the `count` lowest slot numbers, from 1, that are not in `used`."""
     number = 0
     while count > 0:
         number += 1
-        if number not in taken:
+        if number not in used:
             count -= 1
             yield number
 
@@ -45,45 +45,45 @@ def _is_running(slot: Slot) -> bool:
     return any(task.status.state == TaskState.RUNNING for task in slot)
 
 
-class ReplicatedServices(SlotKeeper[str]):
+class ReplicatedServices(SlotOrchestrator[str]):
     """Maintains the replica count of replicated services. Keys are service ids."""
 
-    def seed(self) -> Iterator[str]:
+    def list_initial_keys(self) -> Iterator[str]:
         """Yield the ids of all services."""
         return (service.id for service in self.tables.all(Service))
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
         """Return the service's id if it changed, or a desired task was removed or must move."""
         item = event.item
         if isinstance(item, Service):
             return () if event.action == StoreAction.REMOVED else (item.id,)
-        if not isinstance(item, Task) or not is_wanted(item):
+        if not isinstance(item, Task) or not is_desired(item):
             return ()
-        begins_to_move = item.moves and isinstance(event.old, Task) and not event.old.moves
-        return (item.service_id,) if event.action == StoreAction.REMOVED or begins_to_move else ()
+        is_newly_moving = item.moves and isinstance(event.old, Task) and not event.old.moves
+        return (item.service_id,) if event.action == StoreAction.REMOVED or is_newly_moving else ()
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan new and removed tasks to match the replica count, and request updates if needed."""
         service = self.tables.find(Service, key)
         if service is None or get_mode(service.spec) != Mode.REPLICATED:
             return
         now_ns = self.clock.now_ns()
-        everything: dict[int, Slot] = {}
-        for task in self.tables.tasks_of(key):
-            everything.setdefault(task.slot, []).append(task)
+        tasks_by_slot: dict[int, Slot] = {}
+        for task in self.tables.list_service_tasks(key):
+            tasks_by_slot.setdefault(task.slot, []).append(task)
         occupied: dict[int, Slot] = {}
-        for number, slot in everything.items():
-            wanted = list_occupants(service, slot, now_ns)
-            if wanted:
-                occupied[number] = wanted
+        for number, slot in tasks_by_slot.items():
+            occupants = list_occupants(service, slot, now_ns)
+            if occupants:
+                occupied[number] = occupants
             else:
-                yield from (plan_desired(task, TaskState.REMOVE) for task in slot)
+                yield from (plan_desired_state(task, TaskState.REMOVE) for task in slot)
         replicas = get_replicas(service.spec)
-        kept, surplus = split_surplus(occupied.values(), replicas)
+        retained, surplus = split_surplus(occupied.values(), replicas)
         for slot in surplus:
-            old = everything[slot[0].slot]
-            yield from (plan_desired(task, TaskState.REMOVE) for task in old)
-        taken = {slot[0].slot: slot for slot in kept}
-        for number in list_free_slots(taken, replicas - len(kept)):
-            yield self._fill(service, everything.get(number, ()), number)
-        self._updates.consider(service, kept)
+            old_tasks = tasks_by_slot[slot[0].slot]
+            yield from (plan_desired_state(task, TaskState.REMOVE) for task in old_tasks)
+        used = {slot[0].slot: slot for slot in retained}
+        for number in list_free_slots(used, replicas - len(retained)):
+            yield self._plan_new_task(service, tasks_by_slot.get(number, ()), number)
+        self._updates.request_update(service, retained)

@@ -20,19 +20,19 @@ from sampan.swarm.orchestrator.policies import Condition, Mode, get_mode, get_re
 from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import (
     DRAIN,
-    find_heir,
-    has_task_ended,
+    find_pending_successor,
+    has_task_terminated,
+    is_desired,
     is_on_node,
     is_unusable,
-    is_wanted,
     make_successor,
-    plan_desired,
+    plan_desired_state,
     sort_by_age,
 )
-from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Create, Store, StoreAction, StoreEvent
-from sampan.swarm.store.tables import get_place
+from sampan.swarm.store.tables import get_slot_key
 from sampan.swarm.volume_moves import has_moving_volumes
 
 
@@ -47,14 +47,14 @@ def may_restart(task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = Fa
         return False
     if not policy.max_attempts:
         return True
-    alike = [
+    same_version = [
         sibling
         for sibling in slot
         if sibling.spec_version == task.spec_version
         and sibling.job_iteration == task.job_iteration
         and sibling.desired_state < TaskState.REMOVE
     ]
-    restarts = sort_by_age(alike)[1:]
+    restarts = sort_by_age(same_version)[1:]
     if policy.window_ns:
         restarts = [
             restart
@@ -66,16 +66,16 @@ def may_restart(task: Task, slot: Iterable[Task], now_ns: int, *, job: bool = Fa
 
 def list_occupants(service: Service, slot: Sequence[Task], now_ns: int) -> list[Task]:
     """Return the tasks that occupy a slot: the desired tasks, or the last if not restarted."""
-    running = [task for task in slot if is_wanted(task)]
-    if running:
-        return running
+    desired_tasks = [task for task in slot if is_desired(task)]
+    if desired_tasks:
+        return desired_tasks
     if service.update_state == "rollback_started":
         return []
-    left = [task for task in slot if task.desired_state < TaskState.REMOVE]
-    if not left:
+    remaining = [task for task in slot if task.desired_state < TaskState.REMOVE]
+    if not remaining:
         return []
-    newest = sort_by_age(left)[-1]
-    return [] if may_restart(newest, left, now_ns, job=is_job(service)) else [newest]
+    newest = sort_by_age(remaining)[-1]
+    return [] if may_restart(newest, remaining, now_ns, job=is_job(service)) else [newest]
 
 
 class Restarter(Reconciler[str]):
@@ -85,22 +85,26 @@ class Restarter(Reconciler[str]):
         super().__init__(store, clock)
         self._starter = starter
 
-    def seed(self) -> Iterator[str]:
+    def list_initial_keys(self) -> Iterator[str]:
         """Yield the ids of all tasks that may need a successor."""
-        return (task.id for task in self.tables.all(Task) if self._needs_care(task))
+        return (task.id for task in self.tables.all(Task) if self._needs_replacement(task))
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
         """Return the ids of the tasks that the event terminated or left on an unusable node."""
         item = event.item
         if isinstance(item, Task):
-            gone = event.action == StoreAction.REMOVED
-            return () if gone or not self._needs_care(item) else (item.id,)
+            is_removed = event.action == StoreAction.REMOVED
+            return () if is_removed or not self._needs_replacement(item) else (item.id,)
         if isinstance(item, Node):
-            now_invalid = event.action == StoreAction.REMOVED or is_unusable(item)
-            return [task.id for task in self.tables.tasks_on(item.id)] if now_invalid else ()
+            is_node_unusable = event.action == StoreAction.REMOVED or is_unusable(item)
+            return (
+                [task.id for task in self.tables.list_node_tasks(item.id)]
+                if is_node_unusable
+                else ()
+            )
         return ()
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan the task's shutdown and, if its restart policy allows it, a successor.
 
         Registers the successor's start delay with the starter. A task that failed before it was
@@ -108,7 +112,7 @@ class Restarter(Reconciler[str]):
         """
         task = self.tables.find(Task, key)
         service = self.tables.find(Service, task.service_id) if task else None
-        if task is None or service is None or not self._needs_care(task):
+        if task is None or service is None or not self._needs_replacement(task):
             return []
         node = self.tables.find(Node, task.node_id)
         mode = get_mode(service.spec)
@@ -116,46 +120,50 @@ class Restarter(Reconciler[str]):
             return []  # a global task cannot move to another node
         if is_job(service) and task.status.state == TaskState.COMPLETE:
             return []  # retained as the record of completion
-        is_rejected = has_task_ended(task) and task.desired_state == TaskState.READY
+        is_rejected = has_task_terminated(task) and task.desired_state == TaskState.READY
         if is_rejected and (delay_ns := self._starter.measure_delay_ns(task)) > 0:
-            self.ask_in(key, delay_ns)
+            self.enqueue_after(key, delay_ns)
             return []
-        slot = self.tables.tasks_at(get_place(task))
-        stays = _is_handing_over(task, node)
-        if stays and find_heir(sibling for sibling in slot if is_wanted(sibling)) is not None:
+        slot = self.tables.list_slot_tasks(get_slot_key(task))
+        keeps_running = _is_transferring_volumes(task, node)
+        if (
+            keeps_running
+            and find_pending_successor(sibling for sibling in slot if is_desired(sibling))
+            is not None
+        ):
             return []  # the starter shuts it down
-        retired = plan_desired(task, TaskState.SHUTDOWN)
+        shutdown = plan_desired_state(task, TaskState.SHUTDOWN)
         now_ns = self.clock.now_ns()
         if _is_superseded(task, slot) or not may_restart(task, slot, now_ns, job=is_job(service)):
-            return [retired]
+            return [shutdown]
         successor = make_successor(service, now_ns, task, slot)
         # Leaving a drained node is not a failure, so there is no delay (as in swarmkit).
         drained = node is not None and node.spec.Availability == DRAIN
         delay_ns = 0 if drained else get_restart_policy(task.spec).delay_ns
-        self._starter.expect(successor.id, delay_ns)
-        return [[Create(successor)] if stays else [*retired, Create(successor)]]
+        self._starter.set_delay(successor.id, delay_ns)
+        return [[Create(successor)] if keeps_running else [*shutdown, Create(successor)]]
 
-    def refused(self, group: Group) -> None:
+    def release_reservations(self, group: ChangeGroup) -> None:
         """Forget the start delays of tasks whose changes the store refused."""
         for change in group:
             self._starter.forget(change.item.id)
 
-    def _needs_care(self, task: Task) -> bool:
+    def _needs_replacement(self, task: Task) -> bool:
         """Return whether a service's desired task has terminated or is on an unusable node."""
-        if not is_wanted(task) or not task.service_id:
+        if not is_desired(task) or not task.service_id:
             return False
-        if has_task_ended(task):
+        if has_task_terminated(task):
             return True
         return bool(task.node_id) and is_unusable(self.tables.find(Node, task.node_id))
 
 
-def _is_handing_over(task: Task, node: Node | None) -> bool:
+def _is_transferring_volumes(task: Task, node: Node | None) -> bool:
     """Return whether the task must keep running until its moving volumes are on another node."""
-    there = node is not None and node.status.state != NodeState.DOWN
-    return there and is_on_node(task) and has_moving_volumes(task.spec)
+    is_node_up = node is not None and node.status.state != NodeState.DOWN
+    return is_node_up and is_on_node(task) and has_moving_volumes(task.spec)
 
 
 def _is_superseded(task: Task, slot: Iterable[Task]) -> bool:
     """Return whether a newer task of its slot is already desired, as in a start-first update."""
-    newest = sort_by_age(sibling for sibling in slot if is_wanted(sibling))[-1:]
+    newest = sort_by_age(sibling for sibling in slot if is_desired(sibling))[-1:]
     return bool(newest) and newest[0].id != task.id

@@ -20,67 +20,67 @@ from sampan.swarm.orchestrator.policies import FailureAction, Order, Rollout, ge
 from sampan.swarm.orchestrator.starter import TaskStarter
 from sampan.swarm.orchestrator.tasks import (
     Slot,
-    find_heir,
-    has_task_ended,
+    find_pending_successor,
+    has_task_terminated,
+    is_desired,
     is_dirty,
     is_slot_dirty,
-    is_wanted,
     make_successor,
     plan_shutdown,
     sort_by_age,
 )
-from sampan.swarm.reconciler import BROKEN_NS, RACE_LOST_NS, UNAVAILABLE_NS
+from sampan.swarm.reconciler import CONFLICT_RETRY_NS, ERROR_RETRY_NS, UNAVAILABLE_RETRY_NS
 from sampan.swarm.service_labels import keep_scaled_replicas
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Change, Create, ObjectMissing, OutOfDate, Store, Update
-from sampan.swarm.store.tables import get_place
+from sampan.swarm.store.tables import get_slot_key
 from sampan.swarm.volume_moves import has_moving_volumes
 
 logger = logging.getLogger(__name__)
 
-GOING_ON = frozenset({"updating", "rollback_started"})
-ROLLING_BACK = frozenset({"rollback_started", "rollback_paused"})
+IN_PROGRESS_STATES = frozenset({"updating", "rollback_started"})
+ROLLBACK_STATES = frozenset({"rollback_started", "rollback_paused"})
 
-Restatus = Callable[[Service, int], Service | None]
+StatusTransition = Callable[[Service, int], Service | None]
 """What a service becomes at a moment; None: it stays as it is."""
 
 
-def _set_status(service: Service, now_ns: int, state: str, message: str) -> Service:
+def _with_status(service: Service, now_ns: int, state: str, message: str) -> Service:
     """Return a copy of the service with this update status, preserving its start time."""
     old = service.update_status
-    done = state in {"completed", "rollback_completed"}
+    is_completed = state in {"completed", "rollback_completed"}
     status = UpdateStatus(
         state=state,
         started_ns=old.started_ns if old and old.started_ns else now_ns,
-        completed_ns=now_ns if done else 0,
+        completed_ns=now_ns if is_completed else 0,
         message=message,
     )
     return replace(service, update_status=status)
 
 
-def mark_begun(service: Service, now_ns: int) -> Service | None:
+def mark_started(service: Service, now_ns: int) -> Service | None:
     """Return the service marked as updating, or None if an update or rollback is under way."""
-    if service.update_state in GOING_ON:
+    if service.update_state in IN_PROGRESS_STATES:
         return None
-    fresh = replace(service, update_status=None)
-    return _set_status(fresh, now_ns, "updating", "update in progress")
+    cleared = replace(service, update_status=None)
+    return _with_status(cleared, now_ns, "updating", "update in progress")
 
 
 def mark_finished(service: Service, now_ns: int) -> Service | None:
     """Return the service with its update or rollback completed, or None if none is running."""
     if service.update_state == "rollback_started":
-        return _set_status(service, now_ns, "rollback_completed", "rollback completed")
+        return _with_status(service, now_ns, "rollback_completed", "rollback completed")
     if service.update_state == "updating":
-        return _set_status(service, now_ns, "completed", "update completed")
+        return _with_status(service, now_ns, "completed", "update completed")
     return None
 
 
 def mark_paused(service: Service, now_ns: int, *, task_id: str) -> Service | None:
     """Return the service with its update or rollback paused because this task failed."""
-    back = service.update_state == "rollback_started"
-    state, what = ("rollback_paused", "rollback") if back else ("paused", "update")
-    message = f"{what} paused due to failure or early termination of task {task_id}"
-    return _set_status(service, now_ns, state, message)
+    is_rollback = service.update_state == "rollback_started"
+    state, operation = ("rollback_paused", "rollback") if is_rollback else ("paused", "update")
+    message = f"{operation} paused due to failure or early termination of task {task_id}"
+    return _with_status(service, now_ns, state, message)
 
 
 def mark_rolling_back(service: Service, now_ns: int, *, task_id: str) -> Service | None:
@@ -88,7 +88,7 @@ def mark_rolling_back(service: Service, now_ns: int, *, task_id: str) -> Service
     if service.previous_spec is None:
         return mark_paused(service, now_ns, task_id=task_id)
     message = f"update rolled back due to failure or early termination of task {task_id}"
-    back = replace(
+    reverted = replace(
         service,
         spec=keep_scaled_replicas(service.previous_spec, service.spec),
         spec_version=service.previous_spec_version,
@@ -97,7 +97,7 @@ def mark_rolling_back(service: Service, now_ns: int, *, task_id: str) -> Service
         previous_spec_version=0,
         previous_registry_auth="",
     )
-    return _set_status(back, now_ns, "rollback_started", message)
+    return _with_status(reverted, now_ns, "rollback_started", message)
 
 
 class RollingUpdate:
@@ -118,36 +118,36 @@ class RollingUpdate:
         self._store = store
         self._clock = clock
         self._starter = starter
-        self._rolls_back = service.update_state in ROLLING_BACK
+        self._is_rollback = service.update_state in ROLLBACK_STATES
         spec = service.spec
-        self._policy = get_rollout(spec.RollbackConfig if self._rolls_back else spec.UpdateConfig)
+        self._policy = get_rollout(spec.RollbackConfig if self._is_rollback else spec.UpdateConfig)
         self._monitor_ns = compute_monitor_ns(self._policy)
-        self._ran_at: dict[str, int] = {}  # by new task id; 0 until it runs
+        self._running_since_ns: dict[str, int] = {}  # by new task id; 0 until it runs
         self._failed: set[str] = set()
-        self._arrived: dict[str, asyncio.Event] = {}
+        self._start_events: dict[str, asyncio.Event] = {}
         self._group: TaskGroup | None = None
         for slot in slots:
             if is_slot_dirty(service, slot, self._store.tables) or self._adopt(slot):
                 self.dirty.append(slot)
-        self._only_moves = all(map(self._is_move_only, self.dirty))
+        self._has_only_moves = all(map(self._is_move_only, self.dirty))
 
     def is_for(self, service: Service) -> bool:
         """Return whether this update is for the service's current spec and direction."""
         return (
             service.spec_version == self.service.spec_version
-            and (service.update_state in ROLLING_BACK) == self._rolls_back
+            and (service.update_state in ROLLBACK_STATES) == self._is_rollback
             and service.spec == self.service.spec
         )
 
-    def note(self, task: Task, *, gone: bool) -> None:
+    def handle_task_event(self, task: Task, *, is_removed: bool) -> None:
         """Record a new task's progress. A failure may pause or roll back the update."""
-        if task.id not in self._ran_at:
+        if task.id not in self._running_since_ns:
             return
-        if task.status.state == TaskState.RUNNING and not self._ran_at[task.id]:
-            self._ran_at[task.id] = self._clock.monotonic_ns()
-        if gone or task.status.state >= TaskState.RUNNING or not is_wanted(task):
-            self._arrived[task.id].set()
-        if has_task_ended(task) and task.status.state != TaskState.SHUTDOWN:
+        if task.status.state == TaskState.RUNNING and not self._running_since_ns[task.id]:
+            self._running_since_ns[task.id] = self._clock.monotonic_ns()
+        if is_removed or task.status.state >= TaskState.RUNNING or not is_desired(task):
+            self._start_events[task.id].set()
+        if has_task_terminated(task) and task.status.state != TaskState.SHUTDOWN:
             self._count_failure(task)
 
     async def run(self) -> bool:
@@ -156,27 +156,27 @@ class RollingUpdate:
             slots = iter(self.dirty)
             async with TaskGroup() as workers:
                 for _ in range(self._policy.parallelism or len(self.dirty)):
-                    workers.create_task(self._work(slots))
+                    workers.create_task(self._run_worker(slots))
             if not self.stopped and self._policy.failure_action != FailureAction.CONTINUE:
                 await self._clock.sleep(self._monitor_ns)
         return not self.stopped
 
-    async def record(self, restatus: Restatus) -> None:
+    async def record_status(self, transition: StatusTransition) -> None:
         """Store the service as `transition` changes it, unless it was removed or has a new spec."""
 
         def plan() -> list[Change]:
             service = self._store.tables.find(Service, self.service.id)
             if service is None or not self.is_for(service):
                 return []
-            changed = restatus(service, self._clock.now_ns())
+            changed = transition(service, self._clock.now_ns())
             return [] if changed is None else [Update(changed)]
 
-        await self._write(plan)
+        await self._apply_with_retry(plan)
 
     def _is_move_only(self, slot: Slot) -> bool:
         """Return whether the slot's task has the current spec and only needs to move."""
-        stays = (replace(task, moves=False) for task in slot)
-        return any(task.moves for task in slot) and not any(map(self._is_dirty, stays))
+        unmarked = (replace(task, moves=False) for task in slot)
+        return any(task.moves for task in slot) and not any(map(self._is_dirty, unmarked))
 
     def _adopt(self, slot: Slot) -> bool:
         """Track a task that was created during this update but is not running yet.
@@ -184,19 +184,19 @@ class RollingUpdate:
         A previous leader or the restarter creates such tasks. Returns whether the slot has one.
         """
         status = self.service.update_status
-        if status is None or self.service.update_state not in GOING_ON:
+        if status is None or self.service.update_state not in IN_PROGRESS_STATES:
             return False
         for task in slot:
             if task.created_ns >= status.started_ns and task.status.state < TaskState.RUNNING:
-                self._expect(task)
+                self._track(task)
                 return True
         return False
 
-    def _expect(self, task: Task) -> asyncio.Event:
+    def _track(self, task: Task) -> asyncio.Event:
         """Track a new task, and return the event that is set when it runs or fails."""
-        self._ran_at[task.id] = 0
-        arrived = self._arrived[task.id] = asyncio.Event()
-        return arrived
+        self._running_since_ns[task.id] = 0
+        started = self._start_events[task.id] = asyncio.Event()
+        return started
 
     def _count_failure(self, task: Task) -> None:
         """Count a new task's failure; pause or roll back once too many have failed.
@@ -206,27 +206,33 @@ class RollingUpdate:
         background.
         """
         policy = self._policy
-        ran_at = self._ran_at[task.id]
-        late = ran_at and self._clock.monotonic_ns() - ran_at > self._monitor_ns
-        if late or task.id in self._failed or policy.failure_action == FailureAction.CONTINUE:
+        running_since_ns = self._running_since_ns[task.id]
+        is_after_monitor = (
+            running_since_ns and self._clock.monotonic_ns() - running_since_ns > self._monitor_ns
+        )
+        if (
+            is_after_monitor
+            or task.id in self._failed
+            or policy.failure_action == FailureAction.CONTINUE
+        ):
             return
         self._failed.add(task.id)
         if self.stopped or len(self._failed) / len(self.dirty) <= policy.max_failure_ratio:
             return
         self.stopped = True
         # A failed move is unrelated to the spec, so a rollback would not help.
-        may_roll_back = not (self._rolls_back or self._only_moves)
+        may_roll_back = not (self._is_rollback or self._has_only_moves)
         rolls_back = policy.failure_action == FailureAction.ROLLBACK and may_roll_back
-        verdict = mark_rolling_back if rolls_back else mark_paused
+        transition = mark_rolling_back if rolls_back else mark_paused
         if self._group is None:
             return
-        telling = self.record(partial(verdict, task_id=task.id))
+        recording = self.record_status(partial(transition, task_id=task.id))
         try:
-            self._group.create_task(telling)
+            self._group.create_task(recording)
         except RuntimeError:  # the group is closing; the next reconciliation continues
-            telling.close()
+            recording.close()
 
-    async def _work(self, slots: Iterator[Slot]) -> None:
+    async def _run_worker(self, slots: Iterator[Slot]) -> None:
         """Replace the slots' tasks one slot at a time, with the policy's delay, until stopped."""
         for slot in slots:  # one iterator for all workers
             await self._replace(slot)
@@ -237,27 +243,29 @@ class RollingUpdate:
 
     async def _replace(self, slot: Slot) -> None:
         """Replace the slot's task with an up-to-date task, and wait until it runs or fails."""
-        first = find_heir(slot) or slot[0]
-        if first.id in self._arrived:
-            await self._arrived[first.id].wait()
+        first = find_pending_successor(slot) or slot[0]
+        if first.id in self._start_events:
+            await self._start_events[first.id].wait()
             return
         successor = make_successor(
             self.service, self._clock.now_ns(), first, self._list_slot(first)
         )
-        moves = any(task.moves for task in slot)
-        hands_over = has_moving_volumes(successor.spec)  # old task runs until ready
-        starts_first = hands_over or moves or self._policy.order == Order.START_FIRST
-        if starts_first and not hands_over:
+        is_move = any(task.moves for task in slot)
+        transfers_volumes = has_moving_volumes(successor.spec)  # old task runs until ready
+        starts_first = transfers_volumes or is_move or self._policy.order == Order.START_FIRST
+        if starts_first and not transfers_volumes:
             successor = replace(successor, desired_state=TaskState.RUNNING)
-        arrived = self._expect(successor)
-        self._starter.expect(successor.id, 0)
-        if not await self._write(partial(self._plan_slot, slot, successor, starts_first)):
+        started = self._track(successor)
+        self._starter.set_delay(successor.id, 0)
+        if not await self._apply_with_retry(
+            partial(self._plan_slot, slot, successor, starts_first)
+        ):
             return
         if self._store.tables.find(Task, successor.id) is None:
             return  # the slot already had an up-to-date task
-        await arrived.wait()
-        if starts_first and self._ran_at[successor.id]:
-            await self._write(partial(self._plan_retirement, successor.id))
+        await started.wait()
+        if starts_first and self._running_since_ns[successor.id]:
+            await self._apply_with_retry(partial(self._plan_old_task_shutdown, successor.id))
 
     def _plan_slot(self, slot: Slot, successor: Task, starts_first: bool) -> list[Change]:
         """Plan the successor's creation and the old tasks' shutdown.
@@ -265,33 +273,33 @@ class RollingUpdate:
         With `starts_first`, one old task keeps serving. No successor is created if the slot already
         has an up-to-date task or no longer exists.
         """
-        present = [task for task in self._list_slot(slot[0]) if is_wanted(task)]
-        heir = find_heir(present)
-        if heir is not None and not self._is_dirty(heir):
+        current = [task for task in self._list_slot(slot[0]) if is_desired(task)]
+        pending = find_pending_successor(current)
+        if pending is not None and not self._is_dirty(pending):
             return []
-        present = present or self._list_resting(slot)
-        clean = [task for task in present if not self._is_dirty(task)]
-        if clean:
-            kept = max(clean, key=lambda task: (task.desired_state, task.first_version))
-            return plan_shutdown(task for task in present if task.id != kept.id)
-        if not present:
+        current = current or self._list_unrestarted(slot)
+        up_to_date = [task for task in current if not self._is_dirty(task)]
+        if up_to_date:
+            retained = max(up_to_date, key=lambda task: (task.desired_state, task.first_version))
+            return plan_shutdown(task for task in current if task.id != retained.id)
+        if not current:
             return []  # the slot was removed in the meantime
         # Keep exactly one task serving; an interrupted update may have left several.
-        kept_ids = {_choose_serving(present).id} if starts_first else set()
+        retained_ids = {_choose_serving(current).id} if starts_first else set()
         return [
-            *plan_shutdown(task for task in present if task.id not in kept_ids),
+            *plan_shutdown(task for task in current if task.id not in retained_ids),
             Create(successor),
         ]
 
-    def _plan_retirement(self, successor_id: str) -> list[Change]:
+    def _plan_old_task_shutdown(self, successor_id: str) -> list[Change]:
         """Plan the shutdown of the tasks in the successor's slot that are older than it."""
         successor = self._store.tables.find(Task, successor_id)
-        if successor is None or not is_wanted(successor):
+        if successor is None or not is_desired(successor):
             return []
-        slot = sort_by_age(task for task in self._list_slot(successor) if is_wanted(task))
+        slot = sort_by_age(task for task in self._list_slot(successor) if is_desired(task))
         return plan_shutdown(slot[: [task.id for task in slot].index(successor_id)])
 
-    def _list_resting(self, slot: Slot) -> Slot:
+    def _list_unrestarted(self, slot: Slot) -> Slot:
         """Return the slot's terminated, unrestarted task if it is still the newest."""
         ids = {task.id for task in slot}
         newest = sort_by_age(
@@ -300,13 +308,13 @@ class RollingUpdate:
         return [task for task in newest[-1:] if task.id in ids]
 
     def _list_slot(self, task: Task) -> list[Task]:
-        return self._store.tables.tasks_at(get_place(task))
+        return self._store.tables.list_slot_tasks(get_slot_key(task))
 
     def _is_dirty(self, task: Task) -> bool:
         """Return whether the task is out of date and must be replaced."""
         return is_dirty(self.service, task, self._store.tables)
 
-    async def _write(self, plan: Callable[[], list[Change]]) -> bool:
+    async def _apply_with_retry(self, plan: Callable[[], list[Change]]) -> bool:
         """Plan and write changes, retrying all store errors; return whether there were any."""
         while True:
             changes = plan()
@@ -315,13 +323,13 @@ class RollingUpdate:
             try:
                 await self._store.apply(*changes)
             except (OutOfDate, ObjectMissing):
-                await self._clock.sleep(RACE_LOST_NS)
+                await self._clock.sleep(CONFLICT_RETRY_NS)
             except Unavailable:
-                await self._clock.sleep(UNAVAILABLE_NS)
+                await self._clock.sleep(UNAVAILABLE_RETRY_NS)
             except SampanError as error:  # the store is full, but space may be freed
                 name = self.service.spec.Name
                 logger.warning(log.fields("update waits", service=name, error=error.message))
-                await self._clock.sleep(BROKEN_NS)
+                await self._clock.sleep(ERROR_RETRY_NS)
             else:
                 return True
 

@@ -16,8 +16,8 @@ from sampan.lib.concurrency.clock import is_in_future, is_recent
 from sampan.lib.units import NANOS
 from sampan.swarm.model import ScalingStatus
 
-NEAR = 0.1
-SETTLE_NS = 30 * NANOS  # after a change, until the new tasks have their share of the load
+TOLERANCE = 0.1
+STABILIZATION_NS = 30 * NANOS  # after a change, until the new tasks have their share of the load
 
 CPU, REQUESTS = "% of one CPU", " connections/s"  # the units of loads
 
@@ -43,27 +43,27 @@ class Scaling(Struct, frozen=True):
         return min(max(count, self.least), self.most)
 
     @property
-    def aims(self) -> dict[str, int]:
+    def targets(self) -> dict[str, int]:
         """Return the target load of one task by metric, for the metrics that have one."""
         targets = {CPU: self.cpu, REQUESTS: self.requests}
-        return {unit: aim for unit, aim in targets.items() if aim}
+        return {unit: target for unit, target in targets.items() if target}
 
 
 def compute_replicas(scaling: Scaling, count: int, loads: Loads) -> tuple[int, str]:
     """Return the required replica count and the reason. Each target needs at least one load."""
     proposals = []
-    for unit, aim in scaling.aims.items():
+    for unit, target in scaling.targets.items():
         mean = sum(loads[unit]) / len(loads[unit])
-        needed = min(max(1, math.ceil(count * mean / aim)), 2 * count)
-        wanted = count if abs(mean / aim - 1) <= NEAR else needed
-        proposals.append((scaling.clamp(wanted), describe_load(scaling, unit, loads[unit])))
+        needed = min(max(1, math.ceil(count * mean / target)), 2 * count)
+        desired = count if abs(mean / target - 1) <= TOLERANCE else needed
+        proposals.append((scaling.clamp(desired), describe_load(scaling, unit, loads[unit])))
     return max(proposals, key=lambda proposal: proposal[0])
 
 
 def describe_load(scaling: Scaling, unit: str, loads: Sequence[int]) -> str:
     """Format the tasks' mean load and the target for one unit."""
-    shown = "% of the CPU limit" if unit == CPU and scaling.has_cpu_limit else unit
-    return f"{sum(loads) / len(loads):.0f}{shown} per task, target {scaling.aims[unit]}"
+    unit_label = "% of the CPU limit" if unit == CPU and scaling.has_cpu_limit else unit
+    return f"{sum(loads) / len(loads):.0f}{unit_label} per task, target {scaling.targets[unit]}"
 
 
 def decide_replicas(
@@ -73,23 +73,23 @@ def decide_replicas(
     bounded = scaling.clamp(count)
     if bounded != count:
         reason = f"the replica count must be between {scaling.least} and {scaling.most}"
-        return bounded, _record_change(count, bounded, reason, now_ns)
-    if not loads or is_recent(status.changed_ns, SETTLE_NS, now_ns):
+        return bounded, _make_change_status(count, bounded, reason, now_ns)
+    if not loads or is_recent(status.changed_ns, STABILIZATION_NS, now_ns):
         return count, status
-    wanted, reason = compute_replicas(scaling, count, loads)
-    if wanted > count:
-        return wanted, _record_change(count, wanted, reason, now_ns)
-    if wanted == count:
+    desired, reason = compute_replicas(scaling, count, loads)
+    if desired > count:
+        return desired, _make_change_status(count, desired, reason, now_ns)
+    if desired == count:
         return count, replace(status, low_since_ns=0, peak=0)
-    peak = max(wanted, status.peak)
+    peak = max(desired, status.peak)
     since_ns = (
         now_ns if is_in_future(status.low_since_ns, now_ns) else status.low_since_ns or now_ns
     )
     if now_ns >= since_ns + scaling.calm_ns:
         reason = f"fewer replicas would have been enough for {scaling.calm_ns // NANOS} s; {reason}"
-        return peak, _record_change(count, peak, reason, now_ns)
+        return peak, _make_change_status(count, peak, reason, now_ns)
     return count, replace(status, low_since_ns=since_ns, peak=peak)
 
 
-def _record_change(before: int, after: int, reason: str, now_ns: int) -> ScalingStatus:
+def _make_change_status(before: int, after: int, reason: str, now_ns: int) -> ScalingStatus:
     return ScalingStatus(changed_ns=now_ns, before=before, after=after, reason=reason)

@@ -17,19 +17,19 @@ from sampan.lib.units import NANOS
 from sampan.swarm.model import Node, Service, Task
 from sampan.swarm.orchestrator.policies import get_restart_policy, is_job
 from sampan.swarm.orchestrator.tasks import (
-    has_task_ended,
+    has_task_terminated,
+    is_desired,
     is_on_node,
-    is_wanted,
     plan_shutdown,
     sort_by_age,
 )
-from sampan.swarm.reconciler import Group, Reconciler
+from sampan.swarm.reconciler import ChangeGroup, Reconciler
 from sampan.swarm.states import NodeState, TaskState
 from sampan.swarm.store.interface import Store, StoreAction, StoreEvent, Update
-from sampan.swarm.store.tables import get_place
+from sampan.swarm.store.tables import get_slot_key
 from sampan.swarm.volume_moves import has_moving_volumes
 
-LONGEST_WAIT_NS = 60 * NANOS
+PREDECESSOR_TIMEOUT_NS = 60 * NANOS
 
 
 class TaskStarter(Reconciler[str]):
@@ -38,22 +38,22 @@ class TaskStarter(Reconciler[str]):
     def __init__(self, store: Store, clock: Clock) -> None:
         super().__init__(store, clock)
         self._delays: dict[str, int] = {}
-        self._made_ns: dict[str, int] = {}  # by the monotonic clock
+        self._created_ns: dict[str, int] = {}  # by the monotonic clock
 
-    def expect(self, task_id: str, delay_ns: int) -> None:
+    def set_delay(self, task_id: str, delay_ns: int) -> None:
         """Set the start delay of a task that is about to be created, counted from its creation."""
         self._delays[task_id] = delay_ns
 
     def forget(self, task_id: str) -> None:
         """Drop the start delay that was set for the task."""
         self._delays.pop(task_id, None)
-        self._made_ns.pop(task_id, None)
+        self._created_ns.pop(task_id, None)
 
-    def seed(self) -> Iterator[str]:
+    def list_initial_keys(self) -> Iterator[str]:
         """Yield the ids of all tasks that wait to start."""
         return (task.id for task in self.tables.all(Task) if _is_waiting(task))
 
-    def keys(self, event: StoreEvent) -> Iterable[str]:
+    def list_affected_keys(self, event: StoreEvent) -> Iterable[str]:
         """Return the ids of the waiting tasks that the event may allow to start.
 
         Also forgets the delay of a task that was removed or is no longer desired ready.
@@ -66,12 +66,16 @@ class TaskStarter(Reconciler[str]):
                 event.action == StoreAction.CREATED or has_moving_volumes(item.spec)
             ):
                 return [item.id]
-            if has_task_ended(item) or event.action == StoreAction.REMOVED:
-                return [waiting_task.id for waiting_task in self._list_waiting_at(item)]
-        elif isinstance(item, Node) and (event.action == StoreAction.REMOVED or _is_lost(item)):
-            there = self.tables.tasks_on(item.id)
+            if has_task_terminated(item) or event.action == StoreAction.REMOVED:
+                return [waiting_task.id for waiting_task in self._list_waiting_siblings(item)]
+        elif isinstance(item, Node) and (
+            event.action == StoreAction.REMOVED or _is_node_down(item)
+        ):
+            node_tasks = self.tables.list_node_tasks(item.id)
             return [
-                waiting_task.id for task in there for waiting_task in self._list_waiting_at(task)
+                waiting_task.id
+                for task in node_tasks
+                for waiting_task in self._list_waiting_siblings(task)
             ]
         return ()
 
@@ -84,46 +88,46 @@ class TaskStarter(Reconciler[str]):
         """Return the task's age: from wall-clock time at first, then from the monotonic clock."""
         now_ns = self.clock.monotonic_ns()
         age_ns = max(0, self.clock.now_ns() - task.created_ns)
-        return now_ns - self._made_ns.setdefault(task.id, now_ns - age_ns)
+        return now_ns - self._created_ns.setdefault(task.id, now_ns - age_ns)
 
-    def plan(self, key: str) -> Iterable[Group]:
+    def plan(self, key: str) -> Iterable[ChangeGroup]:
         """Plan to start the waiting task once its delay is over and its predecessors are gone."""
         task = self.tables.find(Task, key)
         if task is None or not _is_waiting(task):
             return []
         if (delay_ns := self.measure_delay_ns(task)) > 0:
-            self.ask_in(key, delay_ns)
+            self.enqueue_after(key, delay_ns)
             return []
-        if has_moving_volumes(task.spec) and (older := self._list_holders(task)):
-            return [self._retire(task, older)]
-        patience_ns = LONGEST_WAIT_NS - self._measure_age_ns(task)
-        slot = self.tables.tasks_at(get_place(task))
-        if patience_ns > 0 and any(map(self._is_blocking, slot)):
-            self.ask_in(key, patience_ns)
+        if has_moving_volumes(task.spec) and (older := self._list_volume_holders(task)):
+            return [self._plan_predecessor_shutdown(task, older)]
+        remaining_ns = PREDECESSOR_TIMEOUT_NS - self._measure_age_ns(task)
+        slot = self.tables.list_slot_tasks(get_slot_key(task))
+        if remaining_ns > 0 and any(map(self._is_blocking, slot)):
+            self.enqueue_after(key, remaining_ns)
             return []
         service = self.tables.find(Service, task.service_id)
         runs_once = service is not None and is_job(service)
         state = TaskState.COMPLETE if runs_once else TaskState.RUNNING
         return [[Update(replace(task, desired_state=state))]]
 
-    def _list_holders(self, task: Task) -> list[Task]:
+    def _list_volume_holders(self, task: Task) -> list[Task]:
         """Return the slot's older tasks that may still use the moving volumes on a live node."""
-        slot = sort_by_age(self.tables.tasks_at(get_place(task)))
+        slot = sort_by_age(self.tables.list_slot_tasks(get_slot_key(task)))
         older = slot[: [sibling.id for sibling in slot].index(task.id)]
         return [
             older_task
             for older_task in older
-            if not has_task_ended(older_task) and not self._is_away(older_task)
+            if not has_task_terminated(older_task) and not self._is_off_live_nodes(older_task)
         ]
 
-    def _is_away(self, task: Task) -> bool:
+    def _is_off_live_nodes(self, task: Task) -> bool:
         """Return whether the task's node is down or gone, or it is unassigned and undesired."""
         node = self.tables.find(Node, task.node_id)
         if not task.node_id:
-            return not is_wanted(task)
-        return node is None or _is_lost(node)
+            return not is_desired(task)
+        return node is None or _is_node_down(node)
 
-    def _retire(self, task: Task, older: Iterable[Task]) -> Group:
+    def _plan_predecessor_shutdown(self, task: Task, older: Iterable[Task]) -> ChangeGroup:
         """Plan the shutdown of older tasks; assigned tasks continue until `task` is ready."""
         is_ready = task.status.state == TaskState.READY
         return plan_shutdown(
@@ -132,18 +136,20 @@ class TaskStarter(Reconciler[str]):
 
     def _is_blocking(self, other: Task) -> bool:
         """Return whether `other` is a predecessor that is still stopping on a live node."""
-        return not is_wanted(other) and is_on_node(other) and not self._is_away(other)
+        return not is_desired(other) and is_on_node(other) and not self._is_off_live_nodes(other)
 
-    def _list_waiting_at(self, task: Task) -> Iterator[Task]:
+    def _list_waiting_siblings(self, task: Task) -> Iterator[Task]:
         return (
-            sibling for sibling in self.tables.tasks_at(get_place(task)) if _is_waiting(sibling)
+            sibling
+            for sibling in self.tables.list_slot_tasks(get_slot_key(task))
+            if _is_waiting(sibling)
         )
 
 
 def _is_waiting(task: Task) -> bool:
     """Return whether the task is held in the desired state READY and has not terminated."""
-    return task.desired_state == TaskState.READY and not has_task_ended(task)
+    return task.desired_state == TaskState.READY and not has_task_terminated(task)
 
 
-def _is_lost(node: Node) -> bool:
+def _is_node_down(node: Node) -> bool:
     return node.status.state == NodeState.DOWN

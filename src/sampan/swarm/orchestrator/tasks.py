@@ -28,7 +28,7 @@ from sampan.swarm.orchestrator.policies import (
 )
 from sampan.swarm.scheduler import constraints
 from sampan.swarm.service_labels import find_scaling
-from sampan.swarm.states import NodeState, TaskState, has_ended
+from sampan.swarm.states import NodeState, TaskState, is_terminal_state
 from sampan.swarm.store.interface import Change, StoreAction, StoreEvent, Update
 from sampan.swarm.store.tables import Tables
 from sampan.swarm.volume_moves import has_moving_volumes
@@ -47,14 +47,14 @@ def make_task(
     slot: int = 0,
     node_id: str = "",
     desired: TaskState = TaskState.RUNNING,
-    after: Iterable[Task] = (),
+    predecessors: Iterable[Task] = (),
 ) -> Task:
     """Return a new task of the service's current spec. `predecessors` are its slot's tasks.
 
     The id is deterministic, so if two managers briefly both lead, the store accepts only one task.
     """
     return Task(
-        id=_derive_id(service, slot, node_id, after),
+        id=_derive_id(service, slot, node_id, predecessors),
         spec=service.spec.TaskTemplate,
         spec_version=service.spec_version,
         service_id=service.id,
@@ -69,21 +69,23 @@ def make_task(
     )
 
 
-def make_successor(service: Service, now_ns: int, old: Task, after: Iterable[Task]) -> Task:
+def make_successor(service: Service, now_ns: int, old: Task, predecessors: Iterable[Task]) -> Task:
     """Return a new task for the slot (or node) of `old`, in desired state ready."""
     node_id = "" if old.slot else old.node_id
     ready = TaskState.READY
-    return make_task(service, now_ns, slot=old.slot, node_id=node_id, desired=ready, after=after)
+    return make_task(
+        service, now_ns, slot=old.slot, node_id=node_id, desired=ready, predecessors=predecessors
+    )
 
 
-def _derive_id(service: Service, slot: int, node_id: str, after: Iterable[Task]) -> str:
+def _derive_id(service: Service, slot: int, node_id: str, predecessors: Iterable[Task]) -> str:
     """Hash the service id, spec version, slot, node and newest predecessor into an id.
 
     A job uses its iteration instead of the spec version, which may change within a run.
     """
     run = f"run {get_iteration(service)}" if is_job(service) else f"spec {service.spec_version}"
-    before = [predecessor.id for predecessor in sort_by_age(after)[-1:]]
-    digest = hashlib.sha256(" ".join([service.id, run, str(slot), node_id, *before]).encode())
+    newest_ids = [predecessor.id for predecessor in sort_by_age(predecessors)[-1:]]
+    digest = hashlib.sha256(" ".join([service.id, run, str(slot), node_id, *newest_ids]).encode())
     return encode_base36(int.from_bytes(digest.digest()[:16], "big"), ID_LENGTH)
 
 
@@ -91,7 +93,7 @@ def get_iteration(service: Service) -> int:
     return service.job.iteration if service.job else 0
 
 
-def is_wanted(task: Task) -> bool:
+def is_desired(task: Task) -> bool:
     """Return whether the task's desired state is ready, running or complete."""
     return task.desired_state <= TaskState.COMPLETE
 
@@ -103,14 +105,14 @@ def is_on_node(task: Task) -> bool:
 
 def is_serving(task: Task) -> bool:
     """Return whether the task is running and desired, so that it may receive traffic."""
-    return task.status.state == TaskState.RUNNING and is_wanted(task)
+    return task.status.state == TaskState.RUNNING and is_desired(task)
 
 
 def plan_shutdown(tasks: Iterable[Task]) -> list[Change]:
-    return [change for task in tasks for change in plan_desired(task, TaskState.SHUTDOWN)]
+    return [change for task in tasks for change in plan_desired_state(task, TaskState.SHUTDOWN)]
 
 
-def plan_desired(task: Task, state: TaskState) -> list[Change]:
+def plan_desired_state(task: Task, state: TaskState) -> list[Change]:
     """Return the change that raises the task's desired state; [] if it is already that high."""
     if task.desired_state >= state:
         return []
@@ -168,13 +170,13 @@ def is_dirty(service: Service, task: Task, tables: Tables) -> bool:
         return True
     if service.spec_version and task.spec_version == service.spec_version:
         return False
-    wanted = service.spec.TaskTemplate
-    if wanted != task.spec and not _differs_in_met_rules(wanted, task, tables):
+    desired_spec = service.spec.TaskTemplate
+    if desired_spec != task.spec and not _differs_in_met_constraints(desired_spec, task, tables):
         return True
-    return task.endpoint is not None and not _is_endpoint_of(service.spec, task.endpoint)
+    return task.endpoint is not None and not _matches_endpoint(service.spec, task.endpoint)
 
 
-def find_heir(slot: Iterable[Task]) -> Task | None:
+def find_pending_successor(slot: Iterable[Task]) -> Task | None:
     """Return the newest of a slot's desired tasks if it waits for an older task's volumes."""
     ordered = sort_by_age(slot)
     if len(ordered) < 2 or ordered[-1].desired_state != TaskState.READY:
@@ -184,18 +186,18 @@ def find_heir(slot: Iterable[Task]) -> Task | None:
 
 def is_slot_dirty(service: Service, slot: Slot, tables: Tables) -> bool:
     """Return whether the slot needs an update: its task is out of date, or it has several."""
-    heir = find_heir(slot)
-    if heir is not None:
-        return is_dirty(service, heir, tables)
+    successor = find_pending_successor(slot)
+    if successor is not None:
+        return is_dirty(service, successor, tables)
     return len(slot) > 1 or (len(slot) == 1 and is_dirty(service, slot[0], tables))
 
 
-def _differs_in_met_rules(wanted: TaskSpec, task: Task, tables: Tables) -> bool:
+def _differs_in_met_constraints(desired_spec: TaskSpec, task: Task, tables: Tables) -> bool:
     """Return whether only constraints have changed, and the task's node meets the new ones."""
     node = tables.find(Node, task.node_id)
-    if node is None or _strip_constraints(wanted) != _strip_constraints(task.spec):
+    if node is None or _strip_constraints(desired_spec) != _strip_constraints(task.spec):
         return False
-    return can_run_on(wanted, node)
+    return can_run_on(desired_spec, node)
 
 
 def _strip_constraints(spec: TaskSpec) -> TaskSpec:
@@ -204,22 +206,23 @@ def _strip_constraints(spec: TaskSpec) -> TaskSpec:
     return replace(spec, Placement=None if empty else rules)
 
 
-def _is_endpoint_of(spec: ServiceSpec, endpoint: ServiceEndpoint) -> bool:
+def _matches_endpoint(spec: ServiceSpec, endpoint: ServiceEndpoint) -> bool:
     """Return whether the endpoint has the spec's mode and ports; port 0 matches any."""
-    asked = list_ports(spec)
-    if endpoint.mode != get_endpoint_mode(spec) or len(asked) != len(endpoint.ports):
+    requested = list_ports(spec)
+    if endpoint.mode != get_endpoint_mode(spec) or len(requested) != len(endpoint.ports):
         return False
-    return all(map(is_same_port, asked, endpoint.ports))
+    return all(map(is_same_port, requested, endpoint.ports))
 
 
-def is_same_port(asked: PortConfig, given: PortConfig) -> bool:
+def is_same_port(requested: PortConfig, assigned: PortConfig) -> bool:
     """Return whether `assigned` satisfies `requested`; published port 0 matches any."""
     return (
-        asked.PublishedPort in {0, given.PublishedPort}
-        and asked.TargetPort == given.TargetPort
-        and (get_protocol(asked), is_ingress(asked)) == (get_protocol(given), is_ingress(given))
+        requested.PublishedPort in {0, assigned.PublishedPort}
+        and requested.TargetPort == assigned.TargetPort
+        and (get_protocol(requested), is_ingress(requested))
+        == (get_protocol(assigned), is_ingress(assigned))
     )
 
 
-def has_task_ended(task: Task) -> bool:
-    return has_ended(task.status.state)
+def has_task_terminated(task: Task) -> bool:
+    return is_terminal_state(task.status.state)

@@ -25,17 +25,22 @@ from sampan.lib import log
 from sampan.lib.concurrency.clock import Clock
 from sampan.lib.concurrency.tasks import TaskGroup, background_tasks
 from sampan.swarm.model import Service, Task
-from sampan.swarm.orchestrator.rollout import GOING_ON, RollingUpdate, mark_begun, mark_finished
+from sampan.swarm.orchestrator.rollout import (
+    IN_PROGRESS_STATES,
+    RollingUpdate,
+    mark_finished,
+    mark_started,
+)
 from sampan.swarm.orchestrator.starter import TaskStarter
-from sampan.swarm.orchestrator.tasks import Slot, is_on_node, is_slot_dirty, is_wanted, make_task
-from sampan.swarm.reconciler import Group, Key, Reconciler
+from sampan.swarm.orchestrator.tasks import Slot, is_desired, is_on_node, is_slot_dirty, make_task
+from sampan.swarm.reconciler import ChangeGroup, Key, Reconciler
 from sampan.swarm.states import TaskState
 from sampan.swarm.store.interface import Create, Store, StoreAction, StoreEvent
-from sampan.swarm.store.tables import Place, get_place
+from sampan.swarm.store.tables import SlotKey, get_slot_key
 
-STOPPED = frozenset({"paused", "rollback_paused"})
+PAUSED_STATES = frozenset({"paused", "rollback_paused"})
 
-Request = tuple[Service, list[Slot]]
+PendingUpdate = tuple[Service, list[Slot]]
 
 logger = logging.getLogger(__name__)
 
@@ -48,19 +53,23 @@ class Updates:
         self._clock = clock
         self._starter = starter
         self._running: dict[str, RollingUpdate] = {}
-        self._requests: dict[str, Request] = {}
+        self._requests: dict[str, PendingUpdate] = {}
         self._wake = asyncio.Event()
 
-    def consider(self, service: Service, slots: Sequence[Slot]) -> None:
+    def request_update(self, service: Service, slots: Sequence[Slot]) -> None:
         """Start, replace or cancel the service's update. `slots` are all its remaining slots."""
         state = service.update_state
         running = self._running.get(service.id)
         if running is not None and running.is_for(service):
             return  # even when paused, so that partly replaced slots finish
-        if state in STOPPED:
+        if state in PAUSED_STATES:
             self._cancel(service.id)
             return
-        if running is None and state not in GOING_ON and not self.has_dirty(service, slots):
+        if (
+            running is None
+            and state not in IN_PROGRESS_STATES
+            and not self.has_dirty(service, slots)
+        ):
             return
         self._requests[service.id] = (service, list(slots))
         self._wake.set()
@@ -74,18 +83,18 @@ class Updates:
         self._running.clear()
         with self._store.watch() as commits:
             async with background_tasks() as group:
-                group.create_task(self._serve(group))
+                group.create_task(self._start_requested(group))
                 async for commit in commits:
                     for event in commit.events:
-                        self._note(event)
+                        self._handle_event(event)
 
-    def _note(self, event: StoreEvent) -> None:
+    def _handle_event(self, event: StoreEvent) -> None:
         """Pass a task event to its service's update; cancel the update of a removed service."""
         item = event.item
         if isinstance(item, Task):
             running = self._running.get(item.service_id)
             if running is not None:
-                running.note(item, gone=event.action == StoreAction.REMOVED)
+                running.handle_task_event(item, is_removed=event.action == StoreAction.REMOVED)
         elif isinstance(item, Service) and event.action == StoreAction.REMOVED:
             self._cancel(item.id)
 
@@ -95,7 +104,7 @@ class Updates:
         if running is not None and running.task is not None:
             running.task.cancel()
 
-    async def _serve(self, group: TaskGroup) -> None:
+    async def _start_requested(self, group: TaskGroup) -> None:
         """Start each requested rolling update, cancelling the service's running one."""
         while True:
             await self._wake.wait()
@@ -105,38 +114,38 @@ class Updates:
                 self._cancel(service.id)
                 rolling = RollingUpdate(self._store, self._clock, self._starter, service, slots)
                 self._running[service.id] = rolling
-                rolling.task = group.create_task(self._carry_out(rolling))
+                rolling.task = group.create_task(self._run_update(rolling))
 
-    async def _carry_out(self, rolling: RollingUpdate) -> None:
+    async def _run_update(self, rolling: RollingUpdate) -> None:
         """Run one update and store its status; log errors. Repeats if slots became dirty."""
         service_id = rolling.service.id
         try:
             if rolling.dirty:
-                await rolling.record(mark_begun)
+                await rolling.record_status(mark_started)
             if not rolling.dirty or await rolling.run():
-                await rolling.record(mark_finished)
+                await rolling.record_status(mark_finished)
         except SampanError as error:
             # The status is still in progress, so the next reconciliation restarts the update.
             logger.warning(log.fields("update failed", service=service_id, error=error.message))
         finally:
             if self._running.get(service_id) is rolling:
                 del self._running[service_id]
-        self._look_again(rolling)
+        self._restart_if_dirty(rolling)
 
-    def _look_again(self, rolling: RollingUpdate) -> None:
+    def _restart_if_dirty(self, rolling: RollingUpdate) -> None:
         """Start another round for slots that became dirty during the update."""
         service = self._store.tables.find(Service, rolling.service.id)
         if service is None or rolling.stopped or not rolling.dirty:
             return
-        slots: dict[Place, Slot] = {}
-        for task in self._store.tables.tasks_of(service.id):
-            if is_wanted(task):
-                slots.setdefault(get_place(task), []).append(task)
+        slots: dict[SlotKey, Slot] = {}
+        for task in self._store.tables.list_service_tasks(service.id):
+            if is_desired(task):
+                slots.setdefault(get_slot_key(task), []).append(task)
         if self.has_dirty(service, slots.values()):
-            self.consider(service, list(slots.values()))
+            self.request_update(service, list(slots.values()))
 
 
-class SlotKeeper(Reconciler[Key]):
+class SlotOrchestrator(Reconciler[Key]):
     """The base of the orchestrators that fill slots and request updates of outdated slots."""
 
     def __init__(self, store: Store, clock: Clock, starter: TaskStarter, updates: Updates) -> None:
@@ -144,20 +153,22 @@ class SlotKeeper(Reconciler[Key]):
         self._starter = starter
         self._updates = updates
 
-    def refused(self, group: Group) -> None:
+    def release_reservations(self, group: ChangeGroup) -> None:
         """Forget the start delays of tasks whose creation the store refused."""
         for change in group:
             if isinstance(change, Create):
                 self._starter.forget(change.item.id)
 
-    def _fill(
-        self, service: Service, old: Sequence[Task], slot: int = 0, node_id: str = ""
-    ) -> Group:
+    def _plan_new_task(
+        self, service: Service, old_tasks: Sequence[Task], slot: int = 0, node_id: str = ""
+    ) -> ChangeGroup:
         """Plan a slot's new task; it waits in state ready while an old one is still stopping."""
-        waits = any(is_on_node(task) for task in old)
-        desired = TaskState.READY if waits else TaskState.RUNNING
+        must_wait = any(is_on_node(task) for task in old_tasks)
+        desired = TaskState.READY if must_wait else TaskState.RUNNING
         now_ns = self.clock.now_ns()
-        task = make_task(service, now_ns, slot=slot, node_id=node_id, desired=desired, after=old)
-        if waits:
-            self._starter.expect(task.id, 0)
+        task = make_task(
+            service, now_ns, slot=slot, node_id=node_id, desired=desired, predecessors=old_tasks
+        )
+        if must_wait:
+            self._starter.set_delay(task.id, 0)
         return [Create(task)]

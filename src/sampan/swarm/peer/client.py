@@ -22,15 +22,15 @@ from sampan.lib.web.failures import describe_failure
 from sampan.swarm.concurrency import split_lines
 from sampan.swarm.peer import faults
 from sampan.swarm.peer.credentials import MANAGER_NAME
-from sampan.swarm.peer.methods import PeerMethod, Question, Reply
+from sampan.swarm.peer.methods import PeerMethod, Reply, RequestBody
 
-CONNECT_S = 1.5  # two TCP attempts; after a partition, the next manager is tried soon
-STREAM_START_S = 20.0  # a paused manager keeps its connections open
+CONNECT_TIMEOUT_S = 1.5  # two TCP attempts; after a partition, the next manager is tried soon
+STREAM_START_TIMEOUT_S = 20.0  # a paused manager keeps its connections open
 
 
 class NodeUnreachable(Unavailable):
-    def __init__(self, address: str, why: object) -> None:
-        super().__init__(f"manager {address} can't be reached: {why}")
+    def __init__(self, address: str, reason: object) -> None:
+        super().__init__(f"manager {address} can't be reached: {reason}")
 
 
 class NoManager(Unavailable):
@@ -43,25 +43,25 @@ class KnownManagers:
 
     def __init__(self, addresses: Iterable[str]) -> None:
         self._addresses = list(dict.fromkeys(addresses))
-        self._favourite = ""
+        self._preferred = ""
 
     def replace(self, addresses: Iterable[str]) -> None:
         """Replace the addresses, unless the new list is empty."""
         self._addresses = list(dict.fromkeys(addresses)) or self._addresses
 
     def list_in_order(self) -> list[str]:
-        others = [address for address in self._addresses if address != self._favourite]
+        others = [address for address in self._addresses if address != self._preferred]
         random.shuffle(others)
-        return [self._favourite, *others] if self._favourite in self._addresses else others
+        return [self._preferred, *others] if self._preferred in self._addresses else others
 
-    def answered(self, address: str) -> None:
+    def record_success(self, address: str) -> None:
         """Prefer this manager from now on, because it responded."""
-        self._favourite = address
+        self._preferred = address
 
-    def failed(self, address: str) -> None:
+    def record_failure(self, address: str) -> None:
         """Stop preferring this manager, because it failed."""
-        if self._favourite == address:
-            self._favourite = ""
+        if self._preferred == address:
+            self._preferred = ""
 
 
 class PeerClient:
@@ -75,8 +75,8 @@ class PeerClient:
     async def call(
         self,
         address: str,
-        method: PeerMethod[Question, Reply],
-        question: Question,
+        method: PeerMethod[RequestBody, Reply],
+        request_body: RequestBody,
         *,
         timeout_s: float | None = None,
     ) -> Reply:
@@ -84,29 +84,29 @@ class PeerClient:
         try:
             async with (
                 asyncio.timeout(timeout_s or method.timeout_s),
-                self.request(address, method.verb, method.path, question) as response,
+                self.request(address, method.verb, method.path, request_body) as response,
             ):
-                answer = await response.read()
+                content = await response.read()
         except TimeoutError as error:
             raise NodeUnreachable(address, describe_failure(error)) from error
         if response.status != 200:
-            raise faults.decode(answer)
+            raise faults.decode(content)
         if method.reply is bytes:
-            return cast("Reply", answer)
+            return cast("Reply", content)
         try:
-            return msgspec.json.decode(answer, type=method.reply)
+            return msgspec.json.decode(content, type=method.reply)
         except msgspec.DecodeError as error:
             raise NodeUnreachable(address, f"unexpected response: {error}") from error
 
     @asynccontextmanager
     async def stream(
-        self, address: str, path: str, body: object, *, silence_s: float | None = None
+        self, address: str, path: str, body: object, *, read_timeout_s: float | None = None
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Like `download`, but yield lines, and limit the wait for the response headers."""
         try:
             async with (
-                asyncio.timeout(STREAM_START_S) as start,
-                self.download(address, path, body, silence_s=silence_s) as chunks,
+                asyncio.timeout(STREAM_START_TIMEOUT_S) as start,
+                self.download(address, path, body, read_timeout_s=read_timeout_s) as chunks,
             ):
                 start.reschedule(None)
                 yield split_lines(chunks)
@@ -121,11 +121,11 @@ class PeerClient:
         body: object,
         *,
         server: str = MANAGER_NAME,
-        silence_s: float | None = None,
+        read_timeout_s: float | None = None,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """POST `body` and yield response chunks. Raises NodeUnreachable or the node's error."""
         async with self.request(
-            address, "POST", path, body, server=server, silence_s=silence_s
+            address, "POST", path, body, server=server, read_timeout_s=read_timeout_s
         ) as response:
             if response.status != 200:
                 raise faults.decode(await response.read())
@@ -135,13 +135,13 @@ class PeerClient:
     async def request(
         self,
         address: str,
-        verb: str,
+        http_method: str,
         path: str,
         body: object = None,
         *,
         headers: Mapping[str, str] | None = None,
         server: str = MANAGER_NAME,
-        silence_s: float | None = None,
+        read_timeout_s: float | None = None,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         """Yield the response, whatever its status, from a manager or the node with id `server`.
 
@@ -151,16 +151,18 @@ class PeerClient:
             raise NodeUnreachable(address, "the client is closed")
         if self._session is None:
             self._session = open_session(aiohttp.TCPConnector(limit=0), headers=AS_STORED)
-        limits = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=silence_s)
+        timeouts = aiohttp.ClientTimeout(
+            total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=read_timeout_s
+        )
         try:
             async with self._session.request(
-                verb,
+                http_method,
                 f"https://{address}{path}",
                 data=msgspec.json.encode(body) if body is not None else None,
                 ssl=self._tls(),
                 headers=headers,
                 server_hostname=server,
-                timeout=limits,
+                timeout=timeouts,
             ) as response:
                 yield response
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
@@ -180,16 +182,18 @@ class ManagerCaller(Struct, frozen=True):
     client: PeerClient
     managers: KnownManagers
 
-    async def ask(self, method: PeerMethod[Question, Reply], question: Question) -> Reply:
+    async def call(
+        self, method: PeerMethod[RequestBody, Reply], request_body: RequestBody
+    ) -> Reply:
         """Call the first manager that can be reached. Raises NoManager, or that manager's error."""
         failure: NodeUnreachable | None = None
         for address in self.managers.list_in_order():
             try:
-                reply = await self.client.call(address, method, question)
+                reply = await self.client.call(address, method, request_body)
             except NodeUnreachable as error:
-                self.managers.failed(address)
+                self.managers.record_failure(address)
                 failure = error
             else:
-                self.managers.answered(address)
+                self.managers.record_success(address)
                 return reply
         raise NoManager from failure

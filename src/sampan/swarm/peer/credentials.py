@@ -19,24 +19,26 @@ class NodeCredentials:
         self.files = files
         self.refresh()
         self._server = self._make_context(ssl.PROTOCOL_TLS_SERVER)
-        self._server.sni_callback = self._choose
+        self._server.sni_callback = self._select_context
 
     def refresh(self) -> None:
         """Read the files again; new connections use the result."""
         self._client = self._make_context(ssl.PROTOCOL_TLS_CLIENT)
-        self._inner = self._make_context(ssl.PROTOCOL_TLS_SERVER)
+        self._current_server = self._make_context(ssl.PROTOCOL_TLS_SERVER)
 
-    def client(self) -> ssl.SSLContext:
+    def get_client_context(self) -> ssl.SSLContext:
         """Return the context for calls to other nodes and to the local etcd."""
         return self._client
 
-    def server(self) -> ssl.SSLContext:
+    def get_server_context(self) -> ssl.SSLContext:
         """Return the server's context: always the same object, but with the current certificate."""
         return self._server
 
-    def _choose(self, connection: ssl.SSLObject, name: str | None, outer: ssl.SSLContext) -> None:
+    def _select_context(
+        self, connection: ssl.SSLObject, name: str | None, outer: ssl.SSLContext
+    ) -> None:
         """Switch a new TLS connection to the current context, as an SNI callback."""
-        connection.context = self._inner
+        connection.context = self._current_server
 
     def _make_context(self, purpose: int) -> ssl.SSLContext:
         context = ssl.SSLContext(purpose)
@@ -49,7 +51,7 @@ class NodeCredentials:
         return context
 
 
-def make_stranger_context(root: bytes | None) -> ssl.SSLContext:
+def make_anonymous_context(root: bytes | None) -> ssl.SSLContext:
     """Return an anonymous client context that trusts only `root`; None disables verification."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3

@@ -25,7 +25,7 @@ _KINDS: dict[str, tuple[type[SampanError], int]] = {
 }
 
 
-class PeerFault(msgspec.Struct, frozen=True, kw_only=True):
+class PeerErrorBody(msgspec.Struct, frozen=True, kw_only=True):
     kind: str
     message: str
 
@@ -35,13 +35,13 @@ def encode(error: SampanError) -> tuple[int, bytes]:
     matching = (kind for kind, (error_class, _) in _KINDS.items() if isinstance(error, error_class))
     kind = next(matching, "Internal")
     _, status = _KINDS[kind]
-    return status, msgspec.json.encode(PeerFault(kind=kind, message=error.message))
+    return status, msgspec.json.encode(PeerErrorBody(kind=kind, message=error.message))
 
 
 def decode(body: bytes) -> SampanError:
     """Return the error that another node's answer reports."""
     try:
-        fault = msgspec.json.decode(body, type=PeerFault)
+        fault = msgspec.json.decode(body, type=PeerErrorBody)
     except msgspec.DecodeError:
         return Internal("the response is not from a Sampan node: check the address and the port")
     error_class, _ = _KINDS.get(fault.kind, _KINDS["Internal"])

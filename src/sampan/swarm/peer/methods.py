@@ -15,11 +15,11 @@ from msgspec import Struct
 
 from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
 
-Question = TypeVar("Question")
+RequestBody = TypeVar("RequestBody")
 Reply = TypeVar("Reply")
 
 
-class PeerMethod(Struct, Generic[Question, Reply], frozen=True):
+class PeerMethod(Struct, Generic[RequestBody, Reply], frozen=True):
     """A call with one JSON value each way.
 
     `question` is the request type (`NoneType` for no body), `reply` the response type, and `roles`
@@ -27,7 +27,7 @@ class PeerMethod(Struct, Generic[Question, Reply], frozen=True):
     """
 
     path: str
-    question: type[Question]
+    question: type[RequestBody]
     reply: type[Reply]
     roles: frozenset[str] = MEMBERS
     timeout_s: float = 10
@@ -35,25 +35,27 @@ class PeerMethod(Struct, Generic[Question, Reply], frozen=True):
 
     def route(
         self,
-        serve: Callable[[str, Question], Awaitable[Reply] | Reply],
+        handler: Callable[[str, RequestBody], Awaitable[Reply] | Reply],
         *,
         before: Callable[[], Awaitable[None]] | None = None,
     ) -> PeerRoute:
         """Return a route that awaits `before`, then calls `handler` with the caller's node id."""
 
-        async def handle(call: PeerCall, question: Question) -> Reply:
+        async def handle(call: PeerCall, request_body: RequestBody) -> Reply:
             if before is not None:
                 await before()
-            reply = serve(call.node_id, question)
+            reply = handler(call.node_id, request_body)
             return cast("Reply", await reply if isawaitable(reply) else reply)
 
         return self.route_call(handle)
 
-    def route_call(self, serve: Callable[[PeerCall, Question], Awaitable[Reply]]) -> PeerRoute:
+    def route_call(self, handler: Callable[[PeerCall, RequestBody], Awaitable[Reply]]) -> PeerRoute:
         """Return a route whose `handler` gets the whole call, with address and certificate."""
 
         async def handle(call: PeerCall) -> web.StreamResponse:
-            question = None if self.question is NoneType else await call.body(self.question)
-            return call.answer(await serve(call, cast("Question", question)))
+            request_body = (
+                None if self.question is NoneType else await call.read_body(self.question)
+            )
+            return call.respond(await handler(call, cast("RequestBody", request_body)))
 
         return PeerRoute(self.verb, self.path, self.roles, handle)

@@ -29,11 +29,11 @@ ANYONE: frozenset[str] = frozenset()
 MEMBERS = frozenset({"worker", "manager"})
 MANAGERS = frozenset({"manager"})
 MAX_BODY_BYTES = 64 << 20
-STRANGERS_BODY_BYTES = 64 << 10  # a CSR has a few hundred bytes
-CLOSING_S = 1.0
+MAX_ANONYMOUS_BODY_BYTES = 64 << 10  # a CSR has a few hundred bytes
+SHUTDOWN_TIMEOUT_S = 1.0
 
 Body = TypeVar("Body")
-Admit = Callable[[NodeSubject], NodeSubject | None]
+MembershipCheck = Callable[[NodeSubject], NodeSubject | None]
 
 
 class PeerCall:
@@ -56,22 +56,22 @@ class PeerCall:
         """Return the caller's address, without the port."""
         return self.request.remote or ""
 
-    async def body(self, kind: type[Body]) -> Body:
+    async def read_body(self, body_type: type[Body]) -> Body:
         """Read and decode the JSON body. Raises InvalidArgument, also if it is too large."""
-        most = STRANGERS_BODY_BYTES if self.identity is None else MAX_BODY_BYTES
+        max_bytes = MAX_ANONYMOUS_BODY_BYTES if self.identity is None else MAX_BODY_BYTES
         try:
-            content = await self.request.clone(client_max_size=most).read()
+            content = await self.request.clone(client_max_size=max_bytes).read()
         except web.HTTPRequestEntityTooLarge as error:
             raise InvalidArgument("the request is too large") from error
         try:
-            return msgspec.json.decode(content, type=kind)
+            return msgspec.json.decode(content, type=body_type)
         except msgspec.DecodeError as error:
             raise InvalidArgument(f"malformed request: {error}") from error
 
-    def answer(self, value: Any = None) -> web.Response:  # any msgspec value
+    def respond(self, value: Any = None) -> web.Response:  # any msgspec value
         return web.Response(body=msgspec.json.encode(value), content_type="application/json")
 
-    async def answer_stream(
+    async def respond_stream(
         self, chunks: AsyncIterator[bytes], *, first: bytes | None = None
     ) -> web.StreamResponse:
         """Send `first` immediately, then the chunks.
@@ -102,7 +102,7 @@ class PeerRoute(Struct, frozen=True):
 class PeerServer:
     """The HTTPS server for other nodes. Add routes before `listen`."""
 
-    def __init__(self, tls: ssl.SSLContext, admit: Admit) -> None:
+    def __init__(self, tls: ssl.SSLContext, admit: MembershipCheck) -> None:
         self._tls = tls
         self._admit = admit
         self._app = web.Application(client_max_size=MAX_BODY_BYTES)
@@ -110,14 +110,17 @@ class PeerServer:
         self._listener: socket.socket | None = None
         self._calls: set[asyncio.Task[Any]] = set()
 
-    def add(self, routes: Iterable[PeerRoute]) -> None:
+    def add_routes(self, routes: Iterable[PeerRoute]) -> None:
         for route in routes:
-            self._app.router.add_route(route.method, route.path, self._guard(route))
+            self._app.router.add_route(route.method, route.path, self._wrap_handler(route))
 
     async def listen(self, listener: socket.socket) -> None:
         """Serve on a bound socket, which is closed with the server."""
         self._runner = web.AppRunner(
-            self._app, access_log=None, shutdown_timeout=CLOSING_S, handler_cancellation=True
+            self._app,
+            access_log=None,
+            shutdown_timeout=SHUTDOWN_TIMEOUT_S,
+            handler_cancellation=True,
         )
         await self._runner.setup()
         await web.SockSite(self._runner, listener, ssl_context=self._tls).start()
@@ -142,7 +145,9 @@ class PeerServer:
             self._listener = None
             await asyncio.sleep(0)
 
-    def _guard(self, route: PeerRoute) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
+    def _wrap_handler(
+        self, route: PeerRoute
+    ) -> Callable[[web.Request], Awaitable[web.StreamResponse]]:
         """Wrap the route's handler with authorization, and turn its errors into responses."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
@@ -150,8 +155,8 @@ class PeerServer:
             assert task is not None
             self._calls.add(task)
             try:
-                shown = _read_certificate(request)
-                call = PeerCall(request, self._authorize(shown, route), shown)
+                certificate = _read_certificate(request)
+                call = PeerCall(request, self._authorize(certificate, route), certificate)
                 return await route.handler(call)
             except SampanError as error:
                 status, body = faults.encode(error)
@@ -167,9 +172,9 @@ class PeerServer:
 
         return handle
 
-    def _authorize(self, shown: bytes | None, route: PeerRoute) -> NodeSubject | None:
+    def _authorize(self, certificate: bytes | None, route: PeerRoute) -> NodeSubject | None:
         """Return the caller's identity if it may use the route. Raises Unauthenticated, Denied."""
-        identity = None if shown is None else self._admit(read_identity(shown))
+        identity = None if certificate is None else self._admit(read_identity(certificate))
         if not route.roles:
             return identity
         if identity is None:

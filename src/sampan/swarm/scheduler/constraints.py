@@ -32,9 +32,9 @@ class Constraint(Struct, frozen=True):
         return (self.value.casefold() == actual.casefold()) == self.equal
 
 
-def parse(texts: Iterable[str]) -> list[Constraint]:
+def parse(expressions: Iterable[str]) -> list[Constraint]:
     """Parse constraints like `key == value`. Raises InvalidArgument."""
-    return [_parse_one(text) for text in texts]
+    return [_parse_one(text) for text in expressions]
 
 
 def _parse_one(text: str) -> Constraint:
@@ -50,10 +50,10 @@ def _parse_one(text: str) -> Constraint:
     raise InvalidArgument(f"constraint expected one operator from {', '.join(OPERATORS)}")
 
 
-def is_node_allowed(texts: Iterable[str], node: Node) -> bool:
+def is_node_allowed(expressions: Iterable[str], node: Node) -> bool:
     """Return whether the node meets all constraints; True if any constraint is malformed."""
     try:
-        parsed = parse(texts)
+        parsed = parse(expressions)
     except InvalidArgument:
         return True
     return are_all_met(parsed, node)
@@ -92,9 +92,9 @@ def has_platform(platforms: Sequence[PlatformSpec], node: Node) -> bool:
     """Return whether the node has one of the platforms; an empty list or field matches all."""
     if not platforms:
         return True
-    own = _get_go_name(node.description.architecture)
+    node_architecture = _get_go_name(node.description.architecture)
     return any(
-        (not platform.Architecture or _get_go_name(platform.Architecture) == own)
+        (not platform.Architecture or _get_go_name(platform.Architecture) == node_architecture)
         and (not platform.OS or node.description.os == platform.OS)
         for platform in platforms
     )

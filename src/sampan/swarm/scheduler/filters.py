@@ -39,14 +39,15 @@ class FilterPipeline:
         """Return why none of these nodes fits, most frequent reason first."""
         counts = Counter(map(self._find_reason, infos))
         ranked = sorted(
-            (why for why, _ in self._filters if counts[why]), key=lambda why: -counts[why]
+            (reason for reason, _ in self._filters if counts[reason]),
+            key=lambda reason: -counts[reason],
         )
-        reasons = [why.format(_format_nodes(counts[why])) for why in ranked]
+        reasons = [reason.format(_format_nodes(counts[reason])) for reason in ranked]
         return f"{NO_SUITABLE_NODE} ({'; '.join(reasons)})" if reasons else NO_SUITABLE_NODE
 
     def _find_reason(self, info: NodeInfo) -> str:
         """Return the reason of the first filter that rejects the node, or ""."""
-        return next((why for why, check in self._filters if not check(info)), "")
+        return next((reason for reason, check in self._filters if not check(info)), "")
 
 
 def _format_nodes(count: int) -> str:
@@ -63,17 +64,17 @@ def _list_filters(task: Task, tables: Tables) -> Iterator[Filter]:
         if (network := tables.find(Network, attachment.network_id))
     ]
     yield "{} not available for new tasks", lambda info: is_available(info.node)
-    if (amounts := Amounts.of_task(task)) != Amounts():
+    if (amounts := Amounts.from_task(task)) != Amounts():
         yield "insufficient resources on {}", lambda info: info.free.covers(amounts)
-    if plugins := set(_list_wanted_plugins(task, networks)):
+    if plugins := set(_list_required_plugins(task, networks)):
         yield "missing plugin on {}", lambda info: _has_plugins(info, plugins)
     if any(map(is_encrypted, networks)):
-        why = "no WireGuard for encrypted networks on {}"
-        yield why, lambda info: info.node.description.encryption_key
+        reason = "no WireGuard for encrypted networks on {}"
+        yield reason, lambda info: info.node.description.encryption_key
     with suppress(InvalidArgument):  # the API rejects malformed constraints
         if parsed := constraints.parse(rules.Constraints or ()):
-            why = "scheduling constraints not satisfied on {}"
-            yield why, lambda info: constraints.are_all_met(parsed, info.node)
+            reason = "scheduling constraints not satisfied on {}"
+            yield reason, lambda info: constraints.are_all_met(parsed, info.node)
     if platforms := rules.Platforms:
         yield (
             "unsupported platform on {}",
@@ -85,20 +86,20 @@ def _list_filters(task: Task, tables: Tables) -> Iterator[Filter]:
             lambda info: info.ports.keys().isdisjoint(ports),
         )
     if limit := rules.MaxReplicas:
-        why = "max replicas per node limit exceed"  # swarmkit's text, without a count
-        yield why, lambda info: info.by_service[task.service_id] < limit
+        reason = "max replicas per node limit exceed"  # swarmkit's text, without a count
+        yield reason, lambda info: info.by_service[task.service_id] < limit
     if container and any(mount.Type == "cluster" for mount in container.Mounts or ()):
         yield "cannot fulfill requested CSI volume mounts on {}", lambda _: False  # unsupported
 
 
-def _has_plugins(info: NodeInfo, wanted: Iterable[NodePlugin]) -> bool:
+def _has_plugins(info: NodeInfo, required: Iterable[NodePlugin]) -> bool:
     """Return whether the node has each plugin. Types that it does not report always pass."""
     plugins = info.node.description.plugins
     types = {plugin.type for plugin in plugins}
-    return all(plugin in plugins or plugin.type not in types for plugin in wanted)
+    return all(plugin in plugins or plugin.type not in types for plugin in required)
 
 
-def _list_wanted_plugins(task: Task, networks: Iterable[Network]) -> Iterator[NodePlugin]:
+def _list_required_plugins(task: Task, networks: Iterable[Network]) -> Iterator[NodePlugin]:
     container = task.spec.ContainerSpec
     for mount in (container.Mounts or ()) if container else ():
         options = mount.VolumeOptions

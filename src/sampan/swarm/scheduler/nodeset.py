@@ -15,13 +15,13 @@ from typing import TypeVar
 from sampan.lib.units import NANOS
 from sampan.swarm.model import Node, Task
 from sampan.swarm.orchestrator.policies import HOST, get_protocol
-from sampan.swarm.orchestrator.tasks import is_on_node, is_wanted
-from sampan.swarm.scheduler.resources import Amounts, Piece, list_pieces
+from sampan.swarm.orchestrator.tasks import is_desired, is_on_node
+from sampan.swarm.scheduler.resources import Amounts, NamedResourceKey, list_named_resources
 
-FAILURES_NS = 300 * NANOS
-MANY_FAILURES = 5
+FAILURE_WINDOW_NS = 300 * NANOS
+FAILURE_THRESHOLD = 5
 
-Version = tuple[str, int]  # service id and spec version
+ServiceVersion = tuple[str, int]  # service id and spec version
 HostPort = tuple[str, int]
 Key = TypeVar("Key")
 
@@ -35,9 +35,9 @@ def list_fixed_host_ports(task: Task) -> list[HostPort]:
     ]
 
 
-def _count(counts: Counter[Key], key: Key, change: int) -> None:
+def _adjust_count(counts: Counter[Key], key: Key, delta: int) -> None:
     """Change the key's count, and forget the key at 0."""
-    counts[key] += change
+    counts[key] += delta
     if not counts[key]:
         del counts[key]
 
@@ -50,52 +50,52 @@ class NodeInfo:
         self.tasks: dict[str, Task] = {}
         self.active = 0
         self.by_service: Counter[str] = Counter()
-        self.free = Amounts.of(node.description.resources)
+        self.free = Amounts.from_spec(node.description.resources)
         self.ports: Counter[HostPort] = Counter()
-        self.pieces: set[Piece] = set()
-        self.failures: dict[Version, list[int]] = {}
+        self.named_resources: set[NamedResourceKey] = set()
+        self.failures: dict[ServiceVersion, list[int]] = {}
 
     def refresh(self, node: Node) -> None:
         """Update the node object and its free resources, keeping its tasks."""
         if node.description.resources != self.node.description.resources:
-            self.free = Amounts.of(node.description.resources)
+            self.free = Amounts.from_spec(node.description.resources)
             for task in self.tasks.values():
-                self.free.take(Amounts.of_task(task))
+                self.free.subtract(Amounts.from_task(task))
         self.node = node
 
     def put(self, task: Task) -> None:
         """Add or replace the task, and count its resources and ports as used."""
         self.drop(task.id)
         self.tasks[task.id] = task
-        self.pieces.update(list_pieces(task.generic_resources))
+        self.named_resources.update(list_named_resources(task.generic_resources))
         self._count_task(task, 1)
 
     def drop(self, task_id: str) -> None:
         if (task := self.tasks.pop(task_id, None)) is not None:
-            self.pieces.difference_update(list_pieces(task.generic_resources))
+            self.named_resources.difference_update(list_named_resources(task.generic_resources))
             self._count_task(task, -1)
 
-    def _count_task(self, task: Task, change: int) -> None:
-        self.free.take(Amounts.of_task(task), change)
+    def _count_task(self, task: Task, delta: int) -> None:
+        self.free.subtract(Amounts.from_task(task), delta)
         for port in list_fixed_host_ports(task):
-            _count(self.ports, port, change)
-        if is_wanted(task):
-            self.active += change
-            _count(self.by_service, task.service_id, change)
+            _adjust_count(self.ports, port, delta)
+        if is_desired(task):
+            self.active += delta
+            _adjust_count(self.by_service, task.service_id, delta)
 
-    def note_failure(self, version: Version, moment_ns: int) -> None:
-        recent = self._list_recent(version, moment_ns)
-        self.failures[version] = [*recent, moment_ns]
+    def record_failure(self, version: ServiceVersion, time_ns: int) -> None:
+        recent = self._list_recent_failures(version, time_ns)
+        self.failures[version] = [*recent, time_ns]
 
-    def compute_penalty(self, version: Version, now_ns: int) -> int:
+    def compute_penalty(self, version: ServiceVersion, now_ns: int) -> int:
         """Return the number of the version's recent failures here; 0 below the threshold."""
-        count = len(self._list_recent(version, now_ns))
-        return count if count >= MANY_FAILURES else 0
+        count = len(self._list_recent_failures(version, now_ns))
+        return count if count >= FAILURE_THRESHOLD else 0
 
-    def _list_recent(self, version: Version, now_ns: int) -> list[int]:
+    def _list_recent_failures(self, version: ServiceVersion, now_ns: int) -> list[int]:
         """Return the times of the recent failures of this service version on the node."""
-        moments = self.failures.get(version, [])
-        return [moment for moment in moments if moment > now_ns - FAILURES_NS]
+        times_ns = self.failures.get(version, [])
+        return [time_ns for time_ns in times_ns if time_ns > now_ns - FAILURE_WINDOW_NS]
 
 
 class NodeSet:
@@ -103,9 +103,9 @@ class NodeSet:
 
     def __init__(self) -> None:
         self._infos: dict[str, NodeInfo] = {}
-        self._levels: dict[int, dict[str, NodeInfo]] = {}
+        self._by_load: dict[int, dict[str, NodeInfo]] = {}
         self._by_service: dict[str, dict[str, NodeInfo]] = {}
-        self._failing: dict[Version, dict[str, NodeInfo]] = {}
+        self._failing: dict[ServiceVersion, dict[str, NodeInfo]] = {}
 
     def find(self, node_id: str) -> NodeInfo | None:
         return self._infos.get(node_id)
@@ -120,7 +120,7 @@ class NodeSet:
             info.refresh(node)
             return
         self._infos[node.id] = info = NodeInfo(node)
-        self._levels.setdefault(0, {})[node.id] = info
+        self._by_load.setdefault(0, {})[node.id] = info
         for task in tasks:
             if is_on_node(task):
                 self.put_task(task)
@@ -129,58 +129,58 @@ class NodeSet:
         info = self._infos.pop(node_id, None)
         if info is None:
             return
-        self._unlist(self._levels, info.active, node_id)
+        self._remove_from_index(self._by_load, info.active, node_id)
         for service_id in info.by_service:
-            self._unlist(self._by_service, service_id, node_id)
+            self._remove_from_index(self._by_service, service_id, node_id)
         for version in info.failures:
-            self._unlist(self._failing, version, node_id)
+            self._remove_from_index(self._failing, version, node_id)
 
     def put_task(self, task: Task) -> None:
         info = self._infos.get(task.node_id)
         if info is not None:
-            before = info.active
+            previous_load = info.active
             info.put(task)
-            self._relist(info, before, task.service_id)
+            self._reindex(info, previous_load, task.service_id)
 
     def drop_task(self, task: Task) -> None:
         info = self._infos.get(task.node_id)
         if info is not None:
-            before = info.active
+            previous_load = info.active
             info.drop(task.id)
-            self._relist(info, before, task.service_id)
+            self._reindex(info, previous_load, task.service_id)
 
-    def note_failure(self, task: Task, moment_ns: int) -> None:
+    def record_failure(self, task: Task, time_ns: int) -> None:
         info = self._infos.get(task.node_id)
         if info is not None:
             version = (task.service_id, task.spec_version)
-            info.note_failure(version, moment_ns)
+            info.record_failure(version, time_ns)
             self._failing.setdefault(version, {})[task.node_id] = info
 
-    def map_known_to(self, version: Version) -> dict[str, NodeInfo]:
+    def map_nodes_used_by(self, version: ServiceVersion) -> dict[str, NodeInfo]:
         """Return the nodes that have tasks of the service, or failures of this version."""
         return {**self._by_service.get(version[0], {}), **self._failing.get(version, {})}
 
-    def loads(self) -> list[int]:
+    def list_loads(self) -> list[int]:
         """Return the distinct numbers of active tasks that nodes have, ascending."""
-        return sorted(self._levels)
+        return sorted(self._by_load)
 
     def list_at_load(self, load: int) -> list[NodeInfo]:
         """Return the nodes that have exactly `load` active tasks."""
-        return list(self._levels.get(load, {}).values())
+        return list(self._by_load.get(load, {}).values())
 
-    def _relist(self, info: NodeInfo, before: int, service_id: str) -> None:
+    def _reindex(self, info: NodeInfo, previous_load: int, service_id: str) -> None:
         """Update the node's entries in the indexes by load and by service."""
         node_id = info.node.id
-        if info.active != before:
-            self._unlist(self._levels, before, node_id)
-            self._levels.setdefault(info.active, {})[node_id] = info
+        if info.active != previous_load:
+            self._remove_from_index(self._by_load, previous_load, node_id)
+            self._by_load.setdefault(info.active, {})[node_id] = info
         if service_id in info.by_service:
             self._by_service.setdefault(service_id, {})[node_id] = info
         else:
-            self._unlist(self._by_service, service_id, node_id)
+            self._remove_from_index(self._by_service, service_id, node_id)
 
     @staticmethod
-    def _unlist(index: dict[Key, dict[str, NodeInfo]], key: Key, node_id: str) -> None:
+    def _remove_from_index(index: dict[Key, dict[str, NodeInfo]], key: Key, node_id: str) -> None:
         """Remove a node from one entry of an index, and the entry if it is empty then."""
         group = index.get(key)
         if group is not None:

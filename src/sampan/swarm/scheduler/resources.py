@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from sampan.swarm.model import Task
 from sampan.wire.services import DiscreteResource, GenericResource, NamedResource, ResourceAmounts
 
-Piece = tuple[str, str]  # kind and name
+NamedResourceKey = tuple[str, str]  # kind and name
 
 
 class Amounts(Struct):
@@ -23,59 +23,61 @@ class Amounts(Struct):
     kinds: dict[str, int] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, asked: ResourceAmounts | None) -> Self:
-        if asked is None:
+    def from_spec(cls, spec: ResourceAmounts | None) -> Self:
+        if spec is None:
             return cls()
         kinds: dict[str, int] = {}
-        for resource in asked.GenericResources or ():
+        for resource in spec.GenericResources or ():
             if named := resource.NamedResourceSpec:
                 kinds[named.Kind] = kinds.get(named.Kind, 0) + 1
-            if counted := resource.DiscreteResourceSpec:
-                kinds[counted.Kind] = kinds.get(counted.Kind, 0) + counted.Value
-        return cls(asked.NanoCPUs, asked.MemoryBytes, kinds)
+            if discrete := resource.DiscreteResourceSpec:
+                kinds[discrete.Kind] = kinds.get(discrete.Kind, 0) + discrete.Value
+        return cls(spec.NanoCPUs, spec.MemoryBytes, kinds)
 
     @classmethod
-    def of_task(cls, task: Task) -> Self:
+    def from_task(cls, task: Task) -> Self:
         """Return the task's reservations; limits don't count."""
-        asked = task.spec.Resources
-        return cls.of(asked.Reservations if asked else None)
+        requirements = task.spec.Resources
+        return cls.from_spec(requirements.Reservations if requirements else None)
 
-    def covers(self, wanted: Self) -> bool:
+    def covers(self, requested: Self) -> bool:
         """Return whether there is enough of each resource in `requested`."""
         return (
-            (not wanted.nano_cpus or wanted.nano_cpus <= self.nano_cpus)
-            and (not wanted.memory_bytes or wanted.memory_bytes <= self.memory_bytes)
-            and all(count <= self.kinds.get(kind, 0) for kind, count in wanted.kinds.items())
+            (not requested.nano_cpus or requested.nano_cpus <= self.nano_cpus)
+            and (not requested.memory_bytes or requested.memory_bytes <= self.memory_bytes)
+            and all(count <= self.kinds.get(kind, 0) for kind, count in requested.kinds.items())
         )
 
-    def take(self, wanted: Self, times: int = 1) -> None:
+    def subtract(self, requested: Self, times: int = 1) -> None:
         """Subtract the requested resources in place; with `times` -1, add them back."""
-        self.nano_cpus -= times * wanted.nano_cpus
-        self.memory_bytes -= times * wanted.memory_bytes
-        for kind, count in wanted.kinds.items():
+        self.nano_cpus -= times * requested.nano_cpus
+        self.memory_bytes -= times * requested.memory_bytes
+        for kind, count in requested.kinds.items():
             self.kinds[kind] = self.kinds.get(kind, 0) - times * count
 
 
-def list_pieces(resources: Iterable[GenericResource] | None) -> list[Piece]:
+def list_named_resources(resources: Iterable[GenericResource] | None) -> list[NamedResourceKey]:
     """Return the (kind, name) pairs of the named generic resources, such as single GPUs."""
     named_resources = (resource.NamedResourceSpec for resource in resources or ())
     return [(named.Kind, named.Value) for named in named_resources if named is not None]
 
 
 def assign_resources(
-    wanted: Mapping[str, int], has: Iterable[Piece], taken: Iterable[Piece]
+    requested: Mapping[str, int],
+    available: Iterable[NamedResourceKey],
+    in_use: Iterable[NamedResourceKey],
 ) -> tuple[GenericResource, ...]:
     """Choose a task's generic resources among those not `in_use`; there must be enough."""
-    pieces = list(has)
-    gone = set(taken)
-    given: list[GenericResource] = []
-    for kind, count in wanted.items():
-        named = [piece for piece in pieces if piece[0] == kind]
+    units = list(available)
+    used = set(in_use)
+    assigned: list[GenericResource] = []
+    for kind, count in requested.items():
+        named = [unit for unit in units if unit[0] == kind]
         if not named:
-            given.append(
+            assigned.append(
                 GenericResource(DiscreteResourceSpec=DiscreteResource(Kind=kind, Value=count))
             )
             continue
-        for _, name in [piece for piece in named if piece not in gone][:count]:
-            given.append(GenericResource(NamedResourceSpec=NamedResource(Kind=kind, Value=name)))
-    return tuple(given)
+        for _, name in [unit for unit in named if unit not in used][:count]:
+            assigned.append(GenericResource(NamedResourceSpec=NamedResource(Kind=kind, Value=name)))
+    return tuple(assigned)

@@ -41,13 +41,13 @@ def check_changes(tables: Tables, changes: Sequence[Change]) -> None:
 
 def _check_version(tables: Tables, change: Change) -> None:
     """Raise OutOfDate for a stale version or duplicate id, or ObjectMissing."""
-    there = tables.find(type(change.item), change.item.id)
+    existing = tables.find(type(change.item), change.item.id)
     if isinstance(change, Create):
-        if there is not None:
+        if existing is not None:
             raise OutOfDate
-    elif there is None:
+    elif existing is None:
         raise ObjectMissing(change.item.KIND, change.item.id)
-    elif there.version != change.item.version:
+    elif existing.version != change.item.version:
         raise OutOfDate
 
 

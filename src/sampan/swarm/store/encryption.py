@@ -26,11 +26,11 @@ KEY_BYTES = 32
 _FORMAT = b"\x01"
 _ID_BYTES = 4
 _NONCE_BYTES = 12
-_HEAD = 1 + _ID_BYTES + _NONCE_BYTES
+_HEADER_BYTES = 1 + _ID_BYTES + _NONCE_BYTES
 _DECODERS = {kind.KIND: msgspec.json.Decoder(kind) for kind in KINDS}
 
 
-class Unreadable(DataLoss):
+class UndecryptableRecord(DataLoss):
     def __init__(self, key: str) -> None:
         super().__init__(f"the swarm's record {key} can't be decrypted with this manager's keys")
 
@@ -52,27 +52,29 @@ class ObjectCipher:
 
     def __init__(self, keys: Sequence[bytes]) -> None:
         self._ciphers = {_derive_key_id(key): AESGCM(key) for key in keys}
-        self._current = _derive_key_id(keys[-1])
+        self._current_key_id = _derive_key_id(keys[-1])
 
-    def seal(self, key: str, item: Object) -> bytes:
+    def encrypt(self, key: str, item: Object) -> bytes:
         """Encrypt the object without its versions, authenticating its etcd `key`."""
-        plain = msgspec.json.encode(replace(item, version=0, first_version=0))
+        plaintext = msgspec.json.encode(replace(item, version=0, first_version=0))
         nonce = secrets.token_bytes(_NONCE_BYTES)
-        sealed = self._ciphers[self._current].encrypt(nonce, plain, key.encode())
-        return _FORMAT + self._current + nonce + sealed
+        ciphertext = self._ciphers[self._current_key_id].encrypt(nonce, plaintext, key.encode())
+        return _FORMAT + self._current_key_id + nonce + ciphertext
 
-    def open(self, key: str, kind: str, value: bytes, version: int) -> Object:
+    def decrypt(self, key: str, kind: str, value: bytes, version: int) -> Object:
         """Decrypt and decode the value of an etcd key. Raises Unreadable, NewerRecord."""
         cipher = self._ciphers.get(value[1 : 1 + _ID_BYTES])
         if value[:1] > _FORMAT and cipher is not None:  # every format begins with these two fields
             raise NewerRecord(key, value[0])
         if value[:1] != _FORMAT or cipher is None:
-            raise Unreadable(key)
+            raise UndecryptableRecord(key)
         try:
-            plain = cipher.decrypt(value[1 + _ID_BYTES : _HEAD], value[_HEAD:], key.encode())
-            item = _DECODERS[kind].decode(plain)
+            plaintext = cipher.decrypt(
+                value[1 + _ID_BYTES : _HEADER_BYTES], value[_HEADER_BYTES:], key.encode()
+            )
+            item = _DECODERS[kind].decode(plaintext)
         except (InvalidTag, msgspec.DecodeError) as error:
-            raise Unreadable(key) from error
+            raise UndecryptableRecord(key) from error
         return replace(item, version=version)
 
 

@@ -19,18 +19,24 @@ from sampan.errors import Internal
 from sampan.lib.go import gotime
 from sampan.swarm.concurrency import cancel_all
 from sampan.swarm.etcd.client import (
-    NO_ROOM,
-    Answer,
+    RESOURCE_EXHAUSTED,
     EtcdClient,
-    EtcdRefused,
-    EtcdSilent,
+    EtcdJson,
+    EtcdRejected,
+    EtcdUnavailable,
     encode_base64,
     read_value,
 )
 from sampan.swarm.store.checks import check_changes, stamp_object
 from sampan.swarm.store.encryption import ObjectCipher
-from sampan.swarm.store.freshness import Freshness
-from sampan.swarm.store.idempotency_keys import PATIENCE_S, Done, Lanes, Lost, Transaction
+from sampan.swarm.store.freshness import RevisionReader
+from sampan.swarm.store.idempotency_keys import (
+    COMMIT_TIMEOUT_S,
+    IdempotencyKeys,
+    Transaction,
+    TxnCommitted,
+    TxnConflict,
+)
 from sampan.swarm.store.interface import (
     Change,
     Create,
@@ -47,15 +53,15 @@ from sampan.swarm.store.watch import Watchers
 
 MAX_CHANGES = 1000  # three operations each, plus the idempotency key's, in --max-txn-ops 4096
 DEFAULT_MAX_TXN_OPS = 128  # etcd's default
-NOTHING = "none"  # a key that never exists
-CATCH_UP_S = 2.0  # maximum wait for the replica to see other managers' writes
+ABSENT_KEY = "none"  # a key that never exists
+CATCH_UP_TIMEOUT_S = 2.0  # maximum wait for the replica to see other managers' writes
 
 
 class WriteRefused(Internal):
     """etcd rejected a write because it is too large or the quota is exhausted."""
 
-    def __init__(self, why: str) -> None:
-        super().__init__(f"the swarm's store refused a change: {why}")
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"the swarm's store refused a change: {reason}")
 
 
 class EtcdStore:
@@ -68,32 +74,37 @@ class EtcdStore:
     def __init__(
         self,
         client: EtcdClient,
-        sealer: ObjectCipher,
+        cipher: ObjectCipher,
         writer: str,
         prefix: str = PREFIX,
         *,
-        own_member: bool = True,
-        trouble: Callable[[], str] = lambda: "",
+        is_local_member: bool = True,
+        describe_outage: Callable[[], str] = lambda: "",
     ) -> None:
-        self.max_changes = MAX_CHANGES if own_member else (DEFAULT_MAX_TXN_OPS - 1) // 3
-        self._sealer = sealer
+        self.max_changes = MAX_CHANGES if is_local_member else (DEFAULT_MAX_TXN_OPS - 1) // 3
+        self._cipher = cipher
         self._prefix = prefix
         self._watchers = Watchers()
-        self._replica = Replica(client, sealer, self._watchers, prefix, own_member=own_member)
-        self._lanes = Lanes(client, writer, prefix)
-        self._freshness = Freshness(client, prefix)
+        self._replica = Replica(
+            client, cipher, self._watchers, prefix, is_local_member=is_local_member
+        )
+        self._idempotency_keys = IdempotencyKeys(client, writer, prefix)
+        self._freshness = RevisionReader(client, prefix)
         self._client = client
-        self._trouble = trouble
+        self._describe_outage = describe_outage
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator["EtcdStore"]:
-        """Load the replica and keep it current while entered. Raises EtcdSilent, EtcdRefused."""
+        """Load the replica and keep it current while entered.
+
+        Raises EtcdUnavailable, EtcdRejected.
+        """
         await self._catch_up()
-        following = asyncio.ensure_future(self._replica.run())
+        replica_task = asyncio.ensure_future(self._replica.run())
         try:
             yield self
         finally:
-            await cancel_all([following])
+            await cancel_all([replica_task])
             self._watchers.close()
 
     @property
@@ -103,7 +114,9 @@ class EtcdStore:
     async def refresh(self) -> None:
         """Wait briefly until the replica has all confirmed changes; give up silently."""
         with suppress(NoQuorum):
-            await self._wait_for(await self._freshness.revision(), CATCH_UP_S)
+            await self._wait_for_revision(
+                await self._freshness.fetch_revision(), CATCH_UP_TIMEOUT_S
+            )
 
     def watch(self) -> AbstractContextManager[AsyncIterator[StoreCommit]]:
         return self._watchers.watch()
@@ -119,61 +132,65 @@ class EtcdStore:
             return self.tables.revision
         try:
             outcome = await self._commit(changes)
-        except EtcdSilent as error:
-            raise NoQuorum(self._trouble()) from error
-        except EtcdRefused as error:
+        except EtcdUnavailable as error:
+            raise NoQuorum(self._describe_outage()) from error
+        except EtcdRejected as error:
             raise WriteRefused(error.message) from error
-        if isinstance(outcome, Done):
-            await self._wait_for(outcome.revision, PATIENCE_S)
+        if isinstance(outcome, TxnCommitted):
+            await self._wait_for_revision(outcome.revision, COMMIT_TIMEOUT_S)
             return outcome.revision
-        answers = await self._ask_why(changes)
+        responses = await self._read_conflict_keys(changes)
         with suppress(NoQuorum):  # so that a retry sees the conflicting write
-            await self._wait_for(max(map(_read_revision, answers)), CATCH_UP_S)
-        raise _explain_refusal(changes, answers)
+            await self._wait_for_revision(max(map(_read_revision, responses)), CATCH_UP_TIMEOUT_S)
+        raise _make_conflict_error(changes, responses)
 
-    async def _commit(self, changes: Sequence[Change]) -> Done | Lost:
+    async def _commit(self, changes: Sequence[Change]) -> TxnCommitted | TxnConflict:
         """Write the changes once; removals work even in a full etcd.
 
-        Raises EtcdSilent or EtcdRefused.
+        Raises EtcdUnavailable or EtcdRejected.
         """
         transaction = self._make_transaction(changes)
         try:
-            return await self._lanes.commit(transaction)
-        except EtcdRefused as error:
-            if error.code != NO_ROOM or not all(isinstance(change, Remove) for change in changes):
+            return await self._idempotency_keys.commit(transaction)
+        except EtcdRejected as error:
+            if error.code != RESOURCE_EXHAUSTED or not all(
+                isinstance(change, Remove) for change in changes
+            ):
                 raise
-        return await self._lanes.commit_removals(transaction)
+        return await self._idempotency_keys.commit_removals(transaction)
 
-    async def _ask_why(self, changes: Sequence[Change]) -> list[Answer]:
+    async def _read_conflict_keys(self, changes: Sequence[Change]) -> list[EtcdJson]:
         """Read the object's key and the name's key of each change in a refused transaction."""
         reads = []
         for change in changes:
             item = change.item
-            named = item.unique_name is not None and not isinstance(change, Remove)
-            nothing = self._prefix + NOTHING
-            name_key = self._make_name_key(item.KIND, item.unique_name or "") if named else nothing
+            has_name = item.unique_name is not None and not isinstance(change, Remove)
+            absent_key = self._prefix + ABSENT_KEY
+            name_key = (
+                self._make_name_key(item.KIND, item.unique_name or "") if has_name else absent_key
+            )
             reads.append({"key": encode_base64(make_key(item, self._prefix)), "keys_only": True})
             reads.append({"key": encode_base64(name_key)})
         body = {"success": [{"request_range": read} for read in reads]}
         try:
-            answer = await self._client.call("/v3/kv/txn", body)
-        except EtcdSilent as error:
-            raise NoQuorum(self._trouble()) from error
-        return [response["response_range"] for response in answer["responses"]]
+            result = await self._client.call("/v3/kv/txn", body)
+        except EtcdUnavailable as error:
+            raise NoQuorum(self._describe_outage()) from error
+        return [response["response_range"] for response in result["responses"]]
 
-    async def _wait_for(self, revision: int, patience_s: float) -> None:
+    async def _wait_for_revision(self, revision: int, timeout_s: float) -> None:
         """Wait until the replica has `revision`. Raises NoQuorum on timeout."""
         try:
-            async with asyncio.timeout(patience_s):
+            async with asyncio.timeout(timeout_s):
                 await self._replica.wait_for_revision(revision)
         except TimeoutError:
-            raise NoQuorum(self._trouble()) from None
+            raise NoQuorum(self._describe_outage()) from None
 
     async def _catch_up(self) -> None:
         """Let the local member catch up with the quorum if possible, then load the replica."""
-        with suppress(EtcdSilent):
+        with suppress(EtcdUnavailable):
             query = {"key": encode_base64(self._prefix), "count_only": True}
-            await self._client.call("/v3/kv/range", query, timeout_s=PATIENCE_S)
+            await self._client.call("/v3/kv/range", query, timeout_s=COMMIT_TIMEOUT_S)
         await self._replica.load()
 
     def _make_transaction(self, changes: Sequence[Change]) -> Transaction:
@@ -188,20 +205,24 @@ class EtcdStore:
                 transaction.success.append(_make_delete_request(key))
             else:
                 stored = stamp_object(item, 0, now_ns, is_new=isinstance(change, Create))
-                transaction.success.append(_make_put_request(key, self._sealer.seal(key, stored)))
-            self._add_names(transaction, change)
+                transaction.success.append(
+                    _make_put_request(key, self._cipher.encrypt(key, stored))
+                )
+            self._add_name_operations(transaction, change)
         return transaction
 
-    def _add_names(self, transaction: Transaction, change: Change) -> None:
+    def _add_name_operations(self, transaction: Transaction, change: Change) -> None:
         """Add operations to `transaction` that release the old name and claim the new name."""
         item = change.item
         old = self.tables.find(type(item), item.id)
-        before = None if old is None else old.unique_name
-        after = None if isinstance(change, Remove) else item.unique_name
-        if before is not None and before != after:
-            transaction.success.append(_make_delete_request(self._make_name_key(item.KIND, before)))
-        if after is not None and before != after:
-            key = self._make_name_key(item.KIND, after)
+        old_name = None if old is None else old.unique_name
+        new_name = None if isinstance(change, Remove) else item.unique_name
+        if old_name is not None and old_name != new_name:
+            transaction.success.append(
+                _make_delete_request(self._make_name_key(item.KIND, old_name))
+            )
+        if new_name is not None and old_name != new_name:
+            key = self._make_name_key(item.KIND, new_name)
             transaction.compare.append(_compare_revision(key, 0))
             transaction.success.append(_make_put_request(key, item.id.encode()))
 
@@ -209,11 +230,13 @@ class EtcdStore:
         return f"{self._prefix}name/{kind}/{name}"
 
 
-def _explain_refusal(changes: Sequence[Change], answers: Sequence[Answer]) -> Exception:
+def _make_conflict_error(changes: Sequence[Change], responses: Sequence[EtcdJson]) -> Exception:
     """Return the error for a failed transaction; `responses` alternate object and name."""
-    for change, there, name in zip(changes, answers[::2], answers[1::2], strict=True):
+    for change, object_range, name_range in zip(
+        changes, responses[::2], responses[1::2], strict=True
+    ):
         item = change.item
-        stored_revision = _read_revision(there)
+        stored_revision = _read_revision(object_range)
         if isinstance(change, Create):
             if stored_revision:
                 return OutOfDate()
@@ -221,24 +244,24 @@ def _explain_refusal(changes: Sequence[Change], answers: Sequence[Answer]) -> Ex
             return ObjectMissing(item.KIND, item.id)
         elif stored_revision != item.version:
             return OutOfDate()
-        if read_value(name) not in {"", item.id}:
+        if read_value(name_range) not in {"", item.id}:
             return ObjectNameTaken(item.KIND, item.unique_name or "")
     return OutOfDate()
 
 
-def _read_revision(read: Answer) -> int:
+def _read_revision(response: EtcdJson) -> int:
     """Return the latest modification revision among the keys of an etcd range response, or 0."""
-    return max((int(value["mod_revision"]) for value in read.get("kvs", [])), default=0)
+    return max((int(value["mod_revision"]) for value in response.get("kvs", [])), default=0)
 
 
-def _compare_revision(key: str, revision: int) -> Answer:
+def _compare_revision(key: str, revision: int) -> EtcdJson:
     """Build etcd's condition that the key was last modified at `revision` (0: absent)."""
     return {"key": encode_base64(key), "target": "MOD", "mod_revision": str(revision)}
 
 
-def _make_put_request(key: str, value: bytes) -> Answer:
+def _make_put_request(key: str, value: bytes) -> EtcdJson:
     return {"request_put": {"key": encode_base64(key), "value": encode_base64(value)}}
 
 
-def _make_delete_request(key: str) -> Answer:
+def _make_delete_request(key: str) -> EtcdJson:
     return {"request_delete_range": {"key": encode_base64(key)}}

@@ -3,52 +3,53 @@
 Each transaction writes an idempotency key (idempotency_keys.py), so a quorum read of those keys
 covers all earlier writes. Callers that arrived before a request was sent share its result. Without
 a quorum, nothing newer can be confirmed: the replica is used as is, and requests stop for
-`SILENCE_S`.
+`BACKOFF_S`.
 """
 
 import asyncio
 
 from sampan.swarm.etcd.client import (
     EtcdClient,
-    EtcdRefused,
-    EtcdSilent,
+    EtcdRejected,
+    EtcdUnavailable,
     select_prefix,
 )
 
-PATIENCE_S = 2.0  # an election takes less
-SILENCE_S = 10.0
+READ_TIMEOUT_S = 2.0  # an election takes less
+BACKOFF_S = 10.0
 
 
-class Freshness:
+class RevisionReader:
     def __init__(self, client: EtcdClient, prefix: str) -> None:
         self._client = client
-        self._lanes = f"{prefix}lane/"
+        self._key_prefix = f"{prefix}lane/"
         self._lock = asyncio.Lock()
-        self._asked = 0  # number of requests sent
-        self._answered = 0  # the last completed request; a caller may be cancelled
+        self._started_count = 0  # number of requests sent
+        self._completed_count = 0  # the last completed request; a caller may be cancelled
         self._revision = 0  # the last result
-        self._silent_until = 0.0
+        self._backoff_until = 0.0
 
-    async def revision(self) -> int:
+    async def fetch_revision(self) -> int:
         """Return the revision of the newest confirmed transaction, or 0 without a quorum."""
-        asked = self._asked
+        started_count = self._started_count
         async with self._lock:
-            if self._answered > asked:  # a request started and completed during the wait
+            # A request started and completed during the wait.
+            if self._completed_count > started_count:
                 return self._revision
-            self._asked += 1
-            self._revision = await self._ask()
-            self._answered = self._asked
+            self._started_count += 1
+            self._revision = await self._query_etcd()
+            self._completed_count = self._started_count
             return self._revision
 
-    async def _ask(self) -> int:
+    async def _query_etcd(self) -> int:
         """Return the revision of any manager's latest write; 0 on failure and during backoff."""
         loop = asyncio.get_running_loop()
-        if loop.time() < self._silent_until:
+        if loop.time() < self._backoff_until:
             return 0
-        query = select_prefix(self._lanes) | {"keys_only": True}
+        query = select_prefix(self._key_prefix) | {"keys_only": True}
         try:
-            answer = await self._client.call("/v3/kv/range", query, timeout_s=PATIENCE_S)
-        except (EtcdSilent, EtcdRefused):
-            self._silent_until = loop.time() + SILENCE_S
+            response = await self._client.call("/v3/kv/range", query, timeout_s=READ_TIMEOUT_S)
+        except (EtcdUnavailable, EtcdRejected):
+            self._backoff_until = loop.time() + BACKOFF_S
             return 0
-        return max((int(lane["mod_revision"]) for lane in answer.get("kvs", ())), default=0)
+        return max((int(entry["mod_revision"]) for entry in response.get("kvs", ())), default=0)

@@ -18,22 +18,28 @@ from contextlib import asynccontextmanager
 
 from msgspec import Struct, field
 
-from sampan.swarm.etcd.client import Answer, EtcdClient, EtcdSilent, decode_base64, encode_base64
+from sampan.swarm.etcd.client import (
+    EtcdClient,
+    EtcdJson,
+    EtcdUnavailable,
+    decode_base64,
+    encode_base64,
+)
 from sampan.swarm.store.replica import PREFIX
 
-LANES = 16
-PATIENCE_S = 4.0  # after this, quorum is considered lost
-FIRST_ATTEMPT_S = 0.6
-LONGEST_ATTEMPT_S = 2.0
-PAUSE_S = 0.05
-SLOWEST_BYTES_PER_S = 100_000  # etcd's JSON gateway on an overloaded machine
+KEYS_PER_WRITER = 16
+COMMIT_TIMEOUT_S = 4.0  # after this, quorum is considered lost
+FIRST_ATTEMPT_TIMEOUT_S = 0.6
+MAX_ATTEMPT_TIMEOUT_S = 2.0
+RETRY_DELAY_S = 0.05
+MIN_BYTES_PER_S = 100_000  # etcd's JSON gateway on an overloaded machine
 
 
 class Transaction(Struct):
     """Comparisons and operations, in the form of etcd's JSON gateway."""
 
-    compare: list[Answer] = field(default_factory=list)
-    success: list[Answer] = field(default_factory=list)
+    compare: list[EtcdJson] = field(default_factory=list)
+    success: list[EtcdJson] = field(default_factory=list)
 
     @property
     def size_bytes(self) -> int:
@@ -42,114 +48,120 @@ class Transaction(Struct):
         return sum(len(put["value"]) for put in puts)
 
 
-class Done(Struct, frozen=True):
+class TxnCommitted(Struct, frozen=True):
     revision: int
 
 
-class Lost(Struct, frozen=True):
+class TxnConflict(Struct, frozen=True):
     """A comparison failed; nothing was written."""
 
 
-class _Lane(Struct):
+class _IdempotencyKey(Struct):
     key: str
     revision: int | None = None  # None: must be read first
 
 
-class Lanes:
+class IdempotencyKeys:
     """The keys of one writer; only one process at a time may use the name `writer`."""
 
     def __init__(self, client: EtcdClient, writer: str, prefix: str = PREFIX) -> None:
         self._client = client
-        self._free: asyncio.LifoQueue[_Lane] = asyncio.LifoQueue()
-        for number in range(LANES):
-            self._free.put_nowait(_Lane(f"{prefix}lane/{writer}/{number}"))
+        self._free: asyncio.LifoQueue[_IdempotencyKey] = asyncio.LifoQueue()
+        for number in range(KEYS_PER_WRITER):
+            self._free.put_nowait(_IdempotencyKey(f"{prefix}lane/{writer}/{number}"))
 
-    async def commit(self, transaction: Transaction, patience_s: float = PATIENCE_S) -> Done | Lost:
+    async def commit(
+        self, transaction: Transaction, timeout_s: float = COMMIT_TIMEOUT_S
+    ) -> TxnCommitted | TxnConflict:
         """Write a transaction exactly once, retrying until the deadline.
 
-        Raises EtcdSilent if the outcome is unknown, and EtcdRefused if nothing was written.
+        Raises EtcdUnavailable if the outcome is unknown, and EtcdRejected if nothing was written.
         """
         # Without this allowance, a slow etcd would never finish a large secret or config.
-        transfer_s = transaction.size_bytes / SLOWEST_BYTES_PER_S
-        deadline = asyncio.get_running_loop().time() + patience_s + transfer_s
-        async with self._take() as lane:
-            number = secrets.token_hex(12)
-            attempt_s = FIRST_ATTEMPT_S
+        transfer_s = transaction.size_bytes / MIN_BYTES_PER_S
+        deadline = asyncio.get_running_loop().time() + timeout_s + transfer_s
+        async with self._borrow_key() as key:
+            txn_id = secrets.token_hex(12)
+            attempt_s = FIRST_ATTEMPT_TIMEOUT_S
             while True:
-                left_s = deadline - asyncio.get_running_loop().time()
-                limit_s = max(min(attempt_s, left_s), 0.01)
+                remaining_s = deadline - asyncio.get_running_loop().time()
+                limit_s = max(min(attempt_s, remaining_s), 0.01)
                 try:
-                    outcome = await self._attempt(lane, number, transaction, limit_s)
+                    outcome = await self._attempt(key, txn_id, transaction, limit_s)
                     if outcome is not None:
                         return outcome
-                except EtcdSilent:
+                except EtcdUnavailable:
                     if asyncio.get_running_loop().time() >= deadline:
                         raise
-                    attempt_s = min(2 * attempt_s, LONGEST_ATTEMPT_S) + transfer_s
-                await asyncio.sleep(PAUSE_S)
+                    attempt_s = min(2 * attempt_s, MAX_ATTEMPT_TIMEOUT_S) + transfer_s
+                await asyncio.sleep(RETRY_DELAY_S)
 
-    async def commit_removals(self, transaction: Transaction) -> Done | Lost:
+    async def commit_removals(self, transaction: Transaction) -> TxnCommitted | TxnConflict:
         """Send removals once, without an idempotency key: a full etcd accepts only deletes.
 
-        Raises EtcdSilent or EtcdRefused.
+        Raises EtcdUnavailable or EtcdRejected.
         """
         body = {"compare": transaction.compare, "success": transaction.success}
-        answer = await self._client.call("/v3/kv/txn", body, timeout_s=PATIENCE_S)
-        return Done(int(answer["header"]["revision"])) if answer.get("succeeded") else Lost()
+        response = await self._client.call("/v3/kv/txn", body, timeout_s=COMMIT_TIMEOUT_S)
+        return (
+            TxnCommitted(int(response["header"]["revision"]))
+            if response.get("succeeded")
+            else TxnConflict()
+        )
 
     @asynccontextmanager
-    async def _take(self) -> AsyncIterator[_Lane]:
+    async def _borrow_key(self) -> AsyncIterator[_IdempotencyKey]:
         """Borrow a free key for one write; after a failure its revision counts as unknown."""
-        lane = await self._free.get()
+        key = await self._free.get()
         try:
-            yield lane
+            yield key
         except BaseException:
-            lane.revision = None  # the request may still take effect
+            key.revision = None  # the request may still take effect
             raise
         finally:
-            self._free.put_nowait(lane)
+            self._free.put_nowait(key)
 
     async def _attempt(
-        self, lane: _Lane, number: str, transaction: Transaction, limit_s: float
-    ) -> Done | Lost | None:
+        self, key: _IdempotencyKey, txn_id: str, transaction: Transaction, timeout_s: float
+    ) -> TxnCommitted | TxnConflict | None:
         """Send the transaction once. Return None if the key changed and it must be resent."""
-        if lane.revision is None:
-            read = await self._client.call("/v3/kv/range", _make_key(lane), timeout_s=limit_s)
-            lane.revision = _read_lane(read)[0]
-        answer = await self._client.call(
-            "/v3/kv/txn", _make_request(lane, number, transaction), timeout_s=limit_s
+        if key.revision is None:
+            key_range = await self._client.call("/v3/kv/range", _make_key(key), timeout_s=timeout_s)
+            key.revision = _parse_key_state(key_range)[0]
+        response = await self._client.call(
+            "/v3/kv/txn", _make_request(key, txn_id, transaction), timeout_s=timeout_s
         )
-        if answer.get("succeeded"):
-            lane.revision = int(answer["header"]["revision"])
-            return Done(lane.revision)
-        revision, holder = _read_lane(answer["responses"][0]["response_range"])
+        if response.get("succeeded"):
+            key.revision = int(response["header"]["revision"])
+            return TxnCommitted(key.revision)
+        revision, last_txn_id = _parse_key_state(response["responses"][0]["response_range"])
         # An earlier attempt succeeded, but its response was lost.
-        if holder == number:
-            lane.revision = revision
-            return Done(revision)
-        if revision != lane.revision:
-            lane.revision = revision
+        if last_txn_id == txn_id:
+            key.revision = revision
+            return TxnCommitted(revision)
+        if revision != key.revision:
+            key.revision = revision
             return None
-        return Lost()
+        return TxnConflict()
 
 
-def _make_key(lane: _Lane) -> Answer:
-    return {"key": encode_base64(lane.key)}
+def _make_key(key: _IdempotencyKey) -> EtcdJson:
+    return {"key": encode_base64(key.key)}
 
 
-def _read_lane(read: Answer) -> tuple[int, str]:
+def _parse_key_state(response: EtcdJson) -> tuple[int, str]:
     """Return a key's revision and last transaction id from etcd's response, or (0, "")."""
-    for value in read.get("kvs", []):
+    for value in response.get("kvs", []):
         return int(value["mod_revision"]), decode_base64(value["value"]).decode()
     return 0, ""
 
 
-def _make_request(lane: _Lane, number: str, transaction: Transaction) -> Answer:
+def _make_request(key: _IdempotencyKey, txn_id: str, transaction: Transaction) -> EtcdJson:
     """Wrap the transaction so that it runs only if the key is unchanged, and writes `txn_id`."""
-    unchanged = {**_make_key(lane), "target": "MOD", "mod_revision": str(lane.revision)}
-    mark = {"request_put": {**_make_key(lane), "value": encode_base64(number)}}
+    unchanged = {**_make_key(key), "target": "MOD", "mod_revision": str(key.revision)}
+    put_txn_id = {"request_put": {**_make_key(key), "value": encode_base64(txn_id)}}
     return {
         "compare": [unchanged, *transaction.compare],
-        "success": [mark, *transaction.success],
-        "failure": [{"request_range": _make_key(lane)}],
+        "success": [put_txn_id, *transaction.success],
+        "failure": [{"request_range": _make_key(key)}],
     }

@@ -31,11 +31,11 @@ class OutOfDate(SampanError):
 class NoQuorum(Unavailable):
     """A write can't be made durable. `reason` says why the local etcd is not running."""
 
-    def __init__(self, trouble: str = "") -> None:
+    def __init__(self, reason: str = "") -> None:
         super().__init__(
             "The swarm does not have a leader. It's possible that too few managers are online. "
             "Make sure more than half of the managers are online."
-            + (f" The store of this manager isn't running: {trouble}" if trouble else "")
+            + (f" The store of this manager isn't running: {reason}" if reason else "")
         )
 
 

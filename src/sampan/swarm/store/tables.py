@@ -11,10 +11,10 @@ from sampan.swarm.model import KINDS, Cluster, Object, Task
 
 Item = TypeVar("Item", bound=Object)
 
-Place = tuple[str, int, str]  # service id; slot, or 0 and the node's id (global services)
-Index = TypeVar("Index", str, Place)
+SlotKey = tuple[str, int, str]  # service id; slot, or 0 and the node's id (global services)
+Index = TypeVar("Index", str, SlotKey)
 
-_NOTHING: Mapping[str, Task] = {}
+_NO_TASKS: Mapping[str, Task] = {}
 
 
 class Tables:
@@ -26,7 +26,7 @@ class Tables:
         self._by_name: dict[str, dict[str, str]] = {kind.KIND: {} for kind in KINDS}
         self._by_service: dict[str, dict[str, Task]] = {}
         self._by_node: dict[str, dict[str, Task]] = {}
-        self._by_place: dict[Place, dict[str, Task]] = {}
+        self._by_slot: dict[SlotKey, dict[str, Task]] = {}
 
     def find(self, kind: type[Item], identifier: str) -> Item | None:
         """Return the object with this full id."""
@@ -50,17 +50,17 @@ class Tables:
     def cluster(self) -> Cluster | None:
         return next(iter(self.all(Cluster)), None)
 
-    def tasks_of(self, service_id: str) -> list[Task]:
-        return list(self._by_service.get(service_id, _NOTHING).values())
+    def list_service_tasks(self, service_id: str) -> list[Task]:
+        return list(self._by_service.get(service_id, _NO_TASKS).values())
 
-    def tasks_on(self, node_id: str) -> list[Task]:
-        return list(self._by_node.get(node_id, _NOTHING).values())
+    def list_node_tasks(self, node_id: str) -> list[Task]:
+        return list(self._by_node.get(node_id, _NO_TASKS).values())
 
-    def tasks_at(self, place: Place) -> list[Task]:
+    def list_slot_tasks(self, slot_key: SlotKey) -> list[Task]:
         """Return the tasks of a service's slot, or of its node for a global service."""
-        return list(self._by_place.get(place, _NOTHING).values())
+        return list(self._by_slot.get(slot_key, _NO_TASKS).values())
 
-    def everything(self) -> Iterator[Object]:
+    def iter_objects(self) -> Iterator[Object]:
         for kind in KINDS:
             yield from self._by_id[kind.KIND].values()
 
@@ -74,7 +74,7 @@ class Tables:
             self._by_service.setdefault(item.service_id, {})[item.id] = item
             if item.node_id:
                 self._by_node.setdefault(item.node_id, {})[item.id] = item
-            self._by_place.setdefault(get_place(item), {})[item.id] = item
+            self._by_slot.setdefault(get_slot_key(item), {})[item.id] = item
         return old
 
     def drop(self, kind: str, identifier: str) -> Object | None:
@@ -88,11 +88,11 @@ class Tables:
         if isinstance(old, Task):
             _discard(self._by_service, old.service_id, identifier)
             _discard(self._by_node, old.node_id, identifier)
-            _discard(self._by_place, get_place(old), identifier)
+            _discard(self._by_slot, get_slot_key(old), identifier)
         return old
 
 
-def get_place(task: Task) -> Place:
+def get_slot_key(task: Task) -> SlotKey:
     """Return the task's service and slot, or node; its successors have the same key."""
     return task.service_id, task.slot, "" if task.slot else task.node_id
 

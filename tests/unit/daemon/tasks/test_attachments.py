@@ -10,7 +10,7 @@ from sampan.daemon.tasks.attachments import SwarmNetworkAttacher
 from sampan.errors import NotFound
 from sampan.network.model import NoSuchNetwork
 from sampan.network.overlay.attacher import AddressPending, OverlayAddress
-from sampan.swarm.attachments import AttachmentWanted
+from sampan.swarm.attachments import AttachmentRequest
 from sampan.swarm.model import Task, TaskAttachment
 from sampan.wire.services import AttachedContainer, TaskSpec
 
@@ -58,7 +58,7 @@ async def test_a_place_is_there_once_its_task_is(node):
     assert not asking.done()
     await node.attacher.make_controller(TASK).start()
     assert await asking == OverlayAddress("n1", "10.0.1.5")
-    assert node.asked == [AttachmentWanted(network="app", container_id="c1", names=("shell",))]
+    assert node.asked == [AttachmentRequest(network="app", container_id="c1", names=("shell",))]
 
 
 async def test_the_task_lasts_until_its_container_left(node):

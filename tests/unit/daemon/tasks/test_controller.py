@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.daemon.tasks import controller as task_controller
-from sampan.daemon.tasks.controller import ContainerController, NotYet, get_task_id
+from sampan.daemon.tasks.controller import ContainerController, DependencyNotReady, get_task_id
 from sampan.daemon.tasks.file_renewal import list_stale
 from sampan.daemon.tasks.payloads import Payload, PayloadFiles
 from sampan.lib.concurrency.workers import Workers
@@ -42,7 +42,7 @@ async def test_a_task_waits_for_its_address_instead_of_failing():
     place = TaskAttachment(network_id="n1", addresses=("10.0.1.5/24", "fd00::5/64"))
     task = Task(id="t1", spec=TaskSpec(), networks=(place,))
     controller = ContainerController(SimpleNamespace(network=network), task, None, Dependencies())
-    with pytest.raises(NotYet, match="the task's address"):
+    with pytest.raises(DependencyNotReady, match="the task's address"):
         await controller._check_networks()
     network.has_place.side_effect = lambda *asked: asked == ("n1", "10.0.1.5")
     await controller._check_networks()

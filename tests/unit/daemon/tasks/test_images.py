@@ -9,7 +9,7 @@ import pytest
 
 from sampan.daemon.tasks.images import SharedImages
 from sampan.errors import NotFound
-from sampan.swarm.image_sources import ImageAsked
+from sampan.swarm.image_sources import ImageQuery
 from sampan.swarm.peer.client import KnownManagers, ManagerCaller
 from sampan.swarm.store.interface import ObjectMissing
 from simulation.store import MemoryStore
@@ -51,6 +51,6 @@ def test_the_first_manager_that_has_it_whole_is_enough():
 async def test_a_node_gets_the_images_of_its_own_tasks_only():
     store = MemoryStore()
     await begin(store, task("t1"))
-    call = SimpleNamespace(body=AsyncMock(return_value=ImageAsked(task="t1")), node_id="node2")
+    call = SimpleNamespace(body=AsyncMock(return_value=ImageQuery(task="t1")), node_id="node2")
     with pytest.raises(ObjectMissing):
         await SharedImages(*[None] * 6).make_archive_route(store).handler(call)

@@ -5,7 +5,7 @@ import pytest
 from sampan.daemon.tasks.payloads import PayloadMissing, render_payloads
 from sampan.errors import InvalidArgument
 from sampan.swarm.agent.dependencies import Dependencies
-from sampan.swarm.agent.templates import Expander
+from sampan.swarm.agent.templates import TemplateExpander
 from sampan.swarm.messages import Assigned
 from sampan.swarm.model import Config, Node, Secret, Task
 from sampan.wire.services import (
@@ -44,7 +44,9 @@ def make_dependencies(*, secret=b"", config=b"", templating="", file, known=True
                 configs=(Config(id="c1", spec=spec),),
             )
         )
-    return render_payloads(task, dependencies, Expander(task, Node(id="n1", spec=NodeSpec())))
+    return render_payloads(
+        task, dependencies, TemplateExpander(task, Node(id="n1", spec=NodeSpec()))
+    )
 
 
 def test_targets_owners_and_modes():

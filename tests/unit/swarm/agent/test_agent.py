@@ -7,10 +7,10 @@ import pytest
 from msgspec.structs import replace
 
 from sampan.errors import NotFound
-from sampan.swarm.agent.executor import NotYet
+from sampan.swarm.agent.executor import DependencyNotReady
 from sampan.swarm.messages import Assigned
 from sampan.swarm.model import Node, NodeStatus, Secret, Task
-from sampan.swarm.states import NodeState, TaskState, has_ended
+from sampan.swarm.states import NodeState, TaskState, is_terminal_state
 from sampan.swarm.store.interface import Create, Remove
 from sampan.wire.swarm import SecretSpec
 from simulation.objects import change, task
@@ -40,7 +40,10 @@ async def test_a_task_goes_its_way_and_waits_where_it_shall(world):
 
 
 async def test_a_missing_image_rejects_and_what_is_on_its_way_is_waited_for(world):
-    world.machine.failures = {"gone": NotFound("No such image: gone"), "slow": NotYet("soon")}
+    world.machine.failures = {
+        "gone": NotFound("No such image: gone"),
+        "slow": DependencyNotReady("soon"),
+    }
     await world.begin(task("t1", image="gone"), task("t2", image="slow"))
     assert (await world.until("t1", TaskState.REJECTED)).err == "No such image: gone"
     await until(lambda: world.task("t2").status.err != "")
@@ -62,7 +65,7 @@ async def test_a_full_disk_rejects_what_is_new_and_keeps_what_runs(world):
 
 
 async def test_a_wish_that_it_be_over_cuts_a_step_short(world):
-    world.machine.failures["slow"] = NotYet("soon")
+    world.machine.failures["slow"] = DependencyNotReady("soon")
     await world.begin(task("t1", image="slow"))
     await world.until("t1", TaskState.PREPARING)
     await world.wish("t1", TaskState.SHUTDOWN)
@@ -138,7 +141,7 @@ async def test_a_manager_that_stops_hands_its_nodes_over(world):
     world.managers.append(Manager(world.store))
     await world.run("t1")
     first, second = world.managers
-    assert "node1" in await first.dispatcher.claims()
+    assert "node1" in await first.dispatcher.list_sessions()
     with world.store.watch() as commits:
         await first.dispatcher.close()
         await first.die()
@@ -244,7 +247,7 @@ async def _something(world, chance, made):
             world.start()
         case 7 if tasks:
             chosen_task = chance.choice(tasks)
-            if has_ended(chosen_task.status.state):
+            if is_terminal_state(chosen_task.status.state):
                 await world.store.apply(Remove(chosen_task))
 
 
@@ -257,7 +260,7 @@ def _settled(world):
         desired = table.desired_state
         if running != (state == TaskState.RUNNING):
             return False
-        if not has_ended(state) and state != desired:
+        if not is_terminal_state(state) and state != desired:
             return False
     stray = world.machine.containers.keys() - {table.id for table in world.store.tables.all(Task)}
     return world.node.status.state == NodeState.READY and not stray

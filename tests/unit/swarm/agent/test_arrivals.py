@@ -3,7 +3,7 @@ import asyncio
 import pytest
 
 from sampan.errors import Unavailable
-from sampan.swarm.agent.agent import add_message, coalesce_messages
+from sampan.swarm.agent.agent import coalesce_messages, enqueue_message
 from sampan.swarm.messages import Assigned, ManagerShutdown
 from sampan.swarm.networkstate import NodeNetworks
 
@@ -16,7 +16,7 @@ def assigned(revision, vtep=None, *removed):
 def test_only_the_newest_networks_count_and_come_first():
     waiting = []
     for message in (assigned(1, "a", "x"), assigned(2), assigned(3, "b", "y"), assigned(4, "c")):
-        add_message(waiting, message)
+        enqueue_message(waiting, message)
     assert waiting == [assigned(1, "c", "x"), assigned(2), assigned(3, None, "y"), assigned(4)]
 
 

@@ -1,8 +1,8 @@
 import pytest
 
 from sampan.errors import InvalidArgument, Unsupported
-from sampan.swarm.agent.container_spec import PlacedFile, get_grace_s, make_create_request
-from sampan.swarm.agent.templates import Expander, TemplateNotExpanded
+from sampan.swarm.agent.container_spec import MountedFile, get_stop_grace_s, make_create_request
+from sampan.swarm.agent.templates import TemplateExpander, TemplateNotExpanded
 from sampan.swarm.model import NodeDescription, ServiceEndpoint, TaskAttachment
 from sampan.wire.containers import PortBinding
 from sampan.wire.services import PortConfig
@@ -65,7 +65,7 @@ def test_templates_know_service_node_and_task_and_nothing_else():
 
 def test_payload_templates_see_environment_and_other_payloads():
     known = {"env": {"A": "1"}, "secret": {"s": "geheim"}.get, "config": {"c": "conf"}.get}
-    expand = Expander(made(), NODE).expand_payload
+    expand = TemplateExpander(made(), NODE).expand_payload
     text = '{{env "A"}} {{secret "s"}} {{config "c"}}'
     assert expand(text + " {{.Task.Name}}", "secret", **known) == "1 geheim conf web.2.task1"
     with pytest.raises(TemplateNotExpanded, match="secret target x not found"):
@@ -144,13 +144,13 @@ def test_only_host_mode_ports_are_the_containers_own():
 
 
 def test_payload_files_are_bound_read_only():
-    files = [PlacedFile("/run/x/0", "/run/secrets/a")]
+    files = [MountedFile("/run/x/0", "/run/secrets/a")]
     [mount] = make_create_request(made(), NODE, files=files).HostConfig.Mounts
     assert (mount.Source, mount.Target, mount.ReadOnly) == ("/run/x/0", "/run/secrets/a", True)
 
 
 def test_grace_period():
-    assert [get_grace_s(made(StopGracePeriod=ns)) for ns in (None, 3 * 10**9, 0)] == [10, 3, 0]
+    assert [get_stop_grace_s(made(StopGracePeriod=ns)) for ns in (None, 3 * 10**9, 0)] == [10, 3, 0]
 
 
 def test_other_runtimes_are_refused():

@@ -1,8 +1,13 @@
 import pytest
 
 from sampan.errors import NotFound
-from sampan.swarm.agent.executor import UNHEALTHY, NotYet, ObservedTask, TaskExited
-from sampan.swarm.agent.steps import TaskStep, choose_step, enter_step, leave_step, needs_retry
+from sampan.swarm.agent.executor import (
+    UNHEALTHY_MESSAGE,
+    DependencyNotReady,
+    ObservedTask,
+    TaskExited,
+)
+from sampan.swarm.agent.steps import TaskStep, choose_step, enter_step, finish_step, needs_retry
 from sampan.swarm.model import ContainerStatus, TaskStatus
 from sampan.swarm.states import TaskState as S
 
@@ -46,7 +51,7 @@ def test_what_has_ended_takes_no_step(observed, desired):
     ],
 )
 def test_success_moves_on(step, before, state, message):
-    after = leave_step(TaskStatus(state=before, err="old"), step, None, ObservedTask(), 7)
+    after = finish_step(TaskStatus(state=before, err="old"), step, None, ObservedTask(), 7)
     assert after == TaskStatus(state=state, message=message, timestamp_ns=7)
 
 
@@ -54,24 +59,24 @@ def test_success_moves_on(step, before, state, message):
     ("step", "before", "failure", "state", "again"),
     [
         (TaskStep.PREPARE, S.PREPARING, NotFound("No such image: x"), S.REJECTED, False),
-        (TaskStep.PREPARE, S.PREPARING, NotYet("soon"), S.PREPARING, True),
+        (TaskStep.PREPARE, S.PREPARING, DependencyNotReady("soon"), S.PREPARING, True),
         (TaskStep.START, S.STARTING, NotFound("starting container failed"), S.FAILED, False),
-        (TaskStep.START, S.STARTING, NotYet("soon"), S.STARTING, True),
+        (TaskStep.START, S.STARTING, DependencyNotReady("soon"), S.STARTING, True),
         (TaskStep.WATCH, S.RUNNING, TaskExited(3), S.FAILED, False),
         (TaskStep.WATCH, S.RUNNING, NotFound("No such container: x"), S.FAILED, False),
         (TaskStep.STOP, S.RUNNING, NotFound("stuck"), S.RUNNING, True),
     ],
 )
 def test_failures_are_judged_in_one_place(step, before, failure, state, again):
-    after = leave_step(TaskStatus(state=before), step, failure, ObservedTask(), 7)
+    after = finish_step(TaskStatus(state=before), step, failure, ObservedTask(), 7)
     assert (after.state, after.err) == (state, failure.message)
     assert needs_retry(step, failure) is again
 
 
 def test_an_exit_code_is_kept_with_the_container():
     seen = ObservedTask(ContainerStatus(container_id="c", pid=5))
-    after = leave_step(
-        TaskStatus(state=S.RUNNING), TaskStep.WATCH, TaskExited(143, UNHEALTHY), seen, 7
+    after = finish_step(
+        TaskStatus(state=S.RUNNING), TaskStep.WATCH, TaskExited(143, UNHEALTHY_MESSAGE), seen, 7
     )
     assert after.container == ContainerStatus(container_id="c", exit_code=143)
     assert after.err == "task: non-zero exit (143): dockerexec: unhealthy container"

@@ -27,7 +27,7 @@ async def stopping(world, slow_s):
     await world.begin(node("node2", data_path_addr="192.0.2.2"), network, *tasks)
     for manager in world.managers:
         manager.others = [
-            other.dispatcher.settling for other in world.managers if other is not manager
+            other.dispatcher.barriers for other in world.managers if other is not manager
         ]
     far = Machine()
     agent = RunningAgent(far, [world.managers[-1].link("node2", Net())])

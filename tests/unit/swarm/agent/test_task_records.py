@@ -16,8 +16,8 @@ def test_records_are_for_root_alone_and_come_back_until_they_are_forgotten(tmp_p
         await records.save(first)
         await records.save(second)
         await records.save(TaskRecord(task=second.task, status=first.status))
-        await records.forget("t1")
-        await records.forget("gone")
+        await records.delete("t1")
+        await records.delete("gone")
         loaded = await TaskRecords(tmp_path / "tasks", Workers()).load()
         assert loaded == [TaskRecord(task=second.task, status=first.status)]
 

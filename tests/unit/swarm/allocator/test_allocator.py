@@ -3,11 +3,11 @@ from asyncio import sleep
 import pytest
 from msgspec.structs import replace
 
-from sampan.swarm.allocator.addresses import warn_of_crowded
+from sampan.swarm.allocator.addresses import list_address_warnings
 from sampan.swarm.allocator.allocator import Allocator
 from sampan.swarm.allocator.subnets import make_ingress_network
 from sampan.swarm.model import Network, Node, Service, Task
-from sampan.swarm.states import TaskState, has_ended
+from sampan.swarm.states import TaskState, is_terminal_state
 from sampan.swarm.store.interface import Create, Remove, StoreAction, StoreEvent
 from sampan.wire.networks import IPAMConfig, IPAMView
 from sampan.wire.services import NetworkAttachmentConfig, TaskSpec
@@ -29,7 +29,10 @@ def list_held(tables):
     """Return the addresses of nodes, services and tasks that haven't ended."""
     places = [attachment for node in tables.all(Node) for attachment in node.attachments]
     places += [
-        network for t in tables.all(Task) if not has_ended(t.status.state) for network in t.networks
+        network
+        for t in tables.all(Task)
+        if not is_terminal_state(t.status.state)
+        for network in t.networks
     ]
     virtual = [ip.addr for table in tables.all(Service) for ip in table.endpoint.virtual_ips]
     return virtual + [address for place in places for address in place.addresses]
@@ -106,14 +109,17 @@ async def test_an_address_that_is_being_written_is_not_given_again():
     net = Network(id="n", name="net", vni=4096, subnets=("10.9.0.0/30",), gateways=("10.9.0.1",))
     store = await make_store(net, *(Task(id=name, spec=PLAIN, node_id="n") for name in "ab"))
     allocator = Allocator(store, VirtualClock())
-    allocator.seed()
+    allocator.list_initial_keys()
     [[first]] = allocator.plan((Task.KIND, "a"))
-    allocator.keys(StoreEvent(StoreAction.CREATED, store.tables.find(Task, "a"), None))  # only now
+    # Only now.
+    allocator.list_affected_keys(
+        StoreEvent(StoreAction.CREATED, store.tables.find(Task, "a"), None)
+    )
     [[second]] = allocator.plan((Task.KIND, "b"))
     assert first.item.networks[0].addresses == ("10.9.0.2/30",)  # the only one
     assert second.item.networks == ()
-    allocator.refused([first])
-    allocator.refused([second])
+    allocator.release_reservations([first])
+    allocator.release_reservations([second])
     [[third]] = allocator.plan((Task.KIND, "b"))
     assert third.item.networks[0].addresses
 
@@ -202,7 +208,7 @@ async def test_a_service_without_a_virtual_address_says_why_its_tasks_wait(swarm
 async def test_networks_that_are_nearly_full_are_warned_of(swarm, ipv6):
     await add_network(swarm, subnet="10.9.0.0/28", ipv6=ipv6)  # 13 besides the gateway
     web = await swarm.start(nodes=1, replicas=8, on=["net"])  # with its own and the node's: 10
-    assert not list(warn_of_crowded(swarm.tables))
+    assert not list(list_address_warnings(swarm.tables))
     await web.scale(9)
-    (warning,) = warn_of_crowded(swarm.tables)
+    (warning,) = list_address_warnings(swarm.tables)
     assert warning.startswith("WARNING: Network net (10.9.0.0/28) has 11 of 13 addresses")

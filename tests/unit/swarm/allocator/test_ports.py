@@ -1,4 +1,4 @@
-from sampan.swarm.allocator.ports import FIRST_DYNAMIC, LAST_DYNAMIC, Ports
+from sampan.swarm.allocator.ports import FIRST_DYNAMIC_PORT, LAST_DYNAMIC_PORT, MeshPortAllocator
 from sampan.swarm.model import Service, ServiceEndpoint
 from sampan.wire.services import PortConfig
 from simulation.objects import spec
@@ -13,9 +13,9 @@ def _service(name, *ports, given=()):
 
 
 def test_a_port_is_one_services_until_it_gives_it_back():
-    ports = Ports()
+    ports = MeshPortAllocator()
     held = _service("a", ingress_port(1, 80), given=(ingress_port(1, 80),))
-    ports.hold(held)
+    ports.sync(held)
     assert ports.allocate(_service("b", ingress_port(2, 80))) is None
     assert ports.allocate(_service("b", ingress_port(2, 81))) == (ingress_port(2, 81),)
     udp = PortConfig(Protocol="udp", TargetPort=2, PublishedPort=80)
@@ -25,28 +25,28 @@ def test_a_port_is_one_services_until_it_gives_it_back():
 
 
 def test_what_a_stored_service_no_longer_has_is_free():
-    ports = Ports()
-    ports.hold(_service("a", given=(ingress_port(1, 80),)))
-    ports.hold(_service("a", given=(ingress_port(1, 81),)))
+    ports = MeshPortAllocator()
+    ports.sync(_service("a", given=(ingress_port(1, 80),)))
+    ports.sync(_service("a", given=(ingress_port(1, 81),)))
     assert ports.allocate(_service("b", ingress_port(2, 80))) is not None
 
 
 def test_numbers_of_the_pool_go_round():
-    ports = Ports()
-    count = LAST_DYNAMIC - FIRST_DYNAMIC + 1
+    ports = MeshPortAllocator()
+    count = LAST_DYNAMIC_PORT - FIRST_DYNAMIC_PORT + 1
     given = []
     for number in range(count + 1):
         name = str(number)
         [port] = ports.allocate(_service(name, ingress_port(80))) or ()
         given.append(port.PublishedPort)
         ports.release(name)
-    assert given == [*range(FIRST_DYNAMIC, LAST_DYNAMIC + 1), FIRST_DYNAMIC]
+    assert given == [*range(FIRST_DYNAMIC_PORT, LAST_DYNAMIC_PORT + 1), FIRST_DYNAMIC_PORT]
 
 
 def test_the_same_target_keeps_its_number():
-    ports = Ports()
+    ports = MeshPortAllocator()
     had = (ingress_port(80, 30007), ingress_port(80, 30009))
     service = _service("a", ingress_port(80), ingress_port(80), ingress_port(81), given=had)
-    ports.hold(service)
+    ports.sync(service)
     allocated = ports.allocate(service) or ()
-    assert [port.PublishedPort for port in allocated] == [30007, 30009, FIRST_DYNAMIC]
+    assert [port.PublishedPort for port in allocated] == [30007, 30009, FIRST_DYNAMIC_PORT]

@@ -53,20 +53,24 @@ def test_addresses_go_round_before_one_is_given_again():
     network = Network(id="n", name="n", subnets=("10.0.0.0/29",), gateways=("10.0.0.1",), vni=4096)
     addresses = AddressPools()
     addresses.put_network(network)
-    assert [addresses.give(owner, network) for owner in "abc"] == [f"10.0.0.{n}/29" for n in "234"]
+    assert [addresses.allocate(owner, network) for owner in "abc"] == [
+        f"10.0.0.{n}/29" for n in "234"
+    ]
     assert addresses.release("a") == ["n"]
-    assert [addresses.give(owner, network) for owner in "def"] == [f"10.0.0.{n}/29" for n in "562"]
+    assert [addresses.allocate(owner, network) for owner in "def"] == [
+        f"10.0.0.{n}/29" for n in "562"
+    ]
     with pytest.raises(AddressesExhausted):
-        addresses.give("q", network)
-    assert not addresses.hold("other", "n", "10.0.0.3/29")
-    assert addresses.hold("b", "n", "10.0.0.3/29")
+        addresses.allocate("q", network)
+    assert not addresses.reserve("other", "n", "10.0.0.3/29")
+    assert addresses.reserve("b", "n", "10.0.0.3/29")
 
 
 def test_addresses_come_from_the_range_that_was_asked_for():
     network = allocate_network(_asking("10.5.0.0/24", IPRange="10.5.0.252/30"), [], None)
     addresses = AddressPools()
     addresses.put_network(network)
-    given = [addresses.give(owner, network) for owner in "abc"]
+    given = [addresses.allocate(owner, network) for owner in "abc"]
     assert given == ["10.5.0.252/24", "10.5.0.253/24", "10.5.0.254/24"]
     with pytest.raises(AddressesExhausted):
-        addresses.give("d", network)
+        addresses.allocate("d", network)

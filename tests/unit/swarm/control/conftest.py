@@ -34,7 +34,7 @@ class Parts:
     async def find_image(self, name):
         return None
 
-    def manager_states(self):
+    def get_manager_states(self):
         return self.states
 
     async def update(self, *asked):

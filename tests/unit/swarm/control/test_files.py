@@ -5,7 +5,12 @@ import base64
 import pytest
 
 from sampan.errors import AlreadyExists, InvalidArgument, SampanError
-from sampan.swarm.control.editions import ON_UPDATE, ContentReaction, ContentUpdate, replace_content
+from sampan.swarm.control.editions import (
+    ON_UPDATE_LABEL,
+    ContentReaction,
+    ContentUpdate,
+    replace_content,
+)
 from sampan.swarm.model import Secret, Service
 from sampan.wire.swarm import ConfigSpec, SecretSpec
 from unit.swarm.control.conftest import INVALID, refused, shown
@@ -68,11 +73,11 @@ def test_the_largest_payloads_are_taken_and_a_name_once(manager, secrets, config
 
 def test_only_labels_of_a_config_change_unless_a_label_allows_more(manager, configs):
     version = configs.inspect("c").Version.Index
-    labels = {ON_UPDATE: "HUP"}
+    labels = {ON_UPDATE_LABEL: "HUP"}
     for wrong in (ConfigSpec(Name="d"), ConfigSpec(Name="c", Data=data("two")), ConfigSpec()):
         with pytest.raises(InvalidArgument, match="only updates to Labels are allowed") as refusal:
             manager.do(configs.update("c", version, wrong))
-        assert (f"{ON_UPDATE}=restart" in refusal.value.hint) == bool(wrong.Data)
+        assert (f"{ON_UPDATE_LABEL}=restart" in refusal.value.hint) == bool(wrong.Data)
     manager.do(configs.update("c", version, ConfigSpec(Name="c", Labels=labels)))
     assert configs.inspect("c").Spec.Labels == labels
     with pytest.raises(SampanError, match="update out of sequence"):

@@ -20,7 +20,7 @@ def create_network(manager, name="ov", **more):
 
 def test_a_swarm_network_is_shown_as_dockerd_shows_it(manager):
     create_network(manager, Attachable=True, Labels={"q": "r"})
-    view_ = shown(view_network(manager.control.networks.find("ov")))
+    view_ = shown(view_network(manager.control.networks.get("ov")))
     assert view_["Scope"] == "swarm"
     assert view_["IPAM"] == {"Driver": "default", "Options": None, "Config": []}
     assert view_["Attachable"] is True
@@ -49,7 +49,7 @@ def test_a_network_s_nodes_and_services_as_docker_shows_them(manager):
     networks = manager.control.networks
 
     def detailed(name, *, verbose=True, containers=None):
-        network = networks.find(name)
+        network = networks.get(name)
         view = view_network(network, containers)
         return shown(networks.add_details(view, network, verbose=verbose))
 
@@ -105,8 +105,8 @@ def test_a_network_in_use_stays(manager):
         f"network {identifier} is in use by service {manager.service(Networks=[{'Target': 'ov'}])}"
     )
     with refused(PRECONDITION + why, InvalidArgument):
-        manager.do(networks.remove(networks.find("ov")))
+        manager.do(networks.remove(networks.get("ov")))
     manager.do(manager.control.services.remove("web"))
-    manager.do(networks.remove(networks.find("ov")))
+    manager.do(networks.remove(networks.get("ov")))
     with pytest.raises(NotFound, match="network ov not found"):
-        networks.find("ov")
+        networks.get("ov")

@@ -38,7 +38,7 @@ def read_logs(manager, **options):
     request = LogRequest(TaskLogOptions(), **options)
 
     async def collect():
-        is_raw, chunks = manager.control.logs.of_service("web", request)
+        is_raw, chunks = manager.control.logs.open_service_logs("web", request)
         assert not is_raw
         demultiplexer = Demultiplexer()
         return [pair async for chunk in chunks for pair in demultiplexer.feed(chunk)]

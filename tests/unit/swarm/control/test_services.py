@@ -1,8 +1,8 @@
 import pytest
 
 from sampan.errors import AlreadyExists, InvalidArgument, NotFound
-from sampan.swarm.control.lookup import find
-from sampan.swarm.control.refusals import Ambiguous
+from sampan.swarm.control.lookup import get_object
+from sampan.swarm.control.refusals import AmbiguousReference
 from sampan.swarm.model import Service
 from sampan.swarm.states import TaskState
 from simulation.objects import GLOBAL, GLOBAL_JOB, job, port, spec, task
@@ -99,13 +99,13 @@ def test_lookup_takes_id_then_name_then_the_beginning_of_an_id(manager):
     first = manager.service(name="a")
     second = manager.service(name="b")
     tables = manager.store.tables
-    assert find(tables, Service, first).id == find(tables, Service, "a").id == first
-    assert find(tables, Service, second[:20]).id == second
+    assert get_object(tables, Service, first).id == get_object(tables, Service, "a").id == first
+    assert get_object(tables, Service, second[:20]).id == second
     with pytest.raises(NotFound, match="service nope not found"):
-        find(tables, Service, "nope")
+        get_object(tables, Service, "nope")
     manager.put(Service(id="xy1", spec=spec("c")), Service(id="xy2", spec=spec("d")))
-    with pytest.raises(Ambiguous, match=r"service xy is ambiguous \(2 matches found\)"):
-        find(tables, Service, "xy")
+    with pytest.raises(AmbiguousReference, match=r"service xy is ambiguous \(2 matches found\)"):
+        get_object(tables, Service, "xy")
 
 
 def test_filters_choose(manager):

@@ -34,11 +34,11 @@ async def test_a_barrier_is_never_ahead_of_the_news_that_it_was_asked_for():
     async with aclosing(session.stream(None, None)) as stream:
         for _ in range(4):
             await anext(stream)
-        session.outdated()
-        first = session.ask_barrier()
+        session.mark_stale()
+        first = session.request_barrier()
         assert isinstance(await anext(stream), Assigned)
-        session.outdated()  # while those changes are on their way
-        second = session.ask_barrier()
+        session.mark_stale()  # while those changes are on their way
+        second = session.request_barrier()
         assert await anext(stream) == Barrier(number=first)
         assert second > first
         assert isinstance(await anext(stream), Assigned)
@@ -110,14 +110,14 @@ async def test_a_stranger_and_an_old_session_are_refused(world):
     await begin(store)
     hello = Hello(description=NodeDescription())
     with pytest.raises(NotFound):
-        await anext(manager.dispatcher.session("stranger", hello, ""))
-    async with aclosing(manager.dispatcher.session("node1", hello, "")) as first:
+        await anext(manager.dispatcher.serve_session("stranger", hello, ""))
+    async with aclosing(manager.dispatcher.serve_session("node1", hello, "")) as first:
         old = await anext(first)
-        async with aclosing(manager.dispatcher.session("node1", hello, "")) as second:
+        async with aclosing(manager.dispatcher.serve_session("node1", hello, "")) as second:
             new = await anext(second)
             with pytest.raises(NotFound):
-                await manager.dispatcher.beat("node1", old.session)
-            assert await manager.dispatcher.beat("node1", new.session) == 5_000_000_000
+                await manager.dispatcher.handle_heartbeat("node1", old.session)
+            assert await manager.dispatcher.handle_heartbeat("node1", new.session) == 5_000_000_000
 
 
 async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_run(world):
@@ -125,7 +125,7 @@ async def test_a_manager_whose_replica_is_behind_waits_before_it_says_what_to_ru
     (manager,) = world.managers
     await begin(store)
     hello = Hello(description=NodeDescription(), revision=store.tables.revision + 2)
-    stream = manager.dispatcher.session("node1", hello, "")
+    stream = manager.dispatcher.serve_session("node1", hello, "")
     first = asyncio.ensure_future(anext(stream))
     await asyncio.sleep(1)
     assert not first.done()
@@ -161,7 +161,7 @@ def line(task_id, text):
 
 def read_logs(world, *others, follow=False):
     logs = TaskLogs(world.store, lambda: [*others, world.managers[0].broker])
-    return logs.read(world.store.tables.all(Task), TaskLogOptions(follow=follow), later=bool)
+    return logs.read(world.store.tables.all(Task), TaskLogOptions(follow=follow), select_new=bool)
 
 
 async def test_logs_come_from_the_node_in_order_with_few_round_trips_and_no_pauses(world):

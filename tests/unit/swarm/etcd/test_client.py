@@ -8,8 +8,8 @@ from aiohttp.test_utils import RawTestServer
 
 from sampan.swarm.etcd.client import (
     EtcdClient,
-    EtcdRefused,
-    EtcdSilent,
+    EtcdRejected,
+    EtcdUnavailable,
     encode_base64,
     select_prefix,
 )
@@ -37,7 +37,13 @@ def ask(answer, *, status=200, stream=False):
 
 @pytest.mark.parametrize(
     ("code", "failure"),
-    [(3, EtcdRefused), (5, EtcdRefused), (9, EtcdRefused), (2, EtcdSilent), (13, EtcdSilent)],
+    [
+        (3, EtcdRejected),
+        (5, EtcdRejected),
+        (9, EtcdRejected),
+        (2, EtcdUnavailable),
+        (13, EtcdUnavailable),
+    ],
 )
 def test_only_etcds_own_no_is_a_refusal(code, failure):
     with pytest.raises(failure, match="why"):
@@ -46,13 +52,13 @@ def test_only_etcds_own_no_is_a_refusal(code, failure):
 
 @pytest.mark.parametrize("answer", [b"", b"<html>", b"[]"])
 def test_what_isnt_understood_is_silence(answer):
-    with pytest.raises(EtcdSilent):
+    with pytest.raises(EtcdUnavailable):
         ask(answer)
 
 
 def test_a_stream_is_one_result_a_line():
     assert ask(b'{"result": {"a": 1}}\n{"result": {"a": 2}}\n', stream=True) == [{"a": 1}, {"a": 2}]
-    with pytest.raises(EtcdSilent, match="gone"):
+    with pytest.raises(EtcdUnavailable, match="gone"):
         ask(b'{"result": {}}\n{"error": {"grpc_code": 14, "message": "gone"}}\n', stream=True)
 
 
@@ -61,7 +67,7 @@ def test_nobody_there_is_silence():
         client = EtcdClient(["http://127.0.0.1:1", "http://127.0.0.1:2"])
         try:
             for _ in range(3):
-                with pytest.raises(EtcdSilent):
+                with pytest.raises(EtcdUnavailable):
                     await client.call("/v3/x")
         finally:
             await client.close()

@@ -2,8 +2,8 @@ import asyncio
 
 import pytest
 
-from sampan.swarm.etcd.client import EtcdRefused, EtcdSilent, decode_base64, encode_base64
-from sampan.swarm.etcd.election import STAND_BACK_S, TTL_S, Election
+from sampan.swarm.etcd.client import EtcdRejected, EtcdUnavailable, decode_base64, encode_base64
+from sampan.swarm.etcd.election import CAMPAIGN_DELAY_S, TTL_S, Election
 from sampan.swarm.etcd.members import LastManager
 
 
@@ -35,7 +35,7 @@ class FakeEtcd:
 
     def revoke(self, body):
         if self.ends.pop(body["ID"], None) is None:
-            raise EtcdRefused(5, "lease not found")
+            raise EtcdRejected(5, "lease not found")
         return {}
 
     def txn(self, body):
@@ -44,7 +44,7 @@ class FakeEtcd:
             put = body["success"][0]["request_put"]
             assert decode_base64(put["key"]) == b"/x/leader"
             if put["lease"] not in self.ends:
-                raise EtcdRefused(5, "requested lease not found")
+                raise EtcdRejected(5, "requested lease not found")
             self.holder = decode_base64(put["value"]).decode(), put["lease"]
             return {"header": header, "succeeded": True, "responses": [{"response_put": {}}]}
         response = {}
@@ -63,12 +63,12 @@ class FakeClient:
 
     async def call(self, path, body=None, *, timeout_s=5):
         if self.silent:
-            raise EtcdSilent("cut off")
+            raise EtcdUnavailable("cut off")
         self.etcd.expire()
         answer = getattr(self.etcd, path.rpartition("/")[2])(body)
         self.etcd.expire()
         if self.loses_answers:
-            raise EtcdSilent("the answer is lost")
+            raise EtcdUnavailable("the answer is lost")
         return answer
 
 
@@ -83,12 +83,12 @@ class Two:
 
     def ask(self, election):
         """Whether it leads."""
-        return asyncio.run(election.status()).leads
+        return asyncio.run(election.fetch_status()).leads
 
     def leads(self, election):
         try:
             return self.ask(election)
-        except EtcdSilent:
+        except EtcdUnavailable:
             return False
 
 
@@ -103,7 +103,7 @@ def test_the_first_that_asks_leads_and_stays(two):
         two.etcd.now += TTL_S / 2
         assert two.ask(two.first)
         status = asyncio.run(two.second.status())
-        assert (status.leads, status.leader, status.member) == (False, "one", "two")
+        assert (status.is_leader, status.leader, status.member) == (False, "one", "two")
 
 
 def test_who_is_silent_stops_before_another_leads(two):
@@ -132,7 +132,7 @@ def test_answers_that_are_lost_never_make_two_leaders(two):
 def test_a_written_key_whose_answer_was_lost_is_its_own(two):
     asyncio.run(two.first.status())
     asyncio.run(two.first.resign())
-    asyncio.run(two.first._extend(1.0))
+    asyncio.run(two.first._ensure_lease(1.0))
     two.clients[0].loses_answers = True
     assert not two.leads(two.first)
     assert two.etcd.holder[0] == "one"
@@ -152,8 +152,8 @@ def test_a_lease_that_is_gone_is_replaced(two):
 def test_an_earlier_life_does_not_lead(two):
     assert two.ask(two.first)
     again = Election(FakeClient(two.etcd), "one", "/x/", lambda: two.etcd.now)
-    status = asyncio.run(again.status())
-    assert (status.leads, status.leader) == (False, "")
+    status = asyncio.run(again.fetch_status())
+    assert (status.is_leader, status.leader) == (False, "")
     two.etcd.now += TTL_S
     assert two.ask(again)
 
@@ -161,10 +161,10 @@ def test_an_earlier_life_does_not_lead(two):
 @pytest.mark.parametrize("has_successor", [True, False])
 def test_who_hands_over_stands_back_for_another_and_else_leads_again(two, has_successor):
     assert two.ask(two.first)
-    asyncio.run(two.first.hand_over("two"))
+    asyncio.run(two.first.transfer_leadership("two"))
     assert not two.ask(two.first)
     assert not has_successor or two.ask(two.second)
-    two.etcd.now += STAND_BACK_S
+    two.etcd.now += CAMPAIGN_DELAY_S
     assert two.ask(two.first) is not has_successor
 
 

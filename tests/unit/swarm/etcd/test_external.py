@@ -3,13 +3,13 @@ import asyncio
 import pytest
 
 from sampan.errors import InvalidArgument
-from sampan.swarm.etcd.client import EtcdSilent
-from sampan.swarm.etcd.external import DEFAULT_PREFIX, ExternalEtcd, external_etcd
+from sampan.swarm.etcd.client import EtcdUnavailable
+from sampan.swarm.etcd.external import DEFAULT_PREFIX, ExternalEtcd, parse_external_etcd
 
 
 def configured(*endpoints, **settings):
     given = {"prefix": "", "ca": "", "certificate": "", "key": "", **settings}
-    return external_etcd(endpoints, **given)
+    return parse_external_etcd(endpoints, **given)
 
 
 def test_without_endpoints_there_is_none():
@@ -45,7 +45,7 @@ def test_what_makes_no_sense_is_refused(endpoints, settings):
 
 
 async def _asked(etcd):
-    client = etcd.client()
+    client = etcd.create_client()
     try:
         await client.call("/v3/kv/range", {})
     finally:
@@ -54,12 +54,12 @@ async def _asked(etcd):
 
 def test_certificates_that_are_missing_are_named(tmp_path):
     missing = str(tmp_path / "ca.pem")
-    with pytest.raises(EtcdSilent, match=r"ca\.pem|No such file"):
+    with pytest.raises(EtcdUnavailable, match=r"ca\.pem|No such file"):
         asyncio.run(_asked(ExternalEtcd(("https://127.0.0.1:1",), ca=missing)))
 
 
 def test_a_password_that_cannot_be_read_is_named(tmp_path):
     missing = str(tmp_path / "password")
     etcd = ExternalEtcd(("http://127.0.0.1:1",), user="sampan", password_file=missing)
-    with pytest.raises(EtcdSilent, match=r"its password can't be read: .*No such file"):
+    with pytest.raises(EtcdUnavailable, match=r"its password can't be read: .*No such file"):
         asyncio.run(_asked(etcd))

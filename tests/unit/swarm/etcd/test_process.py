@@ -68,14 +68,14 @@ def test_a_flag_that_was_renamed_is_given_as_the_program_knows_it(
 
 
 def test_a_process_that_ends_is_started_again_and_its_words_kept(monkeypatch, tmp_path):
-    monkeypatch.setattr(process, "FIRST_PAUSE_S", 0.01)
+    monkeypatch.setattr(process, "MIN_BACKOFF_S", 0.01)
     script = '#!/bin/sh\necho x >> "$0.starts"\necho broken >&2\nexit 3\n'
     assert asyncio.run(run_until_started(monkeypatch, tmp_path, script, 3)).pid is None
     assert process._parse_log_line('{"level":"fatal","msg":"a","error":"b"}') == "a: b"
 
 
 def test_a_process_that_ignores_its_stop_is_killed(monkeypatch, tmp_path):
-    monkeypatch.setattr(process, "STOP_S", 0.05)
+    monkeypatch.setattr(process, "STOP_TIMEOUT_S", 0.05)
     script = '#!/bin/sh\ntrap "" TERM\necho x >> "$0.starts"\nexec sleep 60\n'
     assert asyncio.run(run_until_started(monkeypatch, tmp_path, script, 1)).pid is None
 
@@ -98,20 +98,20 @@ async def run_until_started(monkeypatch, folder, script, times, **more):
 def test_a_lone_member_ticks_slowly_until_a_second_comes():
     lone = EtcdProcess(settings(is_alone=True))
     assert "--heartbeat-interval=150" in make_arguments(lone.settings)
-    assert [lone.quicken(), lone.quicken()] == [True, False]
+    assert [lone.switch_to_cluster_timing(), lone.switch_to_cluster_timing()] == [True, False]
     assert "--heartbeat-interval=50" in make_arguments(lone.settings)
 
 
 async def test_a_word_about_a_leader_ends_a_rest_and_is_no_last_word():
     member = EtcdProcess(settings())
     log = asyncio.StreamReader()
-    listening = asyncio.ensure_future(member._listen(SimpleNamespace(stderr=log)))
+    listening = asyncio.ensure_future(member._read_stderr(SimpleNamespace(stderr=log)))
     await asyncio.sleep(10)
-    resting = asyncio.ensure_future(member.rest(1000))
+    resting = asyncio.ensure_future(member.wait_for_leader_event(1000))
     log.feed_data(b'{"level":"info","msg":"compacted"}\n')
     await asyncio.sleep(10)
     assert not resting.done()
     log.feed_data(b'{"level":"info","msg":"a lost leader b"}\n{"level":"error","msg":"full"}\n')
     await until(resting.done, 0.1)
-    assert member.last_words == "full"
+    assert member.error_output == "full"
     await cancel_all([listening])

@@ -2,12 +2,16 @@ from ipaddress import ip_address
 
 from sampan.linux.net.tcpdiag import TcpConnection
 from sampan.swarm.etcd.members import EtcdMember
-from sampan.swarm.etcd.silent_peers import REPEATS, list_peer_addresses, list_silent
+from sampan.swarm.etcd.silent_peers import (
+    MAX_RETRANSMISSIONS,
+    list_dead_connections,
+    list_peer_addresses,
+)
 
 OWN_PORT = 7946
 
 
-def _connection(remote, *, local_port=40000, remote_port=7946, repeats=REPEATS):
+def _connection(remote, *, local_port=40000, remote_port=7946, repeats=MAX_RETRANSMISSIONS):
     ports = {"local_port": local_port, "remote_port": remote_port}
     return TcpConnection(remote=ip_address(remote), repeats=repeats, family=2, id=b"", **ports)
 
@@ -23,9 +27,12 @@ def test_only_silent_connections_with_members_are_chosen():
     outgoing = _connection("10.0.0.2")
     incoming = _connection("10.0.0.2", local_port=OWN_PORT, remote_port=50000)
     others = [
-        _connection("10.0.0.2", repeats=REPEATS - 1),
+        _connection("10.0.0.2", repeats=MAX_RETRANSMISSIONS - 1),
         _connection("10.0.0.2", remote_port=22),
         _connection("10.0.0.9"),
         _connection("10.0.0.9", local_port=OWN_PORT, remote_port=50000),
     ]
-    assert list_silent([outgoing, incoming, *others], OWN_PORT, known) == [outgoing, incoming]
+    assert list_dead_connections([outgoing, incoming, *others], OWN_PORT, known) == [
+        outgoing,
+        incoming,
+    ]

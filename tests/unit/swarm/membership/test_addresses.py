@@ -2,16 +2,18 @@ import pytest
 
 from sampan.errors import InvalidArgument
 from sampan.swarm.membership import addresses
-from sampan.swarm.membership.addresses import Interface, resolve
+from sampan.swarm.membership.addresses import HostInterface, resolve_addresses
 
-LOOP = Interface("lo", ("127.0.0.1", "::1"), loopback=True)
-ONE = [LOOP, Interface("eth0", ("192.0.2.5", "fe80::1"))]
-TWO_ON_ONE = [LOOP, Interface("eth0", ("192.0.2.5", "192.0.2.6"))]
-TWO = [LOOP, Interface("eth0", ("192.0.2.5",)), Interface("eth1", ("198.51.100.7",))]
+LOOP = HostInterface("lo", ("127.0.0.1", "::1"), loopback=True)
+ONE = [LOOP, HostInterface("eth0", ("192.0.2.5", "fe80::1"))]
+TWO_ON_ONE = [LOOP, HostInterface("eth0", ("192.0.2.5", "192.0.2.6"))]
+TWO = [LOOP, HostInterface("eth0", ("192.0.2.5",)), HostInterface("eth1", ("198.51.100.7",))]
 
 
 def told(interfaces, listen="0.0.0.0:2377", advertise="", data_path="", **options):
-    return resolve(interfaces, listen=listen, advertise=advertise, data_path=data_path, **options)
+    return resolve_addresses(
+        interfaces, listen=listen, advertise=advertise, data_path=data_path, **options
+    )
 
 
 @pytest.mark.parametrize(
@@ -67,11 +69,11 @@ def test_who_joins_may_leave_it_to_the_manager():
         (TWO, {}, "on different interfaces (192.0.2.5 on eth0 and 198.51.100.7 on eth1)"),
         ([LOOP], {}, "could not find the system's IP address"),
         (TWO_ON_ONE, {"advertise": "eth0"}, "interface eth0 has more than one IPv4 address"),
-        (ONE, {"advertise": "0.0.0.0"}, addresses.BAD_ADVERTISE),
-        (ONE, {"advertise": "nowhere:1"}, addresses.BAD_ADVERTISE),
-        (ONE, {"listen": "nowhere:2377"}, addresses.BAD_LISTEN),
+        (ONE, {"advertise": "0.0.0.0"}, addresses.BAD_ADVERTISE_MESSAGE),
+        (ONE, {"advertise": "nowhere:1"}, addresses.BAD_ADVERTISE_MESSAGE),
+        (ONE, {"listen": "nowhere:2377"}, addresses.BAD_LISTEN_MESSAGE),
         (ONE, {"listen": ""}, 'invalid ListenAddr ""'),
-        (ONE, {"data_path": "::"}, addresses.BAD_DATA_PATH),
+        (ONE, {"data_path": "::"}, addresses.BAD_DATA_PATH_MESSAGE),
     ],
 )
 def test_what_is_refused(interfaces, options, text):

@@ -56,8 +56,8 @@ def test_damage_is_said(files):
 def test_leaving_forgets_everything(files):
     files.save_state(STATE)
     files.save_keyring(KEYRING)
-    files.etcd.mkdir()
-    files.forget()
+    files.etcd_dir.mkdir()
+    files.delete_all()
     assert not files.folder.exists()
     assert not files.runtime.exists()
-    files.forget()
+    files.delete_all()

@@ -14,7 +14,7 @@ async def test_one_task_on_each_node_also_on_those_that_join_and_none_on_a_remov
     assert set(web.loads) == set(swarm.nodes)
     [new] = await swarm.add_nodes(1)
     await web.until_running(3)
-    [task] = swarm.tables.tasks_on(new)
+    [task] = swarm.tables.list_node_tasks(new)
     assert task.name == f"web.{new}.{task.id}"
     await swarm.store.apply(Remove(swarm.node(new)))
     await until(lambda: len(web.tasks()) == 2)

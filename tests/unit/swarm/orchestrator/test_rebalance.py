@@ -3,7 +3,7 @@
 from asyncio import sleep
 
 from sampan.swarm.orchestrator.balance import choose_moves
-from sampan.swarm.orchestrator.rebalance import list_targets, plan_move
+from sampan.swarm.orchestrator.rebalance import list_target_nodes, plan_move
 from sampan.swarm.states import NodeState
 from simulation.agents import Behaviour
 
@@ -13,7 +13,7 @@ def spread(web):
 
 
 def list_moves(swarm, web):
-    return list(choose_moves(web.record, swarm.tables, list_targets(swarm.tables)))
+    return list(choose_moves(web.record, swarm.tables, list_target_nodes(swarm.tables)))
 
 
 async def lose_and_regain_a_node(swarm):

@@ -18,7 +18,7 @@ from sampan.swarm.orchestrator.scaling import (
     decide_replicas,
     describe_load,
 )
-from sampan.swarm.service_labels import keep_scaled_replicas, set_replicas
+from sampan.swarm.service_labels import keep_scaled_replicas, with_replicas
 from simulation.objects import change, spec
 from unit.swarm.control.conftest import Manager
 
@@ -110,7 +110,7 @@ async def test_it_follows_the_load_and_survives_its_leader(swarm):
 
 
 def test_what_clients_send_back_does_not_count():
-    old = set_replicas(spec(Labels=LABELS), 5)
+    old = with_replicas(spec(Labels=LABELS), 5)
     assert get_replicas(keep_scaled_replicas(spec(replicas=2, Labels=LABELS), old)) == 5
     assert get_replicas(keep_scaled_replicas(spec(replicas=9, Labels=LABELS), None)) == 6
     assert get_replicas(keep_scaled_replicas(spec(replicas=9), old)) == 9

@@ -68,7 +68,7 @@ async def test_what_was_due_without_a_leader_runs_once(swarm):
 async def test_a_run_that_still_goes_on(swarm, overlap, states):
     web = await begin(swarm, lasts_s=1.5 * HOUR_S, overlap=overlap)
     await sleep(4.75 * HOUR_S)
-    assert [task.status.state.word for task in web.tasks()] == states
+    assert [task.status.state.api_name for task in web.tasks()] == states
     status = web.record.job
     assert (status.iteration, bool(status.skipped_ns)) == (len(states), overlap == "skip")
 
@@ -114,7 +114,7 @@ async def test_a_manager_without_the_time_zone_runs_nothing(swarm, monkeypatch):
     def refuse(text, zone):
         raise InvalidArgument("no such time zone here")
 
-    monkeypatch.setattr(service_labels, "_parsed", refuse)
+    monkeypatch.setattr(service_labels, "_parse_schedule_cached", refuse)
     web = await begin(swarm)
     await sleep(60)
     assert not web.tasks()

@@ -12,9 +12,9 @@ from sampan.swarm.store.interface import NoQuorum, ObjectNameTaken, OutOfDate
 def test_the_manager_that_answered_is_asked_first():
     managers = KnownManagers(["a", "b", "c", "a"])
     assert sorted(managers.list_in_order()) == ["a", "b", "c"]
-    managers.answered("b")
+    managers.record_success("b")
     assert managers.list_in_order()[0] == "b"
-    managers.failed("b")
+    managers.record_failure("b")
     assert sorted(managers.list_in_order()) == ["a", "b", "c"]
 
 
@@ -22,7 +22,7 @@ def test_an_empty_list_is_no_news():
     managers = KnownManagers(["a"])
     managers.replace([])
     assert managers.list_in_order() == ["a"]
-    managers.answered("a")
+    managers.record_success("a")
     managers.replace(["b"])
     assert managers.list_in_order() == ["b"]
 

@@ -9,7 +9,7 @@ from aiohttp.test_utils import make_mocked_request
 
 from sampan.errors import InvalidArgument
 from sampan.swarm.ca import NodeSubject
-from sampan.swarm.peer.server import STRANGERS_BODY_BYTES, PeerCall
+from sampan.swarm.peer.server import MAX_ANONYMOUS_BODY_BYTES, PeerCall
 
 MEMBER = NodeSubject("node", "worker", "cluster")
 
@@ -19,11 +19,11 @@ async def read(identity, length):
     payload.feed_data(b'"' + b"x" * length + b'"')
     payload.feed_eof()
     request = make_mocked_request("POST", "/", payload=payload)
-    return await PeerCall(request, identity, None).body(str)
+    return await PeerCall(request, identity, None).read_body(str)
 
 
 def test_a_stranger_says_little():
     assert len(asyncio.run(read(None, 1000))) == 1000
-    assert len(asyncio.run(read(MEMBER, STRANGERS_BODY_BYTES))) == STRANGERS_BODY_BYTES
+    assert len(asyncio.run(read(MEMBER, MAX_ANONYMOUS_BODY_BYTES))) == MAX_ANONYMOUS_BODY_BYTES
     with pytest.raises(InvalidArgument, match="too large"):
-        asyncio.run(read(None, STRANGERS_BODY_BYTES))
+        asyncio.run(read(None, MAX_ANONYMOUS_BODY_BYTES))

@@ -3,7 +3,12 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from sampan.swarm import model
-from sampan.swarm.store.encryption import NewerRecord, ObjectCipher, Unreadable, generate_data_key
+from sampan.swarm.store.encryption import (
+    NewerRecord,
+    ObjectCipher,
+    UndecryptableRecord,
+    generate_data_key,
+)
 from sampan.swarm.store.replica import PREFIX, Replica, encode_base64
 from sampan.wire.swarm import SecretSpec
 
@@ -12,40 +17,40 @@ SECRET = model.Secret(id="i", version=7, spec=SecretSpec(Name="n", Data="aGlkZGV
 
 def test_only_the_key_opens_a_value():
     key = generate_data_key()
-    sealed = ObjectCipher([key]).seal("/k", SECRET)
+    sealed = ObjectCipher([key]).encrypt("/k", SECRET)
     assert b"aGlkZGVu" not in sealed
-    opened = ObjectCipher([key]).open("/k", "secret", sealed, 9)
+    opened = ObjectCipher([key]).decrypt("/k", "secret", sealed, 9)
     assert (opened.spec, opened.version) == (SECRET.spec, 9)
-    with pytest.raises(Unreadable):
-        ObjectCipher([generate_data_key()]).open("/k", "secret", sealed, 9)
+    with pytest.raises(UndecryptableRecord):
+        ObjectCipher([generate_data_key()]).decrypt("/k", "secret", sealed, 9)
 
 
 def test_a_value_is_good_for_its_own_place_only():
     sealer = ObjectCipher([generate_data_key()])
-    with pytest.raises(Unreadable):
-        sealer.open("/other", "secret", sealer.seal("/k", SECRET), 9)
+    with pytest.raises(UndecryptableRecord):
+        sealer.decrypt("/other", "secret", sealer.encrypt("/k", SECRET), 9)
 
 
 def test_an_older_key_still_opens():
     old = generate_data_key()
     new = generate_data_key()
-    sealed = ObjectCipher([old]).seal("/k", SECRET)
+    sealed = ObjectCipher([old]).encrypt("/k", SECRET)
     both = ObjectCipher([old, new])
-    assert both.open("/k", "secret", sealed, 1).id == "i"
-    with pytest.raises(Unreadable):
-        ObjectCipher([old]).open("/k", "secret", both.seal("/k", SECRET), 1)
+    assert both.decrypt("/k", "secret", sealed, 1).id == "i"
+    with pytest.raises(UndecryptableRecord):
+        ObjectCipher([old]).decrypt("/k", "secret", both.encrypt("/k", SECRET), 1)
 
 
 @pytest.mark.parametrize("damaged", [b"", b"\x01short", b"\x02" + b"x" * 60])
 def test_damage_is_found(damaged):
-    with pytest.raises(Unreadable):
-        ObjectCipher([generate_data_key()]).open("/k", "secret", damaged, 1)
+    with pytest.raises(UndecryptableRecord):
+        ObjectCipher([generate_data_key()]).decrypt("/k", "secret", damaged, 1)
 
 
 async def test_a_manager_does_not_start_with_a_record_of_a_newer_format():
     cipher = ObjectCipher([generate_data_key()])
     key = f"{PREFIX}secret/i"
-    newer = b"\x02" + cipher.seal(key, SECRET)[1:]
+    newer = b"\x02" + cipher.encrypt(key, SECRET)[1:]
     stored = {"key": encode_base64(key), "value": encode_base64(newer), "mod_revision": "5"}
     client = Mock(call=AsyncMock(return_value={"header": {"revision": "5"}, "kvs": [stored]}))
     with pytest.raises(NewerRecord, match="newer version of Sampan"):

@@ -1,7 +1,7 @@
 import asyncio
 
-from sampan.swarm.etcd.client import EtcdSilent
-from sampan.swarm.store.freshness import Freshness
+from sampan.swarm.etcd.client import EtcdUnavailable
+from sampan.swarm.store.freshness import RevisionReader
 
 
 class Quorum:
@@ -14,7 +14,7 @@ class Quorum:
     async def call(self, path, body, *, timeout_s):
         if self.silent:
             self.questions.append(None)
-            raise EtcdSilent("no leader")
+            raise EtcdUnavailable("no leader")
         answer = asyncio.get_running_loop().create_future()
         self.questions.append(answer)
         return {"kvs": [{"mod_revision": str(await answer)}]}
@@ -22,10 +22,10 @@ class Quorum:
 
 async def ask_in_two_waves():
     """Return the quorum, and three callers who came while the first question was on its way."""
-    freshness = Freshness(quorum := Quorum(), "/p/")
-    first = asyncio.create_task(freshness.revision())
+    freshness = RevisionReader(quorum := Quorum(), "/p/")
+    first = asyncio.create_task(freshness.fetch_revision())
     await asyncio.sleep(0)
-    callers = [asyncio.create_task(freshness.revision()) for _ in range(3)]
+    callers = [asyncio.create_task(freshness.fetch_revision()) for _ in range(3)]
     await asyncio.sleep(0)
     quorum.questions[0].set_result(7)
     assert await first == 7
@@ -51,6 +51,6 @@ async def test_who_goes_away_while_asking_leaves_nobody_an_old_answer():
 async def test_without_a_quorum_only_the_first_reader_waits():
     quorum = Quorum()
     quorum.silent = True
-    freshness = Freshness(quorum, "/p/")
-    assert [await freshness.revision() for _ in range(4)] == [0] * 4
+    freshness = RevisionReader(quorum, "/p/")
+    assert [await freshness.fetch_revision() for _ in range(4)] == [0] * 4
     assert len(quorum.questions) == 1

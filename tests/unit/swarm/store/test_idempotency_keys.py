@@ -4,8 +4,13 @@ import asyncio
 
 import pytest
 
-from sampan.swarm.etcd.client import EtcdSilent
-from sampan.swarm.store.idempotency_keys import Done, Lanes, Lost, Transaction
+from sampan.swarm.etcd.client import EtcdUnavailable
+from sampan.swarm.store.idempotency_keys import (
+    IdempotencyKeys,
+    Transaction,
+    TxnCommitted,
+    TxnConflict,
+)
 from simulation.virtual import run
 
 
@@ -21,10 +26,10 @@ class Etcd:
     async def call(self, path, body=None, *, timeout_s=5):
         fate = self.lost.pop(0) if self.lost else ""
         if fate == "request":
-            raise EtcdSilent("lost")
+            raise EtcdUnavailable("lost")
         answer = self.range(body) if path.endswith("range") else self.txn(body)
         if fate == "answer":
-            raise EtcdSilent("lost")
+            raise EtcdUnavailable("lost")
         return answer
 
     def range(self, body):
@@ -49,7 +54,7 @@ class Etcd:
 )
 async def test_a_transaction_happens_once(lost):
     etcd = Etcd(lost=lost)
-    assert await Lanes(etcd, "w").commit(Transaction()) == Done(2)
+    assert await IdempotencyKeys(etcd, "w").commit(Transaction()) == TxnCommitted(2)
     assert etcd.writes == 1
 
 
@@ -57,21 +62,21 @@ async def test_a_failed_comparison_writes_nothing():
     etcd = Etcd()
     etcd.values["eA=="] = (5, "djE=")
     compare = [{"key": "eA==", "target": "MOD", "mod_revision": "4"}]
-    assert await Lanes(etcd, "w").commit(Transaction(compare)) == Lost()
+    assert await IdempotencyKeys(etcd, "w").commit(Transaction(compare)) == TxnConflict()
     assert etcd.writes == 0
 
 
 async def test_silence_ends_after_a_while():
-    with pytest.raises(EtcdSilent):
-        await Lanes(Etcd(lost=["request"] * 1000), "w").commit(Transaction(), 0.2)
+    with pytest.raises(EtcdUnavailable):
+        await IdempotencyKeys(Etcd(lost=["request"] * 1000), "w").commit(Transaction(), 0.2)
 
 
 async def test_a_straggler_of_an_earlier_attempt_is_noticed():
-    lanes = Lanes(etcd := Etcd(), "w")
-    assert await lanes.commit(Transaction()) == Done(2)
+    lanes = IdempotencyKeys(etcd := Etcd(), "w")
+    assert await lanes.commit(Transaction()) == TxnCommitted(2)
     etcd.values = dict.fromkeys(etcd.values, (3, "b3RoZXI="))  # what nobody waited for comes true
     etcd.revision = 3
-    assert await lanes.commit(Transaction()) == Done(4)
+    assert await lanes.commit(Transaction()) == TxnCommitted(4)
     assert etcd.writes == 2
 
 
@@ -81,10 +86,10 @@ def test_a_slow_etcd_gets_more_time_for_a_large_transaction():
             needed_s = 5 if path.endswith("txn") else 0
             await asyncio.sleep(min(needed_s, timeout_s))
             if needed_s > timeout_s:
-                raise EtcdSilent("timeout")
+                raise EtcdUnavailable("timeout")
             return await super().call(path, body)
 
     large = Transaction(success=[{"request_put": {"key": "eA==", "value": "A" * 600_000}}])
-    assert run(Lanes(SlowEtcd(), "w").commit(large)) == Done(2)
-    with pytest.raises(EtcdSilent):
-        run(Lanes(SlowEtcd(), "w").commit(Transaction()))
+    assert run(IdempotencyKeys(SlowEtcd(), "w").commit(large)) == TxnCommitted(2)
+    with pytest.raises(EtcdUnavailable):
+        run(IdempotencyKeys(SlowEtcd(), "w").commit(Transaction()))
