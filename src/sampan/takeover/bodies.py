@@ -14,24 +14,24 @@ from sampan.wire.containers import CreateRequest, EndpointSettings, NetworkingRe
 
 Json = dict[str, Any]  # an API object, passed on unchanged
 
-_PREDEFINED = frozenset({"default", "bridge", "host", "none", "nat", ""})
+_PREDEFINED_NETWORKS = frozenset({"default", "bridge", "host", "none", "nat", ""})
 
 
-def name_container(inspect: Json) -> str:
+def get_container_name(inspect: Json) -> str:
     """Return the container's name from its `inspect` response, without the leading slash."""
     return str(inspect["Name"]).removeprefix("/")
 
 
-def outline(containers: Sequence[Json]) -> list[ContainerDefinition]:
+def define_for_ordering(containers: Sequence[Json]) -> list[ContainerDefinition]:
     """Return definitions that suffice to order the containers; they ignore the image's config."""
-    names = {container["Id"]: name_container(container) for container in containers}
+    names = {container["Id"]: get_container_name(container) for container in containers}
     inspected = (codec.convert(container, InspectedContainer) for container in containers)
     return [define_container(container, ImageRunConfig(), names) for container in inspected]
 
 
 def sort_to_start(containers: Sequence[Json]) -> list[Json]:
     by_id = {container["Id"]: container for container in containers}
-    return [by_id[container.Id] for container in sort_for_start(outline(containers))]
+    return [by_id[container.Id] for container in sort_for_start(define_for_ordering(containers))]
 
 
 def render_container(
@@ -52,19 +52,23 @@ def render_container(
         else mount
         for mount in host.Mounts or ()
     ]
-    asked = {text.split(":")[:2][-1] for text in binds} | {mount.Target for mount in mounts}
+    destinations = {text.split(":")[:2][-1] for text in binds} | {mount.Target for mount in mounts}
     binds += [
-        f"{mount.Name}:{place}{'' if mount.RW else ':ro'}"
-        for place, mount in volumes.items()
-        if place not in asked
+        f"{mount.Name}:{destination}{'' if mount.RW else ':ro'}"
+        for destination, mount in volumes.items()
+        if destination not in destinations
     ]
     mode = host.NetworkMode
-    later = dict(request.NetworkingConfig.EndpointsConfig or {})
-    first = {mode: later.pop(mode)} if mode in later else {}
+    to_connect = dict(request.NetworkingConfig.EndpointsConfig or {})
+    initial = {mode: to_connect.pop(mode)} if mode in to_connect else {}
     return replace(
         request,
         Image=image,
         Hostname=request.Hostname or definition.Hostname,
         HostConfig=replace(host, Binds=binds or None, Mounts=mounts or None),
-        NetworkingConfig=NetworkingRequest(EndpointsConfig=first),
-    ), {name: endpoint for name, endpoint in later.items() if not {name, mode} <= _PREDEFINED}
+        NetworkingConfig=NetworkingRequest(EndpointsConfig=initial),
+    ), {
+        name: endpoint
+        for name, endpoint in to_connect.items()
+        if not {name, mode} <= _PREDEFINED_NETWORKS
+    }

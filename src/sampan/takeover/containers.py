@@ -5,10 +5,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 from sampan.client.api import Client
 from sampan.client.errors import EngineError
-from sampan.takeover.bodies import Json, name_container
+from sampan.takeover.bodies import Json, get_container_name
 from sampan.takeover.inventory import ignore_statuses
 
-_AT_ONCE = 32  # each stop waits for its container's stop timeout
+_MAX_PARALLEL_STOPS = 32  # each stop waits for its container's stop timeout
 
 
 def stop_containers(client: Client, containers: Sequence[Json]) -> None:
@@ -18,17 +18,17 @@ def stop_containers(client: Client, containers: Sequence[Json]) -> None:
     """
 
     def stop(container: Json) -> None:
-        name = f"/containers/{container['Id']}"
+        path = f"/containers/{container['Id']}"
         with ignore_statuses(304, 404):  # it has already exited, or is gone
             if container["State"].get("Paused"):
-                client.post(f"{name}/unpause")
-            client.post(f"{name}/stop")
+                client.post(f"{path}/unpause")
+            client.post(f"{path}/stop")
 
-    with ThreadPoolExecutor(_AT_ONCE) as pool:
+    with ThreadPoolExecutor(_MAX_PARALLEL_STOPS) as pool:
         list(pool.map(stop, containers))
 
 
-def recall_state(container: Json, before: Json) -> None:
+def carry_over_state(container: Json, before: Json) -> None:
     """Mark `container` as running or paused if it was so `before` an earlier run stopped it."""
     state = container["State"]
     earlier = before["State"]
@@ -36,31 +36,33 @@ def recall_state(container: Json, before: Json) -> None:
         state.update(Running=True, Paused=earlier.get("Paused", False))
 
 
-def start_again(client: Client, containers: Sequence[Json], say: Callable[[str], None]) -> int:
+def start_containers(
+    client: Client, containers: Sequence[Json], report: Callable[[str], None]
+) -> int:
     """Start the containers and pause those that were paused; report and count the failures."""
     failures = 0
     for container in containers:
-        name = f"/containers/{container['Id']}"
+        path = f"/containers/{container['Id']}"
         try:
-            now = client.get(f"{name}/json")["State"]
-            if not now["Running"]:
-                client.post(f"{name}/start")
-            if container["State"].get("Paused") and not now.get("Paused"):
-                client.post(f"{name}/pause")
+            state = client.get(f"{path}/json")["State"]
+            if not state["Running"]:
+                client.post(f"{path}/start")
+            if container["State"].get("Paused") and not state.get("Paused"):
+                client.post(f"{path}/pause")
         except EngineError as error:
             if error.status != 404:  # with --rm it's gone when it has exited
                 failures += 1
-                say(f"container {name_container(container)}: {error.detail}")
+                report(f"container {get_container_name(container)}: {error.detail}")
     return failures
 
 
-def remove_container(client: Client, identifier: str) -> None:
+def remove_container(client: Client, container_id: str) -> None:
     """Remove the container by force if it exists; its volumes are retained."""
     with ignore_statuses(404):
-        client.delete(f"/containers/{identifier}", [("force", "1")])
+        client.delete(f"/containers/{container_id}", [("force", "1")])
 
 
-def keep_stopped(client: Client, identifier: str) -> None:
+def disable_restart(client: Client, container_id: str) -> None:
     """Set the container's restart policy to "no"."""
     policy = {"RestartPolicy": {"Name": "no"}}
-    client.post(f"/containers/{identifier}/update", body=policy)
+    client.post(f"/containers/{container_id}/update", body=policy)

@@ -18,10 +18,10 @@ from sampan.setup.service import run_command
 from sampan.takeover import processes
 
 DROP_IN = Path("/etc/systemd/system/sampan.socket.d/docker.conf")
-_ANSWER_S = 300.0  # a slow machine with many containers
+_START_TIMEOUT_S = 300.0  # a slow machine with many containers
 
 
-def is_answering(client: Client) -> bool:
+def is_reachable(client: Client) -> bool:
     """Return whether the engine answers a ping."""
     try:
         client.call("GET", "/_ping").read()
@@ -30,29 +30,31 @@ def is_answering(client: Client) -> bool:
     return True
 
 
-def is_other(docker: Client, ours: Client) -> bool:
+def is_other_engine(docker: Client, sampan: Client) -> bool:
     """Return whether an engine other than ours answers at Docker's socket."""
-    if not is_answering(docker):
+    if not is_reachable(docker):
         return False
-    return not is_answering(ours) or docker.get("/info")["ID"] != ours.get("/info")["ID"]
+    return not is_reachable(sampan) or docker.get("/info")["ID"] != sampan.get("/info")["ID"]
 
 
-def await_answer(client: Client, is_gone: Callable[[], bool] = lambda: False) -> bool:
+def wait_until_reachable(client: Client, is_gone: Callable[[], bool] = lambda: False) -> bool:
     """Wait until the engine answers; return False after five minutes, or once `is_gone()`."""
-    end_s = time.monotonic() + _ANSWER_S
-    while not is_answering(client):
-        if is_gone() or time.monotonic() > end_s:
+    deadline_s = time.monotonic() + _START_TIMEOUT_S
+    while not is_reachable(client):
+        if is_gone() or time.monotonic() > deadline_s:
             return False
         time.sleep(0.1)
     return True
 
 
-def find_own_service(ours: Client) -> str:
+def find_init_system(sampan: Client) -> str:
     """Return the init system that runs this engine: "systemd", "openrc" or ""."""
-    return processes.find_service(processes.find_server(ours.endpoint.path), processes.SAMPAN)
+    return processes.detect_init_system(
+        processes.find_listener_pid(sampan.endpoint.path), processes.SAMPAN_UNITS
+    )
 
 
-def take_place(docker: Client, ours: Client, drop_in: Path = DROP_IN) -> bool:
+def take_over_socket(docker: Client, sampan: Client, drop_in: Path = DROP_IN) -> bool:
     """Link the stopped dockerd's socket to ours and restart this engine. Idempotent.
 
     With systemd, also writes the `drop_in`. Returns False if the engine isn't a service, and must
@@ -62,22 +64,22 @@ def take_place(docker: Client, ours: Client, drop_in: Path = DROP_IN) -> bool:
     socket = Path(docker.endpoint.path)
     if not socket.is_symlink():  # dockerd leaves a stale socket behind
         socket.unlink(missing_ok=True)
-        socket.symlink_to(ours.endpoint.path)
-    service = find_own_service(ours)
+        socket.symlink_to(sampan.endpoint.path)
+    service = find_init_system(sampan)
     if service == "systemd":
         drop_in.parent.mkdir(parents=True, exist_ok=True)
         write_atomic(drop_in, f"[Socket]\nSymlinks={socket}\n".encode(), mode=0o644)
         run_command(["systemctl", "daemon-reload"])
-        run_command(["systemctl", "stop", *processes.SAMPAN])
-        run_command(["systemctl", "start", *processes.SAMPAN])
+        run_command(["systemctl", "stop", *processes.SAMPAN_UNITS])
+        run_command(["systemctl", "start", *processes.SAMPAN_UNITS])
     elif service == "openrc":
         run_command(["rc-service", "sampan", "restart"])
-    if service and not await_answer(ours):
+    if service and not wait_until_reachable(sampan):
         raise Unavailable("this engine doesn't answer after its restart", hint="see its log")
     return bool(service)
 
 
-def give_place(docker: Client, drop_in: Path = DROP_IN) -> None:
+def release_socket(docker: Client, drop_in: Path = DROP_IN) -> None:
     """Remove the symlink at Docker's socket and the drop-in, so dockerd can bind. Idempotent."""
     socket = Path(docker.endpoint.path)
     if socket.is_symlink():

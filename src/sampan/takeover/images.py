@@ -12,7 +12,7 @@ from sampan.takeover.inventory import ImageItem
 
 _LOADED_ID = re.compile(r"Loaded image ID: (sha256:[0-9a-f]{64})")
 _ID = re.compile(r"sha256:[0-9a-f]{64}")
-_CHUNK = 1 << 20
+_CHUNK_BYTES = 1 << 20
 
 
 def save_image(client: Client, image: ImageItem, progress: Progress) -> Iterator[bytes]:
@@ -22,27 +22,27 @@ def save_image(client: Client, image: ImageItem, progress: Progress) -> Iterator
     else:
         names = [("names", name) for name in image.tags or [image.id]]
         response = client.call("GET", "/images/get", query=names)
-    for piece in response.iter_chunks():
-        progress(len(piece))
-        yield piece
+    for chunk in response.iter_chunks():
+        progress(len(chunk))
+        yield chunk
 
 
-def keep_image(client: Client, image: ImageItem, path: Path, progress: Progress) -> None:
+def save_image_to_file(client: Client, image: ImageItem, path: Path, progress: Progress) -> None:
     """Save the image to `path` unless that exists. The file appears only when it is complete."""
     if path.exists():
         return
-    part = path.with_suffix(".tar.part")
-    with part.open("wb") as out:
-        for piece in save_image(client, image, progress):
-            out.write(piece)
-    part.rename(path)
+    temp_path = path.with_suffix(".tar.part")
+    with temp_path.open("wb") as out:
+        for chunk in save_image(client, image, progress):
+            out.write(chunk)
+    temp_path.rename(path)
 
 
 def read_archive(path: Path, progress: Progress) -> Iterator[bytes]:
     with path.open("rb") as file:
-        while piece := file.read(_CHUNK):
-            progress(len(piece))
-            yield piece
+        while chunk := file.read(_CHUNK_BYTES):
+            progress(len(chunk))
+            yield chunk
 
 
 def load_image(client: Client, image: ImageItem, archive: Iterable[bytes]) -> str:
@@ -50,34 +50,36 @@ def load_image(client: Client, image: ImageItem, archive: Iterable[bytes]) -> st
 
     Raises Internal if the engine reports an error or no ID.
     """
-    lost = bool(image.container)
+    is_lost = bool(image.container)
     response = client.call(
         "POST",
-        "/images/create" if lost else "/images/load",
-        query=[("fromSrc", "-")] if lost else [("quiet", "1")],
+        "/images/create" if is_lost else "/images/load",
+        query=[("fromSrc", "-")] if is_lost else [("quiet", "1")],
         headers={"Content-Type": "application/x-tar"},
         body=archive,
     )
-    said = ""
+    output = ""
     for message in client.iter_objects(response):
         if "error" in message:
-            raise Internal(f"loading {name_image(image)}: {message['error']}")
-        said += message.get("stream") or message.get("status") or ""
-    if lost and (imported := _ID.search(said)):
+            raise Internal(f"loading {format_image_name(image)}: {message['error']}")
+        output += message.get("stream") or message.get("status") or ""
+    if is_lost and (imported := _ID.search(output)):
         return imported[0]
     if image_id := find_image(client, image):
         return image_id
-    if loaded := _LOADED_ID.search(said):
+    if loaded := _LOADED_ID.search(output):
         return loaded[1]
-    raise Internal(f"loading {name_image(image)}: {said.strip() or 'the engine reported no ID'}")
+    raise Internal(
+        f"loading {format_image_name(image)}: {output.strip() or 'the engine reported no ID'}"
+    )
 
 
-def ensure_tags(client: Client, image: ImageItem, identifier: str) -> None:
+def ensure_tags(client: Client, image: ImageItem, image_id: str) -> None:
     """Give the image `image_id` those of `image`'s tags that the engine doesn't have yet."""
     for name in image.tags:
         if not find_image_id(client, name):
             repository, _, tag = name.rpartition(":")
-            client.post(f"/images/{identifier}/tag", [("repo", repository), ("tag", tag)])
+            client.post(f"/images/{image_id}/tag", [("repo", repository), ("tag", tag)])
 
 
 def find_image(client: Client, image: ImageItem) -> str:
@@ -92,7 +94,7 @@ def find_image_id(client: Client, name: str) -> str:
     return image["Id"] if image else ""
 
 
-def name_image(image: ImageItem) -> str:
+def format_image_name(image: ImageItem) -> str:
     """Return a name of the image for messages: its first tag, or its short id."""
     if image.tags:
         return image.tags[0]

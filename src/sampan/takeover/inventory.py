@@ -11,11 +11,11 @@ from sampan.client.errors import EngineError
 from sampan.client.exchange import quote
 from sampan.linux.idmap import IdMap
 from sampan.runtime.subids import resolve_ids_for_root
-from sampan.takeover.bodies import Json, name_container
+from sampan.takeover.bodies import Json, get_container_name
 
-_TASK_NAME = "com.docker.swarm.task.name"  # an image that was made from a task has it too
-PREDEFINED = frozenset({"bridge", "host", "none", "docker_gwbridge", "ingress"})
-_DRIVERS = frozenset({"bridge", "macvlan", "ipvlan"})
+_TASK_NAME_LABEL = "com.docker.swarm.task.name"  # an image that was made from a task has it too
+PREDEFINED_NETWORKS = frozenset({"bridge", "host", "none", "docker_gwbridge", "ingress"})
+_SUPPORTED_DRIVERS = frozenset({"bridge", "macvlan", "ipvlan"})
 
 
 class ImageItem(msgspec.Struct, frozen=True):
@@ -66,8 +66,10 @@ def ignore_statuses(*statuses: int) -> Iterator[None]:
 def read_inventory(client: Client) -> Inventory:
     """Ask the engine for all its objects. Raises EngineError and Unavailable."""
     usage = client.get("/system/df")
-    listed = client.get("/containers/json", [("all", "1")])
-    containers = [client.get(f"/containers/{quote(container['Id'])}/json") for container in listed]
+    summaries = client.get("/containers/json", [("all", "1")])
+    containers = [
+        client.get(f"/containers/{quote(container['Id'])}/json") for container in summaries
+    ]
     used = {container["Image"] for container in containers}
     sizes = {
         container["Id"]: container.get("SizeRw") or 0 for container in usage.get("Containers") or []
@@ -88,12 +90,12 @@ def read_inventory(client: Client) -> Inventory:
         containers=containers,
         sizes=sizes,
         default_runtime=info.get("DefaultRuntime") or "",
-        ids=find_shift(info),
+        ids=find_userns_remap(info),
         by_systemd=info.get("CgroupDriver") == "systemd" and info.get("CgroupVersion") == "2",
     )
 
 
-def find_shift(info: Json) -> IdMap | None:
+def find_userns_remap(info: Json) -> IdMap | None:
     """Return the mapping of file owners if `info` is of a dockerd with `userns-remap`.
 
     Such a dockerd names its data directory after the containers' root and stores files with the
@@ -108,21 +110,21 @@ def find_shift(info: Json) -> IdMap | None:
 
 
 def _find_unlisted(
-    client: Client, containers: Sequence[Json], listed: set[str]
+    client: Client, containers: Sequence[Json], listed_ids: set[str]
 ) -> Iterator[ImageItem]:
     """Yield the containers' images that aren't in `listed_ids`, and add their IDs to it.
 
     These are parent images and lost images. Skips containers that can't be migrated.
     """
     for container in containers:
-        identifier = container["Image"]
-        if identifier in listed or explain_unmovable_container(container):
+        image_id = container["Image"]
+        if image_id in listed_ids or explain_unmovable_container(container):
             continue
-        listed.add(identifier)
-        if image := client.find(f"/images/{identifier}/json"):
-            yield ImageItem(identifier, [], image["Size"])
+        listed_ids.add(image_id)
+        if image := client.find(f"/images/{image_id}/json"):
+            yield ImageItem(image_id, [], image["Size"])
         else:
-            yield ImageItem(identifier, [], 0, container["Id"])
+            yield ImageItem(image_id, [], 0, container["Id"])
 
 
 def find_bip(networks: Sequence[Json]) -> str:
@@ -138,11 +140,11 @@ def find_bip(networks: Sequence[Json]) -> str:
 
 def explain_unmovable_network(network: Json) -> str:
     """Return why the network can't move; "" if it can."""
-    if network["Name"] in PREDEFINED:
+    if network["Name"] in PREDEFINED_NETWORKS:
         return "every engine creates its own"
     if network.get("Scope") == "swarm":
         return "it belongs to a swarm"
-    if network["Driver"] not in _DRIVERS:
+    if network["Driver"] not in _SUPPORTED_DRIVERS:
         return f"no driver {network['Driver']}"
     return ""
 
@@ -154,13 +156,15 @@ def explain_unmovable_volume(volume: Json) -> str:
 
 def explain_unmovable_container(container: Json) -> str:
     """Return why the container can't move; "" if it can."""
-    if (container["Config"].get("Labels") or {}).get(_TASK_NAME) == name_container(container):
+    if (container["Config"].get("Labels") or {}).get(_TASK_NAME_LABEL) == get_container_name(
+        container
+    ):
         return "it is a task of a swarm"
     if container["HostConfig"].get("AutoRemove"):
         return "started with --rm: it is removed when its engine stops"
     return ""
 
 
-def has_own_folder(volume: Json) -> bool:
+def has_local_data(volume: Json) -> bool:
     """Return whether the engine stores the volume's files instead of mounting them."""
     return not (volume.get("Options") or {}).get("device")

@@ -25,7 +25,7 @@ from sampan.errors import Conflict, Unavailable
 from sampan.lib.atomicfile import write_atomic
 from sampan.takeover.inventory import Inventory
 
-FOLDER = "from-docker"
+JOURNAL_DIRECTORY = "from-docker"
 
 
 class TakeOverStage(StrEnum):
@@ -66,20 +66,20 @@ class TakeOverJournal(msgspec.Struct, kw_only=True):
         return self.old
 
 
-class TakeOverRuns(Conflict):
+class MigrationInProgress(Conflict):
     def __init__(self) -> None:
         super().__init__("another `sampan setup` is migrating data between Docker and this engine")
 
 
-class NoRoom(Unavailable):
-    def __init__(self, place: Path) -> None:
+class MigrationDiskFull(Unavailable):
+    def __init__(self, path: Path) -> None:
         super().__init__(
-            f"no space left in {place}",
+            f"no space left in {path}",
             hint="free up space there, then run the command again; Docker's data is unchanged",
         )
 
 
-def is_full(error: OSError) -> bool:
+def is_disk_full(error: OSError) -> bool:
     """Return whether the error means a full disk or quota."""
     return error.errno in {errno.ENOSPC, errno.EDQUOT}
 
@@ -87,15 +87,15 @@ def is_full(error: OSError) -> bool:
 class JournalFile:
     """The journal on disk: change `data` in place, then call `save`."""
 
-    def __init__(self, folder: Path) -> None:
-        self.folder = folder
-        self._path = folder / "journal.json"
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self._path = directory / "journal.json"
         self.data = self._read()
 
     @classmethod
-    def below(cls, data_root: str) -> Self:
+    def from_data_root(cls, data_root: str) -> Self:
         """Open the journal of the engine with this data root."""
-        return cls(Path(data_root) / FOLDER)
+        return cls(Path(data_root) / JOURNAL_DIRECTORY)
 
     def _read(self) -> TakeOverJournal:
         try:
@@ -104,27 +104,30 @@ class JournalFile:
             return TakeOverJournal()
 
     def lock(self) -> None:
-        """Lock the journal until this process exits, and read it again. Raises TakeOverRuns."""
-        self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        held = os.open(self.folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        """Lock the journal until this process exits, and read it again.
+
+        Raises MigrationInProgress.
+        """
+        self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        fd = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            os.close(held)
-            raise TakeOverRuns from None
+            os.close(fd)
+            raise MigrationInProgress from None
         self.data = self._read()
 
     def save(self) -> None:
-        """Write the journal atomically. Raises NoRoom."""
-        self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        """Write the journal atomically. Raises MigrationDiskFull."""
+        self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         try:
             write_atomic(self._path, msgspec.json.encode(self.data))
         except OSError as error:
-            if not is_full(error):
+            if not is_disk_full(error):
                 raise
-            raise NoRoom(self.folder) from error
+            raise MigrationDiskFull(self.directory) from error
 
-    def renew(self) -> None:
+    def reset(self) -> None:
         """Start a new migration after a move back: keep images, and copy all volumes again."""
         self.data = TakeOverJournal(
             images=self.data.images,
@@ -133,7 +136,7 @@ class JournalFile:
         )
         self.save()
 
-    def forget_copies(self) -> None:
+    def invalidate_copies(self) -> None:
         """Mark copied files as outdated and delete the archives, since Docker kept running.
 
         Does nothing once containers here have used the copies.
@@ -144,10 +147,10 @@ class JournalFile:
         self.data.filled = []
         self.clear_archives()
 
-    def locate_archive(self, identifier: str) -> Path:
+    def locate_archive(self, object_id: str) -> Path:
         """Return the path of the archive that holds an image or a container's changes."""
-        return self.folder / f"{identifier.removeprefix('sha256:')}.tar"
+        return self.directory / f"{object_id.removeprefix('sha256:')}.tar"
 
     def clear_archives(self) -> None:
-        for path in self.folder.glob("*.tar*"):
+        for path in self.directory.glob("*.tar*"):
             os.unlink(path)  # noqa: PTH108 - as many as there were images

@@ -25,10 +25,10 @@ from sampan.store.trees.entry_owners import OwnerTranslation, make_extract_trans
 from sampan.store.trees.extractor import Extractor
 from sampan.store.trees.tree_copy import IDENTITY_TRANSLATION, Progress, TreeCopy, remove_entry
 from sampan.takeover.bodies import Json
-from sampan.takeover.processes import find_server
+from sampan.takeover.processes import find_listener_pid
 
-_DELETED = 2  # Kind of GET /containers/{id}/changes
-_WHITEOUT = ".wh."
+_KIND_DELETED = 2  # Kind of GET /containers/{id}/changes
+_WHITEOUT_PREFIX = ".wh."
 
 
 def read_upper_path(container: Json) -> Path | None:
@@ -39,20 +39,20 @@ def read_upper_path(container: Json) -> Path | None:
 
 def find_upper(client: Client, container: Json) -> Path | None:
     """Return a stopped container's upper directory, starting an export if needed to find it."""
-    if known := read_upper_path(container):
-        return known
+    if upper := read_upper_path(container):
+        return upper
     exported = client.call("GET", f"/containers/{quote(container['Id'])}/export")
     try:
-        mounts = Path(f"/proc/{find_server(client.endpoint.path)}/mountinfo").read_text()
+        mounts = Path(f"/proc/{find_listener_pid(client.endpoint.path)}/mountinfo").read_text()
     finally:
         exported.close()  # only the mount was needed, not the archive
-    return read_upper(mounts, container["Id"])
+    return parse_upper_from_mountinfo(mounts, container["Id"])
 
 
-def read_upper(mounts: str, identifier: str) -> Path | None:
+def parse_upper_from_mountinfo(mounts: str, container_id: str) -> Path | None:
     """Return the upper directory of the container's overlay in the mountinfo `mounts`."""
     match = re.search(
-        rf"^(?:\S+ ){{4}}\S*/{identifier} .* - overlay \S+ (?:\S*,)?upperdir=([^,\s]+)",
+        rf"^(?:\S+ ){{4}}\S*/{container_id} .* - overlay \S+ (?:\S*,)?upperdir=([^,\s]+)",
         mounts,
         re.MULTILINE,
     )
@@ -81,77 +81,77 @@ def copy_upper(
 def _remove_paths(target: Path, paths: Iterable[str]) -> None:
     for path in sorted(paths, key=len, reverse=True):  # a directory's content goes first
         parent, _, name = path.rpartition("/")
-        folder = open_beneath(target, parent or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        dir_fd = open_beneath(target, parent or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            remove_entry(folder, name)
+            remove_entry(dir_fd, name)
         finally:
-            os.close(folder)
+            os.close(dir_fd)
 
 
-def keep_changes(client: Client, container: Json, path: Path) -> None:
+def save_changes(client: Client, container: Json, path: Path) -> None:
     """Save the container's changed files as a layer's archive at `path`, unless that exists."""
     if path.exists():
         return
     name = quote(container["Id"])
     changes = client.get(f"/containers/{name}/changes") or []
-    changed = {change["Path"].lstrip("/") for change in changes if change["Kind"] != _DELETED}
-    part = path.with_suffix(".tar.part")
-    with tarfile.open(part, "w", format=tarfile.PAX_FORMAT) as out:
+    changed = {change["Path"].lstrip("/") for change in changes if change["Kind"] != _KIND_DELETED}
+    temp_path = path.with_suffix(".tar.part")
+    with tarfile.open(temp_path, "w", format=tarfile.PAX_FORMAT) as out:
         for change in changes:
-            if change["Kind"] == _DELETED:
-                folder, _, base = change["Path"].lstrip("/").rpartition("/")
-                out.addfile(tarfile.TarInfo(f"{folder}/{_WHITEOUT}{base}".lstrip("/")))
+            if change["Kind"] == _KIND_DELETED:
+                directory, _, base = change["Path"].lstrip("/").rpartition("/")
+                out.addfile(tarfile.TarInfo(f"{directory}/{_WHITEOUT_PREFIX}{base}".lstrip("/")))
         if changed:
             response = client.call("GET", f"/containers/{name}/export")
             _copy_members(response.iter_chunks(), out, changed)
-    part.rename(path)
+    temp_path.rename(path)
 
 
-def _copy_members(pieces: Iterator[bytes], out: tarfile.TarFile, wanted: set[str]) -> None:
-    stream = cast("Any", BufferedReader(_Pieces(pieces), 1 << 20))
+def _copy_members(chunks: Iterator[bytes], out: tarfile.TarFile, names: set[str]) -> None:
+    stream = cast("Any", BufferedReader(_ChunkReader(chunks), 1 << 20))
     with tarfile.open(fileobj=stream, mode="r|") as source:
         for member in source:
-            if member.name.removeprefix("./").strip("/") in wanted:
+            if member.name.removeprefix("./").strip("/") in names:
                 out.addfile(member, source.extractfile(member) if member.isreg() else None)
 
 
 def apply_changes(path: Path, target: Path, ids: IdMap | None = None) -> None:
     """Unpack a `save_changes` archive into an upper directory, with owners shifted by `ids`."""
-    change = make_extract_transform(ids) if ids else None
+    remap = make_extract_transform(ids) if ids else None
     with path.open("rb") as file, Extractor(target, layer=True) as extractor:
         reader = TarReader(file)
         for entry in reader:
-            extractor.add(change(entry) if change else entry, reader)
+            extractor.add(remap(entry) if remap else entry, reader)
         extractor.finish()
 
 
-def copy_logs(source: Json, home: Path) -> None:
+def copy_logs(source: Json, target_dir: Path) -> None:
     """Copy a container's json-file logs, including rotated ones, into `target_dir` if it exists."""
-    old = Path(source.get("LogPath") or "/")
-    if source["HostConfig"]["LogConfig"]["Type"] == "json-file" and home.is_dir():
-        for path in old.parent.glob(f"{source['Id']}-json.log*"):
+    log_path = Path(source.get("LogPath") or "/")
+    if source["HostConfig"]["LogConfig"]["Type"] == "json-file" and target_dir.is_dir():
+        for path in log_path.parent.glob(f"{source['Id']}-json.log*"):
             if path.is_file():
-                shutil.copy2(path, home / path.name.replace(source["Id"], home.name))
+                shutil.copy2(path, target_dir / path.name.replace(source["Id"], target_dir.name))
 
 
-class _Pieces(RawIOBase):
+class _ChunkReader(RawIOBase):
     """Adapts an iterator of byte chunks to a readable file."""
 
-    def __init__(self, pieces: Iterator[bytes]) -> None:
+    def __init__(self, chunks: Iterator[bytes]) -> None:
         super().__init__()
-        self._pieces = pieces
-        self._rest = b""
+        self._chunks = chunks
+        self._buffered = b""
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:  # a memoryview, whose type has no name here
-        while not self._rest:
-            piece = next(self._pieces, None)
-            if piece is None:
+        while not self._buffered:
+            chunk = next(self._chunks, None)
+            if chunk is None:
                 return 0
-            self._rest = piece
-        count = min(len(buffer), len(self._rest))
-        buffer[:count] = self._rest[:count]
-        self._rest = self._rest[count:]
+            self._buffered = chunk
+        count = min(len(buffer), len(self._buffered))
+        buffer[:count] = self._buffered[:count]
+        self._buffered = self._buffered[count:]
         return count

@@ -22,16 +22,16 @@ from sampan.linux.net.netlink import Netlink
 from sampan.setup.service import run_command
 from sampan.takeover.bodies import Json
 
-DOCKER = ("docker.socket", "docker.service")
-SAMPAN = ("sampan.socket", "sampan.service")
-_UNITS = tuple(  # systemd.unit(5)
-    Path(folder) / "systemd/system"
-    for folder in ("/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib")
+DOCKER_UNITS = ("docker.socket", "docker.service")
+SAMPAN_UNITS = ("sampan.socket", "sampan.service")
+_UNIT_DIRECTORIES = tuple(  # systemd.unit(5)
+    Path(directory) / "systemd/system"
+    for directory in ("/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib")
 )
-_STOP_S = 120.0  # includes the time for containers to stop
+_STOP_TIMEOUT_S = 120.0  # includes the time for containers to stop
 
 
-class StillRuns(Unavailable):
+class EngineStopTimeout(Unavailable):
     def __init__(self, pid: int) -> None:
         super().__init__(
             f"the engine (process {pid}) didn't exit", hint="stop it, then run this again"
@@ -46,7 +46,7 @@ class DockerUnitEnabled(Conflict):
         )
 
 
-def find_server(path: str) -> int:
+def find_listener_pid(path: str) -> int:
     """Return the process that listens at the socket `path`: 1 for systemd. Raises OSError."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.connect(path)
@@ -54,7 +54,7 @@ def find_server(path: str) -> int:
     return int(struct.unpack("3i", peer)[0])
 
 
-def find_service(pid: int, units: Sequence[str], proc: Path = Path("/proc")) -> str:
+def detect_init_system(pid: int, units: Sequence[str], proc: Path = Path("/proc")) -> str:
     """Return the init system that runs the process as `units`: "systemd", "openrc" or ""."""
     if pid == 1 or f"/{units[-1]}" in (proc / str(pid) / "cgroup").read_text():
         return "systemd"
@@ -64,41 +64,41 @@ def find_service(pid: int, units: Sequence[str], proc: Path = Path("/proc")) -> 
     return ""
 
 
-def refuse_other_service(path: str, units: Sequence[str], proc: Path = Path("/proc")) -> None:
+def check_no_foreign_unit(path: str, units: Sequence[str], proc: Path = Path("/proc")) -> None:
     """Raise DockerUnitEnabled if the engine at `path` is an enabled unit other than `units`.
 
     Such a unit, for example snap's, can't be disabled by the migration. Also raises OSError.
     """
-    pid = find_server(path)
-    if find_service(pid, units, proc):
+    pid = find_listener_pid(path)
+    if detect_init_system(pid, units, proc):
         return
     match = re.search(
         r"/([^/\n]+\.service)$", (proc / str(pid) / "cgroup").read_text(), re.MULTILINE
     )
     if (
         match  # a manually started engine may be in sshd's or cron's cgroup
-        and _ask_systemd("show", "--property=MainPID", "--value", match[1]) == str(pid)
-        and _ask_systemd("is-enabled", match[1]) == "enabled"
+        and _query_systemctl("show", "--property=MainPID", "--value", match[1]) == str(pid)
+        and _query_systemctl("is-enabled", match[1]) == "enabled"
     ):
         raise DockerUnitEnabled(match[1])
 
 
-def _ask_systemd(*words: str) -> str:
+def _query_systemctl(*args: str) -> str:
     """Return the output of systemctl; "" where it isn't installed."""
     program = shutil.which("systemctl")
     if program is None:
         return ""
-    done = subprocess.run([program, *words], check=False, capture_output=True, timeout=30)
-    return done.stdout.decode(errors="replace").strip()
+    result = subprocess.run([program, *args], check=False, capture_output=True, timeout=30)
+    return result.stdout.decode(errors="replace").strip()
 
 
-def switch_off(path: str, units: Sequence[str]) -> str:
+def stop_and_disable(path: str, units: Sequence[str]) -> str:
     """Stop and disable the engine at the socket `path`, and return its init system or "".
 
-    Raises StillRuns, Internal, OSError.
+    Raises EngineStopTimeout, Internal, OSError.
     """
-    pid = find_server(path)
-    service = find_service(pid, units)
+    pid = find_listener_pid(path)
+    service = detect_init_system(pid, units)
     name = units[-1].partition(".")[0]
     if service == "systemd":
         run_command(["systemctl", "disable", "--now", *_find_installed(units)])
@@ -106,7 +106,7 @@ def switch_off(path: str, units: Sequence[str]) -> str:
         run_command(["rc-service", name, "stop"])
         run_command(["rc-update", "del", name])
     else:
-        _end(pid)
+        _terminate(pid)
     return service
 
 
@@ -116,22 +116,24 @@ def _find_installed(units: Sequence[str]) -> Sequence[str]:
     systemctl does nothing if one unit is missing, as docker.socket may be.
     """
     return [
-        unit for unit in units if any((directory / unit).exists() for directory in _UNITS)
+        unit
+        for unit in units
+        if any((directory / unit).exists() for directory in _UNIT_DIRECTORIES)
     ] or units
 
 
-def _end(pid: int) -> None:
-    """Send SIGTERM to the process and wait for it to exit. Raises StillRuns."""
-    held = libc.pidfd_open(pid)
+def _terminate(pid: int) -> None:
+    """Send SIGTERM to the process and wait for it to exit. Raises EngineStopTimeout."""
+    pidfd = libc.pidfd_open(pid)
     try:
-        libc.pidfd_send_signal(held, signal.SIGTERM)
-        if not select.select([held], [], [], _STOP_S)[0]:
-            raise StillRuns(pid)
+        libc.pidfd_send_signal(pidfd, signal.SIGTERM)
+        if not select.select([pidfd], [], [], _STOP_TIMEOUT_S)[0]:
+            raise EngineStopTimeout(pid)
     finally:
-        os.close(held)
+        os.close(pidfd)
 
 
-def switch_on(service: str, units: Sequence[str]) -> bool:
+def enable_and_start(service: str, units: Sequence[str]) -> bool:
     """Enable and start an engine's service; return False if the engine isn't a service."""
     name = units[-1].partition(".")[0]
     if service == "systemd":
@@ -142,44 +144,46 @@ def switch_on(service: str, units: Sequence[str]) -> bool:
     return bool(service)
 
 
-def clear_bridges(networks: Iterable[Json]) -> list[str]:
+def remove_bridges(networks: Iterable[Json]) -> list[str]:
     """Remove a stopped engine's unused bridges with their masquerading rules; return their names.
 
     Their routes would take the packets of new networks with the same subnets. The engine creates
     them again when it starts.
     """
-    names = {name_bridge(network): network for network in networks if is_made_by_engine(network)}
+    by_bridge = {
+        get_bridge_name(network): network for network in networks if is_engine_bridge(network)
+    }
     removed = []
     with Netlink() as netlink:
         links = netlink.list_links()
         used = {link.master for link in links}
         for link in links:
-            if link.kind == "bridge" and link.name in names and link.index not in used:
+            if link.kind == "bridge" and link.name in by_bridge and link.index not in used:
                 netlink.execute(rtmessages.delete_link(link.index))
                 removed.append(link.name)
     for name in removed:
-        for pool in (names[name].get("IPAM") or {}).get("Config") or []:
-            _stop_masquerading(pool.get("Subnet") or "", name)
+        for pool in (by_bridge[name].get("IPAM") or {}).get("Config") or []:
+            _delete_masquerade_rule(pool.get("Subnet") or "", name)
     return removed
 
 
-def is_made_by_engine(network: Json) -> bool:
+def is_engine_bridge(network: Json) -> bool:
     """Return whether the engine created the network's bridge.
 
     A bridge with a custom name may belong to the host; the recreated network finds it by that name.
     """
-    return network["Driver"] == "bridge" and name_bridge(network).startswith(
+    return network["Driver"] == "bridge" and get_bridge_name(network).startswith(
         ("docker0", "sampan", f"br-{network['Id'][:12]}")
     )
 
 
-def name_bridge(network: Json) -> str:
+def get_bridge_name(network: Json) -> str:
     """Return the name of the bridge device of a network, given its `inspect` response."""
     options = network.get("Options") or {}
     return str(options.get("com.docker.network.bridge.name") or f"br-{network['Id'][:12]}")
 
 
-def _stop_masquerading(subnet: str, bridge: str) -> None:
+def _delete_masquerade_rule(subnet: str, bridge: str) -> None:
     """Delete dockerd's rule for a removed bridge, ignoring failures.
 
     The rule would rewrite the source addresses in our network.

@@ -18,7 +18,7 @@ from sampan.lib.atomicfile import write_atomic
 from sampan.lib.text.textfile import decode_object
 
 # Settings that two engines can't share, or that describe dockerd's own storage.
-OWN = frozenset(
+DOCKERD_ONLY_KEYS = frozenset(
     {
         "config-file",
         "containerd",
@@ -35,15 +35,17 @@ OWN = frozenset(
         "userland-proxy-path",
     }
 )
-_VALIDATE_S = 60.0
+_VALIDATE_TIMEOUT_S = 60.0
 
 
-class RefusedSettings(InvalidArgument):
-    def __init__(self, source: Path, target: Path, why: str) -> None:
-        super().__init__(f"{source}: {why}", hint=f"edit {target} as needed, then run this again")
+class SettingsRejected(InvalidArgument):
+    def __init__(self, source: Path, target: Path, reason: str) -> None:
+        super().__init__(
+            f"{source}: {reason}", hint=f"edit {target} as needed, then run this again"
+        )
 
 
-class Settings(Struct, frozen=True):
+class PlannedDaemonConfig(Struct, frozen=True):
     """The planned daemon.json (`text`, empty for none), and a line about it for the user."""
 
     text: str
@@ -51,50 +53,55 @@ class Settings(Struct, frozen=True):
 
 
 def plan_settings(
-    source: Path, target: Path, program: list[str], bip: str = "", *, by_systemd: bool = False
-) -> Settings:
+    source: Path,
+    target: Path,
+    program: list[str],
+    bip: str = "",
+    *,
+    uses_systemd_cgroups: bool = False,
+) -> PlannedDaemonConfig:
     """Plan our daemon.json from dockerd's, without writing it.
 
     Keeps Docker's default bridge address (`bip`) and its cgroup driver, so that monitoring finds
-    the containers where they were. Raises RefusedSettings if the engine, `program`, refuses the
+    the containers where they were. Raises SettingsRejected if the engine, `program`, refuses the
     file.
     """
     if target.exists():
-        return Settings("", f"{target} already exists and is left unchanged")
+        return PlannedDaemonConfig("", f"{target} already exists and is left unchanged")
     try:
         data = decode_object(source.read_bytes())
     except FileNotFoundError:
         data = {}
     except ValueError as error:
-        raise RefusedSettings(source, target, str(error)) from error
-    own = sorted(OWN & set(data))
-    kept = {key: value for key, value in data.items() if key not in OWN}
-    if bip and not kept.get("bridge"):
-        kept.setdefault("bip", bip)
-    if by_systemd:  # dockerd's default when nothing is configured
-        kept.setdefault("exec-opts", ["native.cgroupdriver=systemd"])
-    if not kept:
-        return Settings("", "Docker has none except its data directories")
-    text = json.dumps(kept, indent=2) + "\n"
-    if why := _find_refusal(text, program):
-        raise RefusedSettings(source, target, why)
-    left = f", without {', '.join(own)}" if own else ""
-    return Settings(text, f"{source} becomes {target}{left}")
+        raise SettingsRejected(source, target, str(error)) from error
+    dropped_keys = sorted(DOCKERD_ONLY_KEYS & set(data))
+    config = {key: value for key, value in data.items() if key not in DOCKERD_ONLY_KEYS}
+    if bip and not config.get("bridge"):
+        config.setdefault("bip", bip)
+    if uses_systemd_cgroups:  # dockerd's default when nothing is configured
+        config.setdefault("exec-opts", ["native.cgroupdriver=systemd"])
+    if not config:
+        return PlannedDaemonConfig("", "Docker has none except its data directories")
+    text = json.dumps(config, indent=2) + "\n"
+    if reason := _find_validation_error(text, program):
+        raise SettingsRejected(source, target, reason)
+    suffix = f", without {', '.join(dropped_keys)}" if dropped_keys else ""
+    return PlannedDaemonConfig(text, f"{source} becomes {target}{suffix}")
 
 
-def _find_refusal(text: str, program: list[str]) -> str:
+def _find_validation_error(text: str, program: list[str]) -> str:
     """Return why `program` rejects the daemon.json `text`; "" if it is valid."""
-    with tempfile.NamedTemporaryFile("w", suffix=".json") as trial:
-        trial.write(text)
-        trial.flush()
-        done = subprocess.run(
-            [*program, "daemon", "--validate", "--config-file", trial.name],
+    with tempfile.NamedTemporaryFile("w", suffix=".json") as temp_file:
+        temp_file.write(text)
+        temp_file.flush()
+        result = subprocess.run(
+            [*program, "daemon", "--validate", "--config-file", temp_file.name],
             check=False,
             capture_output=True,
-            timeout=_VALIDATE_S,
+            timeout=_VALIDATE_TIMEOUT_S,
         )
-    said = done.stderr.decode(errors="replace").strip()
-    return said.rpartition(f"{trial.name}: ")[2] if done.returncode else ""
+    stderr = result.stderr.decode(errors="replace").strip()
+    return stderr.rpartition(f"{temp_file.name}: ")[2] if result.returncode else ""
 
 
 def read_settings(path: Path) -> str:
@@ -102,14 +109,14 @@ def read_settings(path: Path) -> str:
     return path.read_text() if path.exists() else ""
 
 
-def write_settings(settings: Settings, target: Path) -> None:
+def write_settings(settings: PlannedDaemonConfig, target: Path) -> None:
     """Write the planned daemon.json atomically, unless it is empty."""
     if settings.text:
         target.parent.mkdir(parents=True, exist_ok=True)
         write_atomic(target, settings.text.encode(), mode=0o644)
 
 
-def withdraw_settings(written: Mapping[str, str]) -> None:
+def remove_written_settings(written: Mapping[str, str]) -> None:
     """Remove the settings files that the migration wrote, unless they were changed since.
 
     With Docker's bridge address, this engine would take the packets of Docker's containers.

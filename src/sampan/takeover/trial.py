@@ -16,9 +16,9 @@ from sampan.client.errors import EngineError
 from sampan.client.transport import EngineAddress
 from sampan.errors import Unavailable
 from sampan.takeover.containers import remove_container
-from sampan.takeover.docker_socket import await_answer
+from sampan.takeover.docker_socket import wait_until_reachable
 
-HOW_CONTAINERS_RUN = (
+CONTAINER_RUNTIME_SETTINGS = (
     "cgroup-parent",
     "default-cgroupns-mode",
     "default-ipc-mode",
@@ -35,75 +35,84 @@ HOW_CONTAINERS_RUN = (
     "seccomp-profile",
     "userns-remap",
 )
-_PROGRAMS = ("/bin", "/lib", "/lib64", "/usr")  # mounted from the host, so no image is needed
+# Mounted from the host, so no image is needed.
+_HOST_PROGRAM_DIRECTORIES = ("/bin", "/lib", "/lib64", "/usr")
 _EMPTY_TAR = bytes(10240)
-_END_S = 60.0
+_STOP_TIMEOUT_S = 60.0
 
 
-class NothingStarts(Unavailable):
-    def __init__(self, why: str) -> None:
+class PreflightFailed(Unavailable):
+    def __init__(self, reason: str) -> None:
         super().__init__(
-            f"containers wouldn't start here: {why}",
+            f"containers wouldn't start here: {reason}",
             hint="nothing was stopped, and Docker is still running; `sampan setup` shows what is "
             "missing",
         )
 
 
-def try_settings(text: str, program: list[str], folder: Path) -> None:
-    """Start an engine with the daemon.json `text` in `folder`, run a container, and remove both.
+def run_preflight(text: str, program: list[str], directory: Path) -> None:
+    """Start an engine with the daemon.json `text` in `directory`, run a container, and remove both.
 
-    Raises NothingStarts.
+    Raises PreflightFailed.
     """
     settings = json.loads(text or "{}")
-    kept = {key: settings[key] for key in HOW_CONTAINERS_RUN if key in settings}
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir(parents=True)
-    (folder / "daemon.json").write_text(json.dumps(kept))
+    config = {key: settings[key] for key in CONTAINER_RUNTIME_SETTINGS if key in settings}
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    (directory / "daemon.json").write_text(json.dumps(config))
     try:
-        with _run_engine(program, folder) as client:
+        with _run_engine(program, directory) as client:
             _run_container(client)
     except EngineError as error:
-        raise NothingStarts(error.detail) from error
+        raise PreflightFailed(error.detail) from error
     finally:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 @contextmanager
-def _run_engine(program: list[str], folder: Path) -> Iterator[Client]:
-    """Run a temporary daemon without networking in `folder`, and yield a client for it."""
-    socket = f"unix://{folder}/sock"
-    places = ("--data-root", folder / "data", "--exec-root", folder / "exec", "-H", socket)
-    own = ("--config-file", folder / "daemon.json", "--pidfile", folder / "pid", *places)
+def _run_engine(program: list[str], directory: Path) -> Iterator[Client]:
+    """Run a temporary daemon without networking in `directory`, and yield a client for it."""
+    socket = f"unix://{directory}/sock"
+    path_args = ("--data-root", directory / "data", "--exec-root", directory / "exec", "-H", socket)
+    daemon_args = (
+        "--config-file",
+        directory / "daemon.json",
+        "--pidfile",
+        directory / "pid",
+        *path_args,
+    )
     no_network = ("--bridge", "none", "--iptables=false", "--ip-forward=false")
-    with (folder / "log").open("wb") as log:
-        engine = subprocess.Popen([*program, "daemon", *own, *no_network], stderr=log, stdout=log)
+    with (directory / "log").open("wb") as log:
+        engine = subprocess.Popen(
+            [*program, "daemon", *daemon_args, *no_network], stderr=log, stdout=log
+        )
     try:
         client = Client(EngineAddress(socket))
-        if not await_answer(client, lambda: engine.poll() is not None):
-            lines = (folder / "log").read_text(errors="replace").strip().splitlines()
-            why = lines[-1] if lines else "no error message"
-            raise NothingStarts(f"the engine doesn't start with these settings: {why}")
+        if not wait_until_reachable(client, lambda: engine.poll() is not None):
+            lines = (directory / "log").read_text(errors="replace").strip().splitlines()
+            reason = lines[-1] if lines else "no error message"
+            raise PreflightFailed(f"the engine doesn't start with these settings: {reason}")
         yield client
     finally:
         engine.terminate()
-        engine.wait(_END_S)
+        engine.wait(_STOP_TIMEOUT_S)
 
 
 def _run_container(client: Client) -> None:
-    """Run the host's `true` in a test container; raise NothingStarts if it fails."""
+    """Run the host's `true` in a test container; raise PreflightFailed if it fails."""
     headers = {"Content-Type": "application/x-tar"}
     query = [("fromSrc", "-"), ("repo", "trial")]
     client.call("POST", "/images/create", query=query, headers=headers, body=_EMPTY_TAR).read()
-    binds = [f"{path}:{path}:ro" for path in _PROGRAMS if Path(path).exists()]
+    binds = [f"{path}:{path}:ro" for path in _HOST_PROGRAM_DIRECTORIES if Path(path).exists()]
     body = {
         "Image": "trial",
         "Cmd": ["true"],
         "HostConfig": {"Binds": binds, "NetworkMode": "none"},
     }
-    identifier = client.post("/containers/create", body=body)["Id"]
+    container_id = client.post("/containers/create", body=body)["Id"]
     try:
-        client.post(f"/containers/{identifier}/start")
-        if status := client.post(f"/containers/{identifier}/wait")["StatusCode"]:
-            raise NothingStarts(f"`true` exited with status {status}")
+        client.post(f"/containers/{container_id}/start")
+        if status := client.post(f"/containers/{container_id}/wait")["StatusCode"]:
+            raise PreflightFailed(f"`true` exited with status {status}")
     finally:
-        remove_container(client, identifier)
+        remove_container(client, container_id)

@@ -12,8 +12,8 @@ from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.takeover.inventory import read_inventory
 from sampan.takeover.journal import JournalFile, TakeOverStage
-from sampan.takeover.moving_back import DockerIsOff, DockerRuns, MovingBack
-from sampan.takeover.moving_in import MovingIn, find_conflicts, find_new
+from sampan.takeover.moving_back import DockerNotStarted, DockerStillRunning, ReverseMigration
+from sampan.takeover.moving_in import DockerMigration, find_conflicts, select_unmigrated
 
 LIVES = ("--stop-signal", "KILL", BUSYBOX, "sleep", "1000")
 OWN = frozenset({"Id", "NetworkID", "EndpointID", "MacAddress", "DNSNames", "SandboxID"})
@@ -69,28 +69,29 @@ def test_everything_moves_and_goes_back(pair, tmp_path):
     before = facts(old, "db")
     docker = client_of(old)
     ours = client_of(new)
-    journal = JournalFile.below(new.home / "data")
+    journal = JournalFile.from_data_root(new.home / "data")
 
-    moving = MovingIn(docker, ours, journal, Silence())
+    moving = DockerMigration(docker, ours, journal, Silence())
     new.sampan("volume", "create", "mine")
     assert moving.prepare(read_inventory(docker)) == 0
     assert old.sampan("ps", "-q").stdout, "nothing stops for the first half"
     assert "mine" not in journal.data.volumes, "a volume that was here is the user's"
     here = read_inventory(ours)
     assert find_conflicts(read_inventory(docker), here, journal) == ["volume mine"]
-    assert find_new(read_inventory(docker), journal).images == []
-    with pytest.raises(DockerRuns):  # and writes to what would be copied
-        MovingBack(docker, ours, journal, Silence()).leave()
+    assert select_unmigrated(read_inventory(docker), journal).images == []
+    with pytest.raises(DockerStillRunning):  # and writes to what would be copied
+        ReverseMigration(docker, ours, journal, Silence()).shut_down_engine()
     old.sampan("exec", "db", "sh", "-c", "echo 2 >> /data/rows")
-    moving.stop_docker()  # and the run ends
+    moving.stop_docker_containers()  # and the run ends
     assert not old.sampan("ps", "-q").stdout
-    assert MovingBack(docker, ours, journal, Silence()).cancel()
+    assert ReverseMigration(docker, ours, journal, Silence()).cancel()
     assert old.sampan("ps", "-q").stdout
-    moving.leave_docker()
+    moving.shut_down_docker()
     assert old.process.wait(60) == 0
-    moving = MovingIn(docker, ours, JournalFile.below(new.home / "data"), Silence())  # a new run
-    moving.take_place()
-    assert moving.arrive() == 0
+    # A new run.
+    moving = DockerMigration(docker, ours, JournalFile.from_data_root(new.home / "data"), Silence())
+    moving.take_over_socket()
+    assert moving.finish() == 0
 
     after = facts(new, "db")
     assert after == before
@@ -115,17 +116,17 @@ def go_back(old, new, docker, ours):
     new.sampan("run", "-d", "--name", "later", "-v", "own:/own", *LIVES)
     new.sampan("exec", "later", "sh", "-c", "echo own > /own/file")
     new.sampan("tag", BUSYBOX, "renamed:1")
-    journal = JournalFile.below(new.home / "data")
+    journal = JournalFile.from_data_root(new.home / "data")
     assert journal.data.stage is TakeOverStage.MOVED
-    back = MovingBack(docker, ours, journal, Silence())
-    back.leave()
+    back = ReverseMigration(docker, ours, journal, Silence())
+    back.shut_down_engine()
     assert new.process.wait(60) == 0
-    with pytest.raises(DockerIsOff):  # it was started by hand, so it is again
+    with pytest.raises(DockerNotStarted):  # it was started by hand, so it is again
         back.hand_over()
     old.start()
-    back = MovingBack(docker, ours, JournalFile.below(new.home / "data"), Silence())
+    back = ReverseMigration(docker, ours, JournalFile.from_data_root(new.home / "data"), Silence())
     back.hand_over()
-    assert back.arrive() == 0
+    assert back.finish() == 0
     assert old.sampan("image", "inspect", "renamed:1").stdout
 
 
@@ -138,21 +139,21 @@ def test_what_does_not_start_here_runs_there_again(pair):
     new.restart()
     docker = client_of(old)
     ours = client_of(new)
-    journal = JournalFile.below(new.home / "data")
-    moving = MovingIn(docker, ours, journal, Silence())
+    journal = JournalFile.from_data_root(new.home / "data")
+    moving = DockerMigration(docker, ours, journal, Silence())
     assert moving.prepare(read_inventory(docker)) == 0
-    moving.leave_docker()
+    moving.shut_down_docker()
     assert old.process.wait(60) == 0
-    moving.take_place()
-    assert moving.arrive() == 1
+    moving.take_over_socket()
+    assert moving.finish() == 1
 
-    back = MovingBack(docker, ours, journal, Silence())
-    with pytest.raises(DockerIsOff):  # it was started by hand, so it is again
+    back = ReverseMigration(docker, ours, journal, Silence())
+    with pytest.raises(DockerNotStarted):  # it was started by hand, so it is again
         back.undo()
     assert new.process.wait(60) == 0
     old.start()
     back.hand_over()
-    assert back.arrive() == 0
+    assert back.finish() == 0
     assert old.sampan("ps", "--format", "{{.Names}}").stdout == "db\n"
     new.start()
     assert new.sampan("ps", "--format", "{{.Names}}").stdout == "own\n"

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from integration.harness import SAMPAN
-from sampan.takeover.trial import NothingStarts, try_settings
+from sampan.takeover.trial import PreflightFailed, run_preflight
 
 BROKEN = {"runtimes": {"broken": {"path": "/bin/false"}}, "default-runtime": "broken"}
 
@@ -22,8 +22,8 @@ def test_a_container_is_started_with_the_settings(tmp_path, settings, why):
     folder = tmp_path / "trial"
     text = json.dumps(settings) if settings else ""
     if why:
-        with pytest.raises(NothingStarts, match=why):
-            try_settings(text, [str(SAMPAN)], folder)
+        with pytest.raises(PreflightFailed, match=why):
+            run_preflight(text, [str(SAMPAN)], folder)
     else:
-        try_settings(text, [str(SAMPAN)], folder)
+        run_preflight(text, [str(SAMPAN)], folder)
     assert not folder.exists()

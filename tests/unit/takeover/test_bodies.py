@@ -8,7 +8,7 @@ from sampan.engine.definitions.inspected import (
 )
 from sampan.engine.definitions.order import sort_for_create
 from sampan.oci.image_config import ImageRunConfig
-from sampan.takeover.bodies import outline, render_container, sort_to_start
+from sampan.takeover.bodies import define_for_ordering, render_container, sort_to_start
 from sampan.wire import codec
 from sampan.wire.networks import NetworkView
 from sampan.wire.volumes import VolumeView
@@ -111,7 +111,10 @@ def test_who_is_needed_comes_first():
     side = inspect("2" * 64, "side", host={"NetworkMode": f"container:{'1' * 64}"})
     db = inspect("3" * 64, "db")
     mutual = inspect("4" * 64, "mutual", host={"VolumesFrom": ["mutual", "absent"]})
-    order = [definition.Name for definition in sort_for_create(outline([side, web, mutual, db]))]
+    order = [
+        definition.Name
+        for definition in sort_for_create(define_for_ordering([side, web, mutual, db]))
+    ]
     assert order == ["db", "web", "side", "mutual"]
 
 

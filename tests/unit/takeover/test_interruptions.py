@@ -8,13 +8,18 @@ import pytest
 
 from sampan.client.errors import EngineError
 from sampan.takeover import moving_back, moving_in, processes, recreation
-from sampan.takeover.containers import start_again
+from sampan.takeover.containers import start_containers
 from sampan.takeover.inventory import ImageItem, Inventory, read_inventory
-from sampan.takeover.journal import JournalFile, NoRoom, TakeOverRuns, TakeOverStage
-from sampan.takeover.moving_back import MovingBack
-from sampan.takeover.moving_in import MovingIn
-from sampan.takeover.recreation import Maker
-from sampan.takeover.settings import withdraw_settings
+from sampan.takeover.journal import (
+    JournalFile,
+    MigrationDiskFull,
+    MigrationInProgress,
+    TakeOverStage,
+)
+from sampan.takeover.moving_back import ReverseMigration
+from sampan.takeover.moving_in import DockerMigration
+from sampan.takeover.recreation import ObjectRecreator
+from sampan.takeover.settings import remove_written_settings
 
 
 class Engine:
@@ -72,7 +77,7 @@ def journal(tmp_path):
 
 def moving(monkeypatch, journal, old, ours=None):
     monkeypatch.setattr(moving_in, "read_inventory", lambda client: old)
-    return MovingIn(Engine(), ours or Engine(), journal, Report())
+    return DockerMigration(Engine(), ours or Engine(), journal, Report())
 
 
 def test_images_that_came_or_were_pruned_are_brought_before_dockerd_ends(monkeypatch, journal):
@@ -83,7 +88,9 @@ def test_images_that_came_or_were_pruned_are_brought_before_dockerd_ends(monkeyp
         moving_in, "load_image", lambda client, image, pieces: loaded.append(image.id) or image.id
     )
     ours = Engine({"/images/kept/json": {"Id": "kept"}})
-    moving(monkeypatch, journal, inventory(images=[kept, pruned, late]), ours).stop_docker()
+    moving(
+        monkeypatch, journal, inventory(images=[kept, pruned, late]), ours
+    ).stop_docker_containers()
     assert loaded == ["pruned", "late"]
     assert set(journal.data.images) == {"kept", "pruned", "late"}
 
@@ -98,7 +105,7 @@ def test_whole_data_is_copied_again_unless_it_is_used_here(monkeypatch, journal,
     data.filled = ["ours"]
     data.arrived = arrived
     data.started = started
-    moving(monkeypatch, journal, inventory()).stop_docker()
+    moving(monkeypatch, journal, inventory()).stop_docker_containers()
     assert (journal.data.volumes, bool(journal.data.filled)) == ({"data": used}, used)
 
 
@@ -106,7 +113,7 @@ def test_what_was_paused_is_paused_after_an_interruption(monkeypatch, journal):
     journal.data.stage = TakeOverStage.SWITCHING
     journal.data.old = inventory(container("was", Paused=True), container("is", Paused=True))
     now = inventory(container("was", running=False, Paused=False), container("is", Paused=False))
-    moving(monkeypatch, journal, now).stop_docker()
+    moving(monkeypatch, journal, now).stop_docker_containers()
     assert [entry["State"]["Paused"] for entry in journal.data.old.running] == [True, False]
 
 
@@ -114,11 +121,11 @@ def test_what_ran_dockerd_is_noted_before_it_ends(monkeypatch, journal):
     def end(path, units):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(processes, "find_server", lambda path: 1)
-    monkeypatch.setattr(processes, "switch_off", end)
+    monkeypatch.setattr(processes, "find_listener_pid", lambda path: 1)
+    monkeypatch.setattr(processes, "stop_and_disable", end)
     with pytest.raises(KeyboardInterrupt):
-        moving(monkeypatch, journal, inventory()).leave_docker()
-    assert JournalFile(journal.folder).data.service == "systemd"
+        moving(monkeypatch, journal, inventory()).shut_down_docker()
+    assert JournalFile(journal.directory).data.service == "systemd"
 
 
 def test_a_way_back_that_goes_on_later_knows_what_is_new(monkeypatch, journal):
@@ -127,14 +134,14 @@ def test_a_way_back_that_goes_on_later_knows_what_is_new(monkeypatch, journal):
     data.stage, data.old, data.docker = TakeOverStage.RETURNING, inventory(container()), inventory()
     here = inventory(container(running=False, policy="no"), container("new"))
     monkeypatch.setattr(moving_back, "read_inventory", lambda client: here)
-    monkeypatch.setattr(moving_back, "is_other", lambda docker, ours: False)
-    monkeypatch.setattr(moving_back, "is_answering", lambda client: True)
-    monkeypatch.setattr(processes, "switch_off", lambda path, units: "")
-    monkeypatch.setattr(processes, "clear_bridges", lambda networks: [])
+    monkeypatch.setattr(moving_back, "is_other_engine", lambda docker, ours: False)
+    monkeypatch.setattr(moving_back, "is_reachable", lambda client: True)
+    monkeypatch.setattr(processes, "stop_and_disable", lambda path, units: "")
+    monkeypatch.setattr(processes, "remove_bridges", lambda networks: [])
     ours = Engine()
-    MovingBack(Engine(), ours, journal, Report()).leave()
+    ReverseMigration(Engine(), ours, journal, Report()).shut_down_engine()
     assert "/containers/new/stop" in ours.posted, "it would run on without its engine"
-    old = JournalFile(journal.folder).data.old
+    old = JournalFile(journal.directory).data.old
     assert [entry["Id"] for entry in old.running] == ["c1", "new"]
     assert old.containers[0]["HostConfig"]["RestartPolicy"] == {"Name": "always"}
 
@@ -145,15 +152,15 @@ def test_one_container_that_cannot_start_keeps_no_other():
     docker.found["/containers/bad/start"] = EngineError(500, "port is taken")
     report = Report()
     containers = [container("gone"), container("bad"), container("good", Paused=True)]
-    assert start_again(docker, containers, report.print_line) == 1
+    assert start_containers(docker, containers, report.print_line) == 1
     assert docker.posted == ["/containers/good/start", "/containers/good/pause"]
     assert "port is taken" in report[0]
 
 
 def test_two_at_once_are_refused(journal):
     journal.lock()
-    with pytest.raises(TakeOverRuns):
-        JournalFile(journal.folder).lock()
+    with pytest.raises(MigrationInProgress):
+        JournalFile(journal.directory).lock()
 
 
 def test_settings_from_docker_go_when_docker_runs_again_unless_they_were_changed(tmp_path):
@@ -161,7 +168,7 @@ def test_settings_from_docker_go_when_docker_runs_again_unless_they_were_changed
     changed = tmp_path / "changed"
     same.write_text("{}")
     changed.write_text('{"debug": true}')
-    withdraw_settings({str(same): "{}", str(changed): "{}", str(tmp_path / "gone"): "{}"})
+    remove_written_settings({str(same): "{}", str(changed): "{}", str(tmp_path / "gone"): "{}"})
     assert not same.exists()
     assert changed.exists()
 
@@ -170,8 +177,10 @@ def test_a_container_whose_name_is_taken_is_never_left_out_silently(journal):
     other = container("other", running=True, Status="running")
     engine = Engine({"/info": {"DockerRootDir": "/none"}, "/containers/c1/json": other})
     report = Report()
-    maker = Maker(engine, inventory(container()), journal, report, made={}, images={})
-    maker.make_containers()
+    maker = ObjectRecreator(
+        engine, inventory(container()), journal, report, container_ids={}, image_ids={}
+    )
+    maker.create_containers()
     assert maker.failures == 1
     assert "another container with this name" in report[0]
     assert engine.posted == []
@@ -201,7 +210,9 @@ def test_a_volume_that_does_not_fit_leaves_no_part(monkeypatch, journal, tmp_pat
     ours.delete = ours.posted.append
     monkeypatch.setattr(recreation.TreeCopy, "run", fill)
     old = msgspec.structs.replace(inventory(), volumes=[volume])
-    with pytest.raises(NoRoom, match=str(tmp_path)):
-        Maker(ours, old, journal, Report(), made={}, images={}).bring_volumes(last=False)
+    with pytest.raises(MigrationDiskFull, match=str(tmp_path)):
+        ObjectRecreator(ours, old, journal, Report(), container_ids={}, image_ids={}).copy_volumes(
+            is_final=False
+        )
     assert ours.posted == ["/volumes/data"]
     assert journal.data.volumes == {}

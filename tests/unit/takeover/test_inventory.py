@@ -4,21 +4,23 @@ from sampan.takeover.inventory import (
     explain_unmovable_network,
     explain_unmovable_volume,
     find_bip,
-    find_shift,
-    has_own_folder,
+    find_userns_remap,
+    has_local_data,
 )
 
 USERNS = {"SecurityOptions": ["name=seccomp,profile=default", "name=userns"]}
 
 
 def test_dockerd_with_remapped_users_is_known_by_the_place_of_its_data():
-    shift = find_shift({**USERNS, "DockerRootDir": "/var/lib/docker/3000000000.3000000001"})
+    shift = find_userns_remap({**USERNS, "DockerRootDir": "/var/lib/docker/3000000000.3000000001"})
     assert shift == IdMap((IdRange(0, 3000000000, 65536),), (IdRange(0, 3000000001, 65536),))
 
 
 def test_others_keep_the_owners_that_containers_see():
-    assert find_shift({**USERNS, "DockerRootDir": "/var/lib/sampan"}) is None
-    assert find_shift({"SecurityOptions": [], "DockerRootDir": "/var/lib/docker/1.1"}) is None
+    assert find_userns_remap({**USERNS, "DockerRootDir": "/var/lib/sampan"}) is None
+    assert (
+        find_userns_remap({"SecurityOptions": [], "DockerRootDir": "/var/lib/docker/1.1"}) is None
+    )
 
 
 def test_what_cannot_move_says_why():
@@ -34,8 +36,8 @@ def test_what_cannot_move_says_why():
 
 
 def test_data_that_is_mounted_from_elsewhere_stays_there():
-    assert has_own_folder({"Options": None})
-    assert not has_own_folder({"Options": {"type": "nfs", "device": ":/x", "o": "addr=1.2.3.4"}})
+    assert has_local_data({"Options": None})
+    assert not has_local_data({"Options": {"type": "nfs", "device": ":/x", "o": "addr=1.2.3.4"}})
 
 
 def test_the_address_of_the_default_bridge():

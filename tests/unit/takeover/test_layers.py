@@ -28,13 +28,13 @@ def test_only_changes_are_kept_and_deletions_with_them(tmp_path):
     archive = tmp_path / "x.tar"
     upper = tmp_path / "upper"
     upper.mkdir()
-    layers.keep_changes(Engine(), {"Id": "x"}, archive)
+    layers.save_changes(Engine(), {"Id": "x"}, archive)
     layers.apply_changes(archive, upper)
     paths = sorted(str(path.relative_to(upper)) for path in upper.rglob("*"))
     assert paths == ["etc", "etc/app.conf", "etc/gone", "new"]
     assert (upper / "etc/app.conf").read_text() == "etc/app.conf"
     assert stat.S_ISCHR((upper / "etc/gone").lstat().st_mode), "deleted, as overlayfs has it"
-    layers.keep_changes(None, {"Id": "x"}, archive)  # a whole one isn't made again
+    layers.save_changes(None, {"Id": "x"}, archive)  # a whole one isn't made again
 
 
 @pytest.mark.parametrize("container", [{}, {"GraphDriver": None}, {"GraphDriver": {"Data": None}}])
@@ -51,9 +51,9 @@ def test_a_mount_tells_where_changes_lie(tmp_path):
         f"rw,lowerdir=/l/3/fs:/l/1/fs,upperdir={place},workdir=/w\n"
         for name, place in (("other", "/o"), ("abc", written))
     )
-    assert layers.read_upper(mounts, "abc") == upper
-    assert layers.read_upper(mounts, "bc") is None
-    assert layers.read_upper(mounts, "other") is None, "of another mount namespace"
+    assert layers.parse_upper_from_mountinfo(mounts, "abc") == upper
+    assert layers.parse_upper_from_mountinfo(mounts, "bc") is None
+    assert layers.parse_upper_from_mountinfo(mounts, "other") is None, "of another mount namespace"
 
 
 def test_logs_go_on_under_the_new_id(tmp_path):

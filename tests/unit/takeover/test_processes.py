@@ -18,7 +18,7 @@ from sampan.takeover import processes
 def test_a_service_is_known_by_its_control_group(tmp_path, pid, cgroup, service):
     (tmp_path / str(pid)).mkdir()
     (tmp_path / f"{pid}/cgroup").write_text(f"{cgroup}\n")
-    assert processes.find_service(pid, processes.DOCKER, proc=tmp_path) == service
+    assert processes.detect_init_system(pid, processes.DOCKER_UNITS, proc=tmp_path) == service
 
 
 @pytest.mark.parametrize(
@@ -29,34 +29,34 @@ def test_a_service_of_another_name_is_refused(monkeypatch, tmp_path, main_pid, e
     """It would run the same containers beside ours after the next boot."""
     (tmp_path / "70").mkdir()
     (tmp_path / "70/cgroup").write_text("0::/system.slice/snap.docker.dockerd.service\n")
-    monkeypatch.setattr(processes, "find_server", lambda path: 70)
+    monkeypatch.setattr(processes, "find_listener_pid", lambda path: 70)
     answers = {"show": main_pid, "is-enabled": enabled}
-    monkeypatch.setattr(processes, "_ask_systemd", lambda *words: answers[words[0]])
+    monkeypatch.setattr(processes, "_query_systemctl", lambda *words: answers[words[0]])
     with pytest.raises(processes.DockerUnitEnabled) if refused else nullcontext():
-        processes.refuse_other_service("/x", processes.DOCKER, tmp_path)
+        processes.check_no_foreign_unit("/x", processes.DOCKER_UNITS, tmp_path)
 
 
 def test_a_service_is_disabled_too_or_it_would_come_back(monkeypatch, tmp_path):
     ran = []
-    monkeypatch.setattr(processes, "_UNITS", (tmp_path,))
-    monkeypatch.setattr(processes, "find_server", lambda path: 1)
+    monkeypatch.setattr(processes, "_UNIT_DIRECTORIES", (tmp_path,))
+    monkeypatch.setattr(processes, "find_listener_pid", lambda path: 1)
     monkeypatch.setattr(processes, "run_command", ran.append)
-    assert processes.switch_off("/x", processes.DOCKER) == "systemd"
-    assert processes.switch_on("systemd", processes.DOCKER)
+    assert processes.stop_and_disable("/x", processes.DOCKER_UNITS) == "systemd"
+    assert processes.enable_and_start("systemd", processes.DOCKER_UNITS)
     assert ran == [
         ["systemctl", "disable", "--now", "docker.socket", "docker.service"],
         ["systemctl", "enable", "--now", "docker.socket", "docker.service"],
     ]
-    assert not processes.switch_on("", processes.DOCKER)
+    assert not processes.enable_and_start("", processes.DOCKER_UNITS)
     (tmp_path / "docker.service").touch()  # and no unit for its socket
-    processes.switch_off("/x", processes.DOCKER)
+    processes.stop_and_disable("/x", processes.DOCKER_UNITS)
     assert ran[2:] == [["systemctl", "disable", "--now", "docker.service"]]
 
 
 def test_bridges_are_named_as_docker_names_them():
     named = {"Id": "f" * 64, "Options": {"com.docker.network.bridge.name": "docker0"}}
-    assert processes.name_bridge(named) == "docker0"
-    assert processes.name_bridge({"Id": "f" * 64, "Options": None}) == "br-ffffffffffff"
+    assert processes.get_bridge_name(named) == "docker0"
+    assert processes.get_bridge_name({"Id": "f" * 64, "Options": None}) == "br-ffffffffffff"
 
 
 @pytest.mark.parametrize("network", ["bridge", "app"])
@@ -64,4 +64,4 @@ def test_bridges_are_named_as_docker_names_them():
 def test_a_bridge_of_the_machine_stays(network, name, made):
     network = {"Name": network, "Driver": "bridge", "Id": "f" * 64}
     network["Options"] = {"com.docker.network.bridge.name": name}
-    assert processes.is_made_by_engine(network) is made
+    assert processes.is_engine_bridge(network) is made

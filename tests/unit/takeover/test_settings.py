@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from sampan.takeover.settings import RefusedSettings, plan_settings, write_settings
+from sampan.takeover.settings import SettingsRejected, plan_settings, write_settings
 
 PROGRAM = [sys.executable, "-m", "sampan.cli"]
 
@@ -39,14 +39,14 @@ def test_a_file_of_ours_stays(files):
 
 
 def test_what_the_engine_refuses_is_told_and_never_left_out(files):
-    with pytest.raises(RefusedSettings, match="rootless can't be true") as caught:
+    with pytest.raises(SettingsRejected, match="rootless can't be true") as caught:
         plan(files, {"rootless": True})
     assert str(files[1]) in caught.value.hint
 
 
 @pytest.mark.parametrize("content", [[], {"dns": 5}])
 def test_a_file_that_docker_would_not_read_either_is_told(files, content):
-    with pytest.raises(RefusedSettings, match=r"not a JSON object|dns must be of type list"):
+    with pytest.raises(SettingsRejected, match=r"not a JSON object|dns must be of type list"):
         plan(files, content)
 
 
@@ -55,7 +55,7 @@ def test_without_a_file_there_is_nothing_to_write(files):
 
 
 def test_control_groups_stay_where_they_are_watched(files):
-    settings = plan_settings(*files, PROGRAM, by_systemd=True)
+    settings = plan_settings(*files, PROGRAM, uses_systemd_cgroups=True)
     assert json.loads(settings.text) == {"exec-opts": ["native.cgroupdriver=systemd"]}
     own = {"exec-opts": ["native.cgroupdriver=cgroupfs"]}
     assert json.loads(plan(files, own, by_systemd=True).text) == own

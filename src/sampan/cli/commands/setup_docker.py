@@ -14,10 +14,10 @@ from sampan.client.api import Client
 from sampan.client.transport import EngineAddress
 from sampan.lib.text.flags import Flags
 from sampan.setup.service import find_own_command
-from sampan.takeover.docker_socket import find_own_service, is_answering, is_other
-from sampan.takeover.images import name_image
+from sampan.takeover.docker_socket import find_init_system, is_other_engine, is_reachable
+from sampan.takeover.images import format_image_name
 from sampan.takeover.inventory import (
-    PREDEFINED,
+    PREDEFINED_NETWORKS,
     Inventory,
     explain_unmovable_container,
     explain_unmovable_network,
@@ -26,11 +26,16 @@ from sampan.takeover.inventory import (
     read_inventory,
 )
 from sampan.takeover.journal import JournalFile, TakeOverStage
-from sampan.takeover.moving_back import MovingBack, NothingMoved
-from sampan.takeover.moving_in import MovingIn, find_conflicts, find_new
-from sampan.takeover.processes import DOCKER, refuse_other_service
-from sampan.takeover.settings import Settings, plan_settings, read_settings, write_settings
-from sampan.takeover.trial import try_settings
+from sampan.takeover.moving_back import NothingMigrated, ReverseMigration
+from sampan.takeover.moving_in import DockerMigration, find_conflicts, select_unmigrated
+from sampan.takeover.processes import DOCKER_UNITS, check_no_foreign_unit
+from sampan.takeover.settings import (
+    PlannedDaemonConfig,
+    plan_settings,
+    read_settings,
+    write_settings,
+)
+from sampan.takeover.trial import run_preflight
 
 DOCKER_HOST = "unix:///run/docker.sock"
 DOCKER_SETTINGS_PATH = "/etc/docker/daemon.json"
@@ -106,9 +111,9 @@ def _resolve_socket_directory(client: Client) -> str:
 def _open_journal(sampan_client: Client, data_root: str) -> JournalFile:
     """Open the migration journal in the engine's data root, or in `data_root` if it is down."""
 
-    if is_answering(sampan_client):
+    if is_reachable(sampan_client):
         data_root = sampan_client.get("/info")["DockerRootDir"]
-    return JournalFile.below(data_root)
+    return JournalFile.from_data_root(data_root)
 
 
 def migrate_from_docker(context: Context, flags: Flags) -> int:
@@ -133,11 +138,11 @@ def migrate_from_docker(context: Context, flags: Flags) -> int:
             1,
             "a migration back to Docker is in progress: finish it first with `sampan setup --back`",
         )
-    migration = MovingIn(docker, sampan_client, journal, progress)
-    if is_other(docker, sampan_client):
+    migration = DockerMigration(docker, sampan_client, journal, progress)
+    if is_other_engine(docker, sampan_client):
         if not _prepare_migration(context, flags, migration, progress):
             return 0
-        migration.leave_docker()
+        migration.shut_down_docker()
     elif journal.data.stage is TakeOverStage.MOVED:
         progress.print_line("everything is already migrated, and dockerd is disabled")
         return 0
@@ -147,11 +152,11 @@ def migrate_from_docker(context: Context, flags: Flags) -> int:
             f"dockerd is not responding at {docker.endpoint.address}: "
             "it must be running for the migration",
         )
-    if not migration.take_place() and os.path.exists(SAMPAN_SETTINGS_PATH):
+    if not migration.take_over_socket() and os.path.exists(SAMPAN_SETTINGS_PATH):
         progress.print_line(f"{SAMPAN_SETTINGS_PATH} takes effect when this engine is restarted")
-    failed = migration.arrive()
+    failed = migration.finish()
     if failed and _offer_revert(
-        context, flags, MovingBack(docker, sampan_client, journal, progress)
+        context, flags, ReverseMigration(docker, sampan_client, journal, progress)
     ):
         return 1
     return _report_outcome(progress, failed, "Everything runs here now.", "--from-docker")
@@ -161,7 +166,7 @@ def _confirm(context: Context, flags: Flags, question: str) -> bool:
     return flags.get_bool("yes") or context.confirm(question)
 
 
-def _offer_revert(context: Context, flags: Flags, reversal: MovingBack) -> bool:
+def _offer_revert(context: Context, flags: Flags, reversal: ReverseMigration) -> bool:
     """Offer to revert the migration, and return whether it was reverted without failures."""
     context.println("Not everything could be started on Sampan; see above.")
     question = (
@@ -180,7 +185,7 @@ def _offer_revert(context: Context, flags: Flags, reversal: MovingBack) -> bool:
 
 
 def _prepare_migration(
-    context: Context, flags: Flags, migration: MovingIn, progress: CopyProgress
+    context: Context, flags: Flags, migration: DockerMigration, progress: CopyProgress
 ) -> bool:
     """Print the migration plan, copy images and volumes, and return whether to switch over now.
 
@@ -189,35 +194,37 @@ def _prepare_migration(
     failed copy.
     """
 
-    refuse_other_service(migration.docker.endpoint.path, DOCKER)
+    check_no_foreign_unit(migration.docker.endpoint.path, DOCKER_UNITS)
     inventory = read_inventory(migration.docker)
     program = find_own_command(sys.argv[0], sys.executable)
     # Adopt Docker's bridge IP only if the engine is a service and will therefore be restarted.
     # Until a restart, containers use the existing bridge.
-    bip = find_bip(inventory.networks) if find_own_service(context.client) else ""
+    bip = find_bip(inventory.networks) if find_init_system(context.client) else ""
     settings_paths = Path(DOCKER_SETTINGS_PATH), Path(SAMPAN_SETTINGS_PATH)
-    settings = plan_settings(*settings_paths, program, bip, by_systemd=inventory.by_systemd)
+    settings = plan_settings(
+        *settings_paths, program, bip, uses_systemd_cgroups=inventory.by_systemd
+    )
     if migration.journal.data.stage is TakeOverStage.RETURNED:
         cleanup_question = (
             "This engine's containers are copies of what Docker has now; they are removed first."
         )
         if not _confirm(context, flags, cleanup_question):
             return False
-        migration.renew()
-    pending = find_new(inventory, migration.journal)
+        migration.reset()
+    pending = select_unmigrated(inventory, migration.journal)
     if conflicts := find_conflicts(pending, read_inventory(context.client), migration.journal):
         names = ", ".join(conflicts)
         raise Exit(
             1, f"this engine already has objects with these names: {names}; remove or rename them"
         )
-    try_settings(
+    run_preflight(
         settings.text or read_settings(settings_paths[1]),
         program,
-        migration.journal.folder / "trial",
+        migration.journal.directory / "trial",
     )
     context.out(
         format_migration_plan(
-            pending, settings, shutil.disk_usage(migration.journal.folder.parent).free
+            pending, settings, shutil.disk_usage(migration.journal.directory.parent).free
         )
     )
     copy_question = "Images and volumes are copied first; Docker keeps running and is not modified."
@@ -248,10 +255,14 @@ def _prepare_migration(
     return True
 
 
-def format_migration_plan(pending: Inventory, settings: Settings, free_bytes: int) -> str:
+def format_migration_plan(
+    pending: Inventory, settings: PlannedDaemonConfig, free_bytes: int
+) -> str:
     """Return the migration plan as a table, with sizes, skip reasons and a time estimate."""
 
-    rows = [("image", name_image(image), format_size(image.size), "") for image in pending.images]
+    rows = [
+        ("image", format_image_name(image), format_size(image.size), "") for image in pending.images
+    ]
     total = sum(image.size for image in pending.images)
     kinds = (
         ("volume", pending.volumes, explain_unmovable_volume, "Name"),
@@ -260,7 +271,7 @@ def format_migration_plan(pending: Inventory, settings: Settings, free_bytes: in
     )
     for kind, objects, explain, key in kinds:
         for resource in objects:
-            if kind == "network" and resource["Name"] in PREDEFINED:
+            if kind == "network" and resource["Name"] in PREDEFINED_NETWORKS:
                 continue  # every engine has its own
             size_bytes = pending.sizes.get(resource[key], 0)
             reason = explain(resource)
@@ -286,21 +297,21 @@ def migrate_back_to_docker(context: Context, flags: Flags) -> int:
     """Undo the migration from Docker, so that dockerd runs everything again.
 
     Prompts before it starts, and resumes an interrupted reversal from the journal. Returns 1 if
-    something fails to start, otherwise 0. Raises NothingMoved if no switch was started.
+    something fails to start, otherwise 0. Raises NothingMigrated if no switch was started.
     """
 
     docker, sampan_client = _make_clients(context, flags)
     journal = _open_journal(sampan_client, flags.get_text("data-root"))
     progress = CopyProgress(context)
-    if journal.folder.is_dir():  # otherwise write nothing: the data root may be another engine's
+    if journal.directory.is_dir():  # otherwise write nothing: the data root may be another engine's
         journal.lock()
     stage = journal.data.stage
     if stage is TakeOverStage.RETURNED:
         progress.print_line("everything has already been moved back to dockerd")
         return 0
     if stage is TakeOverStage.PREPARING:
-        raise NothingMoved
-    migration = MovingBack(docker, sampan_client, journal, progress)
+        raise NothingMigrated
+    migration = ReverseMigration(docker, sampan_client, journal, progress)
     if migration.cancel():
         progress.print_line("Docker's containers run again; nothing had moved yet.")
         return 0
@@ -311,9 +322,9 @@ def migrate_back_to_docker(context: Context, flags: Flags) -> int:
     if stage is not TakeOverStage.RETURNING and not _confirm(context, flags, question):
         return 0
     if not journal.data.handed:
-        migration.leave()
+        migration.shut_down_engine()
     migration.hand_over()
-    return _report_outcome(progress, migration.arrive(), "Docker runs everything again.", "--back")
+    return _report_outcome(progress, migration.finish(), "Docker runs everything again.", "--back")
 
 
 def _report_outcome(progress: CopyProgress, failed: int, success: str, flag: str) -> int:
