@@ -32,8 +32,8 @@ from sampan.linux import libc
 from sampan.linux.mounts import list_mounts_below
 from sampan.linux.sync import sync_file_system
 from sampan.store.trees.tree_copy import TreeCopy
-from sampan.volumes.folders import remove_folder
-from sampan.volumes.snapshots import REPLACED, name_replaced
+from sampan.volumes.folders import remove_directory
+from sampan.volumes.snapshots import REPLACED_PREFIX, make_replaced_name
 
 # Exists in a mount point while its entries are moved.
 UNFINISHED_MARKER = f"{STAGE_PREFIX}unfinished"
@@ -45,7 +45,7 @@ def list_internal_entries(directory: Path) -> list[str]:
     entries = [
         directory / "lost+found",
         *directory.glob(f"{STAGE_PREFIX}*"),
-        *directory.glob(f"{_REPLACED_DIR_PREFIX}{REPLACED}*"),
+        *directory.glob(f"{_REPLACED_DIR_PREFIX}{REPLACED_PREFIX}*"),
     ]
     return list(map(str, entries))
 
@@ -110,7 +110,7 @@ def _stage_on_target_disk(
     source.rename(wrapper / source.name)
     stage = pinned / register_stage(work_dir, destination, "copy")
     stage.mkdir(0o700)
-    stack.callback(remove_folder, stage)
+    stack.callback(remove_directory, stage)
     copy = stack.enter_context(pin_directory(stage, below=pinned))
     TreeCopy(wrapper, copy, lambda _: None).run()
     sync_file_system(copy)
@@ -121,7 +121,7 @@ def _create_replaced_dir(work_dir: Path, target: Path) -> Path:
     """Create a directory for the target's current content, on the same file system."""
     top = find_top_directory(work_dir, target)
     replaced_dir = (
-        top / f"{_REPLACED_DIR_PREFIX}{name_replaced()}"
+        top / f"{_REPLACED_DIR_PREFIX}{make_replaced_name()}"
         if top
         else _prepare_replaced_path(work_dir)
     )
@@ -133,7 +133,7 @@ def _prepare_replaced_path(work_dir: Path) -> Path:
     """Return a new path in the engine's `backup/replaced`; create only that parent directory."""
     parent = work_dir.with_name("replaced")
     parent.mkdir(0o700, exist_ok=True)
-    return parent / name_replaced().removeprefix(REPLACED)
+    return parent / make_replaced_name().removeprefix(REPLACED_PREFIX)
 
 
 def _replace_mount_content(source: Path, target: Path, pinned: Path) -> Path | None:
@@ -144,7 +144,7 @@ def _replace_mount_content(source: Path, target: Path, pinned: Path) -> Path | N
     internal = list_internal_entries(pinned)
     source_stat = source.stat()
     old_entries = [entry for entry in pinned.iterdir() if str(entry) not in internal]
-    replaced_name = f"{_REPLACED_DIR_PREFIX}{name_replaced()}"
+    replaced_name = f"{_REPLACED_DIR_PREFIX}{make_replaced_name()}"
     os.close(os.open(pinned / UNFINISHED_MARKER, os.O_CREAT | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600))
     if old_entries:
         (pinned / replaced_name).mkdir(0o700)
@@ -228,12 +228,12 @@ def hide_replaced(session: BackupSession, replaced: Path, mounted: Collection[st
             TreeCopy(pinned, private_dir, lambda _: None).run()
         sync_file_system(private_dir)
     except (InsufficientDiskSpace, OSError) as error:
-        remove_folder(private_dir)
+        remove_directory(private_dir)
         send(
             warning=f"Warning: {replaced_dir} is visible to containers, because it can't be moved: "
             f"{format_error(error)}"
         )
         return replaced
     with suppress(FileNotFoundError), pin_directory(replaced_dir.parent) as top:
-        remove_folder(top / replaced_dir.name)
+        remove_directory(top / replaced_dir.name)
     return private_dir / replaced.name

@@ -21,7 +21,7 @@ from sampan.errors import NotFound, Unavailable
 from sampan.lib.units import format_human_size
 from sampan.linux.mountinfo import find_mount
 from sampan.linux.sync import sync_file_system
-from sampan.volumes.folders import remove_folder
+from sampan.volumes.folders import remove_directory
 
 _RESERVE_BYTES = 1 << 30  # kept free on each disk, or 5% of the disk if that is less
 STAGE_PREFIX = ".sampan-restore-"
@@ -108,7 +108,7 @@ def remove_stages(work_dir: Path) -> None:
             suppress(FileNotFoundError, NotADirectoryError),
             pin_directory(stage.parent) as directory,
         ):
-            remove_folder(directory / stage.name)
+            remove_directory(directory / stage.name)
 
 
 def _measure_free_bytes(stage: Path) -> int:

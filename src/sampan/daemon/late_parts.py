@@ -64,7 +64,7 @@ from sampan.server.routers.trash import make_trash_routes
 from sampan.server.routers.unsupported import make_unsupported_routes
 from sampan.server.routers.volumes import make_copy_routes, make_volume_routes
 from sampan.server.routes import EngineRoute, json_route, refresh_before, with_body
-from sampan.volumes.place_snapshots import BINDS
+from sampan.volumes.place_snapshots import BINDS_DIRECTORY
 
 
 class LazyComponents(Struct, frozen=True):
@@ -321,7 +321,7 @@ def _make_disk_usage(
         volumes=mechanisms.volumes,
         cache=builds.cache,
         exclusions=images.pruner.exclusions,
-        binds=core.instance.volumes / BINDS,
+        binds=core.instance.volumes / BINDS_DIRECTORY,
         sweeper=images.sweeper,
     )
 

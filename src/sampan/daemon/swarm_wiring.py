@@ -28,7 +28,7 @@ from sampan.swarm.membership.files import NodeFiles
 from sampan.swarm.model import Service
 from sampan.swarm.node.api import SwarmApi
 from sampan.swarm.node.node import SwarmNode
-from sampan.volumes.copies import Copies
+from sampan.volumes.copies import VolumeCopyStore
 
 LOOPBACK = "lo"
 # Container engine and libvirt bridges, which other hosts cannot reach.
@@ -50,7 +50,7 @@ class SwarmWiring:
         userns = mechanisms.remapping.userns
         files = NodeFiles(instance.data_root / "swarm", instance.exec_root / "swarm")
         self.moving = MovingVolumes(
-            copies=Copies(instance.volumes, mechanisms.volume_store),
+            copies=VolumeCopyStore(instance.volumes, mechanisms.volume_store),
             volumes=mechanisms.volume_store,
             users=core.claims.users,
             events=core.events,

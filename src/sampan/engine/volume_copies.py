@@ -26,10 +26,10 @@ from sampan.store.disk import measure_allocated, measure_files
 from sampan.store.metadata import Documents
 from sampan.store.trees.members import NoSpace
 from sampan.store.trees.tree_copy import TreeCopy
-from sampan.volumes.folders import can_clone, remove_folder
+from sampan.volumes.folders import can_clone, remove_directory
 from sampan.volumes.model import LocalVolume, check_name
-from sampan.volumes.mount_sources import DataPlace
-from sampan.volumes.snapshots import DATA, VolumeSnapshots, read_archive, write_archive
+from sampan.volumes.mount_sources import DataLocation
+from sampan.volumes.snapshots import DATA_DIRECTORY, VolumeSnapshots, read_archive, write_archive
 from sampan.wire.progress import Progress
 from sampan.wire.volumes import VolumeSnapshotView
 
@@ -95,7 +95,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
             VolumeSnapshotView(
                 Name=snapshot.name,
                 CreatedAt=gotime.format_ns(snapshot.taken_ns),
-                Size=measure_allocated(snapshot.folder / DATA, below_only=True),
+                Size=measure_allocated(snapshot.folder / DATA_DIRECTORY, below_only=True),
             )
             for snapshot in VolumeSnapshots(self.volumes.store.get(name)).list_all()
             if automatic or not snapshot.is_automatic
@@ -132,7 +132,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
 
     async def remove_snapshot(self, name: str, snapshot_name: str) -> None:
         async with self._claim_for_copy(name) as (volume, _):
-            scratch = self.volumes.store.name_scratch()
+            scratch = self.volumes.store.make_scratch_path()
             await self.workers.run(VolumeSnapshots(volume).remove, snapshot_name, scratch)
 
     async def rollback(self, name: str, snapshot_name: str, progress: CopyState) -> str:
@@ -151,7 +151,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
         async with self._hold_volume(name) as (volume, _), self._make_draft() as draft:
             snapshots = VolumeSnapshots(volume)
             snapshot = await self.workers.run(snapshots.get, snapshot_name)
-            await self._copy(snapshot.folder / DATA, draft, progress)
+            await self._copy(snapshot.folder / DATA_DIRECTORY, draft, progress)
             await self.workers.run(snapshots.roll_back, snapshot.name, draft)
         self.events.publish("volume", "rollback", name, {"snapshot": snapshot.name})
         return snapshot.name
@@ -161,11 +161,11 @@ class VolumeCopier(ContainerOperation, kw_only=True):
     ) -> str:
         """Make a new volume with the content of a volume, or of one of its snapshots."""
         check_name(new_name)
-        await self.workers.run(self.volumes.store.check_free, new_name)
+        await self.workers.run(self.volumes.store.check_name_available, new_name)
         async with self._claim_for_copy(name) as (volume, location), self._make_draft() as draft:
             if snapshot:
                 source_snapshot = await self.workers.run(VolumeSnapshots(volume).get, snapshot)
-                await self._copy(source_snapshot.folder / DATA, draft, progress)
+                await self._copy(source_snapshot.folder / DATA_DIRECTORY, draft, progress)
             else:
                 await self._copy_volume(location, draft, progress, pause=pause)
             await self._create(new_name, draft)
@@ -211,7 +211,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
         await self.volumes.adopt(LocalVolume(name, "local", mountpoint, gotime.now_ns()), draft)
 
     @asynccontextmanager
-    async def _hold_volume(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataPlace]]:
+    async def _hold_volume(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataLocation]]:
         """Keep a volume from being removed or renamed. Raises NoSuchVolume and Unsupported."""
         with self.volumes.hold(name):
             volume = await self.volumes.get_settled(name)
@@ -221,7 +221,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
             yield volume, location
 
     @asynccontextmanager
-    async def _claim_for_copy(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataPlace]]:
+    async def _claim_for_copy(self, name: str) -> AsyncIterator[tuple[LocalVolume, DataLocation]]:
         """Hold a volume for one copy. Raises NoSuchVolume, DataClaimed and Unsupported."""
         async with self._hold_volume(name) as (volume, location), self.claims.claim_copy(location):
             yield volume, location
@@ -229,14 +229,14 @@ class VolumeCopier(ContainerOperation, kw_only=True):
     @asynccontextmanager
     async def _make_draft(self) -> AsyncIterator[Path]:
         """Yield a directory with an empty `_data`; delete it unless the block has moved it."""
-        draft = await self.workers.run(self.volumes.store.make_draft)
+        draft = await self.workers.run(self.volumes.store.create_draft)
         try:
             yield draft
         finally:
-            await self.workers.run(remove_folder, draft)
+            await self.workers.run(remove_directory, draft)
 
     async def _copy_volume(
-        self, location: DataPlace, draft: Path, progress: CopyState, *, pause: bool
+        self, location: DataLocation, draft: Path, progress: CopyState, *, pause: bool
     ) -> None:
         """Copy a volume's content into a draft, and sync the draft.
 
@@ -253,7 +253,7 @@ class VolumeCopier(ContainerOperation, kw_only=True):
         source: Path,
         draft: Path,
         progress: CopyState,
-        locations_to_pause: Sequence[DataPlace] = (),
+        locations_to_pause: Sequence[DataLocation] = (),
     ) -> None:
         """Copy a tree into a draft while the writers of `locations_to_pause` are paused; sync it.
 
@@ -280,4 +280,4 @@ class VolumeCopier(ContainerOperation, kw_only=True):
 
 def _copy_tree(source: Path, draft: Path, progress: CopyState) -> None:
     progress.done_bytes = 0
-    TreeCopy(source, draft / DATA, progress.add_bytes).run()
+    TreeCopy(source, draft / DATA_DIRECTORY, progress.add_bytes).run()

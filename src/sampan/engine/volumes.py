@@ -109,7 +109,7 @@ class Volumes(Collaborator, kw_only=True):
         used = self.users.map_volume_users()
         usages = []
         for volume in await self.workers.run(self.store.list):
-            size_bytes = await self.workers.run(self.store.usage_bytes, volume)
+            size_bytes = await self.workers.run(self.store.measure_usage_bytes, volume)
             usage = VolumeUsage(RefCount=len(used.get(volume.name, [])), Size=size_bytes)
             usages.append(make_volume_view(volume, usage))
         return usages
@@ -203,7 +203,7 @@ class Volumes(Collaborator, kw_only=True):
         # Measure first: the trash protects the last burst of removals from eviction, and pauses
         # between removals would split the burst.
         prunable = await self.list_prunable(filters)
-        sizes = await self.workers.run(lambda: list(map(self.store.usage_bytes, prunable)))
+        sizes = await self.workers.run(lambda: list(map(self.store.measure_usage_bytes, prunable)))
         for volume, size_bytes in zip(prunable, sizes, strict=True):
             with suppress(VolumeInUse):  # by a container that was created meanwhile
                 await self.remove(volume.name, force=True)

@@ -26,7 +26,7 @@ from sampan.store.removal import remove_tree
 from sampan.volumes.store import VolumeStore
 from sampan.volumes.tree_stream import TreeSender, read_tree
 
-FOLDER = ".moving"
+MOVING_DIRECTORY = ".moving"
 
 
 class ReceivedCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -36,31 +36,31 @@ class ReceivedCopy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     placed_ns: int = 0
 
 
-class _Sent(msgspec.Struct, frozen=True, kw_only=True):
+class _SentRecord(msgspec.Struct, frozen=True, kw_only=True):
     mark: str
     signatures: dict[str, int]
 
 
-class Copies:
+class VolumeCopyStore:
     def __init__(self, root: Path, volumes: VolumeStore) -> None:
-        self._root = root / FOLDER
+        self._root = root / MOVING_DIRECTORY
         self._volumes = volumes
 
-    def names(self) -> list[str]:
+    def list_names(self) -> list[str]:
         """Return the names of the volumes that this node has shared with other nodes."""
         return sorted(path.name for path in self._root.iterdir()) if self._root.is_dir() else []
 
-    def knows(self, name: str) -> bool:
+    def is_tracked(self, name: str) -> bool:
         """Return whether this node has a record of sharing the volume."""
-        return self._folder(name).is_dir()
+        return self._get_directory(name).is_dir()
 
-    def note(self, name: str) -> None:
+    def track(self, name: str) -> None:
         """Mark a volume as one that moves between nodes."""
-        self._folder(name).mkdir(parents=True, exist_ok=True, mode=0o700)
+        self._get_directory(name).mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def find(self, name: str) -> ReceivedCopy | None:
         try:
-            body = (self._folder(name) / "copy.json").read_bytes()
+            body = (self._get_directory(name) / "copy.json").read_bytes()
         except FileNotFoundError:
             return None
         return msgspec.json.decode(body, type=ReceivedCopy)
@@ -72,15 +72,15 @@ class Copies:
 
     # --- receiving --------------------------------------------------------------------------------
 
-    def base(self, name: str) -> str:
+    def find_base(self, name: str) -> str:
         """Return the mark of the local copy that the next one can build on; "" for none."""
         copy = self.find(name)
         if copy is None:
             return ""
         if not copy.placed_ns:
-            return copy.mark if (self._folder(name) / copy.mark).is_dir() else ""
+            return copy.mark if (self._get_directory(name) / copy.mark).is_dir() else ""
         data = self._volumes.mountpoint(name)
-        changes = (facts.st_ctime_ns > copy.placed_ns for _, facts in walk_tree(data))
+        changes = (file_stat.st_ctime_ns > copy.placed_ns for _, file_stat in walk_tree(data))
         return copy.mark if data.is_dir() and not any(changes) else ""
 
     def receive(self, name: str, mark: str, base: str, source: BlockingSource) -> None:
@@ -89,45 +89,45 @@ class Copies:
         Replaces the previous copy. Raises DataLoss, InvalidArgument or OSError, and then leaves the
         previous copy unchanged.
         """
-        self.note(name)
-        folder = self._folder(name)
+        self.track(name)
+        directory = self._get_directory(name)
         copy = self.find(name)
-        self._clean(name, copy)
-        before = None
+        self._remove_stale_trees(name, copy)
+        base_tree = None
         if base and copy is not None:
-            placed = copy.placed_ns
-            before = self._volumes.mountpoint(name) if placed else folder / copy.mark
-        tree = folder / mark
+            placed_ns = copy.placed_ns
+            base_tree = self._volumes.mountpoint(name) if placed_ns else directory / copy.mark
+        tree = directory / mark
         tree.mkdir(mode=0o700)
         try:
-            read_tree(source, tree, before)
+            read_tree(source, tree, base_tree)
             sync_file_system(tree)
         except BaseException:
             remove_tree(tree)
             raise
-        self._keep(name, ReceivedCopy(mark=mark))
-        self._clean(name, self.find(name))
+        self._write_record(name, ReceivedCopy(mark=mark))
+        self._remove_stale_trees(name, self.find(name))
 
-    def put_in_place(self, name: str) -> None:
+    def install(self, name: str) -> None:
         """Make the last received copy the volume's content. Idempotent."""
         copy = self.find(name)
         if copy is None or copy.placed_ns:
             return
-        tree = self._folder(name) / copy.mark
+        tree = self._get_directory(name) / copy.mark
         if tree.is_dir():  # else a crash happened between these two steps
             self._volumes.replace(name, tree)
-        self._keep(name, ReceivedCopy(mark=copy.mark, placed_ns=gotime.now_ns()))
+        self._write_record(name, ReceivedCopy(mark=copy.mark, placed_ns=gotime.now_ns()))
 
     def drop_copy(self, name: str) -> None:
         """Delete the received copy; the volume is retained."""
-        (self._folder(name) / "copy.json").unlink(missing_ok=True)
-        if self.knows(name):
-            self._clean(name, None)
+        (self._get_directory(name) / "copy.json").unlink(missing_ok=True)
+        if self.is_tracked(name):
+            self._remove_stale_trees(name, None)
 
     def forget(self, name: str) -> None:
         """Delete all copies and records of a volume that no longer moves; retain the volume."""
-        if self.knows(name):
-            remove_tree(self._folder(name))
+        if self.is_tracked(name):
+            remove_tree(self._get_directory(name))
 
     # --- sending ----------------------------------------------------------------------------------
 
@@ -136,39 +136,39 @@ class Copies:
 
         Records the files' signatures under `mark`, as the base of the next transfer to this node.
         """
-        self.note(name)
-        record = self._folder(name) / f"sent-{node}"
-        leaving = TreeSender(self._volumes.mountpoint(name), self._read_signatures(record, base))
-        leaving.write(out)
-        sent = _Sent(mark=mark, signatures=leaving.signatures)
+        self.track(name)
+        record = self._get_directory(name) / f"sent-{node}"
+        sender = TreeSender(self._volumes.mountpoint(name), self._read_signatures(record, base))
+        sender.write(out)
+        sent = _SentRecord(mark=mark, signatures=sender.signatures)
         write_atomic(record, msgspec.msgpack.encode(sent), durable=False)
-        return leaving.sent_bytes
+        return sender.sent_bytes
 
-    def knows_pass(self, name: str, node: str, base: str) -> bool:
+    def can_send_incrementally(self, name: str, node: str, base: str) -> bool:
         """Return whether the last copy sent to the node was `base`, so that changes suffice."""
-        return bool(self._read_signatures(self._folder(name) / f"sent-{node}", base))
+        return bool(self._read_signatures(self._get_directory(name) / f"sent-{node}", base))
 
     def _read_signatures(self, record: Path, base: str) -> Mapping[str, int]:
         """Return the files' signatures from the last transfer if its mark is `base`, else {}."""
         if not base or not record.exists():
             return {}
         try:
-            sent = msgspec.msgpack.decode(record.read_bytes(), type=_Sent)
+            sent = msgspec.msgpack.decode(record.read_bytes(), type=_SentRecord)
         except msgspec.DecodeError:  # the record isn't fsynced, so a crash may truncate it
             return {}
         return sent.signatures if sent.mark == base else {}
 
     # --- helpers ----------------------------------------------------------------------------------
 
-    def _folder(self, name: str) -> Path:
+    def _get_directory(self, name: str) -> Path:
         return self._root / name
 
-    def _keep(self, name: str, copy: ReceivedCopy) -> None:
+    def _write_record(self, name: str, copy: ReceivedCopy) -> None:
         """Save the record of the volume's received copy."""
-        write_atomic(self._folder(name) / "copy.json", msgspec.json.encode(copy))
+        write_atomic(self._get_directory(name) / "copy.json", msgspec.json.encode(copy))
 
-    def _clean(self, name: str, kept: ReceivedCopy | None) -> None:
+    def _remove_stale_trees(self, name: str, retained: ReceivedCopy | None) -> None:
         """Delete all received trees except that of `retained`."""
-        for path in list(self._folder(name).iterdir()):
-            if path.is_dir() and (kept is None or path.name != kept.mark):
+        for path in list(self._get_directory(name).iterdir()):
+            if path.is_dir() and (retained is None or path.name != retained.mark):
                 remove_tree(path)

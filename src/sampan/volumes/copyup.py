@@ -18,8 +18,8 @@ from sampan.store.disk import walk_tree
 from sampan.store.trees.entry_owners import make_extract_transform
 from sampan.store.trees.extractor import Extractor
 
-_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
-_FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+_FILE_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
 
 def copy_tree(source: Path, target: Path, ids: IdMap | None = None) -> None:
@@ -27,49 +27,49 @@ def copy_tree(source: Path, target: Path, ids: IdMap | None = None) -> None:
 
     With `ids`, the owners are mapped from that user namespace to host IDs.
     """
-    change = make_extract_transform(ids) if ids else None
+    remap = make_extract_transform(ids) if ids else None
     with Extractor(target, layer=False) as extractor:
         for path, entry in _walk(source):
-            extractor.add(change(entry) if change else entry, _Data(path))
+            extractor.add(remap(entry) if remap else entry, _FileReader(path))
         extractor.finish()
     _copy_attributes(source, target, ids)
 
 
 def _copy_attributes(source: Path, target: Path, ids: IdMap | None) -> None:
-    facts = source.stat()
-    held = os.open(f"{target}/.", _DIRECTORY)  # the path may be that of a descriptor
+    file_stat = source.stat()
+    fd = os.open(f"{target}/.", _DIRECTORY_FLAGS)  # the path may be that of a descriptor
     try:
-        owner = (facts.st_uid, facts.st_gid)
-        os.fchown(held, *(ids.to_host(*owner) if ids else owner))
-        os.fchmod(held, stat.S_IMODE(facts.st_mode))
-        os.utime(held, ns=(facts.st_atime_ns, facts.st_mtime_ns))
+        owner = (file_stat.st_uid, file_stat.st_gid)
+        os.fchown(fd, *(ids.to_host(*owner) if ids else owner))
+        os.fchmod(fd, stat.S_IMODE(file_stat.st_mode))
+        os.utime(fd, ns=(file_stat.st_atime_ns, file_stat.st_mtime_ns))
     finally:
-        os.close(held)
+        os.close(fd)
 
 
 def _walk(source: Path) -> Iterator[tuple[str, TarEntry]]:
     """Yield each file's path and entry, parents first; no recursion, as images nest deeply."""
     links: dict[tuple[int, int], str] = {}
-    for path, facts in walk_tree(source):
-        if path and (entry := _entry(f"{source}{path}", path[1:], facts, links)):
+    for path, file_stat in walk_tree(source):
+        if path and (entry := _make_tar_entry(f"{source}{path}", path[1:], file_stat, links)):
             yield f"{source}{path}", entry
 
 
-def _entry(
-    path: str, name: str, facts: os.stat_result, links: dict[tuple[int, int], str]
+def _make_tar_entry(
+    path: str, name: str, file_stat: os.stat_result, links: dict[tuple[int, int], str]
 ) -> TarEntry | None:
     """Describe the file as the tar entry `name`, or None for a socket; `links` tracks inodes."""
-    kind = find_kind(facts)
+    kind = find_kind(file_stat)
     if kind is None:
         return None
     link = os.readlink(path) if kind is TarKind.SYMLINK else ""  # noqa: PTH115 - hot, and no Path
-    if facts.st_nlink > 1 and kind is not TarKind.DIRECTORY:
-        first = links.setdefault((facts.st_dev, facts.st_ino), name)
+    if file_stat.st_nlink > 1 and kind is not TarKind.DIRECTORY:
+        first = links.setdefault((file_stat.st_dev, file_stat.st_ino), name)
         if first != name:
             kind = TarKind.HARD_LINK
             link = first
     xattrs = _read_xattrs(path) if kind in {TarKind.REGULAR, TarKind.DIRECTORY} else {}
-    return make_entry(name, facts, kind, link=link, xattrs=xattrs)
+    return make_entry(name, file_stat, kind, link=link, xattrs=xattrs)
 
 
 def _read_xattrs(path: str) -> dict[str, bytes]:
@@ -77,16 +77,16 @@ def _read_xattrs(path: str) -> dict[str, bytes]:
     return {name: os.getxattr(path, name, follow_symlinks=False) for name in names}
 
 
-class _Data(TarReader):
+class _FileReader(TarReader):
     """Supplies a tar member's data to the extractor from a file."""
 
     def __init__(self, path: str) -> None:
         self._path = path
 
     def copy_to(self, descriptor: int) -> None:
-        source = os.open(self._path, _FILE)
+        source = os.open(self._path, _FILE_FLAGS)
         try:
-            while piece := os.read(source, CHUNK):
-                write_all(descriptor, piece)
+            while chunk := os.read(source, CHUNK):
+                write_all(descriptor, chunk)
         finally:
             os.close(source)

@@ -14,7 +14,7 @@ from sampan.linux.mounts import KernelMount
 
 DRIVERS = ("local",)
 
-_KNOWN = {"type", "device", "o", "size"}
+_KNOWN_OPTIONS = {"type", "device", "o", "size"}
 
 
 class NoSuchDriver(NotFound):
@@ -27,7 +27,7 @@ class NoSuchDriver(NotFound):
 def check_options(name: str, options: Mapping[str, str]) -> None:
     """Raise InvalidArgument, with Docker's message, for options that the local driver rejects."""
     for key in options:
-        if key not in _KNOWN:
+        if key not in _KNOWN_OPTIONS:
             raise InvalidArgument(f'create {name}: invalid option: "{key}"')
     if "size" in options:
         try:
@@ -50,28 +50,30 @@ def parse_mount_options(options: Mapping[str, str]) -> KernelMount | None:
     source = options.get("device", "")
     if not (fstype or source):
         return None
-    words = [word for word in options.get("o", "").split(",") if word]
+    mount_options = [option for option in options.get("o", "").split(",") if option]
     if fstype in {"nfs", "nfs4", "cifs"}:
-        words = [_resolve_word(word) for word in words]
-        if fstype == "cifs" and not any(word.startswith(("addr=", "ip=")) for word in words):
+        mount_options = [_resolve_addr_option(option) for option in mount_options]
+        if fstype == "cifs" and not any(
+            option.startswith(("addr=", "ip=")) for option in mount_options
+        ):
             host, slash, share = source.removeprefix("//").partition("/")
-            source = f"//{_resolve(host)}{slash}{share}"
-    return KernelMount(fstype=fstype, source=source, options=tuple(words))
+            source = f"//{_resolve_host(host)}{slash}{share}"
+    return KernelMount(fstype=fstype, source=source, options=tuple(mount_options))
 
 
 def is_host_bind(options: Mapping[str, str]) -> bool:
     """Return whether a volume's options bind a host directory."""
-    words = {options.get("type", ""), *options.get("o", "").split(",")}
-    return bool(words & {"bind", "rbind"})
+    mount_options = {options.get("type", ""), *options.get("o", "").split(",")}
+    return bool(mount_options & {"bind", "rbind"})
 
 
-def _resolve_word(word: str) -> str:
+def _resolve_addr_option(option: str) -> str:
     """Resolve the host name in an `addr=` option, since the kernel requires an IP address."""
-    key, _, host = word.partition("=")
-    return f"addr={_resolve(host)}" if key == "addr" else word
+    key, _, host = option.partition("=")
+    return f"addr={_resolve_host(host)}" if key == "addr" else option
 
 
-def _resolve(host: str) -> str:
+def _resolve_host(host: str) -> str:
     """Resolve a host name to an IP address, preferring IPv4. Raises InvalidArgument."""
     try:
         address_infos = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)

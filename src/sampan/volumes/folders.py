@@ -13,7 +13,7 @@ from sampan.store.removal import remove_tree
 _FICLONE = 0x40049409  # <linux/fs.h>
 
 
-def remove_folder(path: Path) -> None:
+def remove_directory(path: Path) -> None:
     """Delete a directory tree if it exists. A symlink is removed, not followed."""
     with suppress(FileNotFoundError):
         if path.is_symlink():
@@ -22,11 +22,11 @@ def remove_folder(path: Path) -> None:
             remove_tree(path)
 
 
-def can_clone(folder: str | Path, target: Path) -> bool:
+def can_clone(directory: str | Path, target: Path) -> bool:
     """Return whether the directory's files can be cloned into `target` by reflinks."""
     with (
         suppress(OSError),
-        tempfile.TemporaryFile(dir=folder) as source,
+        tempfile.TemporaryFile(dir=directory) as source,
         tempfile.TemporaryFile(dir=target) as copy,
     ):
         fcntl.ioctl(copy, _FICLONE, source.fileno())
@@ -34,9 +34,11 @@ def can_clone(folder: str | Path, target: Path) -> bool:
     return False
 
 
-def sign_tree(root: str | Path, facts: Callable[[os.stat_result], Hashable]) -> int | None:
+def compute_tree_signature(
+    root: str | Path, stat_key: Callable[[os.stat_result], Hashable]
+) -> int | None:
     """Return a hash of a tree's paths and their `stat_key`; None if any part is unreadable."""
     try:
-        return sum(hash((path, facts(file_stat))) for path, file_stat in walk_tree(root))
+        return sum(hash((path, stat_key(file_stat))) for path, file_stat in walk_tree(root))
     except OSError:
         return None

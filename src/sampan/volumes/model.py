@@ -10,8 +10,8 @@ from sampan.errors import InvalidArgument, NotFound
 
 ANONYMOUS_LABEL = "com.docker.volume.anonymous"
 
-MAX_NAME = 255  # the name is used as a directory name
-_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
+MAX_NAME_LENGTH = 255  # the name is used as a directory name
+_NAME_PATTERN = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]+")
 
 
 class LocalVolume(Struct, frozen=True):
@@ -46,12 +46,12 @@ class InvalidVolumeName(InvalidArgument):
 
 def check_name(name: str) -> None:
     """Raise InvalidArgument or InvalidVolumeName for a name that Docker rejects."""
-    if len(name) > MAX_NAME:
-        raise InvalidArgument(f"volume name must not be more than {MAX_NAME} characters")
+    if len(name) > MAX_NAME_LENGTH:
+        raise InvalidArgument(f"volume name must not be more than {MAX_NAME_LENGTH} characters")
     if len(name) == 1:
         raise InvalidArgument(
             f"create {name}: volume name is too short, "
             "names should be at least two alphanumeric characters"
         )
-    if _NAME.fullmatch(name) is None:
+    if _NAME_PATTERN.fullmatch(name) is None:
         raise InvalidVolumeName(name)

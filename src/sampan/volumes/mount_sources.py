@@ -11,10 +11,10 @@ from sampan.linux.beneath import follow_links
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.store import VolumeStore
 
-_NO_DATA = ("/dev", "/proc", "/run", "/sys")
+_KERNEL_PATHS = ("/dev", "/proc", "/run", "/sys")
 
 
-class DataPlace(Struct, frozen=True):
+class DataLocation(Struct, frozen=True):
     """A volume, or a host directory, file or device, with all symlinks resolved."""
 
     name: str  # the volume's name, or else the path
@@ -24,35 +24,35 @@ class DataPlace(Struct, frozen=True):
     has_files: bool = True  # False for devices, kernel file systems and missing paths
     links: tuple[Path, ...] = ()  # the symlinks that lead to `path`
 
-    def holds(self, path: Path) -> bool:
+    def contains(self, path: Path) -> bool:
         """Return whether the path is this location or inside it."""
         return path.is_relative_to(self.path)
 
-    def overlaps(self, other: "DataPlace") -> bool:
+    def overlaps(self, other: "DataLocation") -> bool:
         """Return whether a write to either location may change the other."""
-        return self.holds(other.path) or other.holds(self.path)
+        return self.contains(other.path) or other.contains(self.path)
 
 
-def find_place(store: VolumeStore, volume_name: str, source: str) -> DataPlace | None:
+def resolve_location(store: VolumeStore, volume_name: str, source: str) -> DataLocation | None:
     """Resolve a volume, or else a host path; return None for a socket or an empty path."""
     if not volume_name:
-        return _find_host_place(source) if source else None
+        return _resolve_host_location(source) if source else None
     volume = store.find(volume_name)
-    folder = store.mountpoint(volume_name)
+    directory = store.mountpoint(volume_name)
     if volume is None:  # a container that is being planned will create it
-        return DataPlace(volume_name, folder.resolve(), is_volume=True, has_files=False)
+        return DataLocation(volume_name, directory.resolve(), is_volume=True, has_files=False)
     if is_host_bind(volume.options):
-        return _find_host_place(volume.options["device"])
+        return _resolve_host_location(volume.options["device"])
     if volume.options:
-        is_memory = volume.options.get("type") == "tmpfs"
-        path = folder.parent.resolve() / folder.name
-        return DataPlace(volume_name, path, is_remote=True, has_files=not is_memory)
-    if any(path.is_symlink() or path.is_mount() for path in (folder.parent, folder)):
-        return _find_host_place(str(folder))
-    return DataPlace(volume_name, folder.resolve(), is_volume=True)
+        is_tmpfs = volume.options.get("type") == "tmpfs"
+        path = directory.parent.resolve() / directory.name
+        return DataLocation(volume_name, path, is_remote=True, has_files=not is_tmpfs)
+    if any(path.is_symlink() or path.is_mount() for path in (directory.parent, directory)):
+        return _resolve_host_location(str(directory))
+    return DataLocation(volume_name, directory.resolve(), is_volume=True)
 
 
-def _find_host_place(source: str) -> DataPlace | None:
+def _resolve_host_location(source: str) -> DataLocation | None:
     """Resolve a host path's symlinks and classify it; return None for a socket."""
     links = []
 
@@ -71,6 +71,6 @@ def _find_host_place(source: str) -> DataPlace | None:
         mode = stat.S_IFSOCK if source.endswith(".sock") else 0  # its server may be restarting
     if stat.S_ISSOCK(mode):
         return None
-    is_kernels = any(map(path.is_relative_to, _NO_DATA))
-    has_files = (stat.S_ISDIR(mode) or stat.S_ISREG(mode)) and not is_kernels
-    return DataPlace(str(path), path, has_files=has_files, links=tuple(links))
+    is_kernel_path = any(map(path.is_relative_to, _KERNEL_PATHS))
+    has_files = (stat.S_ISDIR(mode) or stat.S_ISREG(mode)) and not is_kernel_path
+    return DataLocation(str(path), path, has_files=has_files, links=tuple(links))

@@ -59,18 +59,18 @@ class VolumeMounter:
         """
         if not source.is_dir():
             return False
-        with self._get_lock(volume.name), ExitStack() as after:
+        with self._get_lock(volume.name), ExitStack() as stack:
             if self._mount(volume):
-                after.callback(self.unmount, volume)
+                stack.callback(self.unmount, volume)
             target = volume.mountpoint
             if subpath:
                 try:
                     flags = os.O_RDONLY | os.O_DIRECTORY
-                    held = open_beneath(target, subpath, flags, reject_escapes=True)
+                    fd = open_beneath(target, subpath, flags, reject_escapes=True)
                 except OSError:  # starting the container reports the error
                     return False
-                after.callback(os.close, held)
-                target = Path(f"/proc/self/fd/{held}")
+                stack.callback(os.close, fd)
+                target = Path(f"/proc/self/fd/{fd}")
             if any(target.iterdir()):
                 return False
             copy_tree(source, target, ids if is_host_bind(volume.options) else None)
@@ -78,10 +78,10 @@ class VolumeMounter:
 
     def _mount(self, volume: LocalVolume) -> bool:
         """Mount a volume with options unless it is mounted; return whether it did."""
-        wanted = parse_mount_options(volume.options)
-        if wanted is None or _is_mounted(volume):
+        kernel_mount = parse_mount_options(volume.options)
+        if kernel_mount is None or _is_mounted(volume):
             return False
-        _mount_device(wanted, volume.mountpoint)
+        _mount_device(kernel_mount, volume.mountpoint)
         return True
 
     def unmount(self, volume: LocalVolume) -> None:
@@ -94,12 +94,12 @@ def _is_mounted(volume: LocalVolume) -> bool:
     return str(volume.mountpoint) in map(str, list_mounts_below(volume.mountpoint))
 
 
-def _mount_device(wanted: KernelMount, target: Path) -> None:
+def _mount_device(kernel_mount: KernelMount, target: Path) -> None:
     """Perform the mount at `target`. Raises Internal, with Docker's message."""
     try:
-        mount_all([wanted], target)
+        mount_all([kernel_mount], target)
     except OSError as error:  # omit the options, which may contain passwords
         raise Internal(
             f"error while mounting volume '{target}': failed to mount local volume: "
-            f"mount {wanted.source}:{target}: {(error.strerror or str(error)).lower()}"
+            f"mount {kernel_mount.source}:{target}: {(error.strerror or str(error)).lower()}"
         ) from error

@@ -44,14 +44,14 @@ from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.removal import remove_tree
 from sampan.volumes.drivers import DRIVERS, NoSuchDriver, check_options
-from sampan.volumes.folders import remove_folder
+from sampan.volumes.folders import remove_directory
 from sampan.volumes.model import ANONYMOUS_LABEL, LocalVolume, NoSuchVolume, check_name
 from sampan.volumes.mounter import VolumeMounter
 
 log = logging.getLogger(__name__)
 
-_OLD = "_replaced"
-_REMOVED = ".removed"  # not a valid volume name
+_REPLACED_DIRECTORY = "_replaced"
+_REMOVED_DIRECTORY = ".removed"  # not a valid volume name
 _RANDOM_NAME = re.compile(r"[0-9a-f]{64}")
 
 
@@ -96,25 +96,25 @@ class VolumeStore:
 
         Raises InvalidArgument for an invalid name or options, and NoSuchDriver.
         """
-        marks = dict(labels or {})
+        all_labels = dict(labels or {})
         if name:
             owner = ""
         else:
             name = random_id()
-            marks[ANONYMOUS_LABEL] = ""
+            all_labels[ANONYMOUS_LABEL] = ""
         check_name(name)
         if (driver := driver or "local") not in DRIVERS:
             raise NoSuchDriver(name, driver)
         with self._get_lock(name):
-            present = self.find(name)
-            if present is not None:
-                return present, False
+            existing = self.find(name)
+            if existing is not None:
+                return existing, False
             check_options(name, options or {})
             document = _Document(
                 driver=driver,
                 created_ns=gotime.now_ns(),
                 options=dict(options or {}),
-                labels=marks,
+                labels=all_labels,
                 owner=owner,
             )
             data = self.mountpoint(name)
@@ -158,17 +158,17 @@ class VolumeStore:
         with self._get_lock(name):
             volume = self.get(name)
             self.mounter.unmount(volume)
-            kept = self._move_out(name, keep_at) if keep_at else None
-            aside = kept or self._put_aside(name)
+            retained = self._move_out(name, keep_at) if keep_at else None
+            aside = retained or self._move_aside(name)
             try:
                 with self._lock:
                     self._documents.remove(name)
             except BaseException:
-                self._put_back(aside, name)
+                self._move_back(aside, name)
                 raise
-            if not kept:
-                remove_folder(aside)
-            return kept is not None
+            if not retained:
+                remove_directory(aside)
+            return retained is not None
 
     def _move_out(self, name: str, target: Path) -> Path | None:
         """Move a volume's directory to `target`; return None if it is missing or can't be moved."""
@@ -178,8 +178,8 @@ class VolumeStore:
             fsync_dir(self._root)
         return target if os.path.lexists(target) else None
 
-    def adopt(self, volume: LocalVolume, folder: Path) -> None:
-        """Commit a volume, then move its directory `folder` into place. Raises Conflict.
+    def adopt(self, volume: LocalVolume, directory: Path) -> None:
+        """Commit a volume, then move its directory `directory` into place. Raises Conflict.
 
         After a crash in between, `sweep` completes the move of a draft, and the trash completes the
         move of a trashed volume.
@@ -192,31 +192,32 @@ class VolumeStore:
             labels=dict(volume.labels),
         )
         with self._get_lock(volume.name):
-            self.check_free(volume.name)
-            if folder.parent.name == _REMOVED:  # a draft: under this name `sweep` completes it
-                remove_folder(folder.with_name(volume.name))
-                folder = folder.rename(folder.with_name(volume.name))
-                fsync_dir(folder.parent)
+            self.check_name_available(volume.name)
+            # A draft: under this name `sweep` completes it.
+            if directory.parent.name == _REMOVED_DIRECTORY:
+                remove_directory(directory.with_name(volume.name))
+                directory = directory.rename(directory.with_name(volume.name))
+                fsync_dir(directory.parent)
             self._documents.put(volume.name, msgspec.json.encode(document))
             try:
-                folder.rename(self._root / volume.name)
+                directory.rename(self._root / volume.name)
             except OSError:
                 self._documents.remove(volume.name)
                 raise
             fsync_dir(self._root)
 
-    def name_scratch(self) -> Path:
+    def make_scratch_path(self) -> Path:
         """Return a free path beside the drafts; the next start deletes what is put there."""
-        return self._root / _REMOVED / f".{random_id()}"
+        return self._root / _REMOVED_DIRECTORY / f".{random_id()}"
 
-    def make_draft(self) -> Path:
+    def create_draft(self) -> Path:
         """Make a directory with an empty `_data` beside the volumes; the next start deletes it."""
-        draft = self.name_scratch()
+        draft = self.make_scratch_path()
         draft.parent.mkdir(exist_ok=True, mode=0o700)
         (draft / "_data").mkdir(parents=True)
         return draft
 
-    def check_free(self, name: str) -> None:
+    def check_name_available(self, name: str) -> None:
         """Raise Conflict if a volume or an unmanaged directory already has the name."""
         if self.find(name) is not None:
             raise Conflict(f"a volume {name} exists")
@@ -229,26 +230,26 @@ class VolumeStore:
             name: document.owner for name, document in self._read_all().items() if document.owner
         }
 
-    def _put_aside(self, name: str) -> Path:
+    def _move_aside(self, name: str) -> Path:
         """Move a volume's directory aside for deletion, if possible; return where it is."""
-        folder = self._root / name
-        aside = self._root / _REMOVED / name
+        directory = self._root / name
+        aside = self._root / _REMOVED_DIRECTORY / name
         if _RANDOM_NAME.fullmatch(name):  # the name is never reused; `sweep` finds leftovers
-            return folder
+            return directory
         try:
             aside.parent.mkdir(exist_ok=True, mode=0o700)
-            remove_folder(aside)
-            folder.rename(aside)
+            remove_directory(aside)
+            directory.rename(aside)
             fsync_dir(self._root)
         except OSError:
-            return aside if aside.exists() else folder
+            return aside if aside.exists() else directory
         return aside
 
-    def _put_back(self, aside: Path, name: str) -> None:
+    def _move_back(self, aside: Path, name: str) -> None:
         """Move a volume's directory that was set aside back, unless the path is taken."""
-        folder = self._root / name
-        if aside != folder and not folder.exists():
-            aside.rename(folder)
+        directory = self._root / name
+        if aside != directory and not directory.exists():
+            aside.rename(directory)
 
     def replace(self, name: str, tree: Path) -> LocalVolume:
         """Replace a volume's content with the directory `tree`, creating the volume if needed.
@@ -259,39 +260,39 @@ class VolumeStore:
         volume, _ = self.create(name)
         with self._get_lock(name):
             data = volume.mountpoint
-            old = self._root / name / _OLD
-            remove_folder(old)
+            old = self._root / name / _REPLACED_DIRECTORY
+            remove_directory(old)
             if data.exists():
                 data.rename(old)
             tree.rename(data)
             fsync_dir(data.parent)
-        remove_folder(old)
+        remove_directory(old)
         return volume
 
-    def rename(self, name: str, new: str, *, keeps_labels: bool = True) -> None:
+    def rename(self, name: str, new_name: str, *, keeps_labels: bool = True) -> None:
         """Rename a volume, which also makes an anonymous volume a named one without an owner.
 
         Raises NoSuchVolume, and Conflict if the new name is taken.
         """
-        with self._get_lock(new), self._lock:
+        with self._get_lock(new_name), self._lock:
             document = self._find_document(name)
             if document is None:
                 raise NoSuchVolume(name)
             if not (self._root / name).exists():  # an interrupted rename has already moved it
                 self._documents.remove(name)
                 return
-            self.check_free(new)
+            self.check_name_available(new_name)
             labels = {
                 key: value for key, value in document.labels.items() if key != ANONYMOUS_LABEL
             }
-            named = msgspec.structs.replace(
+            renamed = msgspec.structs.replace(
                 document, labels=labels if keeps_labels else {}, owner=""
             )
-            self._documents.put(new, msgspec.json.encode(named))
+            self._documents.put(new_name, msgspec.json.encode(renamed))
             try:
-                (self._root / name).rename(self._root / new)
+                (self._root / name).rename(self._root / new_name)
             except OSError:
-                self._documents.remove(new)
+                self._documents.remove(new_name)
                 raise
             fsync_dir(self._root)
             self._documents.remove(name)
@@ -313,47 +314,47 @@ class VolumeStore:
         A volume is orphaned if its owner isn't in `owners` and it isn't `used`. Call this at
         startup, before any volume is created.
         """
-        known = self._read_all()
-        self._finish_renames(known)
-        for name, document in known.items():
+        documents = self._read_all()
+        self._finish_renames(documents)
+        for name, document in documents.items():
             if (owner := document.owner) and owner not in owners and name not in used:
                 log.info(fields("volume.orphan_removed", volume=name, owner=owner))
                 self.remove(name)
-        self._finish_removals(known)
+        self._finish_removals(documents)
         for path in list(self._root.iterdir()):
-            if path.name not in known and _RANDOM_NAME.fullmatch(path.name):
+            if path.name not in documents and _RANDOM_NAME.fullmatch(path.name):
                 remove_tree(path)
 
-    def _finish_renames(self, known: dict[str, _Document]) -> None:
+    def _finish_renames(self, documents: dict[str, _Document]) -> None:
         """Drop the document without a directory, where an interrupted rename has left two."""
         names: defaultdict[int, set[str]] = defaultdict(set)
-        for name, document in known.items():
+        for name, document in documents.items():
             names[document.created_ns].add(name)
-        for twins in (same_name for same_name in names.values() if len(same_name) == 2):
-            lacking = [name for name in twins if not os.path.lexists(self._root / name)]
-            if len(lacking) == 1:
-                self._documents.remove(lacking[0])
-                del known[lacking[0]]
+        for pair in (same_name for same_name in names.values() if len(same_name) == 2):
+            missing = [name for name in pair if not os.path.lexists(self._root / name)]
+            if len(missing) == 1:
+                self._documents.remove(missing[0])
+                del documents[missing[0]]
 
-    def _finish_removals(self, known: Collection[str]) -> None:
+    def _finish_removals(self, documents: Collection[str]) -> None:
         """Delete the directories that were put aside; put back those whose volume still exists."""
         with suppress(FileNotFoundError):
-            for aside in list((self._root / _REMOVED).iterdir()):
-                if aside.name in known:
-                    self._put_back(aside, aside.name)
+            for aside in list((self._root / _REMOVED_DIRECTORY).iterdir()):
+                if aside.name in documents:
+                    self._move_back(aside, aside.name)
                 else:
-                    remove_folder(aside)
+                    remove_directory(aside)
 
-    def usage_bytes(self, volume: LocalVolume) -> int:
+    def measure_usage_bytes(self, volume: LocalVolume) -> int:
         """Return the disk space of the volume's content and snapshots, as `du` counts it.
 
         Returns 0 for a volume with options: it uses no space here, and its server may be
         unresponsive.
         """
-        folders = () if volume.options else ("_data", "_snapshots")
+        directories = () if volume.options else ("_data", "_snapshots")
         return sum(
-            measure_allocated(self._root / volume.name / folder, below_only=True)
-            for folder in folders
+            measure_allocated(self._root / volume.name / directory, below_only=True)
+            for directory in directories
         )
 
     def _read_all(self) -> dict[str, _Document]:

@@ -31,11 +31,13 @@ from sampan.store.trees.directories import DirectoryFdCache
 from sampan.store.trees.extractor import Extractor, split_clean
 
 ROOT = "."
-SETTLED_NS = 1_500_000_000  # file timestamps have a granularity of milliseconds to seconds
-_DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
-_FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-_BLOCK = 512
-_GONE = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO})  # removed or replaced
+# File timestamps have a granularity of milliseconds to seconds.
+TIMESTAMP_GRANULARITY_NS = 1_500_000_000
+_DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+_FILE_FLAGS = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+_BLOCK_BYTES = 512
+# Removed or replaced.
+_GONE_ERRNOS = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO})
 
 Signatures = dict[str, int]
 
@@ -43,9 +45,9 @@ Signatures = dict[str, int]
 class TreeSender:
     """One pass over the tree below `root`; `base_signatures` are from the previous pass."""
 
-    def __init__(self, root: Path, known: Mapping[str, int]) -> None:
+    def __init__(self, root: Path, base_signatures: Mapping[str, int]) -> None:
         self._root = root
-        self._known = known
+        self._base_signatures = base_signatures
         self._links: dict[tuple[int, int], str] = {}
         self.signatures: Signatures = {}
         self.sent_bytes = 0
@@ -53,80 +55,84 @@ class TreeSender:
     def write(self, out: Writable) -> None:
         """Write the tree as a tar stream, and fill in `signatures` and `sent_bytes`."""
         writer = TarWriter(out)
-        for folder, name in self._walk():
-            self._send(writer, folder, name)
-        held = os.open(self._root, _DIRECTORY)
+        for dir_fd, name in self._walk():
+            self._send(writer, dir_fd, name)
+        fd = os.open(self._root, _DIRECTORY_FLAGS)
         try:
-            writer.add(_make_entry(ROOT, os.fstat(held), TarKind.DIRECTORY, _read_xattrs(held)))
+            writer.add(_make_entry(ROOT, os.fstat(fd), TarKind.DIRECTORY, _read_xattrs(fd)))
         finally:
-            os.close(held)
+            os.close(fd)
         writer.finish()
 
     def _walk(self) -> Iterator[tuple[int, str]]:
         """Yield each entry's directory descriptor and path from the root, parents first."""
         pending = [""]
         while pending:
-            folder = pending.pop()
+            directory = pending.pop()
             try:
-                held = open_beneath(self._root, folder or ROOT, _DIRECTORY, reject_escapes=True)
+                fd = open_beneath(
+                    self._root, directory or ROOT, _DIRECTORY_FLAGS, reject_escapes=True
+                )
             except (FileNotFoundError, NotADirectoryError):  # removed meanwhile
                 continue
             try:
-                with os.scandir(held) as listing:
+                with os.scandir(fd) as listing:
                     entries = [
                         (entry.name, entry.is_dir(follow_symlinks=False)) for entry in listing
                     ]
-                for name, is_folder in entries:
-                    inner = f"{folder}/{name}" if folder else name
-                    if is_folder:
-                        pending.append(inner)
-                    yield held, inner
+                for name, is_directory in entries:
+                    child = f"{directory}/{name}" if directory else name
+                    if is_directory:
+                        pending.append(child)
+                    yield fd, child
             finally:
-                os.close(held)
+                os.close(fd)
 
-    def _send(self, writer: TarWriter, folder: int, path: str) -> None:
+    def _send(self, writer: TarWriter, dir_fd: int, path: str) -> None:
         """Write one entry; skip sockets and entries that were removed meanwhile."""
         name = path.rpartition("/")[2]
         try:
-            file_stat = os.stat(name, dir_fd=folder, follow_symlinks=False)
+            file_stat = os.stat(name, dir_fd=dir_fd, follow_symlinks=False)
             kind = find_kind(file_stat)
             if kind is TarKind.REGULAR:
-                if not self._send_if_link(writer, path, file_stat) and not self._send_if_known(
+                if not self._send_if_link(writer, path, file_stat) and not self._send_if_unchanged(
                     writer, path, file_stat
                 ):
-                    self._send_file(writer, folder, path)
+                    self._send_file(writer, dir_fd, path)
             elif kind is TarKind.DIRECTORY:
-                held = os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
+                fd = os.open(name, _DIRECTORY_FLAGS | os.O_NOFOLLOW, dir_fd=dir_fd)
                 try:
-                    writer.add(_make_entry(path, os.fstat(held), kind, _read_xattrs(held)))
+                    writer.add(_make_entry(path, os.fstat(fd), kind, _read_xattrs(fd)))
                 finally:
-                    os.close(held)
+                    os.close(fd)
             elif kind is not None and not self._send_if_link(writer, path, file_stat):
-                link = os.readlink(name, dir_fd=folder) if kind is TarKind.SYMLINK else ""
+                link = os.readlink(name, dir_fd=dir_fd) if kind is TarKind.SYMLINK else ""
                 writer.add(make_entry(path, file_stat, kind, link=link))
         except OSError as error:
-            if error.errno not in _GONE:
+            if error.errno not in _GONE_ERRNOS:
                 raise
 
-    def _send_file(self, writer: TarWriter, folder: int, path: str) -> None:
-        held = os.open(path.rpartition("/")[2], _FILE, dir_fd=folder)
+    def _send_file(self, writer: TarWriter, dir_fd: int, path: str) -> None:
+        fd = os.open(path.rpartition("/")[2], _FILE_FLAGS, dir_fd=dir_fd)
         try:
-            file_stat = os.fstat(held)
+            file_stat = os.fstat(fd)
             if not stat.S_ISREG(file_stat.st_mode):
                 return
-            write_back(held)
-            file_stat = os.fstat(held)
-            self._note(path, file_stat)
-            runs = _find_data_runs(held, file_stat)
-            entry = _make_entry(path, file_stat, TarKind.REGULAR, _read_xattrs(held), runs)
-            writer.add(entry, _Data(held, runs or ((0, file_stat.st_size),)))
-            self.sent_bytes += sum(length for _, length in runs) if runs else file_stat.st_size
+            write_back(fd)
+            file_stat = os.fstat(fd)
+            self._record_signature(path, file_stat)
+            extents = _find_extents(fd, file_stat)
+            entry = _make_entry(path, file_stat, TarKind.REGULAR, _read_xattrs(fd), extents)
+            writer.add(entry, _ExtentReader(fd, extents or ((0, file_stat.st_size),)))
+            self.sent_bytes += (
+                sum(length for _, length in extents) if extents else file_stat.st_size
+            )
         finally:
-            os.close(held)
+            os.close(fd)
 
-    def _send_if_known(self, writer: TarWriter, path: str, file_stat: os.stat_result) -> bool:
+    def _send_if_unchanged(self, writer: TarWriter, path: str, file_stat: os.stat_result) -> bool:
         """Write only the name of a file that the receiver has unchanged; return whether it did."""
-        signature = self._known.get(path)
+        signature = self._base_signatures.get(path)
         if signature != _compute_signature(file_stat):
             return False
         self.signatures[path] = signature
@@ -140,33 +146,33 @@ class TreeSender:
         first = self._links.setdefault((file_stat.st_dev, file_stat.st_ino), path)
         if first == path:
             return False
-        self._note(path, file_stat)
+        self._record_signature(path, file_stat)
         writer.add(TarEntry(name=path, kind=TarKind.HARD_LINK, link=first))
         return True
 
-    def _note(self, path: str, file_stat: os.stat_result) -> None:
+    def _record_signature(self, path: str, file_stat: os.stat_result) -> None:
         """Keep a file's signature, unless it changed so recently that it may change unseen."""
-        if time.time_ns() - file_stat.st_ctime_ns > SETTLED_NS:
+        if time.time_ns() - file_stat.st_ctime_ns > TIMESTAMP_GRANULARITY_NS:
             self.signatures[path] = _compute_signature(file_stat)
 
 
-class _Data:
+class _ExtentReader:
     """Reads a file's data extents in sequence."""
 
-    def __init__(self, descriptor: int, runs: tuple[tuple[int, int], ...]) -> None:
-        self._descriptor = descriptor
-        self._runs = list(reversed(runs))
+    def __init__(self, fd: int, extents: tuple[tuple[int, int], ...]) -> None:
+        self._fd = fd
+        self._extents = list(reversed(extents))
 
     def read(self, size: int, /) -> bytes:
         """Return the next bytes, or zeros where the file was truncated meanwhile."""
-        while self._runs:
-            offset, length = self._runs.pop()
+        while self._extents:
+            offset, length = self._extents.pop()
             if not length:
                 continue
-            wanted = min(size, length)
-            piece = os.pread(self._descriptor, wanted, offset) or bytes(wanted)
-            self._runs.append((offset + len(piece), length - len(piece)))
-            return piece
+            count = min(size, length)
+            chunk = os.pread(self._fd, count, offset) or bytes(count)
+            self._extents.append((offset + len(chunk), length - len(chunk)))
+            return chunk
         return b""
 
 
@@ -180,35 +186,33 @@ def _make_entry(
     file_stat: os.stat_result,
     kind: TarKind,
     xattrs: dict[str, bytes],
-    runs: tuple[tuple[int, int], ...] | None = None,
+    extents: tuple[tuple[int, int], ...] | None = None,
 ) -> TarEntry:
-    return replace(make_entry(path, file_stat, kind, xattrs=xattrs), sparse=runs)
+    return replace(make_entry(path, file_stat, kind, xattrs=xattrs), sparse=extents)
 
 
-def _read_xattrs(descriptor: int) -> dict[str, bytes]:
-    return {name: os.getxattr(descriptor, name) for name in os.listxattr(descriptor)}
+def _read_xattrs(fd: int) -> dict[str, bytes]:
+    return {name: os.getxattr(fd, name) for name in os.listxattr(fd)}
 
 
-def _find_data_runs(
-    descriptor: int, file_stat: os.stat_result
-) -> tuple[tuple[int, int], ...] | None:
+def _find_extents(fd: int, file_stat: os.stat_result) -> tuple[tuple[int, int], ...] | None:
     """Return offset and length of each part of a sparse file that has data; None if not sparse."""
-    if file_stat.st_blocks * _BLOCK >= file_stat.st_size:
+    if file_stat.st_blocks * _BLOCK_BYTES >= file_stat.st_size:
         return None
-    runs = []
+    extents = []
     offset = 0
     while offset < file_stat.st_size:
         try:
-            begin = os.lseek(descriptor, offset, os.SEEK_DATA)
+            begin = os.lseek(fd, offset, os.SEEK_DATA)
         except OSError:  # ENXIO: only a hole is left
             break
-        offset = min(os.lseek(descriptor, begin, os.SEEK_HOLE), file_stat.st_size)
+        offset = min(os.lseek(fd, begin, os.SEEK_HOLE), file_stat.st_size)
         if begin >= offset:
             break
-        runs.append((begin, offset - begin))
-    if not runs or sum(runs[-1]) < file_stat.st_size:
-        runs.append((file_stat.st_size, 0))  # so GNU tar knows where the file ends
-    return tuple(runs) if len(runs) <= MAX_RUNS else None
+        extents.append((begin, offset - begin))
+    if not extents or sum(extents[-1]) < file_stat.st_size:
+        extents.append((file_stat.st_size, 0))  # so GNU tar knows where the file ends
+    return tuple(extents) if len(extents) <= MAX_RUNS else None
 
 
 class TruncatedStream(DataLoss):
@@ -216,50 +220,48 @@ class TruncatedStream(DataLoss):
         super().__init__("the volume's content is incomplete")
 
 
-def read_tree(source: Readable, target: Path, before: Path | None) -> None:
+def read_tree(source: Readable, target: Path, base: Path | None) -> None:
     """Fill the empty directory `target`, hard-linking unchanged files from `base`.
 
     Raises TruncatedStream, CorruptTar, InvalidArgument, OSError.
     """
-    own: TarEntry | None = None
-    earlier = (
-        None if before is None else DirectoryFdCache(before, layer=False, keep_directories=True)
-    )
+    root_entry: TarEntry | None = None
+    base_dirs = None if base is None else DirectoryFdCache(base, layer=False, keep_directories=True)
     try:
         with Extractor(target, layer=False, keep_overlay_xattrs=True) as extractor:
             reader = TarReader(source)
             for entry in reader:
                 if entry.name.rstrip("/") == ROOT:
-                    own = entry
+                    root_entry = entry
                 elif entry.kind is TarKind.HARD_LINK and not entry.link:
-                    _share(extractor, entry.name, earlier)
+                    _link_unchanged(extractor, entry.name, base_dirs)
                 else:
                     extractor.add(entry, reader)
             extractor.finish()
     finally:
-        if earlier is not None:
-            earlier.close()
-    if own is None:
+        if base_dirs is not None:
+            base_dirs.close()
+    if root_entry is None:
         raise TruncatedStream
-    _set_root_attributes(target, own)
+    _set_root_attributes(target, root_entry)
 
 
-def _share(extractor: Extractor, name: str, earlier: DirectoryFdCache | None) -> None:
+def _link_unchanged(extractor: Extractor, name: str, base_dirs: DirectoryFdCache | None) -> None:
     """Hard-link the unchanged file from the base copy. Raises TruncatedStream without a base."""
-    if earlier is None:
+    if base_dirs is None:
         raise TruncatedStream
-    earlier.trim()
-    extractor.link_from(name, earlier.open(split_clean(name)[:-1], create=False))
+    base_dirs.trim()
+    extractor.link_from(name, base_dirs.open(split_clean(name)[:-1], create=False))
 
 
-def _set_root_attributes(target: Path, own: TarEntry) -> None:
+def _set_root_attributes(target: Path, root_entry: TarEntry) -> None:
     """Give the tree's root the owner, mode, attributes and times of its entry."""
-    held = os.open(target, _DIRECTORY)
+    fd = os.open(target, _DIRECTORY_FLAGS)
     try:
-        os.fchown(held, own.uid, own.gid)
-        os.fchmod(held, stat.S_IMODE(own.mode))
-        for key, value in own.xattrs.items():
-            os.setxattr(held, key, value)
-        os.utime(held, ns=(own.mtime_ns, own.mtime_ns))
+        os.fchown(fd, root_entry.uid, root_entry.gid)
+        os.fchmod(fd, stat.S_IMODE(root_entry.mode))
+        for key, value in root_entry.xattrs.items():
+            os.setxattr(fd, key, value)
+        os.utime(fd, ns=(root_entry.mtime_ns, root_entry.mtime_ns))
     finally:
-        os.close(held)
+        os.close(fd)

@@ -10,7 +10,7 @@ from integration.containers.waiting import eventually
 from sampan.engine.containers.claims import claims
 from sampan.engine.containers.record import ROLE_STOP_FIRST, ReplacementState
 from sampan.errors import Conflict
-from sampan.volumes.mount_sources import DataPlace
+from sampan.volumes.mount_sources import DataLocation
 from sampan.wire.containers import HealthConfig
 from sampan.wire.execs import ExecCreate
 
@@ -55,7 +55,7 @@ async def test_starts_and_a_users_pause_wait_for_its_end(world, tmp_path):
     db = await world.run(*WRITE)
     paused = await world.run(*WRITE)
     await world.pauser.pause(paused)
-    async with hold(world, DataPlace("data", tmp_path)):
+    async with hold(world, DataLocation("data", tmp_path)):
         late = await world.create(*WRITE, Binds=[f"{tmp_path}/inside:/data"])
         verbs = world.starter.start(late), world.pauser.pause(db), world.pauser.unpause(paused)
         waiting = asyncio.gather(*verbs)
@@ -117,7 +117,7 @@ async def test_it_ends_with_the_daemon(world, monitor_thaws):
 
 async def test_a_restart_policy_waits_while_somebody_is_alone_in_the_data(world, tmp_path):
     looping = await world.run("true", restart="always", Binds=[f"{tmp_path}:/data"])
-    place = DataPlace("data", tmp_path)
+    place = DataLocation("data", tmp_path)
     async with world.shared["claims"].claim_exclusive([place], "restored", excluded_ids=[looping]):
         await eventually(lambda: looping not in world.live.starts and not world.state(looping).pid)
         started_ns = world.state(looping).started_ns

@@ -8,7 +8,7 @@ import pytest
 from sampan.errors import DataLoss
 from sampan.store.metadata import Database, Documents
 from sampan.volumes import tree_stream
-from sampan.volumes.copies import Copies
+from sampan.volumes.copies import VolumeCopyStore
 from sampan.volumes.store import VolumeStore
 
 
@@ -16,7 +16,7 @@ class Node:
     def __init__(self, root, database):
         documents = Documents(database, "volume")
         self.store = VolumeStore(documents=documents, root=root / "volumes")
-        self.copies = Copies(root / "volumes", self.store)
+        self.copies = VolumeCopyStore(root / "volumes", self.store)
 
     def read(self, name, file):
         return (self.store.mountpoint(name) / file).read_text()
@@ -24,7 +24,7 @@ class Node:
 
 @pytest.fixture
 def nodes(tmp_path, monkeypatch):
-    monkeypatch.setattr(tree_stream, "SETTLED_NS", -1)
+    monkeypatch.setattr(tree_stream, "TIMESTAMP_GRANULARITY_NS", -1)
     with ExitStack() as stack:
         made = []
         for name in ("1", "2"):
@@ -40,8 +40,8 @@ def nodes(tmp_path, monkeypatch):
 def pass_on(first, two, mark, *, cut=0):
     """The bytes of files that travelled."""
     out = io.BytesIO()
-    base = two.copies.base("data")
-    if not first.copies.knows_pass("data", "two", base):
+    base = two.copies.find_base("data")
+    if not first.copies.can_send_incrementally("data", "two", base):
         base = ""
     sent = first.copies.send("data", "two", mark, base, out)
     content = out.getvalue()
@@ -55,7 +55,7 @@ def test_a_copy_waits_until_it_is_put_in_place(nodes):
     assert two.store.find("data") is None
     (first.store.mountpoint("data") / "small").write_text("new")
     assert pass_on(first, two, "m2") == 3
-    two.copies.put_in_place("data")
+    two.copies.install("data")
     assert two.read("data", "small") == "new"
     assert (two.store.mountpoint("data") / "large").stat().st_nlink == 1
 
@@ -67,15 +67,15 @@ def test_a_copy_that_breaks_off_leaves_the_one_before(nodes):
     with pytest.raises(DataLoss):
         pass_on(first, two, "m2", cut=5 * 512)
     assert two.copies.find("data").mark == "m1"
-    two.copies.put_in_place("data")
+    two.copies.install("data")
     assert two.read("data", "small") == "old"
 
 
 def test_a_crash_while_it_is_put_in_place_is_made_good(nodes):
     first, two = nodes
     pass_on(first, two, "m1")
-    two.store.replace("data", two.copies._folder("data") / "m1")
-    two.copies.put_in_place("data")
+    two.store.replace("data", two.copies._get_directory("data") / "m1")
+    two.copies.install("data")
     assert two.read("data", "small") == "old"
     assert two.copies.find("data").placed_ns
 
@@ -83,11 +83,11 @@ def test_a_crash_while_it_is_put_in_place_is_made_good(nodes):
 def test_a_volume_in_use_is_the_beginning_of_the_next_copy_while_unchanged(nodes):
     first, two = nodes
     pass_on(first, two, "m1")
-    two.copies.put_in_place("data")
+    two.copies.install("data")
     (first.store.mountpoint("data") / "small").write_text("new")
     assert pass_on(first, two, "m2") == 3
-    two.copies.put_in_place("data")
+    two.copies.install("data")
     (two.store.mountpoint("data") / "small").write_text("changed there")
     assert pass_on(first, two, "m3") > 1 << 20
-    two.copies.put_in_place("data")
+    two.copies.install("data")
     assert two.read("data", "small") == "new"

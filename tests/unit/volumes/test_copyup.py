@@ -19,14 +19,14 @@ def trees(tmp_path):
 
 def meddle(monkeypatch, when, plant):
     """Call `plant` when the copy comes to `when`."""
-    entry = copyup._entry
+    entry = copyup._make_tar_entry
 
     def meddled(path, name, *rest):
         if name == when:
             plant()
         return entry(path, name, *rest)
 
-    monkeypatch.setattr(copyup, "_entry", meddled)
+    monkeypatch.setattr(copyup, "_make_tar_entry", meddled)
 
 
 def test_a_folder_that_becomes_a_link_is_not_followed_out(trees, monkeypatch):

@@ -1,6 +1,6 @@
 from operator import attrgetter
 
-from sampan.volumes.folders import sign_tree
+from sampan.volumes.folders import compute_tree_signature
 
 SIZE = attrgetter("st_size")
 
@@ -11,6 +11,10 @@ def test_a_signature_changes_with_any_name_or_fact_below(tmp_path):
     seen = set()
     for change in (file.touch, lambda: file.write_text("x"), lambda: file.rename(f"{file}2")):
         change()
-        assert sign_tree(tmp_path, SIZE) == sign_tree(tmp_path, SIZE) not in seen
-        seen.add(sign_tree(tmp_path, SIZE))
-    assert sign_tree(file, SIZE) is None
+        assert (
+            compute_tree_signature(tmp_path, SIZE)
+            == compute_tree_signature(tmp_path, SIZE)
+            not in seen
+        )
+        seen.add(compute_tree_signature(tmp_path, SIZE))
+    assert compute_tree_signature(file, SIZE) is None

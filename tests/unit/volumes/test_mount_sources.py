@@ -10,9 +10,9 @@ from unittest.mock import MagicMock
 import pytest
 
 from sampan.volumes import place_snapshots
-from sampan.volumes.mount_sources import find_place
-from sampan.volumes.place_snapshots import LeftHalfway, PlaceSnapshots, expire_snapshots
-from sampan.volumes.snapshots import KEPT as KEPT_COUNT
+from sampan.volumes.mount_sources import resolve_location
+from sampan.volumes.place_snapshots import LocationSnapshots, RevertFailed, expire_snapshots
+from sampan.volumes.snapshots import RETAINED_COUNT as KEPT_COUNT
 from sampan.volumes.store import VolumeStore
 
 NAME = "before-update-20260101-000000.1"
@@ -33,17 +33,17 @@ def folder(tmp_path):
 
 @pytest.fixture
 def snapshots(store, folder):
-    return PlaceSnapshots(store, find_place(store, "", str(folder)))
+    return LocationSnapshots(store, resolve_location(store, "", str(folder)))
 
 
 @pytest.fixture
 def take(store, snapshots):
     def take(between=lambda: None):
-        draft = store.make_draft()
+        draft = store.create_draft()
         snapshots.begin_copy(draft, lambda _: None)
         between()
         snapshots.finish_copy(draft, lambda _: None)
-        snapshots.keep(NAME, draft)
+        snapshots.commit_snapshot(NAME, draft)
         return snapshots.stored.get(NAME)
 
     return take
@@ -77,8 +77,8 @@ def test_a_way_back_that_fails_leaves_the_place_as_it_was(folder, snapshots, tak
     (folder / "added").touch()
     break_copies_back(monkeypatch, OSError(errno.EIO, "broken"), times=1)
     with pytest.raises(OSError, match="broken") as raised:
-        snapshots.set_back(saved, KEPT)
-    assert not isinstance(raised.value, LeftHalfway)
+        snapshots.restore_snapshot(saved, KEPT)
+    assert not isinstance(raised.value, RevertFailed)
     assert ((folder / "file").read_text(), (folder / "added").exists()) == ("migrated", True)
 
 
@@ -86,8 +86,8 @@ def test_a_way_back_that_can_go_neither_on_nor_back_says_so(folder, snapshots, t
     saved = take()
     (folder / "file").write_text("migrated")
     break_copies_back(monkeypatch, OSError(errno.EIO, "broken"), times=2)
-    with pytest.raises(LeftHalfway):
-        snapshots.set_back(saved, KEPT)
+    with pytest.raises(RevertFailed):
+        snapshots.restore_snapshot(saved, KEPT)
 
 
 def test_a_way_back_after_a_crash_keeps_the_first_content_and_later_writes(
@@ -99,9 +99,9 @@ def test_a_way_back_after_a_crash_keeps_the_first_content_and_later_writes(
     assert not snapshots.equals(saved)
     break_copies_back(monkeypatch, KeyboardInterrupt, times=1)
     with pytest.raises(KeyboardInterrupt):
-        snapshots.set_back(saved, KEPT)
+        snapshots.restore_snapshot(saved, KEPT)
     (folder / "later").touch()
-    kept = snapshots.set_back(saved, KEPT)
+    kept = snapshots.restore_snapshot(saved, KEPT)
     assert [path.name for path in folder.iterdir()] == ["file"]
     assert (folder / "file").read_text() == "old"
     assert (kept.folder / "_data/file").read_text() == "migrated"
@@ -115,15 +115,15 @@ def test_a_link_in_the_place_of_a_folder_leads_no_copy_elsewhere(store, tmp_path
     for folder in (place, private):
         folder.mkdir(parents=True)
     (private / "payroll").touch()
-    snapshots = PlaceSnapshots(store, find_place(store, "", str(place)))
-    snapshots.keep(NAME, store.make_draft())
+    snapshots = LocationSnapshots(store, resolve_location(store, "", str(place)))
+    snapshots.commit_snapshot(NAME, store.create_draft())
     link, target = (place, private) if swapped == "the place" else (place.parent, private.parent)
     link.rename(tmp_path / "gone")
     link.symlink_to(target)
     with pytest.raises(OSError, match="a symlink has replaced"):
-        snapshots.set_back(snapshots.stored.get(NAME), KEPT)
+        snapshots.restore_snapshot(snapshots.stored.get(NAME), KEPT)
     with pytest.raises(OSError, match="a symlink has replaced"):
-        snapshots.finish_copy(store.make_draft(), lambda _: None)
+        snapshots.finish_copy(store.create_draft(), lambda _: None)
     assert (private / "payroll").exists()
 
 
@@ -134,7 +134,7 @@ def test_a_file_in_the_place_of_a_folder_gets_no_links_target(folder, snapshots,
     shutil.rmtree(folder)
     folder.write_text("mine")
     with pytest.raises(OSError, match="a file has replaced"):
-        snapshots.set_back(saved, KEPT)
+        snapshots.restore_snapshot(saved, KEPT)
     assert folder.read_text() == "mine"
 
 
@@ -158,33 +158,35 @@ def test_a_process_with_an_open_or_mapped_file_is_found(folder, snapshots, holdi
 
 def test_limits_hold_unless_a_snapshot_is_asked_for(snapshots, monkeypatch):
     assert snapshots.find_obstacle(is_limited=True) is None
-    monkeypatch.setattr(place_snapshots, "COPIED_FILES", 0)
+    monkeypatch.setattr(place_snapshots, "MAX_AUTO_SNAPSHOT_FILES", 0)
     assert "it has over 1GB or 0 files" in snapshots.find_obstacle(is_limited=True).reason
     assert snapshots.find_obstacle(is_limited=False) is None
 
 
 def test_the_hosts_own_paths_get_no_snapshot(store, folder):
     for path in ("/", "/etc", str(folder.parent)):
-        snapshots = PlaceSnapshots(store, find_place(store, "", path))
+        snapshots = LocationSnapshots(store, resolve_location(store, "", path))
         assert snapshots.find_obstacle(is_limited=False).reason == "the host also writes to it"
-    assert not any(find_place(store, "", path).has_files for path in ("/dev/null", "/run"))
+    assert not any(resolve_location(store, "", path).has_files for path in ("/dev/null", "/run"))
 
 
 def test_a_place_has_its_links_resolved_and_a_socket_is_none(store, folder, tmp_path):
     (tmp_path / "current").symlink_to("data")
-    place = find_place(store, "", f"{tmp_path}/current/./db")
+    place = resolve_location(store, "", f"{tmp_path}/current/./db")
     assert (place.path, place.links) == (folder / "db", (tmp_path / "current",))
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(tmp_path / "api"))
-    assert [find_place(store, "", f"{tmp_path}/{name}") for name in ("api", "a.sock")] == [None] * 2
+    assert [resolve_location(store, "", f"{tmp_path}/{name}") for name in ("api", "a.sock")] == [
+        None
+    ] * 2
 
 
 def test_only_the_engines_snapshots_expire_and_none_that_is_needed(store, snapshots):
     names = [f"{NAME}{number}" for number in range(6)]
     for name in ("before-update-of-mine", KEPT, *names):
-        snapshots.stored.add(name, store.make_draft())
+        snapshots.stored.add(name, store.create_draft())
     for name in ("before-update-of-mine", KEPT):
         os.utime(snapshots.stored.get(name).folder, (0, 0))
-    expire_snapshots(store, spared={names[0]})
+    expire_snapshots(store, exempt={names[0]})
     left = [snapshot.name for snapshot in snapshots.stored.list_all()]
     assert left == ["before-update-of-mine", names[0], *names[-KEPT_COUNT:]]

@@ -14,7 +14,7 @@ from sampan.volumes.tree_stream import TreeSender, TruncatedStream, read_tree
 @pytest.fixture(autouse=True)
 def settled(monkeypatch):
     """Files count as settled at once."""
-    monkeypatch.setattr(tree_stream, "SETTLED_NS", -1)
+    monkeypatch.setattr(tree_stream, "TIMESTAMP_GRANULARITY_NS", -1)
 
 
 @pytest.fixture
@@ -111,7 +111,7 @@ def test_a_new_name_of_an_old_file_is_a_link_again(home, tmp_path):
 
 
 def test_a_file_that_changed_just_now_is_sent_again(home, tmp_path, monkeypatch):
-    monkeypatch.setattr(tree_stream, "SETTLED_NS", 3600 * 10**9)
+    monkeypatch.setattr(tree_stream, "TIMESTAMP_GRANULARITY_NS", 3600 * 10**9)
     (home / "busy").write_text("x")
     first = send(home, tmp_path / "1")
     assert first.signatures == {}

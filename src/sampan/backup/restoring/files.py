@@ -37,7 +37,7 @@ from sampan.engine.definitions.model import EngineDefinitions
 from sampan.errors import Conflict, SampanError
 from sampan.linux.mountinfo import find_mount
 from sampan.volumes.model import LocalVolume
-from sampan.volumes.snapshots import DATA, VolumeSnapshots, name_replaced
+from sampan.volumes.snapshots import DATA_DIRECTORY, VolumeSnapshots, make_replaced_name
 from sampan.wire import codec
 from sampan.wire.volumes import VolumeCreate, VolumeView
 
@@ -206,7 +206,9 @@ class FileRestorer:
         volume = codec.convert(volume_info or {}, VolumeView)
         if find_bound_directory(volume.Options) != "":
             raise Conflict(f"volume {tree.volume} is a mount of another disk", hint="use --as NAME")
-        return Path(volume.Mountpoint or self._data_root / "volumes" / tree.volume / DATA).resolve()
+        return Path(
+            volume.Mountpoint or self._data_root / "volumes" / tree.volume / DATA_DIRECTORY
+        ).resolve()
 
     def _is_in_use(self, target: Path) -> bool:
         return bool(self._session.client.get("/backups/users", [("path", str(target))]))
@@ -294,7 +296,7 @@ class FileRestorer:
             if not tree.engine_file:
                 self._progress.mark_staged(make_item_name(tree), staged)
             work_dir = self._session.work
-            if is_filled and target.name == DATA and not target.is_mount():
+            if is_filled and target.name == DATA_DIRECTORY and not target.is_mount():
                 placing.preserve_excluded(tree, self._swap_volume(tree, staged, target), target)
             elif replaced := placing.install_tree(
                 work_dir, staged, target, replace=is_replaced or bool(tree.volume)
@@ -334,15 +336,15 @@ class FileRestorer:
     def _swap_volume(self, tree: SavedTree, staged: Path, target: Path) -> Path:
         """Swap fetched files into a volume; return the path of the previous data's snapshot."""
         snapshots = VolumeSnapshots(LocalVolume(tree.volume, "local", target, 0))
-        name = name_replaced()
+        name = make_replaced_name()
         draft = staged.with_name(name)
         draft.mkdir(0o700)
-        staged.rename(draft / DATA)
+        staged.rename(draft / DATA_DIRECTORY)
         snapshots.add(name, draft)
         directory = snapshots.get(name).folder
         snapshots.exchange(directory)
         send(text=f"Kept the previous content of {tree.title} as its snapshot {name}")
-        return directory / DATA
+        return directory / DATA_DIRECTORY
 
     def restore_target(self) -> None:
         """Restore the requested volume, file or directory. Raises NotFound and Conflict."""

@@ -34,7 +34,7 @@ from sampan.backup.scanning import (
 )
 from sampan.backup.staging import InsufficientDiskSpace
 from sampan.engine.trash.rules import compute_reserve_bytes
-from sampan.volumes.folders import can_clone, remove_folder
+from sampan.volumes.folders import can_clone, remove_directory
 
 _FICLONE = 0x40049409  # <linux/fs.h>
 _BLOCK_BYTES = 1 << 17  # two blocks fit in the CPU cache
@@ -196,7 +196,7 @@ class ChangeCopy:
         copy = self._locate(path)
         entry = self._copied.pop(path, None)
         if entry and stat.S_ISDIR(entry.facts.st_mode):
-            remove_folder(copy)
+            remove_directory(copy)
         elif entry:
             copy.unlink(missing_ok=True)
 

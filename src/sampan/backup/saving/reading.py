@@ -24,7 +24,7 @@ from sampan.backup.scanning import rescan
 from sampan.backup.session import BackupSession, format_error
 from sampan.backup.staging import InsufficientDiskSpace
 from sampan.errors import Cancelled, SampanError
-from sampan.volumes.folders import remove_folder
+from sampan.volumes.folders import remove_directory
 
 _LARGE_FILE_BYTES = 1 << 24  # a busy file of this size is read only once: from its copy
 _MAX_SKIPPED_FILES = 200  # each is a command-line argument of restic
@@ -145,7 +145,7 @@ class TreeReader:
         except InsufficientDiskSpace as error:
             if self._copies or self._precopies:  # free the space of the other groups' copies
                 while self._precopies:
-                    remove_folder(self._precopies.popitem()[1].directory)
+                    remove_directory(self._precopies.popitem()[1].directory)
                 self._save_copies()
                 self._capture_consistent_state(group, trees)
                 return
@@ -169,7 +169,7 @@ class TreeReader:
                 copy.finish(flaw)
         except BaseException:
             for copy in copies:
-                remove_folder(copy.directory)
+                remove_directory(copy.directory)
             raise
         self._copies += [copy for copy in copies if copy.entries]
 
@@ -206,7 +206,7 @@ class TreeReader:
             return
         finally:
             for copy in copies:
-                remove_folder(copy.directory)
+                remove_directory(copy.directory)
         self.parts.add(result.snapshot)
         for copy, path in zip(copies, paths, strict=True):
             tree = copy.tree

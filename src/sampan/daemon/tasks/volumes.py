@@ -40,7 +40,7 @@ from sampan.swarm.peer.server import MEMBERS, PeerCall, PeerRoute
 from sampan.swarm.store.interface import OutOfDate
 from sampan.swarm.volume_moves import map_moving_volumes
 from sampan.swarm.volume_places import REMOVE, VolumeBusy, VolumeFetchSource, VolumeRequest
-from sampan.volumes.copies import Copies
+from sampan.volumes.copies import VolumeCopyStore
 from sampan.volumes.model import NoSuchVolume
 from sampan.volumes.snapshots import VolumeSnapshots
 from sampan.volumes.store import VolumeStore
@@ -82,7 +82,7 @@ class VolumeNameConflict(InvalidArgument):
 class MovingVolumes(Collaborator):
     """Sends and receives volumes. `managers` is None outside of a swarm."""
 
-    copies: Copies
+    copies: VolumeCopyStore
     volumes: VolumeStore
     users: DataUsers
     events: EventLog
@@ -163,9 +163,9 @@ class MovingVolumes(Collaborator):
             ) from error
         except Conflict as error:
             raise DependencyNotReady(error.message) from error
-        await self.workers.run(self.copies.note, name)
+        await self.workers.run(self.copies.track, name)
         if is_matching_copy:
-            await self.workers.run(self.copies.put_in_place, name)
+            await self.workers.run(self.copies.install, name)
         elif copy is not None:
             await self.workers.run(self.copies.drop_copy, name)
 
@@ -178,7 +178,7 @@ class MovingVolumes(Collaborator):
         """
         name = request.volume
         mark = secrets.token_hex(16)
-        base = await self.workers.run(self.copies.base, name)
+        base = await self.workers.run(self.copies.find_base, name)
         full_request = replace(request, mark=mark, base=base)
         start_ns = time.monotonic_ns()
         try:
@@ -232,7 +232,9 @@ class MovingVolumes(Collaborator):
         await self._check_no_options(name)
         if request.last:
             await self._check_no_writers(name)
-        has_base = await self.workers.run(self.copies.knows_pass, name, call.node_id, request.base)
+        has_base = await self.workers.run(
+            self.copies.can_send_incrementally, name, call.node_id, request.base
+        )
         base = request.base if has_base else ""
 
         def write(out: BlockingSink) -> None:
@@ -316,7 +318,7 @@ class MovingVolumes(Collaborator):
             if not mark:
                 raise NoSuchVolume(name)
             await self._check_no_writers(name)
-            await self.workers.run(self.copies.put_in_place, name)
+            await self.workers.run(self.copies.install, name)
             await managers.call(
                 volume_places.COPIED, VolumeRequest(volume=name, mark=mark, node=call.node_id)
             )
@@ -325,7 +327,9 @@ class MovingVolumes(Collaborator):
     async def _check_no_name_conflict(self, name: str) -> None:
         """Raise VolumeNameConflict if an unrelated volume with content has the name here."""
         run = self.workers.run
-        if not await run(self.copies.knows, name) and not await run(self.copies.is_empty, name):
+        if not await run(self.copies.is_tracked, name) and not await run(
+            self.copies.is_empty, name
+        ):
             raise VolumeNameConflict(name)
 
     # --- cleanup ----------------------------------------------------------------------------------
@@ -339,7 +343,7 @@ class MovingVolumes(Collaborator):
 
     async def clean_up(self) -> None:
         """Remove or rename the volumes whose content has moved to another node; log failures."""
-        names = await self.workers.run(self.copies.names)
+        names = await self.workers.run(self.copies.list_names)
         if not names or self.managers is None:
             return
         for name, action in (await self.managers.call(volume_places.OUTDATED, names)).items():
@@ -357,7 +361,7 @@ class MovingVolumes(Collaborator):
         """
         if (volume := self.volumes.find(name)) is not None:
             snapshots = VolumeSnapshots(volume).list_all()
-            if action == REMOVE and not any(snapshot.is_users for snapshot in snapshots):
+            if action == REMOVE and not any(snapshot.is_manual for snapshot in snapshots):
                 self.volumes.remove(name)
             else:
                 new_name = f"{name}.left-{gotime.now_ns() // 1_000_000_000}"
@@ -369,7 +373,7 @@ class MovingVolumes(Collaborator):
     async def leave(self) -> None:
         """Forget the swarm's copies and marks; the volumes remain as local volumes."""
         self.managers = None
-        for name in await self.workers.run(self.copies.names):
+        for name in await self.workers.run(self.copies.list_names):
             await self.workers.run(self.copies.forget, name)
 
     # --- private ----------------------------------------------------------------------------------

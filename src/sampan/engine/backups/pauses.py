@@ -15,7 +15,7 @@ from sampan.engine.containers.run.pause import Pauser
 from sampan.engine.volumes import Volumes
 from sampan.errors import Conflict, NotFound
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
-from sampan.volumes.mount_sources import DataPlace
+from sampan.volumes.mount_sources import DataLocation
 
 
 class BackupPauses(Pauser, kw_only=True):
@@ -66,7 +66,7 @@ class BackupPauses(Pauser, kw_only=True):
         users = await self.claims.users.list_users(await self._locate(paths), include_readers=True)
         return sorted({user.display_name for user in users})
 
-    async def _locate(self, paths: Sequence[str]) -> list[DataPlace]:
+    async def _locate(self, paths: Sequence[str]) -> list[DataLocation]:
         locations = [await self.claims.users.resolve_source(path=path) for path in paths]
         return [location for location in locations if location]
 

@@ -27,7 +27,7 @@ from sampan.errors import InvalidArgument
 from sampan.lib.labels import BACKUP, BACKUP_DUMP, BACKUP_EXCLUDE, COMPOSE_PREFIX, read_labels
 from sampan.volumes.drivers import is_host_bind
 from sampan.volumes.model import ANONYMOUS_LABEL
-from sampan.volumes.mount_sources import DataPlace
+from sampan.volumes.mount_sources import DataLocation
 from sampan.wire.volumes import VolumeView
 
 PROJECT = f"{COMPOSE_PREFIX}project"
@@ -70,9 +70,9 @@ class DataUser(Struct, frozen=True):
 
     def writes_to(self, path: str) -> bool:
         """Return whether a writable mount of the user overlaps a resolved path."""
-        location = DataPlace(path, Path(path))
+        location = DataLocation(path, Path(path))
         return any(
-            location.overlaps(DataPlace(written_path, Path(written_path)))
+            location.overlaps(DataLocation(written_path, Path(written_path)))
             for written_path in self.written
         )
 

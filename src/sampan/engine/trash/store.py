@@ -40,7 +40,7 @@ from sampan.lib.units import NANOS, format_human_size
 from sampan.store.disk import measure_allocated
 from sampan.store.metadata import Documents
 from sampan.store.snapshots import Snapshotter
-from sampan.volumes.folders import remove_folder
+from sampan.volumes.folders import remove_directory
 from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
@@ -105,7 +105,9 @@ class Trash(Collaborator, kw_only=True):
         )
         for directory in list(self.directory.iterdir()) if self.directory.exists() else ():
             if directory.name not in self._entries:
-                call_logging_errors(remove_folder, directory, what="delete a volume of the trash")
+                call_logging_errors(
+                    remove_directory, directory, what="delete a volume of the trash"
+                )
         self.adjust_for_clock_step()
 
     def adjust_for_clock_step(self) -> None:
@@ -262,9 +264,9 @@ class Trash(Collaborator, kw_only=True):
     def _delete_files(self, entry: TrashEntry) -> None:
         if entry.kind == CONTAINER:
             self.snapshots.remove(entry.id)
-            remove_folder(self.homes / entry.id)
+            remove_directory(self.homes / entry.id)
         elif entry.kind == VOLUME:
-            remove_folder(self.locate(entry))
+            remove_directory(self.locate(entry))
 
     # --- space ------------------------------------------------------------------------------------
 

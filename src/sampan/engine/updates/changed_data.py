@@ -16,7 +16,7 @@ from sampan.engine.findings import ProblemFinding
 from sampan.engine.updates import outcomes
 from sampan.engine.updates.history import ProjectHistories
 from sampan.engine.updates.retention import list_last_snapshots
-from sampan.volumes.mount_sources import DataPlace
+from sampan.volumes.mount_sources import DataLocation
 from sampan.wire.projects.replacement import DataOutcome, DataResult
 from sampan.wire.recorder.commands import join_command
 
@@ -48,7 +48,7 @@ class ChangedData(ContainerOperation, kw_only=True):
         return UnsettledData()
 
     def _filter_unresolved(
-        self, unsettled: Sequence[DataOutcome], sources: Sequence[DataPlace]
+        self, unsettled: Sequence[DataOutcome], sources: Sequence[DataLocation]
     ) -> list[DataOutcome]:
         """Return the outcomes whose snapshot the user has neither deleted nor restored. Blocks."""
         by_name = {source.name: source for source in sources}
@@ -56,7 +56,7 @@ class ChangedData(ContainerOperation, kw_only=True):
         for outcome in unsettled:
             if outcome.Result is DataResult.CHANGED and outcome.Place in by_name:
                 stored = self.histories.data.get_snapshots(by_name[outcome.Place]).stored
-                if not stored.find(outcome.Snapshot) or stored.was_returned_to(outcome.Snapshot):
+                if not stored.find(outcome.Snapshot) or stored.was_rolled_back_to(outcome.Snapshot):
                     continue
             remaining.append(outcome)
         return remaining

@@ -14,7 +14,7 @@ from sampan.engine.updates.outcomes import is_failure_of
 from sampan.engine.updates.project import list_awaited
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
-from sampan.volumes.snapshots import BEFORE_UPDATE, format_time
+from sampan.volumes.snapshots import BEFORE_UPDATE_PREFIX, format_time
 from sampan.wire.projects.replacement import (
     AUTO_UPDATE,
     ROLLBACK,
@@ -37,7 +37,7 @@ def begin_change(earlier: Sequence[ProjectChange], command: str) -> ProjectChang
         Time=now_ns // NANOS,
         Command=command,
         Replaced=[],
-        Snapshot=f"{BEFORE_UPDATE}{format_time(now_ns)}.{number}",
+        Snapshot=f"{BEFORE_UPDATE_PREFIX}{format_time(now_ns)}.{number}",
     )
 
 

@@ -21,22 +21,22 @@ from sampan.lib.labels import COMPOSE_PREFIX
 from sampan.lib.log import fields
 from sampan.lib.units import NANOS
 from sampan.store.trees.tree_copy import Progress
-from sampan.volumes.folders import remove_folder
-from sampan.volumes.mount_sources import DataPlace
-from sampan.volumes.place_snapshots import PlaceSnapshots, SnapshotObstacle, expire_snapshots
+from sampan.volumes.folders import remove_directory
+from sampan.volumes.mount_sources import DataLocation
+from sampan.volumes.place_snapshots import LocationSnapshots, SnapshotObstacle, expire_snapshots
 from sampan.volumes.store import VolumeStore
 
 log = logging.getLogger(__name__)
 
 QuiesceContext = AbstractAsyncContextManager[object]  # no container writes inside this context
-CopyStep = Callable[[PlaceSnapshots, Path, Progress], None]
+CopyStep = Callable[[LocationSnapshots, Path, Progress], None]
 
 
 class UpdateData(ContainerOperation, kw_only=True):
     store: VolumeStore
 
-    def get_snapshots(self, source: DataPlace) -> PlaceSnapshots:
-        return PlaceSnapshots(self.store, source)
+    def get_snapshots(self, source: DataLocation) -> LocationSnapshots:
+        return LocationSnapshots(self.store, source)
 
     def list_dependencies(self, containers: Sequence[Container]) -> list[Container]:
         """Return the containers that these depend on, directly or not."""
@@ -56,7 +56,7 @@ class UpdateData(ContainerOperation, kw_only=True):
         return False
 
     async def is_written_since(
-        self, source: DataPlace, since_ns: int, *, timeout_s: float
+        self, source: DataLocation, since_ns: int, *, timeout_s: float
     ) -> bool | None:
         """Return whether a file has changed since `since_ns`; None on a timeout or an error."""
         check = self.get_snapshots(source).is_written_since
@@ -71,7 +71,7 @@ class UpdateData(ContainerOperation, kw_only=True):
 
     async def plan(
         self, container: Container, setting: str, own_ids: Collection[str]
-    ) -> dict[DataPlace, str]:
+    ) -> dict[DataLocation, str]:
         """Map a container's writable data to the reason why it gets no snapshot, or to "".
 
         `own_ids` are the IDs of the update's two containers.
@@ -90,23 +90,23 @@ class UpdateData(ContainerOperation, kw_only=True):
                 reasons[source] = obstacle.reason if obstacle else ""
         return reasons
 
-    async def can_snapshot(self, source: DataPlace, container: Container) -> bool:
+    async def can_snapshot(self, source: DataLocation, container: Container) -> bool:
         """Return whether `snapshot_all` would snapshot this volume or bind mount."""
         return await self._find_obstacle(source, container, is_limited=False) is None
 
     async def _find_obstacle(
-        self, source: DataPlace, container: Container, *, is_limited: bool
+        self, source: DataLocation, container: Container, *, is_limited: bool
     ) -> SnapshotObstacle | None:
         """Return why the data can't be snapshotted safely, or None if it can."""
         if directory := container.control_labels.get(f"{COMPOSE_PREFIX}project.working_dir"):
             project = await self.claims.users.resolve_source(path=directory)
-            if project and source.holds(project.path):
+            if project and source.contains(project.path):
                 return SnapshotObstacle("it holds the project's files")
         for link in source.links:  # replacing a symlink would redirect a revert to any directory
-            parent = DataPlace(str(link.parent), link.parent)
+            parent = DataLocation(str(link.parent), link.parent)
             for writer in await self.claims.users.list_possible_writers([parent]):
                 uses = self.claims.users.get_cached_mounts(writer)
-                if any(use.is_writable and use.place.holds(link) for use in uses):
+                if any(use.is_writable and use.place.contains(link) for use in uses):
                     return SnapshotObstacle(f"{writer.display_name} can change the symlink {link}")
         try:
             find = partial(self.get_snapshots(source).find_obstacle, is_limited=is_limited)
@@ -160,7 +160,7 @@ class UpdateData(ContainerOperation, kw_only=True):
 
     async def _take_snapshots(
         self,
-        sources: list[DataPlace],
+        sources: list[DataLocation],
         name: str,
         quiesced: QuiesceContext,
         progress: Progress,
@@ -171,7 +171,7 @@ class UpdateData(ContainerOperation, kw_only=True):
 
         A failed copy raises Conflict if `is_required`; otherwise it is logged and skipped.
         """
-        drafts: dict[DataPlace, Path] = {}
+        drafts: dict[DataLocation, Path] = {}
 
         async def run(step: CopyStep) -> None:
             for source, draft in list(drafts.items()):
@@ -184,19 +184,19 @@ class UpdateData(ContainerOperation, kw_only=True):
                             f"no snapshot of {source.name} was taken: {reason}"
                         ) from error
                     log.warning(fields("update.no_snapshot", of=source.name, why=error))
-                    await self.workers.run(remove_folder, drafts.pop(source))
+                    await self.workers.run(remove_directory, drafts.pop(source))
 
         try:
             async with self.claims.claim_read(sources):
                 for source in sources:
-                    drafts[source] = await self.workers.run(self.store.make_draft)
-                await run(PlaceSnapshots.begin_copy)
+                    drafts[source] = await self.workers.run(self.store.create_draft)
+                await run(LocationSnapshots.begin_copy)
                 async with quiesced:
-                    await run(PlaceSnapshots.finish_copy)
-                await run(lambda snapshots, draft, _: snapshots.keep(name, draft))
+                    await run(LocationSnapshots.finish_copy)
+                await run(lambda snapshots, draft, _: snapshots.commit_snapshot(name, draft))
         finally:
             for draft in drafts.values():
-                await self.workers.run(remove_folder, draft)
+                await self.workers.run(remove_directory, draft)
 
     async def expire(self, retained: Collection[str]) -> None:
         """Delete expired snapshots except those named in `retained`. Errors are only logged."""

@@ -30,9 +30,9 @@ from sampan.errors import Conflict, NotFound, NotModified, SampanError
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
-from sampan.volumes.mount_sources import DataPlace
-from sampan.volumes.place_snapshots import PlaceMoved
-from sampan.volumes.snapshots import VolumeSnapshot, name_replaced
+from sampan.volumes.mount_sources import DataLocation
+from sampan.volumes.place_snapshots import LocationReplaced
+from sampan.volumes.snapshots import VolumeSnapshot, make_replaced_name
 from sampan.wire.projects.replacement import (
     DataResult,
     DataRollbackRequest,
@@ -44,7 +44,7 @@ BACKUP_WAIT_TIMEOUT_S = 900.0
 REPLACEMENT_START_TIMEOUT_S = 30.0  # for the client to replace the stopped containers
 _SNAPSHOT_HINT = "with `x-sampan.update.snapshot: true`, each update takes one"
 
-SnapshotSelection = Mapping[DataPlace, VolumeSnapshot]
+SnapshotSelection = Mapping[DataLocation, VolumeSnapshot]
 
 
 class _AlreadyReverted(Conflict):
@@ -111,8 +111,8 @@ class DataRollback(ContainerOperation, kw_only=True):
                 [location], excluded_ids=user_ids, swaps_directories=location.is_volume
             )
             try:  # now, since a restart after a failure would follow such a symlink
-                await self.workers.run(self.data.get_snapshots(location).check_unmoved)
-            except PlaceMoved as error:
+                await self.workers.run(self.data.get_snapshots(location).check_not_replaced)
+            except LocationReplaced as error:
                 raise Conflict(
                     f"nothing was reverted: {error}", hint="remove that symlink"
                 ) from error
@@ -183,7 +183,7 @@ class DataRollback(ContainerOperation, kw_only=True):
                 raise _AlreadyReverted(f"the data of {container.service} was already reverted")
             if container.id not in request.Replaced:
                 named_snapshots |= _map_named_snapshots(container, change)
-        candidates: list[tuple[DataPlace, VolumeSnapshot]] = []
+        candidates: list[tuple[DataLocation, VolumeSnapshot]] = []
         for container in targets:
             is_replaced = container.id in request.Replaced
             snapshots_by_location = await self._select_for_container(
@@ -192,7 +192,7 @@ class DataRollback(ContainerOperation, kw_only=True):
             candidates += snapshots_by_location.items()
         if not candidates:
             raise NotFound("found no snapshot from before the change", hint=_SNAPSHOT_HINT)
-        candidates.sort(key=lambda pair: (pair[1].is_users, pair[1].taken_ns))
+        candidates.sort(key=lambda pair: (pair[1].is_manual, pair[1].taken_ns))
         best = {location.path: (location, snapshot) for location, snapshot in reversed(candidates)}
         return dict(sorted(best.values(), key=lambda pair: not pair[0].is_volume))
 
@@ -251,7 +251,7 @@ class DataRollback(ContainerOperation, kw_only=True):
                 pattern = re.escape(named_snapshots[location.name])
             snapshot = await self.workers.run(stored.find_first, pattern)
             if snapshot is None and not has_named:
-                snapshot = await self.workers.run(stored.find_users_before, attempts[0].Time)
+                snapshot = await self.workers.run(stored.find_manual_before, attempts[0].Time)
             if snapshot:
                 snapshots_by_location[location] = snapshot
         if is_replaced and not has_named:
@@ -262,13 +262,13 @@ class DataRollback(ContainerOperation, kw_only=True):
             await self._reject_named_volumes(needed_locations)
         return snapshots_by_location
 
-    async def _list_migrated(self, container: Container) -> list[DataPlace]:
+    async def _list_migrated(self, container: Container) -> list[DataLocation]:
         """Return the locations that the migrations among a container's dependencies mount."""
         replicas = ProjectReplicas(container.project, self.registry.list())
         migrations = list(filter(replicas.is_awaited, self.data.list_dependencies([container])))
         return await self.claims.users.list_writable_sources(migrations)
 
-    async def _reject_named_volumes(self, unsaved: Sequence[DataPlace]) -> None:
+    async def _reject_named_volumes(self, unsaved: Sequence[DataLocation]) -> None:
         """Raise NotFound if any of the locations without a snapshot is a named volume."""
         for location in unsaved:
             if location.is_volume:
@@ -379,7 +379,7 @@ class DataRollback(ContainerOperation, kw_only=True):
 
     async def _restore_snapshots(self, snapshots_by_location: SnapshotSelection) -> None:
         """Restore each snapshot; if one fails, revert those already restored."""
-        undo_name = name_replaced()
+        undo_name = make_replaced_name()
         async with AsyncExitStack() as undo:
             for location, snapshot in snapshots_by_location.items():
                 snapshots = self.data.get_snapshots(location)
@@ -387,8 +387,12 @@ class DataRollback(ContainerOperation, kw_only=True):
                     await self.copier.swap_in(location.name, snapshot.name, progress=CopyState())
                     undo.push_async_callback(self.workers.run, snapshots.stored.undo_roll_back)
                 elif not await self.workers.run(snapshots.equals, snapshot):
-                    undo_snapshot = await self.workers.run(snapshots.set_back, snapshot, undo_name)
-                    revert = partial(snapshots.set_back, undo_snapshot, name_replaced())
+                    undo_snapshot = await self.workers.run(
+                        snapshots.restore_snapshot, snapshot, undo_name
+                    )
+                    revert = partial(
+                        snapshots.restore_snapshot, undo_snapshot, make_replaced_name()
+                    )
                     undo.push_async_callback(self.workers.run, revert)
             undo.pop_all()
 

@@ -41,7 +41,7 @@ from sampan.errors import NotFound, SampanError
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
 from sampan.store.metadata import Documents
-from sampan.volumes.snapshots import KEPT_NS
+from sampan.volumes.snapshots import RETENTION_NS
 from sampan.wire.projects.replacement import (
     AUTO_UPDATE,
     ChangeState,
@@ -102,7 +102,7 @@ class ProjectHistories(ContainerOperation, kw_only=True):
         resolve them.
         """
         used = {container.history_key for container in self.registry.list_all()} if keys else ()
-        since_s = (gotime.now_ns() - KEPT_NS) // NANOS
+        since_s = (gotime.now_ns() - RETENTION_NS) // NANOS
         for key in keys:
             states = {change.State for change in self._changes.get(key, ())}
             # A running change may remove the last container before it creates the next one.

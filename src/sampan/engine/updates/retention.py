@@ -8,7 +8,7 @@ from sampan.engine.updates.changes import is_release, is_retried, list_images, l
 from sampan.engine.updates.history import ProjectHistories
 from sampan.lib.go import gotime
 from sampan.lib.units import NANOS
-from sampan.volumes.snapshots import KEPT_NS
+from sampan.volumes.snapshots import RETENTION_NS
 from sampan.wire.projects.replacement import ProjectChange
 
 IMAGE_RETENTION_S = 30 * 86400  # except for those that the next rollback needs
@@ -16,7 +16,7 @@ IMAGE_RETENTION_S = 30 * 86400  # except for those that the next rollback needs
 
 def list_last_snapshots(histories: ProjectHistories) -> set[str]:
     """Return the snapshots of each history's last change, and of its attempts, for a week."""
-    since_s = (gotime.now_ns() - KEPT_NS) // NANOS
+    since_s = (gotime.now_ns() - RETENTION_NS) // NANOS
     names = set()
     for key in histories.list_keys():
         changes = [

@@ -23,9 +23,9 @@ from sampan.engine.updates.policy import read_policy
 from sampan.errors import NotFound, SystemFailed
 from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.units import NANOS
-from sampan.volumes.mount_sources import DataPlace
-from sampan.volumes.place_snapshots import LeftHalfway
-from sampan.volumes.snapshots import BEFORE_UPDATE, REPLACED, VolumeSnapshot
+from sampan.volumes.mount_sources import DataLocation
+from sampan.volumes.place_snapshots import RevertFailed
+from sampan.volumes.snapshots import BEFORE_UPDATE_PREFIX, REPLACED_PREFIX, VolumeSnapshot
 from sampan.wire.projects.replacement import AUTO_UPDATE, DataOutcome, DataResult, ProjectChange
 
 CLAIM_TIMEOUT_S = 30.0  # wait for a backup or copy of the data, while the service is down
@@ -86,7 +86,7 @@ class DataReverter(ContainerOperation, kw_only=True):
         ]
 
     async def _evaluate_migrated(
-        self, new: Container, location: DataPlace, migration: str, previous: DataOutcome | None
+        self, new: Container, location: DataLocation, migration: str, previous: DataOutcome | None
     ) -> DataOutcome:
         """Return the outcome for data that a migration could reach before the update began."""
         reason = f"{migration} ran before the update"
@@ -101,7 +101,7 @@ class DataReverter(ContainerOperation, kw_only=True):
         )
 
     async def _make_change_snapshot_outcome(
-        self, new: Container, location: DataPlace, reason: str
+        self, new: Container, location: DataLocation, reason: str
     ) -> DataOutcome:
         """Return an outcome that names the change-wide snapshot (`snapshot: true`), if any."""
         name = new.replacement_state.snapshot.rpartition("-")[0]
@@ -121,11 +121,11 @@ class DataReverter(ContainerOperation, kw_only=True):
         for location in await self.claims.users.list_writable_sources([new]):
             if new.replacement_state.snapshot and location.name not in unreverted:
                 stored = self.data.get_snapshots(location).stored
-                scratch = self.data.store.name_scratch()
+                scratch = self.data.store.make_scratch_path()
                 with suppress(NotFound):
                     await self.workers.run(stored.remove, new.replacement_state.snapshot, scratch)
 
-    async def _revert_if_safe(self, new: Container, location: DataPlace) -> DataOutcome | None:
+    async def _revert_if_safe(self, new: Container, location: DataLocation) -> DataOutcome | None:
         """Revert one volume or bind mount if that is safe; return None if it is unchanged.
 
         A failed revert is reported in the outcome.
@@ -135,7 +135,7 @@ class DataReverter(ContainerOperation, kw_only=True):
         snapshot = await self.workers.run(snapshots.stored.find, name) if name else None
         if snapshot is None:
             return await self._evaluate_unsaved(new, location)
-        undo_name = name.replace(BEFORE_UPDATE, REPLACED)
+        undo_name = name.replace(BEFORE_UPDATE_PREFIX, REPLACED_PREFIX)
         undo_snapshot = await self.workers.run(snapshots.stored.find, undo_name)  # left by a crash
         was_interrupted = False
         try:
@@ -155,13 +155,15 @@ class DataReverter(ContainerOperation, kw_only=True):
                 reason = await self._find_unsafe_reason(new, location)
                 if not reason:
                     await pass_point(StoppingPoint.REVERTING)
-                    undo_snapshot = await self.workers.run(snapshots.set_back, snapshot, undo_name)
+                    undo_snapshot = await self.workers.run(
+                        snapshots.restore_snapshot, snapshot, undo_name
+                    )
                     return _make_reverted_outcome(location, undo_snapshot)
         except DataInUse as error:
             reason = f"{error.names} may also write to it"
         except DataClaimed as error:
             reason = error.reason
-        except LeftHalfway as error:
+        except RevertFailed as error:
             reason = f"THE REVERT WAS INTERRUPTED HALFWAY: {SystemFailed(error).message}"
         except OSError as error:
             reason = f"the revert failed: {SystemFailed(error).message}"
@@ -171,7 +173,7 @@ class DataReverter(ContainerOperation, kw_only=True):
             Place=location.name, Result=DataResult.CHANGED, Why=reason, Snapshot=name
         )
 
-    async def _find_unsafe_reason(self, new: Container, location: DataPlace) -> str:
+    async def _find_unsafe_reason(self, new: Container, location: DataLocation) -> str:
         """Return why the data may contain writes by others, or "" if it can't."""
         current = self.registry.find(new.id)  # the current record tracks the other writers
         writers = current.replacement_state.other_writers if current else None
@@ -187,7 +189,7 @@ class DataReverter(ContainerOperation, kw_only=True):
         holder = await self.workers.run(find)
         return f"{holder} has a file open there" if holder else ""
 
-    async def _evaluate_unsaved(self, new: Container, location: DataPlace) -> DataOutcome | None:
+    async def _evaluate_unsaved(self, new: Container, location: DataLocation) -> DataOutcome | None:
         """Return the outcome for a location that this update has no snapshot of."""
         if not new.state.started_ns:
             return None
@@ -207,6 +209,6 @@ class DataReverter(ContainerOperation, kw_only=True):
         return await self._make_change_snapshot_outcome(new, location, reason)
 
 
-def _make_reverted_outcome(location: DataPlace, undo_snapshot: VolumeSnapshot) -> DataOutcome:
+def _make_reverted_outcome(location: DataLocation, undo_snapshot: VolumeSnapshot) -> DataOutcome:
     snapshot_ref = undo_snapshot.name if location.is_volume else str(undo_snapshot.folder)
     return DataOutcome(Place=location.name, Result=DataResult.SET_BACK, Snapshot=snapshot_ref)

@@ -10,7 +10,7 @@ from integration.engine.scenes import SLEEPER, refuse, write_project
 from integration.harness import BUSYBOX, Engine
 from integration.killing import check_whole, wait_until
 from integration.small_disk import MIB, engine_on_small_disk
-from sampan.volumes.place_snapshots import BINDS
+from sampan.volumes.place_snapshots import BINDS_DIRECTORY
 
 
 def list_trash(engine):
@@ -158,7 +158,7 @@ def test_df_counts_the_snapshots_of_a_volume(engine):
     make_volume(engine, "data", MIB)
     engine.sampan("volume", "snapshot", "data")
     assert engine.call("GET", "/system/df")["Volumes"][0]["UsageData"]["Size"] >= 2 * MIB
-    binds = engine.home / "data/volumes" / BINDS  # as an update leaves it
+    binds = engine.home / "data/volumes" / BINDS_DIRECTORY  # as an update leaves it
     shutil.copytree(engine.home / "data/volumes/data/_snapshots", binds / "hash/_snapshots")
     assert 3 * MIB < engine.call("GET", "/v1.52/system/df")["VolumeUsage"]["TotalSize"] < 4 * MIB
     assert engine.sampan("system", "df", "--format", "{{.Size}}").stdout.split()[2][:3] == "3.1"

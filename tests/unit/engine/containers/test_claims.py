@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from sampan.engine.containers.claims.claims import DataClaimed, DataInUse
 from sampan.engine.containers.record import ROLE_STOP_FIRST, MountPoint, ReplacementState, RunState
 from sampan.errors import Conflict
-from sampan.volumes.mount_sources import DataPlace
+from sampan.volumes.mount_sources import DataLocation
 from unit.engine.containers.samples import container
 
 RUNNING = RunState(pid=7, started_ns=1)
@@ -24,7 +24,7 @@ def claims(shared):
 def place(tmp_path):
     (tmp_path / "srv/data/db").mkdir(parents=True)
     (tmp_path / "link").symlink_to("srv/data")
-    return DataPlace("data", tmp_path / "srv/data")
+    return DataLocation("data", tmp_path / "srv/data")
 
 
 @pytest.fixture
@@ -113,7 +113,7 @@ async def test_a_start_waits_while_somebody_is_alone_in_its_data(claims, place, 
 
 
 async def test_being_alone_excludes_every_other_claim_and_a_copy_only_a_copy(claims, place):
-    inside = DataPlace("db", place.path / "db")
+    inside = DataLocation("db", place.path / "db")
     async with claims.claim_exclusive([inside], "restored"):
         with pytest.raises(DataClaimed, match="volume data is being restored"):
             await claims.claim_copy(place).__aenter__()

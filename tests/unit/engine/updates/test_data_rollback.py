@@ -11,7 +11,7 @@ from sampan.engine.updates.data import UpdateData
 from sampan.engine.updates.data_rollback import DataRollback
 from sampan.errors import Conflict
 from sampan.lib.labels import COMPOSE_PREFIX
-from sampan.volumes.mount_sources import find_place
+from sampan.volumes.mount_sources import resolve_location
 from sampan.wire.projects.replacement import DataRollbackRequest, ProjectChange
 from unit.engine.containers.samples import container
 
@@ -32,9 +32,9 @@ def rollback(shared):
 
     data = UpdateData(**shared, store=shared["claims"].ref_count.store)
     data.store.create("db")
-    stored = data.get_snapshots(find_place(data.store, "db", "")).stored
+    stored = data.get_snapshots(resolve_location(data.store, "db", "")).stored
     for number in (1, 2):
-        stored.add(name_snapshot(number), data.store.make_draft())
+        stored.add(name_snapshot(number), data.store.create_draft())
     replacer = AsyncMock(histories=AsyncMock(list_attempts=list_attempts))
     copier = SimpleNamespace(swap_in=AsyncMock())
     return DataRollback(**shared, data=data, copier=copier, replacer=replacer)
@@ -78,7 +78,7 @@ async def test_a_printed_command_leaves_the_snapshot_of_a_dependencys_update_alo
     await registry.add(web)
     place = await rollback.claims.users.resolve_source(volume="db")
     stored = rollback.data.get_snapshots(place).stored
-    stored.add(f"{name_snapshot(3)}-0123456789ab", rollback.data.store.make_draft())
+    stored.add(f"{name_snapshot(3)}-0123456789ab", rollback.data.store.create_draft())
     attempts = await rollback.replacer.histories.list_attempts("site", 3)
     assert await rollback._select_for_container(web, attempts, {}, is_replaced=False)
     assert not await rollback._select_for_container(

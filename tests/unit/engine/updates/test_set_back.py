@@ -87,7 +87,7 @@ async def test_nothing_goes_back_under_a_running_writer(fail, file, registry):
 async def test_a_way_back_that_a_crash_broke_off_is_named_if_it_cannot_go_on(fail, data, file):
     async def crash(_new):
         stored = data.get_snapshots(await data.claims.users.resolve_source(volume="db")).stored
-        stored.add(SNAPSHOT.replace("before-update", "replaced"), data.store.make_draft())
+        stored.add(SNAPSHOT.replace("before-update", "replaced"), data.store.create_draft())
 
     assert "INTERRUPTED HALFWAY" in (await fail(crash, {"db": "cron"})).Why
 

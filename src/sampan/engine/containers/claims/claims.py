@@ -39,7 +39,7 @@ from sampan.lib.concurrency.failpoints import StoppingPoint, pass_point
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import ContainerId
 from sampan.lib.structs import Collaborator
-from sampan.volumes.mount_sources import DataPlace
+from sampan.volumes.mount_sources import DataLocation
 from sampan.volumes.store import VolumeStore
 
 STOP_THAW_TIMEOUT_S = 30.0
@@ -58,7 +58,7 @@ class DataClaim(Struct, eq=False):
 
     mode: ClaimMode
     purpose: str
-    places: Sequence[DataPlace]
+    places: Sequence[DataLocation]
     containers: Collection[str] = ()  # IDs of containers covered regardless of their mounts
     # Whether the claim also covers containers that mount the data read-only.
     by_readers: bool = False
@@ -76,7 +76,7 @@ class DataClaim(Struct, eq=False):
 
 
 class DataClaimed(Conflict):
-    def __init__(self, source: DataPlace, purpose: str) -> None:
+    def __init__(self, source: DataLocation, purpose: str) -> None:
         super().__init__(
             f"{_describe_source(source)} is being {purpose}: try again when that has finished"
         )
@@ -84,7 +84,7 @@ class DataClaimed(Conflict):
 
 
 class DataInUse(Conflict):
-    def __init__(self, source: DataPlace, users: Sequence[Container]) -> None:
+    def __init__(self, source: DataLocation, users: Sequence[Container]) -> None:
         self.names = ", ".join(dict.fromkeys(user.display_name for user in users))
         super().__init__(
             f"{_describe_source(source)} is in use by running containers: {self.names}",
@@ -93,14 +93,14 @@ class DataInUse(Conflict):
 
 
 class DataHeldOpen(Conflict):
-    def __init__(self, source: DataPlace, holder: str) -> None:
+    def __init__(self, source: DataLocation, holder: str) -> None:
         super().__init__(f"{holder} writes to a file in {source.name}", hint="stop it first")
 
 
 class UnrestoredData(Struct, frozen=True):
     """A volume or bind mount that the restore of `backup` has yet to write."""
 
-    place: DataPlace
+    place: DataLocation
     backup: str
     is_running: bool
 
@@ -119,7 +119,7 @@ class HoldInterrupted(Conflict):
     """A container had to stop while its data was being copied."""
 
 
-def _describe_source(source: DataPlace) -> str:
+def _describe_source(source: DataLocation) -> str:
     return source.name if source.name.startswith("/") else f"volume {source.name}"
 
 
@@ -136,7 +136,7 @@ class DataClaims(Collaborator, kw_only=True):
     # --- claims -----------------------------------------------------------------------------------
 
     @asynccontextmanager
-    async def claim_read(self, sources: Sequence[DataPlace]) -> AsyncIterator[None]:
+    async def claim_read(self, sources: Sequence[DataLocation]) -> AsyncIterator[None]:
         """Prevent the data from being replaced during the block.
 
         Waits up to `CLAIM_TIMEOUT_S` for an exclusive claim to end, then raises DataClaimed.
@@ -147,7 +147,7 @@ class DataClaims(Collaborator, kw_only=True):
             yield
 
     @asynccontextmanager
-    async def claim_copy(self, source: DataPlace) -> AsyncIterator[None]:
+    async def claim_copy(self, source: DataLocation) -> AsyncIterator[None]:
         """Hold the exclusive right to copy the data or change its snapshots.
 
         Raises DataClaimed without waiting if a conflicting claim exists.
@@ -160,7 +160,7 @@ class DataClaims(Collaborator, kw_only=True):
     @asynccontextmanager
     async def freeze_writers(
         self,
-        sources: Sequence[DataPlace],
+        sources: Sequence[DataLocation],
         containers: Collection[str] = (),
         timeout_s: float = CLAIM_TIMEOUT_S,
         ignored_updates: Collection[str] = (),
@@ -185,7 +185,7 @@ class DataClaims(Collaborator, kw_only=True):
 
     @asynccontextmanager
     async def freeze_writers_checked(
-        self, sources: Sequence[DataPlace], ignored_updates: Collection[str] = ()
+        self, sources: Sequence[DataLocation], ignored_updates: Collection[str] = ()
     ) -> AsyncIterator[None]:
         """Freeze the writers like `freeze_writers`, and verify afterwards that they stayed frozen.
 
@@ -199,7 +199,7 @@ class DataClaims(Collaborator, kw_only=True):
     @asynccontextmanager
     async def claim_exclusive(
         self,
-        sources: Sequence[DataPlace],
+        sources: Sequence[DataLocation],
         purpose: str,
         *,
         excluded_ids: Collection[str] = (),
@@ -225,7 +225,7 @@ class DataClaims(Collaborator, kw_only=True):
 
     async def check_unused(
         self,
-        sources: Sequence[DataPlace],
+        sources: Sequence[DataLocation],
         *,
         excluded_ids: Collection[str] = (),
         swaps_directories: bool = True,
@@ -242,7 +242,7 @@ class DataClaims(Collaborator, kw_only=True):
             if users := [user for user in users if not self._is_awaiting_restore(user)]:
                 raise DataInUse(source, users)
 
-    async def check_no_host_writers(self, sources: Iterable[DataPlace]) -> None:
+    async def check_no_host_writers(self, sources: Iterable[DataLocation]) -> None:
         """Raise DataHeldOpen if a host process has one of the data's files open for writing."""
         for source in sources:
             if holder := await self.users.find_host_writer(source):

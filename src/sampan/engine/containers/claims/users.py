@@ -19,8 +19,8 @@ from sampan.engine.containers.run.starts import StartTracker
 from sampan.lib.concurrency.workers import Workers
 from sampan.lib.ids import ContainerId
 from sampan.lib.structs import Collaborator
-from sampan.volumes.mount_sources import DataPlace, find_place
-from sampan.volumes.place_snapshots import PlaceSnapshots
+from sampan.volumes.mount_sources import DataLocation, resolve_location
+from sampan.volumes.place_snapshots import LocationSnapshots
 from sampan.volumes.store import VolumeStore
 
 RESOLVE_TIMEOUT_S = 2.0  # timeout for resolving a path; the unresolved path is used after it
@@ -29,7 +29,7 @@ RESOLVE_TIMEOUT_S = 2.0  # timeout for resolving a path; the unresolved path is 
 class ResolvedDataMount(Struct, frozen=True):
     """One mount of a container, with its resolved source."""
 
-    place: DataPlace
+    place: DataLocation
     destination: str
     is_writable: bool
 
@@ -38,7 +38,7 @@ ResolvedDataMounts = Sequence[ResolvedDataMount]
 
 
 def affects_sources(
-    sources: Iterable[DataPlace], mounts: ResolvedDataMounts, *, include_readers: bool = False
+    sources: Iterable[DataLocation], mounts: ResolvedDataMounts, *, include_readers: bool = False
 ) -> bool:
     """Return whether the mounts may write to one of `sources`.
 
@@ -48,7 +48,7 @@ def affects_sources(
     return any(
         source.overlaps(mount.place)
         if mount.is_writable
-        else include_readers and source.holds(mount.place.path)
+        else include_readers and source.contains(mount.place.path)
         for source in sources
         for mount in mounts
     )
@@ -64,7 +64,7 @@ class DataUsers(Collaborator, kw_only=True):
 
     # --- a container's mounts ---------------------------------------------------------------------
 
-    async def resolve_source(self, *, volume: str = "", path: str = "") -> DataPlace | None:
+    async def resolve_source(self, *, volume: str = "", path: str = "") -> DataLocation | None:
         """Resolve a volume, or else a host path; return None for a socket.
 
         After an I/O error or a timeout, returns the unresolved path, marked as remote.
@@ -72,11 +72,11 @@ class DataUsers(Collaborator, kw_only=True):
         name = volume or path
         try:
             return await self.workers.run_with_timeout(
-                RESOLVE_TIMEOUT_S, find_place, self.store, volume, path, key=f"place {name}"
+                RESOLVE_TIMEOUT_S, resolve_location, self.store, volume, path, key=f"place {name}"
             )
         except OSError:  # TimeoutError too
             unresolved = self.store.mountpoint(volume) if volume else Path(path)
-            return DataPlace(name, unresolved, is_remote=True)
+            return DataLocation(name, unresolved, is_remote=True)
 
     async def resolve_mounts(self, container: Container) -> ResolvedDataMounts:
         """Resolve the container's volumes and bind mounts, and cache the result."""
@@ -111,9 +111,9 @@ class DataUsers(Collaborator, kw_only=True):
     def forget(self, container: Container) -> None:
         self._mounts_by_container.pop(container.id, None)
 
-    async def list_writable_sources(self, containers: Iterable[Container]) -> list[DataPlace]:
+    async def list_writable_sources(self, containers: Iterable[Container]) -> list[DataLocation]:
         """Return the mount sources with files that the containers may write, each once."""
-        sources: dict[Path, DataPlace] = {}
+        sources: dict[Path, DataLocation] = {}
         for container in containers:
             for mount in await self.list_mounts(container):
                 if mount.is_writable and mount.place.has_files:
@@ -133,7 +133,7 @@ class DataUsers(Collaborator, kw_only=True):
 
     async def list_users(
         self,
-        sources: Collection[DataPlace],
+        sources: Collection[DataLocation],
         *,
         include_readers: bool = False,
         excluded_ids: Collection[str] = (),
@@ -149,7 +149,7 @@ class DataUsers(Collaborator, kw_only=True):
             )
         ]
 
-    async def list_possible_writers(self, sources: Collection[DataPlace]) -> list[Container]:
+    async def list_possible_writers(self, sources: Collection[DataLocation]) -> list[Container]:
         """Return the containers that may write to the data whenever they run."""
         return [
             container
@@ -157,14 +157,14 @@ class DataUsers(Collaborator, kw_only=True):
             if affects_sources(sources, await self.list_mounts(container))
         ]
 
-    async def find_host_writer(self, source: DataPlace) -> str:
+    async def find_host_writer(self, source: DataLocation) -> str:
         """Return a process that has a file of the source open for writing, or "".
 
         Call after stopping its containers. Other clients of a file server cannot be detected.
         """
         if source.is_remote or not source.has_files:
             return ""
-        find_holder = PlaceSnapshots(self.store, source).find_holder
+        find_holder = LocationSnapshots(self.store, source).find_holder
         return await self.workers.run(partial(find_holder, writers_only=True))
 
     async def resolve_active_mounts(self) -> None:
